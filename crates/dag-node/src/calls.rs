@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, LazyLock, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -207,11 +207,14 @@ impl Calls {
 
 /// All methods, as the API itself names them.
 fn methods() -> BTreeMap<String, Method> {
-    let files = prost_types::FileDescriptorSet::decode(dag_api::FILE_DESCRIPTOR_SET);
-    let services =
-        files.expect("the API's own description").file.into_iter().flat_map(|it| it.service);
-    let mail = services.filter(|service| service.name() == "MailboxService");
-    let named = mail.flat_map(|service| service.method).map(|method| {
+    static METHODS: LazyLock<Vec<prost_types::MethodDescriptorProto>> = LazyLock::new(|| {
+        let files = prost_types::FileDescriptorSet::decode(dag_api::FILE_DESCRIPTOR_SET);
+        let services =
+            files.expect("the API's own description").file.into_iter().flat_map(|it| it.service);
+        let mail = services.filter(|service| service.name() == "MailboxService");
+        mail.flat_map(|service| service.method).collect()
+    });
+    let named = METHODS.iter().map(|method| {
         let is_session = method.client_streaming();
         (method.name().to_owned(), Method { is_session, ..Method::default() })
     });

@@ -147,7 +147,7 @@ pub(super) fn grow(segment: &mut Segment, bytes: u64) -> io::Result<()> {
 }
 
 fn fill(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
-    let mut zeroes = AlignedBuffer::new(FILL_BYTES);
+    let mut zeroes = AlignedBuffer::new(FILL_BYTES.min(to.saturating_sub(from) as usize));
     let mut at = from;
     while at < to {
         let bytes = (to - at).min(FILL_BYTES as u64) as usize;

@@ -138,7 +138,8 @@ impl State {
             content.sync();
         }
         if direct && self.options.direct {
-            self.files.values_mut().for_each(Content::sync_device);
+            let written = self.files.values_mut().filter(|content| !content.unsynced.is_empty());
+            written.for_each(Content::sync_device);
         }
     }
 

@@ -207,7 +207,16 @@ impl Names {
 
     /// The files that can be reached.
     pub(super) fn files(&self) -> BTreeSet<u64> {
-        self.paths().into_iter().map(|(_, inode)| inode).collect()
+        let (mut found, mut open) = (Vec::new(), vec![ROOT]);
+        while let Some(folder) = open.pop() {
+            for (_, target) in self.now.get(&folder).into_iter().flatten() {
+                match target {
+                    Target::File(inode) => found.push(*inode),
+                    Target::Folder(inner) => open.push(*inner),
+                }
+            }
+        }
+        found.into_iter().collect()
     }
 
     /// The files that can be reached, with their paths, sorted.

@@ -49,6 +49,10 @@ impl Pages {
             }
             Some(content) => Arc::make_mut(content)[from..to].copy_from_slice(source),
             None if empty => {}
+            None if source.len() == PAGE => {
+                self.pages
+                    .insert(page, Arc::<[u8]>::from(source).try_into().expect("a whole page"));
+            }
             None => {
                 let mut content = Arc::new(ZEROES);
                 Arc::make_mut(&mut content)[from..to].copy_from_slice(source);
