@@ -218,7 +218,8 @@ impl Arena {
 
 fn answer(words: &[&str], output: Output) -> anyhow::Result<String> {
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.success(), "dagctl {}: {errors}", words.join(" "));
+    // 10: a plan that can be carried out.
+    ensure!(matches!(output.status.code(), Some(0 | 10)), "dagctl {}: {errors}", words.join(" "));
     Ok(String::from_utf8(output.stdout)?)
 }
 

@@ -16,6 +16,7 @@
 //! | [`moves`] | planned switchovers and drains: the longest wait of a client's delivery |
 //! | [`outages`] | power off and back, a silent site, failovers under full load for a long time |
 //! | [`seeds`] | a large copy built beside `cp`, clients meanwhile, path moves, a long log replayed |
+//! | [`site_loss`] | the active site killed, the other one activated, and the way back |
 //! | [`watching`] | from a change to its notification; memory with many watchers |
 
 mod arena;
@@ -30,6 +31,7 @@ mod moves;
 mod outages;
 mod report;
 mod seeds;
+mod site_loss;
 mod traffic;
 mod watching;
 
@@ -109,6 +111,12 @@ enum What {
         /// How often
         #[arg(long, default_value_t = 5)]
         trials: u32,
+    },
+    /// The active site killed, and back after --seconds
+    Site {
+        /// two-site-witness or two-site
+        #[arg(long, default_value = "two-site-witness")]
+        shape: String,
     },
     /// The passive site silent
     Silence {
@@ -235,6 +243,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         What::Drain { databases } => moves::drain(folder, databases, report).await,
         What::Power { trials } => outages::power(folder, trials, report).await,
         What::Silence { trials } => outages::silence(folder, trials, report).await,
+        What::Site { shape } => site_loss::run(folder, &shape, seconds, report).await,
         What::Steady => outages::steady(folder, seconds, report).await,
         What::Seed { mib, trials } => seeds::run(folder, mib, trials, report).await,
         What::Replay { mib } => seeds::replay(folder, mib, report).await,
@@ -267,6 +276,9 @@ async fn everything(
     moves::drain(folder, 100, report).await?;
     outages::power(folder, 5, report).await?;
     outages::silence(folder, 5, report).await?;
+    for shape in ["two-site-witness", "two-site"] {
+        site_loss::run(folder, shape, seconds, report).await?;
+    }
     outages::steady(folder, 20 * seconds, report).await?;
     seeds::run(folder, 2_048, 3, report).await?;
     seeds::replay(folder, 512, report).await?;

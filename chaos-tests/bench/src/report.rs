@@ -21,6 +21,7 @@ use crate::mailboxes::{Fetches, Sizes};
 use crate::moves::{Drain, Switchovers};
 use crate::outages::{Power, Silence, Steady};
 use crate::seeds::{PathMove, Replay, Seeded, Sourcing};
+use crate::site_loss::SiteLoss;
 use crate::watching::Watchers;
 
 /// A result of another system under the same load, for the table of comparison.
@@ -74,6 +75,8 @@ pub enum Line {
     Power(Power),
     /// A silent site.
     Silence(Silence),
+    /// The active site, lost and back.
+    SiteLoss(SiteLoss),
     /// Full load for a long time.
     Steady(Steady),
     /// A copy built from another one.
@@ -105,6 +108,7 @@ impl Line {
             Self::Drain(drain) => format!("drain-{}", drain.databases),
             Self::Power(_) => "power".to_owned(),
             Self::Silence(_) => "silence".to_owned(),
+            Self::SiteLoss(loss) => format!("site-{}", loss.shape),
             Self::Steady(_) => "steady".to_owned(),
             Self::Seeded(_) => "seeded".to_owned(),
             Self::Sourcing(_) => "sourcing".to_owned(),
@@ -327,6 +331,7 @@ fn sentence(line: &Line) -> Option<String> {
         Line::Drain(drain) => Some(drain.sentence()),
         Line::Power(power) => Some(power.sentence()),
         Line::Silence(silence) => Some(silence.sentence()),
+        Line::SiteLoss(loss) => Some(loss.sentence()),
         Line::Steady(steady) => Some(steady.sentence()),
         Line::Seeded(seeded) => Some(seeded.sentence()),
         Line::Sourcing(sourcing) => Some(sourcing.sentence()),

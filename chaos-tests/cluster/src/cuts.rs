@@ -95,6 +95,37 @@ pub fn heal_both_ways(cluster: &LocalCluster, node: &str) -> anyhow::Result<()> 
     both_ways("del", cluster, node)
 }
 
+/// What these nodes send to those is lost from now on. Clients and operators still reach all of them.
+pub fn cut_between(cluster: &LocalCluster, from: &[&str], to: &[&str]) -> anyhow::Result<()> {
+    between("add", cluster, from, to)
+}
+
+/// These nodes can connect to those again.
+pub fn heal_between(cluster: &LocalCluster, from: &[&str], to: &[&str]) -> anyhow::Result<()> {
+    between("del", cluster, from, to)
+}
+
+fn between(change: &str, cluster: &LocalCluster, from: &[&str], to: &[&str]) -> anyhow::Result<()> {
+    for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (from, to))) {
+        let users = format!("{0}-{0}", user(cluster.node(from)?.id));
+        let address = format!("{}/32", cluster.node(to)?.peers.ip());
+        ip(&[
+            "rule", change, "pref", "20", "uidrange", &users, "to", &address, "lookup", NOWHERE.1,
+        ])?;
+    }
+    Ok(())
+}
+
+/// A node answers on its admin port alone from now on. Needs [`prepare_both_ways`].
+pub fn cut_all_but_admin(cluster: &LocalCluster, node: &str) -> anyhow::Result<()> {
+    let node = cluster.node(node)?;
+    for listener in [node.peers, node.clients] {
+        let (address, port) = (format!("{}/32", listener.ip()), listener.port().to_string());
+        ip(&["rule", "add", "pref", "20", "to", &address, "dport", &port, "lookup", NOWHERE.1])?;
+    }
+    Ok(())
+}
+
 fn both_ways(change: &str, cluster: &LocalCluster, node: &str) -> anyhow::Result<()> {
     let node = cluster.node(node)?;
     let (address, user) = (format!("{}/32", node.peers.ip()), user(node.id));

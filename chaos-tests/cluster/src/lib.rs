@@ -19,6 +19,7 @@ pub mod cuts;
 pub mod damage;
 pub mod dovecot;
 pub mod prometheus;
+pub mod sites;
 pub mod trial;
 pub mod volume;
 pub mod work;

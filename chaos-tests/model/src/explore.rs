@@ -130,6 +130,8 @@ pub fn check(time: Duration) -> Vec<Explored> {
         explore("mounting", Mounting, Bound::time(time / 20)),
         explore("marks", Marks::default(), Bound::time(time / 10)),
         explore("lease", Lease::default(), Bound::time(time / 4)),
+        explore("takeover", Sites::takeover(true), Bound::time(time / 8)),
+        explore("takeover without a witness", Sites::takeover(false), Bound::time(time / 8)),
     ];
     let used: Duration = small.iter().map(|explored| explored.took).sum();
     let mut all = small.to_vec();
@@ -150,7 +152,13 @@ pub fn hunt(mutant: Mutant, time: Duration) -> Explored {
         Mutant::MarkUnconfirmed | Mutant::MarkByIndex => explore("marks", Marks::default(), bound),
         Mutant::OlderLineageApplied => explore("mounting", Mounting, bound),
         Mutant::StaleStepAccepted => explore("steps", Steps, bound),
-        _ => explore("sites", Sites { faults: 2, commands: 2, time: 8 }, bound),
+        _ if mutant == Mutant::LineageByNumber || Mutant::TAKEOVER.contains(&mutant) => {
+            explore("takeover", Sites { faults: 1, time: 5, ..Sites::takeover(false) }, bound)
+        }
+        Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {
+            explore("takeover", Sites { commands: 1, time: 8, ..Sites::takeover(true) }, bound)
+        }
+        _ => explore("sites", Sites { faults: 2, time: 8, ..Sites::default() }, bound),
     };
     Mutant::plant(None);
     found

@@ -3,7 +3,7 @@
 //! | model | what it explores |
 //! | --- | --- |
 //! | [`lease`] | one holder, one granter, a takeover: clocks that run apart, delays, pauses |
-//! | [`sites`] | two sites of two nodes and a witness: crashes, power losses, cuts, pauses, activations |
+//! | [`sites`] | two sites of two nodes, with a witness or without: crashes, power losses, cuts, pauses, activations |
 //! | [`mounting`] | one database's log while the lineage changes under late proposals |
 //! | [`marks`] | what a copy says of itself while leaders come and go |
 //! | [`steps`] | a long operation whose control leader sleeps, wakes and sends again |

@@ -71,7 +71,7 @@ fn main() -> anyhow::Result<()> {
 
 /// All that an exploration has to find.
 fn hunted() -> impl Iterator<Item = Mutant> {
-    Mutant::PROTOCOL.into_iter().chain(Mutant::MARKS)
+    Mutant::PROTOCOL.into_iter().chain(Mutant::MARKS).chain(Mutant::TAKEOVER)
 }
 
 fn one(mutant: Mutant, time: Duration) -> anyhow::Result<()> {

@@ -1,15 +1,16 @@
-//! Two sites of two nodes and a witness: crashes, power losses, cuts, pauses, activations.
+//! Two sites of two nodes, with a witness or without: crashes, power losses, cuts, pauses, activations.
 //!
 //! Every gate and every granter is the real one. What is abstract: Raft (a commit reaches every node
 //! in contact and needs a majority of the control group's members; an election needs the same, and
 //! a log that is not shorter), the database (whoever has an open gate and a majority of the
 //! database's voters in its own lineage acknowledges at once), and time, which goes in steps of half
-//! a lease. An unfenced activation is atomic: it is explored what may begin it and what follows.
+//! a lease. A takeover goes step by step, and anything may happen between two steps.
 //!
 //! Within a step all messages between nodes in contact are exchanged: lineages first, then an
 //! election where one is due, then questions, answers, requests, grants. Events happen between the
 //! steps, in every order.
 
+mod takeover;
 mod world;
 
 use std::collections::BTreeSet;
@@ -19,8 +20,9 @@ use dac::granter::{self, Fence, Granter};
 use dac::message::{Grant, Holder, Renewal};
 use dac::times::LeaseTimes;
 use dag_types::{
-    ActivationId, Boot, DatabaseId, GrantId, Lineage, LineageChain, LineageKind, LineageStep,
-    Millis, NodeId, RegisteredNode, RegisteredSite, Registry, StoreId,
+    ActivationId, Boot, DatabaseId, Generation, GrantId, Kinship, Lineage, LineageChain,
+    LineageKind, LineageStep, Millis, NodeId, RegisteredNode, RegisteredSite, Registry, Series,
+    StoreId,
 };
 use stateright::{Model, Property};
 
@@ -49,11 +51,22 @@ pub struct Sites {
     pub commands: u8,
     /// Half leases that pass.
     pub time: u8,
+    /// There is a witness. Without one a1, a2 and b1 vote in the control group.
+    pub witness: bool,
+    /// The run begins two lease times after site B was cut off from all others.
+    pub cut: bool,
 }
 
 impl Default for Sites {
     fn default() -> Self {
-        Self { faults: 4, commands: 2, time: 14 }
+        Self { faults: 4, commands: 2, time: 14, witness: true, cut: false }
+    }
+}
+
+impl Sites {
+    /// Where a takeover may begin at once.
+    pub fn takeover(witness: bool) -> Self {
+        Self { faults: 2, commands: 2, time: 10, witness, cut: true }
     }
 }
 
@@ -102,6 +115,14 @@ struct Link {
     chain: LineageChain,
     parent: usize,
     unfenced: bool,
+    /// Links of other branches that it rejects (a mask).
+    rejected: u8,
+    /// The node that made it.
+    maker: usize,
+    /// Those that promised (a mask).
+    participants: u8,
+    /// More than half of its site are known to have it.
+    confirmed: bool,
     /// The site that it left active.
     site: usize,
     /// The control group that wrote it.
@@ -120,10 +141,13 @@ struct Log {
     grants: [Option<GrantId>; DATA],
     /// A fenced activation waits for its fence before the database is re-formed.
     fencing: bool,
+    /// No gate opens before these nodes have the link of a takeover (a mask).
+    awaited: u8,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Group {
+    generation: Generation,
     members: u8,
     term: u64,
     leader: Option<usize>,
@@ -143,7 +167,10 @@ struct Node {
     generation: usize,
     gate: Option<DacGate>,
     paused: bool,
-    forked: bool,
+    /// As it is on the disk.
+    promise: Option<ActivationId>,
+    /// The takeover that it carries out.
+    forming: Option<takeover::Attempt>,
     /// When its gate must be closed at the latest, by what was really granted.
     allowed_until: Millis,
     /// The opening that it was really granted.
@@ -197,6 +224,16 @@ pub enum Broken {
     WithoutGrant,
     /// I5: a gate was open when its node started.
     OpenAtStart,
+    /// A link was completed though a node that promised answered the old control group since.
+    PromiseBroken,
+    /// Two nodes formed a control group, each with the other's promise.
+    TwoFormers,
+    /// Two links give out the same numbers.
+    SameNumbers,
+    /// A control group is led by a node that has the link of a newer one.
+    OldControlLeads,
+    /// A fork, or a minority's link, closed a gate that served.
+    ClosedByFork,
 }
 
 /// What happens next.
@@ -220,9 +257,13 @@ pub enum Event {
     Talk,
     /// `site activate` of the site, by the control group with a majority.
     ActivateFenced(usize),
-    /// `site activate --unfenced` of the site, by all in contact with its first living node.
-    ActivateUnfenced(usize),
-    /// `site start` of the site.
+    /// `site activate --lost` of its own site on a node, which promises first.
+    TakeOver(usize),
+    /// That node asks the next participant for its promise.
+    Promise(usize),
+    /// It completes its link.
+    Complete(usize),
+    /// The site is whole again.
     Start(usize),
 }
 
@@ -256,9 +297,13 @@ impl Model for Sites {
     type Action = Event;
 
     fn init_states(&self) -> Vec<World> {
-        let mut world = World::first();
+        let mut world = World::first(self.witness);
         world.talk();
         assert_eq!(world.open_in(0), SITE[0] | SITE[1], "a whole DAG opens its gates");
+        if self.cut {
+            world.net = Net::AWithWitness;
+            world.time_passes(4);
+        }
         world.settle();
         vec![world]
     }
@@ -276,7 +321,7 @@ impl Model for Sites {
             events.push(Event::Network(Net::Whole));
         }
         events.extend((0..NODES).filter(|n| world.nodes[*n].paused).map(Event::Resumed));
-        let down = ALL & !up;
+        let down = if self.witness { ALL } else { SITE[0] | SITE[1] } & !up;
         events.extend(bits(down).map(|node| Event::Started(1 << node)));
         events.extend(SITE.into_iter().filter(|site| down & site == *site).map(Event::Started));
         let elapsed = (world.now - BEGIN).0 / STEP.0;
@@ -287,10 +332,13 @@ impl Model for Sites {
             events.push(Event::TwoLeases);
         }
         events.push(Event::Talk);
+        for former in (0..DATA).filter(|n| world.runs(*n) && world.nodes[*n].forming.is_some()) {
+            events.extend([Event::Promise(former), Event::Complete(former)]);
+        }
         if world.commands < self.commands && world.links.len() < 6 {
-            for site in 0..2 {
+            for (site, nodes) in SITE.into_iter().enumerate() {
                 events.push(Event::ActivateFenced(site));
-                events.push(Event::ActivateUnfenced(site));
+                events.extend(bits(nodes).map(Event::TakeOver));
                 events.push(Event::Start(site));
             }
         }
@@ -320,10 +368,12 @@ impl Model for Sites {
                 next.commands += 1;
                 next.activate_fenced(site)?;
             }
-            Event::ActivateUnfenced(site) => {
+            Event::TakeOver(former) => {
                 next.commands += 1;
-                next.activate_unfenced(site)?;
+                next.take_over(former)?;
             }
+            Event::Promise(former) => next.ask_promise(former)?,
+            Event::Complete(former) => next.complete(former)?,
             Event::Start(site) => {
                 next.commands += 1;
                 next.start_site(site)?;
@@ -356,6 +406,21 @@ impl Model for Sites {
             always("I5: every gate is closed at its node's start", |_, world| {
                 world.broken != Some(Broken::OpenAtStart)
             }),
+            always("a link is completed only while every promise holds", |_, world| {
+                world.broken != Some(Broken::PromiseBroken)
+            }),
+            always("of nodes that hear each other one forms the control group", |_, world| {
+                world.broken != Some(Broken::TwoFormers)
+            }),
+            always("no number is given out in two lineages", |_, world| {
+                world.broken != Some(Broken::SameNumbers)
+            }),
+            always("who knows of a newer control group leads no older one", |_, world| {
+                world.broken != Some(Broken::OldControlLeads)
+            }),
+            always("neither a fork nor a minority closes a gate that serves", |_, world| {
+                world.broken != Some(Broken::ClosedByFork)
+            }),
             Property::sometimes("a fenced lineage serves", |_, world: &World| {
                 world
                     .links
@@ -370,8 +435,8 @@ impl Model for Sites {
                     .enumerate()
                     .any(|(i, link)| link.unfenced && world.counted & (1 << i) != 0)
             }),
-            Property::sometimes("a fork is noticed", |_, world: &World| {
-                world.nodes.iter().any(|node| node.forked)
+            Property::sometimes("a fork is ended", |_, world: &World| {
+                world.links.iter().any(|link| link.rejected != 0)
             }),
         ]
     }
@@ -394,7 +459,9 @@ pub fn words(event: Event) -> String {
         Event::TwoLeases => "two lease times pass".into(),
         Event::Talk => "messages are exchanged".into(),
         Event::ActivateFenced(site) => format!("site activate {}", SITES[site]),
-        Event::ActivateUnfenced(site) => format!("site activate {} --unfenced", SITES[site]),
-        Event::Start(site) => format!("site start {}", SITES[site]),
+        Event::TakeOver(node) => format!("site activate --lost on {}", NAMES[node]),
+        Event::Promise(node) => format!("{} asks for the next promise", NAMES[node]),
+        Event::Complete(node) => format!("{} completes its link", NAMES[node]),
+        Event::Start(site) => format!("site {} is whole again", SITES[site]),
     }
 }

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dac::LeaseTimes;
 use dag_types::{Millis, NodeId};
 use history::journal::Event;
+use replication::peer::PeerRegistry as _;
 
 use crate::shape::{DATA_NODES, NODES, SITES, WITNESS, site};
 use crate::world::World;
@@ -134,7 +135,7 @@ impl World {
         if (1..=DATA_NODES).any(|id| lately(&gates.last_open, id)) {
             return;
         }
-        let control = self.control();
+        let control = self.nodes[&opened].running().and_then(|node| node.control());
         let is_started =
             |place: u64| control.as_ref().is_none_or(|it| it.is_started(SITES[place as usize]));
         for place in (0..2).filter(|place| is_started(*place)) {
@@ -173,10 +174,15 @@ impl World {
         }
         let node = &self.nodes[&leader];
         let Some((gate, now)) = node.gate().zip(node.boottime()) else { return };
+        // No fence holds against a control group that lives on behind a cut.
+        let control_link =
+            |id: u64| self.nodes[&id].running()?.member().ok()?.peers.chain().control_link();
         let passed = |id: &u64| {
             let fenced = gate.fence_at(now, &[NodeId(*id)]);
             let says = fenced.is_some_and(|fenced| fenced.left == Millis(0));
-            says && is_good(*id) && self.gate_is_open(*id)
+            says && control_link(*id) == control_link(leader)
+                && is_good(*id)
+                && self.gate_is_open(*id)
         };
         let broken: Vec<u64> = (1..=DATA_NODES).filter(passed).collect();
         for id in broken {

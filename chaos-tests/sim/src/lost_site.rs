@@ -1,217 +1,425 @@
 //! A site that is lost, activated over, and comes back: without power, frozen, or cut off in one direction or
-//! both. What both sites had stays, and so does what was written while it was away.
+//! both. In half of the runs the witness goes with it, and so does the control group's majority: then it may serve on
+//! behind the cut, and be activated too. A node that is left may lose its power at any moment.
 //!
 //! | rule | what is broken |
 //! | --- | --- |
-//! | A3 | a mailbox is gone that all copies had, or that was made after the activation |
-//! | A4 | a mailbox is gone that was acknowledged before the time that the plan stated |
+//! | A3 | in the end an acknowledged message is not there, or twice |
+//! | A4 | a message is missing that was acknowledged before the time that the plan stated |
+//! | A5 | a site was taken over without a majority though it was heard, or a fork closed a gate |
 //! | S9 | the other site does not serve, or the lost one does not come back |
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_types::DatabaseId;
-use mailbox::command::CreateMailbox;
+use mailbox::command::{Content, CreateMailbox, Deliver, Parsed, Recipient};
+use mailbox::{Operation, Outcome};
 use tokio::sync::oneshot;
 
 use crate::calls::AdminClient;
+use crate::dice::Dice;
 use crate::heal::is_level;
 use crate::host::EPOCH;
 use crate::network::sides;
 use crate::run::setup;
 use crate::scene::{Missing, calm, play};
 use crate::server::{Reply, Request};
-use crate::shape::{DATA_NODES, NODES, SITES, mailbox_databases, name_of, site};
+use crate::shape::{CLIENTS, DATA_NODES, NODES, SITES, WITNESS, mailbox_databases, name_of, site};
 use crate::stale::ask;
 use crate::work::{address, mailbox_id};
 use crate::world::World;
 
-/// Mailboxes that no schedule makes.
-const BEFORE: u64 = 20;
-const AFTER: u64 = 21;
-/// Those from here on are made until the site is lost, so that some are missing.
-const LATE: u64 = 100;
+/// Mailboxes that no schedule makes: one that both sites have, and one that only the lost site may have.
+const COMMON: u64 = 20;
+const LATE: u64 = 21;
 /// How long the takeover, and how long the way back may take.
 const SERVES_MS: u64 = 120_000;
 const BACK_MS: u64 = 300_000;
-/// How long whoever activates goes on asking.
-const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What was found; empty where everything is there in the end.
-pub fn run(seed: u64) -> Vec<String> {
+/// What a run came to.
+#[derive(Debug, Default)]
+pub struct Played {
+    /// Empty where everything is there in the end.
+    pub findings: Vec<String>,
+    /// What happened, and what its plan stated.
+    pub seen: BTreeSet<&'static str>,
+    /// Acknowledged messages that were missing after the activation.
+    pub missing: usize,
+}
+
+/// Plays the run of a seed.
+pub fn run(seed: u64) -> Played {
     let mut schedule = calm(seed);
     // Every database has copies in both sites.
     schedule.weather.pair = false;
-    play(&schedule, scene)
+    let mut played = Played::default();
+    played.findings = play(&schedule, |world| {
+        let dice = world.dice("lost site");
+        Scene { world, dice, played: &mut played, sent: 0, acknowledged: Vec::new() }.play()
+    });
+    played
 }
 
-fn scene(world: &mut World) -> Result<(), Missing> {
-    let level = |world: &World| mailbox_databases().all(|database| is_level(world, database));
-    if !setup(world) {
-        return Err("the cluster does not come up");
-    }
-    make_mailboxes(world, BEFORE)?;
-    if !world.until(SERVES_MS, level) {
-        return Err("the copies are not level");
-    }
-    let mut dice = world.dice("lost site");
-    let lost = dice.below(2);
-    let nodes: Vec<u64> = (1..=DATA_NODES).filter(|node| site(*node) == lost).collect();
-    let mut late = Vec::new();
-    for number in LATE..LATE + dice.below(60) {
-        make_mailboxes(world, number)?;
-        late.push((number, EPOCH + world.now_ms));
-    }
-    lose(world, &nodes, dice.below(4));
-    let plan = activate(world, SITES[1 - lost as usize], SITES[lost as usize])?;
-    let serves = |world: &World, place: u64| {
-        mailbox_databases().all(|it| world.serving(it).is_some_and(|node| site(node) == place))
-    };
-    let given_up = |world: &World| {
-        world.control().is_some_and(|state| !state.is_started(SITES[lost as usize]))
-    };
-    if !world.until(SERVES_MS, |world| given_up(world) && serves(world, 1 - lost)) {
-        return Err("the other site does not serve");
-    }
-    make_mailboxes(world, AFTER)?;
-    for database in mailbox_databases() {
-        let planned = plan.databases.iter().find(|planned| planned.name == name_of(database));
-        let Some(planned) = planned else { return Err("a plan lacks a database") };
-        let lossless = planned.missing() == api::LossVerdict::Zero;
-        let there = |made: u64| lossless || made < planned.missing_after_ms;
-        for (number, made) in late.iter().filter(|(_, made)| there(*made)) {
-            if !exists(world, database, *number)? {
-                let after = planned.missing_after_ms;
-                world.find(format!(
-                    "A4: mailbox {number} of {database} was made at {made}; missing after {after}"
-                ));
-            }
+/// A site, with the witness or without.
+#[derive(Clone)]
+struct Side {
+    site: &'static str,
+    nodes: Vec<u64>,
+}
+
+impl Side {
+    fn of(place: u64, witness: bool) -> Self {
+        let nodes = (1..=DATA_NODES).filter(|node| site(*node) == place);
+        Self {
+            site: SITES[place as usize],
+            nodes: nodes.chain(witness.then_some(WITNESS)).collect(),
         }
     }
-    if dice.chance(500) {
-        // Gates open again without the lost site.
-        let left: Vec<u64> = (1..=NODES).filter(|node| !nodes.contains(node)).collect();
-        left.iter().for_each(|node| world.stop(*node, true));
-        left.iter().for_each(|node| world.start(*node));
-    }
-    world.network.heal();
-    for node in &nodes {
-        world.nodes.get_mut(node).expect("a node").resume();
-        world.start(*node);
-    }
-    let back = |world: &World| {
-        world.control().is_some_and(|state| {
-            state.sites.iter().all(|site| site.started) && state.running().next().is_none()
-        })
-    };
-    if !world.until(BACK_MS, back) || !world.until(SERVES_MS, level) {
-        return Err("the lost site does not come back");
-    }
-    if !serves(world, 1 - lost) {
-        return Err("a database went back by itself");
-    }
-    for number in [BEFORE, AFTER] {
-        for database in mailbox_databases() {
-            if !exists(world, database, number)? {
-                world.find(format!("A3: mailbox {number} of {database} is gone"));
-            }
-        }
-    }
-    Ok(())
-}
 
-fn exists(world: &mut World, database: DatabaseId, number: u64) -> Result<bool, Missing> {
-    let mailbox = mailbox_id(database, number);
-    let seen = until_answered(world, database, &Request::Read { database, mailbox })?;
-    Ok(matches!(&seen, Reply::Seen(seen, _) if seen.uid_validity != 0))
-}
-
-/// Takes a site away.
-fn lose(world: &mut World, nodes: &[u64], how: u64) {
-    let cuts = sides(&nodes.iter().copied().collect::<BTreeSet<_>>(), 1..=NODES);
-    match how {
-        0 => nodes.iter().for_each(|node| world.stop(*node, true)),
-        1 => nodes.iter().for_each(|node| {
-            world.nodes.get_mut(node).expect("a node").paused_ms = Some(0);
-        }),
-        2 => cuts.into_iter().for_each(|(from, to)| world.network.cut(from, to)),
-        // What the site sends still arrives.
-        _ => {
-            let inwards = cuts.into_iter().filter(|(_, to)| nodes.contains(to));
-            inwards.for_each(|(from, to)| world.network.cut(from, to));
-        }
-    }
-}
-
-/// Makes a site the one that serves, as `dagctl site activate` does: the plan first, until it gives the other
-/// one up. Gives the plan.
-fn activate(
-    world: &mut World,
-    to: &'static str,
-    lost: &'static str,
-) -> Result<api::ActivateSiteResponse, Missing> {
-    let (calls, (done, mut waiting)) = (world.calls.clone(), oneshot::channel());
-    world.spawn_client(async move {
-        let ask = |plan_only: bool, token: String| {
-            let request = api::ActivateSiteRequest {
-                site: to.to_owned(),
-                plan_only,
-                token,
-                request_id: format!("activate-{plan_only}"),
-                ..api::ActivateSiteRequest::default()
-            };
-            let ask = move |mut leader: AdminClient| {
-                let request = request.clone();
-                async move { leader.activate_site(request).await }
-            };
-            let calls = calls.clone();
-            async move { calls.at_leader(PATIENCE, ask).await }
+    fn serving(&self, world: &World, database: DatabaseId) -> Option<u64> {
+        let serves = |node: &u64| {
+            let node = &world.nodes[node];
+            node.paused_ms.is_none() && node.group(database).is_some_and(|it| it.serving().is_ok())
         };
-        loop {
-            if let Ok(plan) = ask(true, String::new()).await
-                && plan.lost == [lost]
-                && plan.checks.iter().all(|check| check.passed)
-                && ask(false, plan.token.clone()).await.is_ok_and(|begun| begun.operation != 0)
-            {
-                let _ = done.send(plan);
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
-    });
-    let mut plan = None;
-    world.until(SERVES_MS, |_| {
-        plan = plan.take().or_else(|| waiting.try_recv().ok());
-        plan.is_some()
-    });
-    plan.ok_or("the activation does not begin")
-}
-
-fn make_mailboxes(world: &mut World, number: u64) -> Result<(), Missing> {
-    for database in mailbox_databases() {
-        let mailbox = mailbox_id(database, number);
-        let operation = CreateMailbox::new(mailbox, vec![address(mailbox)]).into();
-        let request_id = format!("{number} in {database}");
-        let request = Request::Write { database, request_id, operation: Box::new(operation) };
-        until_answered(world, database, &request)?;
+        self.nodes.iter().copied().find(serves)
     }
-    Ok(())
+
+    /// It is the primary site, no activation is under way, and all databases are here.
+    fn serves_all(&self, world: &World) -> bool {
+        let state = world.nodes[&self.nodes[0]].running().and_then(|node| node.control());
+        let is_over = state.is_some_and(|state| {
+            let activates = state.running().any(|it| it.object == active_manager::site::SITES);
+            state.lineage.len() > 1 && state.dag.primary_site == self.site && !activates
+        });
+        is_over && mailbox_databases().all(|database| self.serving(world, database).is_some())
+    }
 }
 
-/// Asks whoever serves, until it says more than where to go.
-fn until_answered(
-    world: &mut World,
+#[derive(Clone)]
+struct Mail {
     database: DatabaseId,
-    request: &Request,
-) -> Result<Reply, Missing> {
-    for _ in 0..10 {
-        world.until(SERVES_MS, |world| world.serving(database).is_some());
-        let leader = world.serving(database).ok_or("nobody serves")?;
-        match ask(world, leader, request.clone()) {
-            None | Some(Reply::Refused(_) | Reply::Unknown(_)) => world.advance(500),
-            Some(answer) => return Ok(answer),
+    mailbox: u64,
+    key: String,
+    /// When it was acknowledged, since 1970.
+    at_ms: u64,
+}
+
+struct Scene<'a> {
+    world: &'a mut World,
+    dice: Dice,
+    played: &'a mut Played,
+    sent: u64,
+    acknowledged: Vec<Mail>,
+}
+
+impl Scene<'_> {
+    fn play(mut self) -> Result<(), Missing> {
+        if !setup(self.world) {
+            return Err("the cluster does not come up");
+        }
+        let (place, with_majority) = (self.dice.below(2), self.happens("no majority", 500));
+        let (lost, left) = (Side::of(place, with_majority), Side::of(1 - place, !with_majority));
+        for side in [&lost, &left] {
+            self.make_mailboxes(side, COMMON);
+        }
+        self.world.advance(self.dice.below(12_000));
+        self.deliver(&left, COMMON);
+        self.deliver(&lost, COMMON);
+        let is_alive = self.lose(&lost, &left);
+        let plan = self.activate(&left, &lost.nodes)?;
+        self.check_statement(&left, &plan)?;
+        self.deliver(&left, COMMON);
+        let is_forked = is_alive && with_majority && self.happens("fork", 600);
+        if is_forked {
+            self.activate(&lost, &left.nodes)?;
+        }
+        self.deliver(&lost, COMMON);
+        if self.happens("restart", 400) {
+            left.nodes.iter().for_each(|node| self.world.stop(*node, true));
+            left.nodes.iter().for_each(|node| self.world.start(*node));
+            self.until_serving(&left)?;
+        }
+        self.world.network.heal();
+        for node in &lost.nodes {
+            self.world.nodes.get_mut(node).expect("a node").resume();
+            self.world.start(*node);
+        }
+        let serving = if is_forked { self.end_fork([lost.clone(), left])? } else { left };
+        if self.happens("killed on the way back", 300) {
+            self.world.advance(self.dice.below(8_000));
+            let node = if serving.site == lost.site { 3 - 2 * place } else { lost.nodes[0] };
+            self.cycle_power(node);
+        }
+        self.check_end(&serving)
+    }
+
+    fn happens(&mut self, what: &'static str, permille: u64) -> bool {
+        let happens = self.dice.chance(permille);
+        if happens {
+            self.played.seen.insert(what);
+        }
+        happens
+    }
+
+    fn cycle_power(&mut self, node: u64) {
+        self.world.stop(node, true);
+        self.world.advance(self.dice.below(3_000));
+        self.world.start(node);
+    }
+
+    /// Takes a site away, mostly after it acknowledged mail alone. Gives whether it still runs.
+    fn lose(&mut self, lost: &Side, left: &Side) -> bool {
+        let cuts = sides(&lost.nodes.iter().copied().collect::<BTreeSet<_>>(), 1..=NODES);
+        let is_cut = self.happens("cut", 800);
+        // What the site sends still arrives.
+        let one_way = is_cut && self.happens("one way", 250);
+        for (from, to) in cuts.into_iter().filter(|_| is_cut) {
+            if !one_way || lost.nodes.contains(&to) {
+                self.world.network.cut(from, to);
+            }
+        }
+        self.deliver(lost, COMMON);
+        self.make_mailboxes(lost, LATE);
+        self.deliver(lost, LATE);
+        let is_heard = one_way && lost.nodes.contains(&WITNESS);
+        if is_heard {
+            self.world.advance(25_000);
+            let mut asking = self.ask(left.nodes[0], request(left, &lost.nodes, None));
+            if self.answer(&mut asking).is_some_and(|plan| is_possible(&plan)) {
+                self.world.find("A5: a site that is heard would be taken over".into());
+            }
+        }
+        if is_cut && !is_heard && self.happens("alive", 600) {
+            return true;
+        }
+        let pauses = self.happens("pause", 400);
+        for node in &lost.nodes {
+            match pauses {
+                true => self.world.nodes.get_mut(node).expect("a node").paused_ms = Some(0),
+                false => self.world.stop(*node, true),
+            }
+        }
+        false
+    }
+
+    // --- The operator ---------------------------------------------------------------------------
+
+    fn ask(&self, node: u64, request: api::ActivateSiteRequest) -> Asking {
+        let mut client = AdminClient::new(self.world.calls.connection(CLIENTS, node));
+        let (mut request, (done, asking)) = (tonic::Request::new(request), oneshot::channel());
+        request.set_timeout(Duration::from_secs(6));
+        self.world.spawn_client(async move {
+            drop(done.send(client.activate_site(request).await.ok().map(|it| it.into_inner())));
+        });
+        asking
+    }
+
+    fn answer(&mut self, asking: &mut Asking) -> Option<api::ActivateSiteResponse> {
+        self.world.until(SERVES_MS, |_| !asking.is_empty());
+        asking.try_recv().ok().flatten()
+    }
+
+    /// As `dagctl site activate` does it, typed on every node of the side at once. Gives the plan.
+    fn activate(
+        &mut self,
+        side: &Side,
+        lost: &[u64],
+    ) -> Result<api::ActivateSiteResponse, Missing> {
+        let epoch = |world: &World| {
+            let nodes = side.nodes.iter().filter_map(|node| world.nodes[node].running());
+            nodes.map(|node| node.lineage().epoch).max()
+        };
+        let (before, end) = (epoch(self.world), self.world.now_ms + SERVES_MS);
+        let (mut kills, mut applied) = (self.happens("killed meanwhile", 400), None);
+        while epoch(self.world) == before && self.world.now_ms < end {
+            let node = *self.dice.pick(&side.nodes);
+            let mut asking = self.ask(node, request(side, lost, None));
+            let plan = self
+                .answer(&mut asking)
+                .filter(|it| is_possible(it) && (it.former_node != 0 || !it.lost.is_empty()));
+            let Some(plan) = plan else {
+                self.world.advance(500);
+                continue;
+            };
+            let apply = |node: &u64| {
+                let request_id = format!("{} on {node}", self.world.now_ms);
+                self.ask(
+                    *node,
+                    api::ActivateSiteRequest { request_id, ..request(side, lost, Some(&plan)) },
+                )
+            };
+            let mut all: Vec<Asking> = side.nodes.iter().map(apply).collect();
+            if std::mem::take(&mut kills) {
+                let (within, node) =
+                    (*self.dice.pick(&[400, 2_000, 8_000]), *self.dice.pick(&side.nodes));
+                self.world.advance(500 + self.dice.below(within));
+                self.cycle_power(node);
+            }
+            let begun = all.iter_mut().filter_map(|asking| self.answer(asking));
+            let begun: BTreeSet<u64> = begun.map(|it| it.operation).filter(|it| *it != 0).collect();
+            if begun.len() > 1 {
+                return Err("one command on several nodes is several activations");
+            }
+            applied = Some(plan);
+        }
+        let plan = applied.ok_or("the activation does not begin")?;
+        self.world.advance(3_000);
+        self.until_serving(side).map(|()| plan)
+    }
+
+    fn until_serving(&mut self, side: &Side) -> Result<(), Missing> {
+        let serves = self.world.until(SERVES_MS, |world| side.serves_all(world));
+        serves.then_some(()).ok_or("the site that was activated does not serve")
+    }
+
+    /// Both sites go on until one is chosen.
+    fn end_fork(&mut self, both: [Side; 2]) -> Result<Side, Missing> {
+        self.world.advance(20_000);
+        if !(1..=DATA_NODES).all(|node| self.world.gate_is_open(node)) {
+            self.world.find("A5: a fork closed a gate".into());
+        }
+        both.iter().for_each(|side| self.deliver(side, COMMON));
+        let chosen = self.dice.pick(&both).clone();
+        self.activate(&chosen, &[]).map(|_| chosen)
+    }
+
+    // --- Mail -----------------------------------------------------------------------------------
+
+    /// None where the side does not serve the database, or does not say what became of it.
+    fn write(
+        &mut self,
+        side: &Side,
+        database: DatabaseId,
+        operation: Operation,
+    ) -> Option<Outcome> {
+        self.sent += 1;
+        let (node, request_id) = (side.serving(self.world, database)?, self.sent.to_string());
+        let request = Request::Write { database, request_id, operation: Box::new(operation) };
+        match ask(self.world, node, request)? {
+            Reply::Written(response, ..) => response.outcome,
+            _ => None,
         }
     }
-    Err("a request is not answered")
+
+    fn make_mailboxes(&mut self, side: &Side, number: u64) {
+        for database in mailbox_databases() {
+            let mailbox = mailbox_id(database, number);
+            self.write(side, database, CreateMailbox::new(mailbox, vec![address(mailbox)]).into());
+        }
+    }
+
+    /// Some mails to each database that the side serves, and some of earlier again.
+    fn deliver(&mut self, side: &Side, mailbox: u64) {
+        for database in mailbox_databases() {
+            for _ in 0..self.dice.between(1, 5) {
+                let again = self.acknowledged.iter().rfind(|it| it.database == database).cloned();
+                let new = Mail { database, mailbox, key: format!("mail-{}", self.sent), at_ms: 0 };
+                let mail = again.filter(|_| self.dice.chance(250)).unwrap_or(new);
+                let body = Bytes::from(format!("Message-ID: {}\n\nx\n", mail.key));
+                let deliver = Deliver {
+                    delivery_id: mail.key.clone(),
+                    recipients: vec![Recipient::new("", mailbox_id(database, mail.mailbox))],
+                    content: Content::new(body.clone(), crc32fast::hash(&body), Parsed::default()),
+                    ..Deliver::default()
+                };
+                let Some(Outcome::Delivered(done)) = self.write(side, database, deliver.into())
+                else {
+                    break;
+                };
+                if mail.at_ms == 0 && done.results[0].stored.is_some() {
+                    self.acknowledged.push(Mail { at_ms: EPOCH + self.world.now_ms, ..mail });
+                }
+            }
+        }
+    }
+
+    /// Each acknowledged mail, and how often the side has it.
+    fn count(&mut self, side: &Side) -> Result<Vec<(Mail, usize)>, Missing> {
+        let mut keys = Vec::new();
+        for (database, number) in mailbox_databases().flat_map(|it| [(it, COMMON), (it, LATE)]) {
+            let request = Request::Read { database, mailbox: mailbox_id(database, number) };
+            let seen = (0..120).find_map(|attempt| {
+                self.world.advance(attempt.min(1) * 500);
+                let node = side.serving(self.world, database)?;
+                let Reply::Seen(seen, _) = ask(self.world, node, request.clone())? else {
+                    return None;
+                };
+                Some(seen)
+            });
+            keys.extend(
+                seen.ok_or("a read is not answered")?.messages.into_iter().map(|it| it.key),
+            );
+        }
+        let count =
+            |mail: &Mail| (mail.clone(), keys.iter().filter(|key| **key == mail.key).count());
+        Ok(self.acknowledged.iter().map(count).collect())
+    }
+
+    fn check_statement(
+        &mut self,
+        side: &Side,
+        plan: &api::ActivateSiteResponse,
+    ) -> Result<(), Missing> {
+        for (Mail { database, key, at_ms, .. }, count) in self.count(side)? {
+            let planned = plan.databases.iter().find(|planned| planned.name == name_of(database));
+            let planned = planned.ok_or("a plan lacks a database")?;
+            let (stated, after) = match (planned.missing(), planned.missing_after_ms) {
+                (api::LossVerdict::Zero, _) => ("NOTHING", u64::MAX),
+                (_, 0) => ("UNKNOWN", 0),
+                (_, after) => ("AFTER", after),
+            };
+            self.played.seen.insert(stated);
+            self.played.missing += usize::from(count == 0);
+            if count == 0 && at_ms < after {
+                self.world
+                    .find(format!("A4: {key} of {at_ms} is missing; stated: {stated} {after}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_end(&mut self, side: &Side) -> Result<(), Missing> {
+        let is_back = |world: &World| {
+            world.control().is_some_and(|state| {
+                let is_calm = state.running().next().is_none() && !state.awaits_merge();
+                state.lineage.len() > 1 && state.sites.iter().all(|site| site.started) && is_calm
+            }) && mailbox_databases().all(|database| is_level(world, database))
+        };
+        if !self.world.until(BACK_MS, is_back) {
+            return Err("the lost site does not come back");
+        }
+        if !self.world.until(5_000, |world| side.serves_all(world)) {
+            return Err("a database went back by itself");
+        }
+        for (Mail { database, key, .. }, count) in self.count(side)? {
+            if count != 1 {
+                self.world.find(format!("A3: {key} of database {database} is there {count} times"));
+            }
+        }
+        Ok(())
+    }
+}
+
+type Asking = oneshot::Receiver<Option<api::ActivateSiteResponse>>;
+
+fn is_possible(plan: &api::ActivateSiteResponse) -> bool {
+    plan.checks.iter().all(|check| check.passed)
+}
+
+/// For a plan, or to carry one out.
+fn request(
+    side: &Side,
+    lost: &[u64],
+    plan: Option<&api::ActivateSiteResponse>,
+) -> api::ActivateSiteRequest {
+    api::ActivateSiteRequest {
+        site: side.site.to_owned(),
+        lost: lost.iter().map(|node| format!("node{node}")).collect(),
+        plan_only: plan.is_none(),
+        token: plan.map(|plan| plan.token.clone()).unwrap_or_default(),
+        ..api::ActivateSiteRequest::default()
+    }
 }

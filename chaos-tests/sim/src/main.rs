@@ -2,6 +2,7 @@
 
 mod search;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -64,6 +65,15 @@ enum Command {
         /// Where failing schedules are stored.
         #[arg(long, default_value = "target/sim")]
         out: PathBuf,
+    },
+    /// Loses a site, activates the other one, and lets the lost one return, once for each seed.
+    Sites {
+        /// The first seed.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// How many seeds.
+        #[arg(long, default_value_t = 1)]
+        count: u64,
     },
     /// Runs a stored schedule.
     Replay {
@@ -148,6 +158,7 @@ fn carry_out(command: Command) -> anyhow::Result<bool> {
             planted(plant.as_deref())?;
             replay(&file, trace, history)
         }
+        Command::Sites { seed, count } => Ok(sites(seed, count)),
         Command::Same { seed, count } => same(seed, count),
         Command::Mutants { only, seeds, jobs, table } => {
             anyhow::ensure!(cfg!(debug_assertions), "faults can be planted only without --release");
@@ -179,6 +190,26 @@ fn planted(name: Option<&str>) -> anyhow::Result<Option<Mutant>> {
     let mutant = name.map(sim::mutants::named).transpose()?;
     Mutant::plant(mutant);
     Ok(mutant)
+}
+
+fn sites(first: u64, count: u64) -> bool {
+    if count == 1 {
+        print_logs();
+    }
+    let (mut seen, mut missing, mut failed) = (BTreeMap::<_, u64>::new(), 0, 0);
+    for seed in first..first + count {
+        let played = sim::lost_site::run(seed);
+        if !played.findings.is_empty() {
+            println!("seed {seed}: {:?}: {}", played.seen, played.findings.join("; "));
+            failed += 1;
+        }
+        played.seen.iter().for_each(|what| *seen.entry(*what).or_default() += 1);
+        missing += played.missing;
+    }
+    println!(
+        "{count} runs, {failed} failed; {missing} messages were missing for a while; {seen:?}"
+    );
+    failed == 0
 }
 
 fn same(seed: u64, count: u64) -> anyhow::Result<bool> {

@@ -222,7 +222,7 @@ pub struct Operations {
     /// The greatest control term that had a step carried out, for each operation.
     terms: BTreeMap<u64, u64>,
     /// When each database moved for balance, by the control log.
-    balanced: BTreeMap<u64, BTreeSet<u64>>,
+    balanced: BTreeMap<(u32, u64), BTreeSet<u64>>,
     /// The control log's state of each node that was looked at.
     seen: BTreeMap<u64, Arc<ControlState>>,
     /// Wishes so far.
@@ -525,7 +525,12 @@ impl World {
     fn note_balance(&mut self, state: &ControlState) {
         for database in mailbox_databases() {
             let at = state.database_policy(database).last_move_ms;
-            let moves = self.operations.balanced.entry(database.0).or_default();
+            // Sites that go on apart balance apart.
+            let moves = self
+                .operations
+                .balanced
+                .entry((state.control_generation().0, database.0))
+                .or_default();
             if at == 0 || !moves.insert(at) {
                 continue;
             }

@@ -230,8 +230,10 @@ fn no_copy_minds_a_copy_of_another_generation() {
 #[test]
 fn a_site_that_was_activated_over_comes_back_and_nothing_is_missing() {
     panics::keep();
-    let seeds = number("SIM_FIRST", 1)..=number("SIM_LOST_SITES", 3);
-    let found = seeds.map(|seed| (seed, sim::lost_site::run(seed)));
-    let found: Vec<_> = found.filter(|(_, found)| !found.is_empty()).collect();
-    assert!(found.is_empty(), "{found:#?}");
+    let played: Vec<_> = (1..=8).map(sim::lost_site::run).collect();
+    assert!(played.iter().all(|run| run.findings.is_empty()), "{played:#?}");
+    assert!(played.iter().any(|run| run.missing > 0), "nothing had to come back");
+    for what in ["NOTHING", "AFTER", "no majority"] {
+        assert!(played.iter().any(|run| run.seen.contains(what)), "{what}");
+    }
 }

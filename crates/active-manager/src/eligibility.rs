@@ -197,6 +197,8 @@ mod tests {
             openings,
             settings: Settings::DEFAULT,
             seeds: Vec::new(),
+            losses: vec![],
+            merges: vec![],
             next_replica: 9,
             next_database: 16,
         };

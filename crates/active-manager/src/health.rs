@@ -49,6 +49,8 @@ pub enum Code {
     CopyStandsStill,
     MailToRestore,
     DatabaseOneCopy,
+    SiteGivenUp,
+    Forked,
 }
 
 impl Code {
@@ -77,12 +79,13 @@ impl Code {
                 | Self::DatabaseOneFromStopping
                 | Self::MailToRestore
                 | Self::DatabaseOneCopy
+                | Self::SiteGivenUp
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 28] = [
+pub const CODES: [(Code, &str, &str); 30] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -142,7 +145,7 @@ pub const CODES: [(Code, &str, &str); 28] = [
     (
         Code::ControlMajorityLost,
         "CONTROL_MAJORITY_LOST",
-        "bring control voters back: until then nothing can be changed",
+        "bring control voters back; where they are lost: `dagctl site activate SITE --plan`",
     ),
     (
         Code::DatabaseMajorityLost,
@@ -184,6 +187,16 @@ pub const CODES: [(Code, &str, &str); 28] = [
         "`dagctl snapshot list`; `dagctl mail restore ADDRESS --from-snapshot ID` for each mailbox; then `dagctl snapshot delete ID --skip snapshot-protected`",
     ),
     (Code::DatabaseOneCopy, "DATABASE_ONE_COPY", "`dagctl copy add DB@NODE` makes one more"),
+    (
+        Code::SiteGivenUp,
+        "SITE_GIVEN_UP",
+        "start its nodes, or replace them: it returns by itself; `dagctl site status` says how far it is",
+    ),
+    (
+        Code::Forked,
+        "FORKED",
+        "choose the site that shall serve, and the other's mail is merged: `dagctl site activate SITE --plan`",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -277,6 +290,15 @@ fn control(state: &ControlState, reports: &Reports, found: &mut Vec<Finding>) {
                        close when their leases end";
         found.push(whole(Code::NoControlLeader, message.into()));
     }
+    for site in state.sites.iter().filter(|site| !site.started) {
+        found.push(whole(Code::SiteGivenUp, format!("site {} was given up", site.name)));
+    }
+    if reports.is_forked() {
+        let apart = reports.nodes.iter().filter(|node| node.apart.is_some());
+        let apart = crate::reform::names(state, &apart.map(|it| it.node).collect::<Vec<_>>());
+        let here = &state.dag.primary_site;
+        found.push(whole(Code::Forked, format!("site {here} goes on apart from {apart}")));
+    }
     let Some(tolerance) = tolerance::of_control(state, reports) else { return };
     match tolerance.can_lose {
         None => found.push(whole(Code::ControlMajorityLost, tolerance.words())),
@@ -295,6 +317,9 @@ fn of_node(
     found: &mut Vec<Finding>,
 ) {
     let mut say = |code, message| found.push(about_node(code, report.node, message));
+    if report.apart.is_some() {
+        return say(Code::LineageDiffers, format!("{name} stands in lineage {}", report.lineage));
+    }
     if !report.reachable {
         let heard = report.last_heard;
         return match witness {

@@ -22,6 +22,7 @@
 //! | [`seed_course`] | what a copy that is built needs next |
 //! | [`mark`] | up to when a copy surely has all that was acknowledged |
 //! | [`site`] | which site serves, which silent ones are given up for it, when they are whole again |
+//! | [`takeover`] | the same without the control group's majority, and after a fork |
 //! | [`snapshot`] | which copy's snapshots are taken by schedule, when, and which go |
 //! | [`balance`] | back to the preferred copies, at most once per block time |
 //! | [`maintenance`] | draining a node, and what was forgotten |
@@ -73,6 +74,7 @@ pub mod seed;
 pub mod seed_course;
 pub mod site;
 pub mod snapshot;
+pub mod takeover;
 #[cfg(test)]
 mod test_state;
 pub mod tolerance;

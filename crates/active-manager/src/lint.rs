@@ -88,7 +88,7 @@ pub const CODES: [(Code, &str, &str); 30] = [
     (
         Code::NoWitness,
         "NO_WITNESS",
-        "no third place decides when a site is lost, and no loss is proven zero without a receipt",
+        "no third place decides when a site is lost: a person has to make sure that it is off",
     ),
     (
         Code::WitnessInDataSite,

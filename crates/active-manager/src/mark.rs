@@ -62,7 +62,7 @@ impl Whole {
     /// A leader said something. `has`: whether an entry is surely in this copy's log.
     pub fn hear(&mut self, mark: Mark, has: impl Fn(LogId) -> bool) {
         // What the end of an earlier leader's log was may never come.
-        if self.next.is_none_or(|next| next.end.term < mark.end.term) {
+        if self.next.is_none_or(|next| next.end.term < mark.end.term) || has(mark.end) {
             self.next = Some(mark);
         }
         if let Some(reached) = self.next.take_if(|next| has(next.end)) {

@@ -355,7 +355,7 @@ fn control_findings(dag: &Dag, voters: &[&Node]) -> Vec<String> {
     if dag.data_sites().len() == 2 && !third_place(dag) {
         findings.push(
             "there is no witness in a third place: no site can be taken over automatically, and \
-             without a stop receipt no loss can be proven to be zero"
+             a person has to make sure that a silent one is off"
                 .into(),
         );
     }

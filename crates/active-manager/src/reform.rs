@@ -229,7 +229,7 @@ pub fn due_by_itself(
 }
 
 /// The latest time before which nothing is missing, by any copy that is left whose word the best one holds.
-fn whole_until(left: &[Survivor], best: &Survivor) -> Option<Millis> {
+pub(crate) fn whole_until(left: &[Survivor], best: &Survivor) -> Option<Millis> {
     let known = left.iter().filter_map(|copy| copy.whole);
     known.filter(|(_, entry)| best.holds(*entry)).map(|(time, _)| time).max()
 }
@@ -263,11 +263,35 @@ pub(crate) fn not_mounted(
         .advice("a database with a majority goes on by itself; `dagctl status` says how")
 }
 
+/// How many voters are left, of how many. While a database moves, its copies know other voters than the record:
+/// the count that is worse off decides.
+fn votes_left(database: &DatabaseRecord, left: &[Survivor]) -> (usize, usize) {
+    let recorded: Vec<ReplicaId> = voters(database).iter().map(|copy| copy.id()).collect();
+    let count = |voters: &[ReplicaId]| {
+        (left.iter().filter(|copy| voters.contains(&copy.replica)).count(), voters.len())
+    };
+    let known = best(left).filter(|best| !best.voters.is_empty()).map(|best| count(&best.voters));
+    known.filter(|(live, all)| 2 * live <= *all).unwrap_or_else(|| count(&recorded))
+}
+
+/// Whether the copies that are left can elect one of them.
+pub fn has_majority(database: &DatabaseRecord, left: &[Survivor]) -> bool {
+    !majority_lost(database, left).passed
+}
+
+/// The copies to go on from: those of sites that were given up only where there is no other.
+pub fn in_started_sites(state: &ControlState, mut left: Vec<Survivor>) -> Vec<Survivor> {
+    let is_started = |copy: &Survivor| state.is_started(state.site_of(copy.node));
+    if left.iter().any(is_started) {
+        left.retain(is_started);
+    }
+    left
+}
+
 fn majority_lost(database: &DatabaseRecord, left: &[Survivor]) -> Check {
-    let voters = voters(database);
-    let live = voters.iter().filter(|copy| is_left(copy, left)).count();
-    let needed = voters.len() / 2 + 1;
-    let value = format!("{live} of {} voters are left", voters.len());
+    let (live, all) = votes_left(database, left);
+    let needed = all / 2 + 1;
+    let value = format!("{live} of {all} voters are left");
     Check::new("majority-lost", live < needed, value, format!("fewer than {needed}"))
         .advice("a database with a majority goes on by itself; `dagctl status` says how")
 }
@@ -390,6 +414,11 @@ fn verdict(
             names(state, &gone)
         );
         return (Verdict::Unknown, reason);
+    }
+    let is_older = database.generation() < state.control_generation();
+    if is_older && gone.iter().any(|node| state.is_outside(*node)) {
+        let gone = names(state, &gone);
+        return (Verdict::Unknown, format!("{gone} may have gone on under the old control group"));
     }
     if left.iter().all(|left| agrees(&left)) && best.is_some() {
         let reason = format!(

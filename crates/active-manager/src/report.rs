@@ -5,7 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::{
-    CopyStatus, DatabaseId, Generation, Lineage, LogId, Millis, NodeId, ReadableVersions, ReplicaId,
+    CopyStatus, DatabaseId, Generation, Kinship, Lineage, LogId, Millis, NodeId, ReadableVersions,
+    ReplicaId,
 };
 
 /// One copy of one database.
@@ -120,6 +121,8 @@ pub struct NodeReport {
     pub gate: GateReport,
     /// The last link that it knows.
     pub lineage: Lineage,
+    /// It answers and follows another control group, so it is not `reachable`: what its lineage is to this one.
+    pub apart: Option<Kinship>,
     /// Its copy of the control group runs.
     pub control_copy_runs: bool,
     /// Its disk has less free space than the reserve.
@@ -169,6 +172,18 @@ impl Reports {
     /// Whether frames are exchanged with a node now.
     pub fn reaches(&self, id: NodeId) -> bool {
         self.node(id).is_some_and(|report| report.reachable)
+    }
+
+    /// Whether nodes go on apart until a person chooses: neither side will follow the other.
+    pub fn is_forked(&self) -> bool {
+        let is_open = |node: &NodeReport| matches!(node.gate, GateReport::Open(_));
+        let serves_here = self.nodes.iter().any(|node| node.reachable && is_open(node));
+        self.nodes.iter().any(|node| match node.apart {
+            Some(Kinship::Forked) => true,
+            Some(Kinship::Older) => is_open(node),
+            Some(Kinship::Newer) => serves_here,
+            Some(Kinship::Same) | None => false,
+        })
     }
 
     /// What was heard of a copy.

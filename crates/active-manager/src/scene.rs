@@ -120,6 +120,7 @@ impl Scene {
                 false => GateReport::Open(Millis(8000)),
             },
             lineage,
+            apart: None,
             control_copy_runs: true,
             disk_low: false,
             clock_skew: Millis(0),

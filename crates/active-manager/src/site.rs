@@ -9,24 +9,27 @@
 //! A silent site is given up by a link of the lineage. Until a gate there is surely closed no database goes on
 //! without it. Where no gate stayed open here since the silent site was heard, the control group's majority
 //! alone does not prove that it does not serve: then a person has to name it.
+//! Without that majority [`crate::takeover`] comes first.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::{DagVersion, DatabaseId, Millis, NodeId};
 
 use crate::check::Check;
-use crate::control::{ControlState, DatabaseRecord, NodeRecord};
+use crate::control::{ControlState, DatabaseRecord, LossRecord, NodeRecord};
 use crate::movement::is_settled;
 use crate::placement;
-use crate::reform::{Reform, Verdict, names, plan_reform, survivors};
-use crate::report::{GateReport, Reports};
+use crate::reform::{Verdict, has_majority, names, plan_reform, survivors, whole_until};
+use crate::report::{GateReport, NodeReport, Reports};
 use crate::seed;
 
 /// What operations about sites are about: one of them at a time.
 pub const SITES: &str = "the sites";
+/// The most mail that may be missing where nobody is asked.
+const FAILOVER_LOSS: Millis = Millis(5_000);
 
 /// What becomes of a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +54,8 @@ pub struct Planned {
     pub name: String,
     /// What becomes of it.
     pub fate: Fate,
+    /// What earlier losses left missing.
+    pub earlier: Vec<LossRecord>,
 }
 
 /// What the activation of a site takes, and what comes of it.
@@ -62,43 +67,32 @@ pub struct Activation {
     pub lost: Vec<String>,
     /// In the order of their numbers, the directory first.
     pub databases: Vec<Planned>,
-    /// Who votes in the control group afterwards.
-    pub voters: Vec<NodeId>,
     /// The site serves everything already, and nothing is given up.
     pub is_so: bool,
     /// Over everything that the plan rests on.
     pub token: String,
 }
 
-/// Plans it. `asked`: how long ago every node was asked; `named`: the sites that a person says are lost.
+/// Plans it. `asked`: how long ago every node was asked; `named`: the nodes that a person says are lost.
 pub fn plan_activation(
     state: &ControlState,
     (reports, asked): (&Reports, Millis),
     site: &str,
-    named: &[String],
+    named: &[NodeId],
 ) -> Activation {
     let lost = silent_sites(state, reports, site);
-    let databases: Vec<Planned> = state
-        .databases
-        .iter()
-        .filter(|database| database.id() != DatabaseId::CONTROL)
-        .map(|database| Planned {
-            database: database.id(),
-            name: database.name.clone(),
-            fate: fate(state, reports, database, site),
-        })
-        .collect();
-    let voters = voters_after(state, site, &lost);
+    let databases = plan_databases(state, |database| fate(state, reports, database, site, true));
     let mut checks = alloc::vec![seed::control_majority(reports)];
     checks.push(site_started(state, site));
     checks.push(site_answers(state, reports, site));
     checks.push(settled(state, (reports, asked), site));
     checks.push(named_are_silent(state, reports, named));
-    if !lost.is_empty() {
-        checks.push(surely_lost(reports, &lost, named));
+    if lost.is_empty() {
+        checks.push(nothing_runs(state));
+    } else {
+        checks.push(surely_lost(state, reports, &lost, named));
         checks.push(newer_program(state, reports));
     }
-    checks.push(nothing_runs(state));
     let at_home = |planned: &Planned| match planned.fate {
         Fate::Serves(node) => {
             let record = state.database(planned.database);
@@ -108,13 +102,20 @@ pub fn plan_activation(
     };
     let is_so = lost.is_empty() && state.dag.primary_site == site && databases.iter().all(at_home);
     let token = token(state, site, &lost, &databases);
-    Activation { checks, lost, databases, voters, is_so, token }
+    Activation { checks, lost, databases, is_so, token }
 }
 
-/// The data nodes of a site.
-fn data_nodes<'a>(state: &'a ControlState, site: &'a str) -> impl Iterator<Item = NodeId> + 'a {
-    let here = move |node: &&NodeRecord| !node.witness && node.site == site;
-    state.nodes.iter().filter(here).map(NodeRecord::id)
+pub(crate) fn plan_databases(
+    state: &ControlState,
+    fate: impl Fn(&DatabaseRecord) -> Fate,
+) -> Vec<Planned> {
+    let planned = |database: &DatabaseRecord| Planned {
+        database: database.id(),
+        name: database.name.clone(),
+        fate: fate(database),
+        earlier: state.open_losses(database.id()),
+    };
+    state.databases.iter().filter(|it| it.id() != DatabaseId::CONTROL).map(planned).collect()
 }
 
 /// A node that was heard a moment ago and does not answer is neither there nor lost.
@@ -135,42 +136,50 @@ fn settled(state: &ControlState, (reports, asked): (&Reports, Millis), site: &st
 fn silent_sites(state: &ControlState, reports: &Reports, site: &str) -> Vec<String> {
     let others = state.sites.iter().filter(|other| other.started && other.name != site);
     let silent = others.filter(|other| {
-        let mut nodes = data_nodes(state, &other.name).peekable();
+        let mut nodes = state.data_nodes(&other.name).peekable();
         nodes.peek().is_some() && nodes.all(|node| !reports.reaches(node))
     });
     silent.map(|other| other.name.clone()).collect()
 }
 
-fn fate(state: &ControlState, reports: &Reports, database: &DatabaseRecord, site: &str) -> Fate {
-    match reports.active(database.id()) {
-        Some(node) if state.site_of(node) == site => Fate::Serves(node),
-        Some(node) => Fate::Moves(node),
-        None => match going_on(state, reports, database, site) {
-            Reform { best: Some(best), verdict, missing_after, .. } => {
-                Fate::GoesOn(best.node, verdict, missing_after)
-            }
-            Reform { best: None, .. } => Fate::Waits,
-        },
-    }
+/// The node where a database serves. A leader whose voters are gone says so itself only after seconds.
+pub fn serving(reports: &Reports, database: &DatabaseRecord) -> Option<NodeId> {
+    let node = reports.active(database.id())?;
+    let voters = &reports.copy(database.id(), node)?.group.voters;
+    let silent = database.replicas.iter().filter(|copy| !reports.reaches(copy.node()));
+    let silent = silent.filter(|copy| voters.contains(&copy.id())).count();
+    (silent == 0 || 2 * silent < voters.len()).then_some(node)
 }
 
-/// How a database would go on from the copies in a site, once the gates of the others are closed.
-pub fn going_on(
+/// `fenced`: the control group's majority is here, so the lost nodes cannot have gone on by themselves.
+pub(crate) fn fate(
     state: &ControlState,
     reports: &Reports,
     database: &DatabaseRecord,
     site: &str,
-) -> Reform {
-    let mut left = survivors(reports, database);
-    left.retain(|copy| state.site_of(copy.node) == site);
-    plan_reform(state, reports, database, &left, Some(Millis(0)))
+    fenced: bool,
+) -> Fate {
+    match serving(reports, database) {
+        Some(node) if state.site_of(node) == site || !fenced => return Fate::Serves(node),
+        Some(node) => return Fate::Moves(node),
+        None => {}
+    }
+    let left = survivors(reports, database);
+    let found = plan_reform(state, reports, database, &left, Some(Millis(0)));
+    match found.best {
+        None => Fate::Waits,
+        Some(best) if !fenced => {
+            Fate::GoesOn(best.node, Verdict::Unknown, whole_until(&left, &best))
+        }
+        Some(best) if has_majority(database, &left) => Fate::GoesOn(best.node, Verdict::Zero, None),
+        Some(best) => Fate::GoesOn(best.node, found.verdict, found.missing_after),
+    }
 }
 
-/// Who votes in the control group once these sites are given up.
-fn voters_after(state: &ControlState, site: &str, lost: &[String]) -> Vec<NodeId> {
+/// Who votes in the control group, of the started sites and without some nodes.
+pub fn control_voters(state: &ControlState, without: &[NodeId]) -> Vec<NodeId> {
     let mut dag = state.electorate();
-    dag.nodes.retain(|node| !lost.contains(&node.site));
-    dag.primary_site = site.to_string();
+    dag.nodes.retain(|node| !without.contains(&node.id));
     placement::control_voters(&dag).voters
 }
 
@@ -182,8 +191,8 @@ fn site_started(state: &ControlState, site: &str) -> Check {
 }
 
 /// Gates open only where half of each started site is heard.
-fn site_answers(state: &ControlState, reports: &Reports, site: &str) -> Check {
-    let nodes: Vec<NodeId> = data_nodes(state, site).collect();
+pub(crate) fn site_answers(state: &ControlState, reports: &Reports, site: &str) -> Check {
+    let nodes: Vec<NodeId> = state.data_nodes(site).collect();
     let silent: Vec<NodeId> =
         nodes.iter().copied().filter(|node| !reports.reaches(*node)).collect();
     let live = nodes.len() - silent.len();
@@ -197,26 +206,28 @@ fn site_answers(state: &ControlState, reports: &Reports, site: &str) -> Check {
 }
 
 /// Nobody is given up who answers.
-fn named_are_silent(state: &ControlState, reports: &Reports, named: &[String]) -> Check {
-    let unknown = named.iter().find(|name| data_nodes(state, name).next().is_none());
-    let heard = named.iter().flat_map(|site| data_nodes(state, site));
-    let heard: Vec<NodeId> = heard.filter(|node| reports.reaches(*node)).collect();
-    let value = match unknown {
-        Some(name) => format!("{name} is no site with data nodes"),
-        None if named.is_empty() => "none is named".into(),
-        None if heard.is_empty() => "no node there answers".into(),
-        None => format!("{} answers", names(state, &heard)),
+pub fn named_are_silent(state: &ControlState, reports: &Reports, named: &[NodeId]) -> Check {
+    let heard: Vec<NodeId> = named.iter().copied().filter(|node| reports.reaches(*node)).collect();
+    let value = match heard.is_empty() {
+        true if named.is_empty() => "none is named".into(),
+        true => "none of them answers".into(),
+        false => format!("{} answers", names(state, &heard)),
     };
-    let passed = unknown.is_none() && heard.is_empty();
-    Check::new("lost-is-silent", passed, value, "sites of which no node answers")
-        .advice("leave `--lost` out: what answers is moved, and loses nothing")
+    Check::new("lost-is-silent", heard.is_empty(), value, "only nodes that do not answer")
+        .advice("switch it off, or leave it out of `--lost`: what answers loses nothing")
 }
 
 /// An open gate was opened when every site was heard, and was kept open since.
-fn surely_lost(reports: &Reports, lost: &[String], named: &[String]) -> Check {
+fn surely_lost(
+    state: &ControlState,
+    reports: &Reports,
+    lost: &[String],
+    named: &[NodeId],
+) -> Check {
     let open = |gate: &GateReport| matches!(gate, GateReport::Open(_));
     let open = reports.nodes.iter().any(|node| node.reachable && open(&node.gate));
-    let said = lost.iter().all(|site| named.contains(site));
+    let said =
+        lost.iter().flat_map(|site| state.data_nodes(site)).all(|node| named.contains(&node));
     let list = lost.join(", ");
     let value = match (open, said) {
         (true, _) => format!("a gate stayed open since {list} was heard"),
@@ -230,7 +241,7 @@ fn surely_lost(reports: &Reports, lost: &[String], named: &[String]) -> Check {
         .advice(advice)
 }
 
-fn newer_program(state: &ControlState, reports: &Reports) -> Check {
+pub(crate) fn newer_program(state: &ControlState, reports: &Reports) -> Check {
     let needed = DagVersion::SITES_CHANGE;
     let older = |node: &&NodeRecord| {
         let known = reports.node(node.id()).filter(|known| known.reachable);
@@ -255,7 +266,12 @@ fn nothing_runs(state: &ControlState) -> Check {
         .advice("`dagctl ops list` shows it; repeat this when it is over")
 }
 
-fn token(state: &ControlState, site: &str, lost: &[String], databases: &[Planned]) -> String {
+pub(crate) fn token(
+    state: &ControlState,
+    site: &str,
+    lost: &[String],
+    databases: &[Planned],
+) -> String {
     let mut hasher = blake3::Hasher::new();
     let lineage = state.last_lineage();
     hasher.update(&lineage.epoch.to_be_bytes()).update(&lineage.activation.0);
@@ -278,16 +294,70 @@ fn token(state: &ControlState, site: &str, lost: &[String], databases: &[Planned
     format!("s1-{}", hex.collect::<String>())
 }
 
+/// A failover of sites that is due by the DAG's settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failover {
+    /// The site that shall serve.
+    pub site: String,
+    /// The witness in a third place that has to agree.
+    pub witness: NodeId,
+    /// The nodes that it must not have heard either.
+    pub silent: Vec<NodeId>,
+    /// Of the plan.
+    pub token: String,
+}
+
+fn third_witness(state: &ControlState) -> Option<NodeId> {
+    let is_third = |node: &&NodeRecord| state.data_nodes(&node.site).next().is_none();
+    state.nodes.iter().find(is_third).map(NodeRecord::id)
+}
+
+/// Two sites alone cannot tell a lost site from a lost line.
+pub fn third_place(state: &ControlState) -> Check {
+    let witness = third_witness(state);
+    let value = names(state, witness.as_slice());
+    Check::new("third-place", witness.is_some(), value, "a witness where no data node stands")
+        .advice("without one a person has to decide: `dagctl site activate SITE --plan`")
+}
+
+/// None where a person has to decide: more than five seconds of mail may be missing, a database has no copy left,
+/// or no gate stayed open.
+pub fn failover(state: &ControlState, reports: &Reports) -> Option<Failover> {
+    let after = Some(Millis(state.settings.site_failover_ms)).filter(|after| after.0 > 0)?;
+    let witness = third_witness(state).filter(|witness| reports.reaches(*witness))?;
+    let mut sites =
+        [&state.dag.primary_site].into_iter().chain(state.sites.iter().map(|it| &it.name));
+    let site =
+        sites.find(|site| state.is_started(site) && site_answers(state, reports, site).passed)?;
+    let lost = silent_sites(state, reports, site);
+    let silent: Vec<NodeId> = lost.iter().flat_map(|site| state.data_nodes(site)).collect();
+    let heard = silent.iter().filter_map(|node| reports.node(*node)).map(|node| node.last_heard);
+    let silence = heard.min().filter(|silence| *silence >= after)?;
+    let contact = Millis(reports.at_ms).saturating_sub(silence);
+    let found = plan_activation(state, (reports, after), site, &[]);
+    let is_small = |planned: &Planned| match planned.fate {
+        Fate::GoesOn(_, Verdict::Unknown, whole) => {
+            whole.is_some_and(|whole| whole + FAILOVER_LOSS >= contact)
+        }
+        Fate::Waits => false,
+        _ => true,
+    };
+    let due = found.checks.iter().all(|check| check.passed) && found.databases.iter().all(is_small);
+    due.then(|| Failover { site: site.clone(), witness, silent, token: found.token })
+}
+
 /// The sites that were given up, of which more than half of the data nodes answer, and every copy on those that
-/// answer is whole.
+/// answer is whole. A database that serves nowhere waits for these very copies, and is not waited for.
 pub fn whole_again(state: &ControlState, reports: &Reports) -> Vec<String> {
     let whole = |site: &str| {
-        let nodes: BTreeSet<NodeId> = data_nodes(state, site).collect();
+        let nodes: BTreeSet<NodeId> = state.data_nodes(site).collect();
         let live: BTreeSet<NodeId> =
             nodes.iter().copied().filter(|node| reports.reaches(*node)).collect();
-        let copies = state.databases.iter().filter(|database| database.id() != DatabaseId::CONTROL);
+        let copies = state.databases.iter().filter(|it| reports.active(it.id()).is_some());
+        let follows =
+            |node: &NodeReport| node.control_copy_runs && node.reads.includes(state.dag.version());
         2 * live.len() > nodes.len()
-            && live.iter().all(|node| reports.node(*node).is_some_and(|it| it.control_copy_runs))
+            && live.iter().all(|node| reports.node(*node).is_some_and(follows))
             && copies.clone().all(|database| {
                 let here = database.replicas.iter().filter(|copy| live.contains(&copy.node()));
                 here.into_iter().all(|copy| {

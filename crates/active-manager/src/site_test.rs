@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, LogId, Millis, NodeId};
 
-use super::{Activation, Fate, plan_activation, whole_again};
+use super::{Activation, Fate, failover, plan_activation, whole_again};
 use crate::control::Order;
 use crate::control::command::{ActivateSite, RaiseVersion};
 use crate::reform::Verdict;
@@ -22,7 +22,7 @@ fn scene() -> Scene {
 }
 
 fn plan(scene: &Scene, site: &str, named: &[&str]) -> Activation {
-    let named: Vec<String> = named.iter().map(ToString::to_string).collect();
+    let named: Vec<NodeId> = named.iter().flat_map(|it| scene.control.data_nodes(it)).collect();
     plan_activation(&scene.control, (&scene.reports, Millis(5)), site, &named)
 }
 
@@ -59,7 +59,6 @@ fn a_silent_site_is_given_up_and_its_databases_go_on() {
     scene.lose(2);
     let found = plan(&scene, "B", &[]);
     assert_eq!((failing(&found), &*found.lost), (vec![], &["A".to_string()][..]));
-    assert_eq!(found.voters, [3, 4, 5].map(NodeId));
     let unknown = |fate: &&Fate| matches!(fate, Fate::GoesOn(_, Verdict::Unknown, _));
     assert!(fates(&found).iter().all(unknown), "{found:?}");
     assert_ne!(found.token, before);
@@ -104,6 +103,7 @@ fn a_site_is_whole_when_every_copy_on_its_living_nodes_is() {
         lost: vec!["A".into()],
         activation: vec![9; 16].into(),
         term: TERM,
+        plan: String::new(),
     }));
     assert_eq!(whole_again(&scene.control, &scene.reports), ["A"]);
     scene.copy("DB1", 1).copy_queue = 1_000_000;
@@ -112,4 +112,44 @@ fn a_site_is_whole_when_every_copy_on_its_living_nodes_is() {
     scene.lose(2);
     assert!(whole_again(&scene.control, &scene.reports).is_empty(), "half of its nodes");
     assert_eq!(scene.database("DB1").id(), DatabaseId(16));
+}
+
+#[test]
+fn a_site_fails_over_by_itself_only_with_a_witness_and_little_missing() {
+    let due = |change: fn(&mut Scene)| {
+        let mut scene = scene();
+        scene.control.settings.site_failover_ms = 30_000;
+        for node in [1, 2] {
+            scene.lose(node);
+            scene.node(node).last_heard = Millis(30_000);
+        }
+        for copy in &mut scene.reports.copies {
+            copy.whole = Some((Millis(scene.now - 35_000), copy.last));
+        }
+        change(&mut scene);
+        failover(&scene.control, &scene.reports).map(|found| found.site)
+    };
+    assert_eq!(due(|_| {}).as_deref(), Some("B"));
+    assert_eq!(due(|scene| scene.control.settings.site_failover_ms = 0), None);
+    assert_eq!(due(|scene| scene.control.settings.site_failover_ms += 1), None);
+    assert_eq!(due(|scene| scene.reports.at_ms += 1), None, "more than five seconds are missing");
+    assert_eq!(due(|scene| scene.control.nodes[4].site = "B".into()), None, "no third place");
+    assert_eq!(due(|scene| scene.reports.copies.iter_mut().for_each(|it| it.whole = None)), None);
+}
+
+#[test]
+fn a_database_on_its_way_home_is_judged_by_the_voters_that_its_copies_know() {
+    let mut scene = scene();
+    let copies = scene.database("DB1").replicas;
+    let in_alpha: Vec<_> = copies.iter().filter(|it| it.voter).map(|it| it.id()).collect();
+    for copy in &mut scene.control.databases[2].replicas {
+        copy.voter = copy.node != 2;
+    }
+    scene.mount("DB1", 3);
+    for node in [1, 2] {
+        scene.lose(node);
+        scene.copy("DB1", node + 2).group.voters = in_alpha.clone();
+    }
+    let found = plan(&scene, "B", &[]);
+    assert!(matches!(found.databases[1].fate, Fate::GoesOn(_, Verdict::Unknown, _)), "{found:?}");
 }

@@ -32,14 +32,8 @@ pub enum Closed {
     /// The node's disk failed.
     #[error("the node's store failed")]
     StoreFailed,
-    /// Two sites were activated apart.
-    #[error(
-        "FORKED: lineage {0} is no continuation of this one; both sides stay closed \
-         until a person chooses a branch"
-    )]
-    Forked(Lineage),
-    /// The node promised to take part in an unfenced activation.
-    #[error("the node takes part in the unfenced activation {0}, which is not complete")]
+    /// The node promised to take part in a takeover.
+    #[error("the node promised to take part in the site activation {0}")]
     Promised(ActivationId),
     /// Open, but not for as long as this attempt may take.
     #[error("the lease ends in {left} and the attempt may take {wanted}; try again")]
@@ -57,7 +51,7 @@ pub enum Closed {
     Deadline,
 }
 
-/// Why a node does not take part in an unfenced activation.
+/// Why a node does not take part in a takeover.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
 pub enum NoPart {
     /// It answered a control leader who would not take part.
@@ -87,9 +81,9 @@ pub enum NoPart {
         needed: Millis,
     },
     /// It takes part in another one.
-    #[error("it promised to take part in activation {0}; abort that one first")]
-    OtherPromise(ActivationId),
-    /// Its lineage is in dispute.
-    #[error("it is FORKED")]
-    Forked,
+    #[error("it promised another node to take part in its activation, for another {left}")]
+    OtherPromise {
+        /// How long that promise still binds.
+        left: Millis,
+    },
 }

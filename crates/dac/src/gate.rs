@@ -6,7 +6,7 @@
 //!   ───► │ Closed │                                │ Open │ ──┘ until = its sending + ttl
 //!  start └────────┘ ◄───────────────────────────── └──────┘
 //!          lease end, newer lineage, site stopped, clock jump,
-//!          store failed, FORKED, promise of an unfenced activation
+//!          store failed, promise to take part in a takeover
 //! ```
 //!
 //! - The lease counts from the sending of the request that the grant answers. Each request has a
@@ -15,13 +15,17 @@
 //! - It asks only after its own applied control log shows this disk and this start registered.
 //! - Time is the node's BOOTTIME clock, which counts while the machine sleeps. A reading of the
 //!   MONOTONIC clock, which does not, beside it shows a sleep, and closes the gate.
+//! - A fork closes nothing: a dead site's disk must not stop a living one. Nor does a link that a minority of its
+//!   site made, as long as a gate of this lineage is open anywhere.
+//! - A promise lasts two lease times, and the node that asked for it has one to complete its link. So a takeover
+//!   that nobody finishes ends by itself.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use dag_types::{
-    ActivationId, Boot, DatabaseId, GrantId, Kinship, Lineage, LineageChain, LineageKind, Millis,
-    Mutant, NodeId, Registry,
+    ActivationId, Boot, DatabaseId, GrantId, Kinship, Lineage, LineageChain, Millis, Mutant,
+    NodeId, Registry,
 };
 
 use crate::closed::{Closed, NoPart};
@@ -58,24 +62,22 @@ pub enum Input {
         node: NodeId,
         /// The last link that it knows.
         lineage: Lineage,
-        /// What it says of its own gate. Shown to people, believed by nobody.
+        /// What it says of its own gate. It opens nothing here.
         open_for: Option<Millis>,
     },
     /// A peer sent its whole chain, all links of it complete.
     Chain(LineageChain),
     /// [`Action::SaveLineage`] is on the disk.
     LineageSaved(Lineage),
-    /// An operator asks this node to take part in an unfenced activation of its site.
+    /// The node that would form the control group anew asks this one to take part.
     TakePart {
         /// Which one.
         activation: ActivationId,
         /// Everybody who would take part, this node among them.
         participants: Vec<NodeId>,
     },
-    /// [`Action::SavePromise`] is on the disk.
-    PromiseSaved(ActivationId),
-    /// The activation was called off, and more than half of the site fsynced that.
-    PromiseVoid(ActivationId),
+    /// This node forms the control group: it promised first, and now all participants have their promise on disk.
+    Complete(LineageChain),
     /// The node's disk failed; the gate stays closed until the node starts again.
     StoreFailed,
 }
@@ -85,8 +87,8 @@ pub enum Input {
 pub enum Action {
     /// Fsync the chain, then say [`Input::LineageSaved`].
     SaveLineage(LineageChain),
-    /// Fsync the promise, then say [`Input::PromiseSaved`].
-    SavePromise(ActivationId),
+    /// Fsync the promise, or that it has ended.
+    SavePromise(Option<ActivationId>),
     /// Refuse to take part; every reason.
     RefusePart(Vec<NoPart>),
     /// Send a request to the control leader.
@@ -130,12 +132,19 @@ struct Word {
     until: Millis,
 }
 
+/// The promise to answer no control leader while a takeover may be completed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Promise {
+    activation: ActivationId,
+    since: Millis,
+}
+
 /// What a node remembers over a start, read from its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Saved {
     /// The newest complete lineage.
     pub chain: LineageChain,
-    /// A promise to take part in an unfenced activation that is neither complete nor void.
+    /// A promise to take part in a takeover that is not complete.
     pub promise: Option<ActivationId>,
 }
 
@@ -147,7 +156,7 @@ pub struct DacGate {
     chain: LineageChain,
     /// A newer chain that is not on the disk yet. Nothing is asked or answered meanwhile.
     saving: Option<LineageChain>,
-    promise: Option<ActivationId>,
+    promise: Option<Promise>,
     state: State,
     openings: u64,
     sent: Vec<Sent>,
@@ -159,7 +168,10 @@ pub struct DacGate {
     /// The applied control log says that this node's site is stopped.
     site_stopped: Option<alloc::string::String>,
     store_failed: bool,
-    forked: Option<Lineage>,
+    /// When a gate of this lineage was last known to be open; at first the start.
+    served: Millis,
+    /// When a minority's link was last heard and not followed.
+    rival: Option<Millis>,
     refused: Option<NotGranted>,
     started_at: Millis,
     now: Millis,
@@ -176,12 +188,13 @@ impl DacGate {
     /// Where the times do not satisfy [`LeaseTimes::problems`].
     pub fn at_boot(now: Millis, holder: Holder, times: LeaseTimes, saved: Saved) -> Self {
         times.assert_sound();
+        let promise = saved.promise.filter(|_| !Mutant::PromiseNotDurable.planted());
         let mut gate = Self {
             holder,
             times,
             chain: saved.chain,
             saving: None,
-            promise: saved.promise,
+            promise: promise.map(|activation| Promise { activation, since: now }),
             state: State::Closed { since: now, why: Closed::NeverOpened },
             openings: 0,
             sent: Vec::new(),
@@ -191,7 +204,8 @@ impl DacGate {
             registered: false,
             site_stopped: None,
             store_failed: false,
-            forked: None,
+            served: now,
+            rival: None,
             refused: None,
             started_at: now,
             now,
@@ -220,17 +234,12 @@ impl DacGate {
             Input::Peer { node, lineage, open_for } => {
                 self.peer(node, lineage, open_for, &mut actions);
             }
-            Input::Chain(chain) => self.adopt(chain, &mut actions),
+            Input::Chain(chain) => self.hear_chain(chain, &mut actions),
             Input::LineageSaved(lineage) => self.lineage_saved(lineage),
             Input::TakePart { activation, participants } => {
                 self.take_part(activation, &participants, &mut actions);
             }
-            Input::PromiseSaved(activation) => self.promise = Some(activation),
-            Input::PromiseVoid(activation) => {
-                if self.promise == Some(activation) {
-                    self.promise = None;
-                }
-            }
+            Input::Complete(chain) => self.complete(chain, &mut actions),
             Input::StoreFailed => {
                 self.store_failed = true;
                 self.close(Closed::StoreFailed, &mut actions);
@@ -338,10 +347,8 @@ impl DacGate {
     pub fn silent_because(&self) -> Option<&'static str> {
         if self.store_failed {
             Some("its store failed: replace the disk and join the node as a new store")
-        } else if self.forked.is_some() {
-            Some("it is FORKED, and stays closed until a person chooses a branch")
         } else if self.promise.is_some() {
-            Some("it takes part in an unfenced activation that is not complete")
+            Some("it takes part in a site activation that is not complete")
         } else if self.saving.is_some() {
             Some("a newer lineage is being written to its disk")
         } else if self.site_stopped.is_some() {
@@ -355,7 +362,7 @@ impl DacGate {
         }
     }
 
-    /// Every reason against taking part in an unfenced activation; empty: it takes part.
+    /// Every reason against taking part in a takeover; empty: it takes part.
     pub fn reasons_against_part(
         &self,
         now: Millis,
@@ -364,11 +371,11 @@ impl DacGate {
     ) -> Vec<NoPart> {
         let mut reasons = Vec::new();
         let needed = self.times.promise();
-        if self.forked.is_some() {
-            reasons.push(NoPart::Forked);
-        }
-        if let Some(other) = self.promise.filter(|other| *other != activation) {
-            reasons.push(NoPart::OtherPromise(other));
+        if let Some(Promise { activation: other, since }) = self.promise
+            && other.maker() != activation.maker()
+            && !Mutant::TwoFormers.planted()
+        {
+            reasons.push(NoPart::OtherPromise { left: (since + needed).saturating_sub(now) });
         }
         let ago = now.saturating_sub(self.started_at);
         if ago < needed {
@@ -402,6 +409,13 @@ impl DacGate {
         self.words.retain(|word| now < word.until);
         let listened = self.times.promise();
         self.heard.retain(|_, at| now.saturating_sub(*at) < listened);
+        self.rival.take_if(|heard| now >= *heard + listened);
+        if self.promise.take_if(|promise| now >= promise.since + listened).is_some() {
+            actions.push(Action::SavePromise(None));
+        }
+        if let State::Open { .. } = self.state {
+            self.served = now;
+        }
         self.sent.retain(|sent| now.saturating_sub(sent.at) < self.times.lease);
     }
 
@@ -532,7 +546,9 @@ impl DacGate {
             }
             return;
         }
-        if self.promise.is_some() || self.saving.is_some() || self.forked.is_some() {
+        // A lineage that does not serve any more does not begin again beside a rival.
+        let yields = self.rival.is_some() && matches!(self.state, State::Closed { .. });
+        if self.promise.is_some() || self.saving.is_some() || yields {
             return;
         }
         let until = self.now + self.times.promise();
@@ -556,6 +572,9 @@ impl DacGate {
         actions: &mut Vec<Action>,
     ) {
         self.heard.insert(node, self.now);
+        if open_for.is_some() && lineage == self.chain.last() {
+            self.served = self.now;
+        }
         if !self.chain.contains(lineage) {
             actions.push(Action::AskChain(node));
         }
@@ -582,41 +601,45 @@ impl DacGate {
         }
     }
 
-    /// A newer complete chain closes the gate now and counts once it is on the disk.
-    fn adopt(&mut self, chain: LineageChain, actions: &mut Vec<Action>) {
-        let newest = self.saving.as_ref().unwrap_or(&self.chain);
-        match newest.kinship(&chain) {
-            Kinship::Same | Kinship::Older => {}
-            Kinship::Forked => self.fork(chain.last(), actions),
-            Kinship::Newer if self.is_disputed_by(&chain) => self.fork(chain.last(), actions),
-            Kinship::Newer => {
-                self.close(Closed::NewerLineage(chain.last()), actions);
-                actions.push(Action::SaveLineage(chain.clone()));
-                self.saving = Some(chain);
-            }
+    fn hear_chain(&mut self, chain: LineageChain, actions: &mut Vec<Action>) {
+        let promised = self.promise.map(|promise| promise.activation);
+        let by_minority = chain.control_link().is_some_and(|link| {
+            let is_news = !self.chain.contains(link) && promised != Some(link.activation);
+            is_news && link.activation.is_by_minority()
+        });
+        let serves = self.now < self.served + self.times.promise();
+        match by_minority && serves && self.chain.kinship(&chain) == Kinship::Newer {
+            true => self.rival = Some(self.now),
+            false => self.adopt(chain, actions),
         }
     }
 
-    /// A person said "that site is down" and this node serves: two sides may have acknowledged.
-    fn is_disputed_by(&self, newer: &LineageChain) -> bool {
-        let known = self.chain.links().len();
-        let open = matches!(self.state, State::Open { .. });
-        let new = newer.links().get(known..).unwrap_or_default();
-        open && new.iter().any(|link| link.kind == LineageKind::ActivateUnfenced)
-            && !new.iter().any(|link| link.kind == LineageKind::Accept)
+    /// A newer complete chain closes the gate now and counts once it is on the disk.
+    fn adopt(&mut self, chain: LineageChain, actions: &mut Vec<Action>) {
+        let newest = self.saving.as_ref().unwrap_or(&self.chain);
+        if newest.kinship(&chain) == Kinship::Newer {
+            self.close(Closed::NewerLineage(chain.last()), actions);
+            actions.push(Action::SaveLineage(chain.clone()));
+            self.saving = Some(chain);
+        }
     }
 
-    fn fork(&mut self, other: Lineage, actions: &mut Vec<Action>) {
-        self.forked = Some(other);
-        self.close(Closed::Forked(other), actions);
+    /// The others promised after this node did, so their promises hold for another lease time at least.
+    fn complete(&mut self, chain: LineageChain, actions: &mut Vec<Action>) {
+        let in_time = |promise: Promise| {
+            promise.activation == chain.last().activation
+                && self.now < promise.since + self.times.lease
+        };
+        if self.promise.is_some_and(in_time) {
+            self.adopt(chain, actions);
+        }
     }
 
     fn lineage_saved(&mut self, lineage: Lineage) {
         let Some(chain) = self.saving.take_if(|chain| chain.last() == lineage) else { return };
         self.chain = chain;
-        // Only a complete activation, or a person's choice, ends what was pending or in dispute.
         self.promise = None;
-        self.forked = None;
+        self.rival = None;
         self.next_send = self.now;
     }
 
@@ -632,8 +655,8 @@ impl DacGate {
         }
         self.close(Closed::Promised(activation), actions);
         // Held from here on: between the asking and the fsync nothing may be answered.
-        self.promise = Some(activation);
-        actions.push(Action::SavePromise(activation));
+        self.promise = Some(Promise { activation, since: self.now });
+        actions.push(Action::SavePromise(Some(activation)));
     }
 }
 

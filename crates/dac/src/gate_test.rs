@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::vec;
 
-use dag_types::{LineageStep, RegisteredNode, RegisteredSite, StoreId};
+use dag_types::{LineageKind, LineageStep, RegisteredNode, RegisteredSite, StoreId};
 
 use super::*;
 use crate::message::QuestionId;
@@ -205,38 +205,54 @@ fn an_older_lineage_changes_nothing() {
 }
 
 #[test]
-fn a_fork_closes_whatever_the_numbers_say() {
+fn a_fork_closes_nothing_until_a_person_chooses_the_other_branch() {
     let mut gate = open();
     let fork = chain(&[7, 8, 9]);
-    let actions = gate.step(at(2000), Input::Chain(fork.clone()));
-    assert_eq!(actions, [Action::Closed(Closed::Forked(fork.last()))]);
-    assert!(gate.silent_because().unwrap().contains("FORKED"));
+    gate.step(at(2000), Input::Chain(fork.clone()));
+    assert!(is_open(&gate, 2000));
+    let chosen = fork.taken_over(ActivationId([3; 16]), &[gate.chain().clone()]);
+    gate.step(at(3000), Input::Chain(chosen.clone()));
+    assert_eq!(gate.closed(at(3000)), Some(Closed::NewerLineage(chosen.last())));
+}
+
+fn taken_over(by_minority: bool) -> LineageChain {
+    chain(&[1]).taken_over(ActivationId::made_by(NodeId(3), &[], by_minority, 7), &[])
 }
 
 #[test]
-fn an_open_gate_that_meets_an_unfenced_child_of_its_lineage_is_forked() {
-    let child = chain_of(&[1, 2], &[LineageKind::ActivateUnfenced]);
-    let mut gate = open();
-    gate.step(at(2000), Input::Chain(child.clone()));
-    assert_eq!(gate.closed(at(2000)), Some(Closed::Forked(child.last())));
-    // A closed one comes back to it.
-    let mut gate = asking();
-    let actions = gate.step(at(2000), Input::Chain(child.clone()));
-    assert_eq!(actions, [Action::SaveLineage(child)]);
+fn an_open_gate_closes_when_it_hears_of_a_takeover() {
+    let (mut gate, newer) = (open(), taken_over(false));
+    let actions = gate.step(at(2000), Input::Chain(newer.clone()));
+    let closed = Action::Closed(Closed::NewerLineage(newer.last()));
+    assert_eq!(actions, [closed, Action::SaveLineage(newer)]);
 }
 
 #[test]
-fn a_persons_choice_ends_the_fork() {
-    let mut gate = open();
-    let lost = gate.chain().last().activation;
-    let other = chain_of(&[1, 2], &[LineageKind::ActivateUnfenced]);
-    gate.step(at(2000), Input::Chain(other.clone()));
-    let lineage = Lineage { epoch: 3, activation: ActivationId([3; 16]) };
-    let link = LineageStep { lineage, kind: LineageKind::Accept, rejected: vec![lost] };
-    let healed = other.extended(link).unwrap();
-    gate.step(at(3000), Input::Chain(healed));
-    gate.step(at(3001), Input::LineageSaved(lineage));
-    assert_eq!(gate.silent_because(), None);
+fn a_minority_is_followed_only_where_no_gate_serves() {
+    let (mut gate, newer) = (open(), taken_over(true));
+    let follows = |gate: &mut DacGate, now| {
+        let actions = gate.step(at(now), Input::Chain(newer.clone()));
+        actions.contains(&Action::SaveLineage(newer.clone()))
+    };
+    assert!(!follows(&mut gate, 2000) && is_open(&gate, 2000));
+    let lineage = gate.chain().last();
+    gate.step(at(20_000), Input::Peer { node: LEADER, lineage, open_for: Some(at(1)) });
+    assert!(!follows(&mut gate, 35_999), "another gate of its lineage serves");
+    let asked = question(&gate, 1);
+    assert_eq!(gate.step(at(35_999), asked), [], "it helps to open no first gate meanwhile");
+    assert!(follows(&mut gate, 36_000));
+}
+
+#[test]
+fn a_former_that_slept_completes_nothing_and_a_second_one_gets_no_promise() {
+    let (mut gate, newer) = (asking(), taken_over(false));
+    let activation = newer.last().activation;
+    gate.step(at(20_000), Input::TakePart { activation, participants: vec![NODE] });
+    let second = ActivationId::made_by(NodeId(4), &[], false, 7);
+    let bound = NoPart::OtherPromise { left: at(15_000) };
+    assert_eq!(gate.reasons_against_part(at(21_000), second, &[NODE]), [bound]);
+    assert_eq!(gate.clone().step(at(28_000), Input::Complete(newer.clone())), []);
+    assert_eq!(gate.step(at(27_999), Input::Complete(newer.clone())), [Action::SaveLineage(newer)]);
 }
 
 #[test]
@@ -339,23 +355,22 @@ fn a_node_that_just_started_has_heard_everybody() {
 }
 
 #[test]
-fn a_promise_closes_the_gate_and_answers_nobody_until_it_is_void_or_complete() {
+fn a_promise_closes_the_gate_and_answers_nobody_for_two_lease_times() {
     let mut gate = open();
     gate.step(at(20_000), Input::Tick);
     let activation = ActivationId([5; 16]);
     let participants = vec![NODE];
     let take = Input::TakePart { activation, participants };
-    assert_eq!(gate.step(at(20_001), take), [Action::SavePromise(activation)]);
-    gate.step(at(20_002), Input::PromiseSaved(activation));
+    assert_eq!(gate.step(at(20_001), take), [Action::SavePromise(Some(activation))]);
     let input = question(&gate, 1);
     assert_eq!(gate.step(at(20_003), input), []);
     let saved = Saved { chain: chain(&[1]), promise: Some(activation) };
     let mut after_a_start = DacGate::at_boot(at(30_000), holder(), TIMES, saved);
     let input = question(&after_a_start, 2);
     assert_eq!(after_a_start.step(at(30_001), input), []);
-    gate.step(at(20_004), Input::PromiseVoid(activation));
+    assert_eq!(gate.step(at(36_001), Input::Tick)[0], Action::SavePromise(None));
     let input = question(&gate, 3);
-    assert!(!gate.step(at(20_005), input).is_empty());
+    assert!(!gate.step(at(36_002), input).is_empty());
 }
 
 #[test]

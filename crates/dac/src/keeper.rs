@@ -82,9 +82,20 @@ pub enum Heard {
     },
     /// [`Action::SaveLineage`] is on the disk.
     LineageSaved(Lineage),
-    /// [`Action::SavePromise`] is on the disk.
-    PromiseSaved(ActivationId),
-    /// The disk did not take one of them.
+    /// Another node spoke on a port that is not the one for messages.
+    Peer {
+        /// Who.
+        node: NodeId,
+        /// The last link that it knows.
+        lineage: Lineage,
+        /// What it says of its own gate.
+        open_for: Option<Millis>,
+    },
+    /// As [`gate::Input::TakePart`].
+    TakePart(ActivationId, Vec<NodeId>),
+    /// As [`gate::Input::Complete`].
+    Complete(LineageChain),
+    /// The disk did not take a lineage or a promise.
     StoreFailed,
 }
 
@@ -93,8 +104,8 @@ pub enum Heard {
 pub enum Action {
     /// Fsync the chain, then say [`Heard::LineageSaved`].
     SaveLineage(LineageChain),
-    /// Fsync the promise, then say [`Heard::PromiseSaved`].
-    SavePromise(ActivationId),
+    /// Fsync the promise, or that it has ended.
+    SavePromise(Option<ActivationId>),
     /// Tell whoever asked why this node does not take part in an activation.
     RefusePart(Vec<NoPart>),
     /// Send a message to another node. It may be lost.
@@ -259,7 +270,13 @@ impl Keeper {
             // Of an earlier term: for nobody.
             Heard::Round { .. } | Heard::Recorded { .. } => {}
             Heard::LineageSaved(lineage) => self.feed(gate::Input::LineageSaved(lineage)),
-            Heard::PromiseSaved(activation) => self.feed(gate::Input::PromiseSaved(activation)),
+            Heard::Peer { node, lineage, open_for } => {
+                self.feed(gate::Input::Peer { node, lineage, open_for });
+            }
+            Heard::TakePart(activation, participants) => {
+                self.feed(gate::Input::TakePart { activation, participants });
+            }
+            Heard::Complete(chain) => self.feed(gate::Input::Complete(chain)),
             Heard::StoreFailed => self.feed(gate::Input::StoreFailed),
         }
     }

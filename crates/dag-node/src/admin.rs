@@ -323,8 +323,17 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::ActivateSiteRequest>,
     ) -> Result<Response<api::ActivateSiteResponse>, Status> {
-        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.activate_site(request.into_inner(), caller, deadline).await)
+        let caller = caller(&request, |request| &request.reason);
+        respond(self.leader.activate_site(request.into_inner(), caller).await)
+    }
+
+    async fn take_part(
+        &self,
+        request: Request<api::TakePartRequest>,
+    ) -> Result<Response<api::TakePartResponse>, Status> {
+        let request = request.into_inner();
+        self.check_dag(&request.dag_id).map_err(|problem| problem.to_status())?;
+        respond(self.node.take_part(&request).await)
     }
 
     async fn raise_dag_version(

@@ -65,18 +65,24 @@ impl Anywhere {
         order: directory::Order,
         deadline: Instant,
     ) -> Result<directory::Outcome, Problem> {
+        self.ask_directory(order, deadline).await?.map_err(|reason| status::directory(&reason))
+    }
+
+    /// The same, where a refusal is an answer.
+    pub async fn ask_directory(
+        &self,
+        order: directory::Order,
+        deadline: Instant,
+    ) -> Result<Result<directory::Outcome, directory::Rejection>, Problem> {
         let database = DatabaseId::DIRECTORY;
         let command = directory::Command { at_ms: self.node.wall().0, order: Some(order) };
         let answer = self.propose(database, command.encode_to_vec().into(), deadline).await?;
         let response = directory::Response::decode(answer.reply).ok();
-        match response.and_then(|response| response.outcome) {
-            Some(directory::Outcome::Rejected(rejected)) => Err(match rejected.reason {
-                Some(reason) => status::directory(&reason),
-                None => unreadable(database),
-            }),
-            Some(outcome) => Ok(outcome),
-            None => Err(unreadable(database)),
-        }
+        let answer = response.and_then(|response| match response.outcome? {
+            directory::Outcome::Rejected(rejected) => rejected.reason.map(Err),
+            outcome => Some(Ok(outcome)),
+        });
+        answer.ok_or_else(|| unreadable(database))
     }
 
     /// Refuses where a node could not read commands and orders that change mailboxes as a whole.

@@ -22,9 +22,9 @@ use dag_api::admin::v1::{AcknowledgedEntry, ListCopiesRequest};
 use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaId, StoreId};
 use futures::{StreamExt, stream};
 use prost::Message as _;
+use replication::peer::PeerRegistry as _;
 use replication::{Group, GroupSpec, Role};
 use seeding::SeedFault;
-use storage::copy_directory::OpenFault;
 use tokio::time::Instant;
 
 use crate::formation::Formation;
@@ -34,6 +34,7 @@ use crate::machine::{View, machine};
 use crate::node::{Member, Node, journal_opening};
 use crate::reports::{INTERVAL, PATIENCE, SEEDING, Word};
 use crate::store::Opened;
+use crate::store::closed::passes;
 use crate::turned_back;
 use plan::{Action, Origin, Place, Running, Situation};
 
@@ -116,7 +117,7 @@ async fn hear(
     node.reports.heard(id, word);
 }
 
-/// Measures the volume, and writes down what other nodes acknowledged.
+/// Measures the volume, and writes down what was acknowledged.
 pub async fn keep_house(node: Arc<Node>) {
     const MEASURE: Duration = Duration::from_millis(500);
     /// Rounds between two writes.
@@ -131,9 +132,11 @@ pub async fn keep_house(node: Arc<Node>) {
         }
         if rounds.is_multiple_of(SAVE) {
             let saving = node.clone();
-            let saved = node.blocking(move || saving.store.acknowledged.save()).await;
+            let saved = node
+                .blocking(move || saving.store.acknowledged.save().and(saving.save_marks()))
+                .await;
             if let Some(Err(error)) = saved {
-                tracing::warn!(%error, "note what other nodes acknowledged");
+                tracing::warn!(%error, "note what was acknowledged");
             }
         }
         rounds = rounds.wrapping_add(1);
@@ -157,13 +160,6 @@ struct CopyPlace {
     from: Option<Origin>,
 }
 
-/// Whether it may be over in a moment.
-fn passes(fault: &SeedFault) -> bool {
-    use OpenFault::{InUse, NoSpace};
-    let folder_in_use = matches!(fault, SeedFault::InUse { .. });
-    folder_in_use || matches!(fault, SeedFault::Copy(InUse { .. } | NoSpace { .. }))
-}
-
 /// Opens a copy on a thread that may wait for the disk; nothing where the runtime is ending.
 async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFault>> {
     let CopyPlace { database, generation, replica, seeded, path, from } = place;
@@ -175,11 +171,14 @@ async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFa
             let made_of = (snapshot, random, node.wall());
             node.store.open_restored(database, made, &path, made_of, &*machine)
         }
-        (Some(Origin::Copy(from)), _) => {
-            let loss = node.held.loss(database, Generation(generation.0 - 1), random);
-            let made = (generation, replica);
-            node.store.open_reformed(database, made, &path, (from, loss), &*machine)
+        (Some(Origin::Copy(before, from)), _) => {
+            let loss = node.held.loss(database, before, random);
+            let (made, own) = ((generation, replica), (replica, node.id()));
+            node.store.open_reformed(database, made, &path, (before, from), |log, state| {
+                replication::reform::level(&*machine, log, state, own, loss)
+            })
         }
+        (Some(Origin::Takeover), _) => node.open_control(generation, replica),
         (None, true) => node.store.open_seeded(database, generation, replica, &path),
         (None, false) => Ok(node.store.open_copy(database, generation, replica)?),
     };
@@ -294,6 +293,7 @@ impl Driver {
             node: self.node.id(),
             store: self.node.store_id(),
             formation: &member.formation,
+            chain: &member.peers.chain(),
             control: control.as_deref(),
             read_in: self.applied.map_or(0, |at| at.term),
             running: &running,
@@ -387,6 +387,9 @@ impl Driver {
         match member.registry.start(spec, opened.copy, machine(database, &self.node.watchers)).await
         {
             Ok(group) => {
+                if database == DatabaseId::CONTROL && generation > Generation::FIRST {
+                    self.begin_control(member, &group).await;
+                }
                 self.node.failed.forget(database);
                 turned_back::check(&self.node, member, database);
                 settle(&self.node, &group);
@@ -394,6 +397,19 @@ impl Driver {
                 self.node.wake.notify_one();
             }
             Err(error) => self.fail(database, generation, replica, &error.to_string()),
+        }
+    }
+
+    /// A copy of a control group that was formed anew has started: it may end where the old one did, or be empty.
+    async fn begin_control(&mut self, member: &Member, group: &Group) {
+        self.applied = None;
+        let is_empty = matches!(ControlState::read(&View(&*group.view())), Ok(None));
+        if is_empty
+            && self.node.control().is_none()
+            && let Some(state) = self.node.control_before(group.spec().generation).await
+        {
+            member.peers.learn(&state, 0);
+            self.node.publish(state);
         }
     }
 
@@ -556,6 +572,7 @@ fn running(member: &Member, node: &Node) -> BTreeMap<DatabaseId, Running> {
             status.database,
             Running {
                 replica: status.replica,
+                generation: status.generation,
                 blank: status.last.is_none() && vote.is_none(),
                 leads: status.role == Role::Leader,
                 term: status.term,

@@ -25,7 +25,7 @@ use active_manager::control::definition::NodeDefinition;
 use active_manager::control::{Definition, FoundingReplica, Timeouts};
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
-use dag_types::{ActivationId, DagId, Lineage, NodeId, ReplicaId, StoreId};
+use dag_types::{ActivationId, DagId, Lineage, LineageChain, NodeId, ReplicaId, StoreId};
 use prost::Message as _;
 use storage::disk::{Disk, read_whole, replace_whole};
 use thiserror::Error;
@@ -57,6 +57,9 @@ pub struct Formation {
     /// What all founders could read; 0: the first version.
     #[prost(uint32, tag = "8")]
     version: u32,
+    /// The lineage that it joined in; empty: the first link alone.
+    #[prost(bytes = "bytes", tag = "9")]
+    links: Bytes,
 }
 
 /// How far a node is.
@@ -145,6 +148,12 @@ impl Formation {
     pub fn lineage(&self) -> Lineage {
         let activation = ActivationId::from_slice(&self.activation).unwrap_or(ActivationId::NIL);
         Lineage { epoch: 1, activation }
+    }
+
+    /// The lineage in which this node became a member.
+    pub fn chain(&self) -> LineageChain {
+        let first = |_| LineageChain::first(self.lineage().activation);
+        dag_format::links::decode(&self.links).unwrap_or_else(first)
     }
 
     /// From what the DAG is created.
@@ -286,6 +295,7 @@ impl Stage {
             joined_as: own.node.0,
             control_replica: asked.control_replica,
             version: 0,
+            links: asked.links.clone(),
         };
         let round = api::FormDagRequest {
             members: asked.members.clone(),

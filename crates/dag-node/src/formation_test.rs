@@ -160,6 +160,7 @@ fn join_request() -> api::JoinDagRequest {
         members: form.members,
         first_activation_id: form.first_activation_id,
         control_replica: 37,
+        links: Default::default(),
     }
 }
 

@@ -23,13 +23,14 @@ pub mod show;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use active_manager::control::Timeouts;
+use dac::closed::NoPart;
 use dac::gate::Saved;
 use dac::granter::Fence;
 use dac::keeper::Heard;
 use dac::message::Holder;
 use dac::{Closed, DacGate, Keeper, LeaseTimes, MountPermit};
 use dag_api::peer::v1 as pb;
-use dag_types::{DatabaseId, GrantId, Millis, NodeId};
+use dag_types::{ActivationId, DatabaseId, GrantId, Millis, NodeId};
 use replication::peer::PeerIdentity;
 use replication::{Leave, LockedGate, ServingGate, gate_wire};
 use tokio::sync::mpsc;
@@ -99,6 +100,11 @@ impl NodeGate {
             Fence::Wait { until } => until.saturating_sub(now).max(Millis(1)),
         };
         Some(Fenced { term: granter.term(), left })
+    }
+
+    /// Why this node would not promise to take part in a takeover now.
+    pub fn objections(&self, activation: ActivationId, answering: &[NodeId]) -> Vec<NoPart> {
+        self.gate().reasons_against_part((self.clock)(), activation, answering)
     }
 
     /// Whether it is open at a moment.
@@ -174,7 +180,7 @@ const UNPOISONED: &str = "no holder of this lock panics";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dag_types::{ActivationId, Boot, LineageChain, StoreId};
+    use dag_types::{Boot, LineageChain, StoreId};
     use std::time::Duration;
 
     const CHAIN: [u8; 16] = [1; 16];

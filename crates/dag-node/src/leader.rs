@@ -29,7 +29,10 @@ mod remove_node;
 mod restore;
 mod seed;
 mod site;
+mod site_failover;
+mod site_return;
 mod switchover;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -105,7 +108,7 @@ struct Duties {
     orphans: BTreeMap<u64, Instant>,
     seeds: seed::Waiting,
     lost: active_manager::reform::LostSince,
-    whole: site::WholeSince,
+    whole: site_return::WholeSince,
     balance: balance::Waiting,
     hooks: hook_events::Cursor,
     under_way: UnderWay,
@@ -140,7 +143,8 @@ impl Duties {
         seed::look(&look, &mut self.seeds);
         reform::look(&look, &mut self.lost);
         raise_version::look(&look);
-        site::look(&look, &mut self.whole);
+        site_failover::look(&look);
+        site_return::look(&look, &mut self.whole);
         balance::look(&look, &mut self.balance).await;
         hook_events::look(&look, &mut self.hooks).await;
     }

@@ -18,6 +18,7 @@
 //! | [`driver`], [`store`], [`turned_back`], [`leave`] | this node's copies, from their opening to their end |
 //! | [`gate`] | whether its databases may serve |
 //! | [`seeds`], [`snapshots`], [`scrub`], [`tidy`] | copies of copies, and what keeps them sound |
+//! | [`marks`], [`merge`] | what the loss of a site takes, and how it comes back |
 //! | [`reports`], [`peer_calls`] | what the others say |
 //! | [`leader`], [`steps`], [`held`] | long operations: who leads them, and who is sent a step |
 //! | [`admin`] | `holdfast.admin.v1.DagAdminService` |
@@ -31,6 +32,7 @@ pub mod anywhere;
 mod audit;
 pub mod calls;
 pub mod compare;
+mod control_copy;
 pub mod deadline;
 pub mod directory;
 pub mod driver;
@@ -45,12 +47,14 @@ pub mod leader;
 pub mod leave;
 pub mod machine;
 pub mod marks;
+pub mod merge;
 pub mod named;
 pub mod node;
 pub mod notes;
 pub mod peer_calls;
 pub mod peers;
 mod reconcile;
+mod register;
 pub mod relocation;
 pub mod reports;
 pub mod scrub;

@@ -7,11 +7,29 @@ use std::time::Duration;
 
 use active_manager::mark::{self, Mark, Questions, Whole, confirmed_ago};
 use dag_api::admin::v1 as api;
-use dag_types::{DatabaseId, LogId, Millis, NodeId};
+use dag_types::{DatabaseId, Generation, LogId, Millis, NodeId};
 use replication::{GroupStatus, Role};
 use storage::log::CopyLog;
 
 use crate::node::{Member, Node};
+use crate::store::Store;
+
+const FILE: &str = "marks";
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct SavedMarks {
+    #[prost(message, repeated, tag = "1")]
+    marks: Vec<api::CopyMark>,
+}
+
+fn read(mark: &api::CopyMark) -> Option<(DatabaseId, Mark)> {
+    let (asked, end) = (Millis(mark.asked_ms), mark.end?.into());
+    Some((DatabaseId(mark.database_id), Mark { asked, end }))
+}
+
+fn written(database: DatabaseId, Mark { asked, end }: Mark) -> api::CopyMark {
+    api::CopyMark { database_id: database.0, asked_ms: asked.0, end: Some(end.into()) }
+}
 
 /// What is known of the copies here, and what others asked.
 #[derive(Debug, Default)]
@@ -21,9 +39,18 @@ pub struct Marks(Mutex<Known>);
 struct Known {
     questions: Questions,
     copies: BTreeMap<DatabaseId, Whole>,
+    /// As on the disk, by the wall clock: what counts after a start, until a leader is heard.
+    saved: BTreeMap<DatabaseId, Mark>,
 }
 
 impl Marks {
+    /// What a node knew before this start. Where that cannot be read, nothing is known.
+    pub fn of(store: &Store) -> Self {
+        let file = store.read_record::<SavedMarks>(FILE).ok().flatten().unwrap_or_default();
+        let saved = file.marks.iter().filter_map(read).collect();
+        Self(Mutex::new(Known { saved, ..Known::default() }))
+    }
+
     fn known(&self) -> MutexGuard<'_, Known> {
         self.0.lock().expect("no panic while it is held")
     }
@@ -34,7 +61,10 @@ fn has(log: &CopyLog) -> impl Fn(LogId) -> bool + Copy + '_ {
     |entry| {
         let index = |at: Option<LogId>| at.map(|at| at.index);
         let (durable, committed) = (index(log.bounds().durable), index(log.committed()));
-        mark::has(entry, log.id_at(entry.index), durable, committed)
+        // Another generation has other entries under the same index.
+        let generation = |id: LogId| Generation::of_term(id.term);
+        log.bounds().last.map(generation) == Some(generation(entry))
+            && mark::has(entry, log.id_at(entry.index), durable, committed)
     }
 }
 
@@ -94,24 +124,15 @@ impl Node {
         let mark = |status: GroupStatus| {
             status.members.iter().find(|member| member.node == asking)?;
             let asked = known.questions.confirmed(asking, confirmed(&status, now)?)?;
-            let end = status.last?;
-            Some(api::CopyMark {
-                database_id: status.database.0,
-                asked_ms: asked.0,
-                end: Some(end.into()),
-            })
+            Some(written(status.database, Mark { asked, end: status.last? }))
         };
         led.filter_map(mark).collect()
     }
 
     /// Takes in what the leaders on another node say to the copies here.
     pub fn hear_marks(&self, marks: &[api::CopyMark]) {
-        for mark in marks {
-            let database = DatabaseId(mark.database_id);
-            let Some((end, copy)) = mark.end.map(LogId::from).zip(self.store.copy(database)) else {
-                continue;
-            };
-            let mark = Mark { asked: Millis(mark.asked_ms), end };
+        for (database, mark) in marks.iter().filter_map(read) {
+            let Some(copy) = self.store.copy(database) else { continue };
             self.marks.known().copies.entry(database).or_default().hear(mark, has(copy.log()));
         }
     }
@@ -122,11 +143,37 @@ impl Node {
         let now = self.boottime();
         let led = confirmed(status, now).zip(status.last);
         let led = led.map(|(asked, end)| Mark { asked, end });
-        let told = self.marks.known().copies.get(&status.database).copied();
-        let told = told.and_then(|whole| whole.known(has(log)));
-        let mark = [led, told].into_iter().flatten().max_by_key(|mark| mark.asked)?;
-        let ago = now.saturating_sub(mark.asked);
+        let mut known = self.marks.known();
+        let saved = known.saved.get(&status.database).copied().filter(|saved| has(log)(saved.end));
+        let whole = known.copies.entry(status.database).or_default();
+        // It still counts when this copy leads no more.
+        led.into_iter().for_each(|led| whole.hear(led, has(log)));
+        let newest = [led, whole.known(has(log))].into_iter().flatten().max_by_key(|it| it.asked);
+        let (end, ago) = match (newest, saved) {
+            (Some(mark), _) => (mark.end, now.saturating_sub(mark.asked)),
+            (None, saved) => {
+                let before_start = self.started_at.saturating_sub(saved?.asked);
+                (saved?.end, before_start + self.running())
+            }
+        };
         let time_ms = self.wall().saturating_sub(ago).0;
-        Some(api::WholeUntil { time_ms, entry: Some(mark.end.into()), ago_ms: ago.0 })
+        Some(api::WholeUntil { time_ms, entry: Some(end.into()), ago_ms: ago.0 })
+    }
+
+    /// Writes down up to when the copies here are whole, where another site could be lost; blocks.
+    pub fn save_marks(&self) -> std::io::Result<()> {
+        let state = self.control().filter(|state| state.sites.len() > 1);
+        let (Some(state), Ok(member)) = (state, self.member()) else { return Ok(()) };
+        let mut marks = self.marks.known().saved.clone();
+        marks.extend(member.registry.status().iter().filter_map(|status| {
+            let whole = self.whole_until(status, self.store.copy(status.database)?.log())?;
+            Some((status.database, Mark { asked: Millis(whole.time_ms), end: whole.entry?.into() }))
+        }));
+        marks.retain(|id, _| *id != DatabaseId::CONTROL && state.database(*id).is_some());
+        if marks.is_empty() {
+            return Ok(());
+        }
+        let marks = marks.into_iter().map(|(database, mark)| written(database, mark)).collect();
+        self.store.write_record(FILE, &SavedMarks { marks })
     }
 }

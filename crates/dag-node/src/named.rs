@@ -1,13 +1,14 @@
 //! Databases and sites by the names that people type.
 
-use active_manager::control::{ControlState, DatabaseRecord};
+use active_manager::control::{ControlState, DatabaseRecord, NodeRecord};
 use active_manager::names::nearest;
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, NodeId};
 
 /// The site with a name, or the names that are near to it.
 pub fn site_named(state: &ControlState, name: &str) -> Result<String, Problem> {
-    if let Some(site) = state.sites.iter().find(|site| site.name == name) {
+    let alike = state.sites.iter().filter(|site| site.name.eq_ignore_ascii_case(name));
+    if let Some(site) = alike.max_by_key(|site| site.name == name) {
         return Ok(site.name.clone());
     }
     let known = state.sites.iter().map(|site| site.name.as_str());
@@ -15,6 +16,25 @@ pub fn site_named(state: &ControlState, name: &str) -> Result<String, Problem> {
     let names: Vec<&str> = if near.is_empty() { known.collect() } else { near };
     let text = format!("there is no site {name}; perhaps {}", names.join(" or "));
     Err(Problem::new(Reason::InvalidRequest, text).check("site"))
+}
+
+/// The nodes that names of sites and of nodes stand for.
+pub fn nodes_named(state: &ControlState, names: &[String]) -> Result<Vec<NodeId>, Problem> {
+    let mut nodes = Vec::new();
+    for name in names.iter().map(|name| name.trim()).filter(|name| !name.is_empty()) {
+        let is_meant = |node: &&NodeRecord| {
+            node.name.eq_ignore_ascii_case(name) || node.site.eq_ignore_ascii_case(name)
+        };
+        let before = nodes.len();
+        nodes.extend(state.nodes.iter().filter(is_meant).map(NodeRecord::id));
+        if nodes.len() == before {
+            let sites = state.sites.iter().map(|site| site.name.as_str());
+            let known: Vec<&str> = sites.chain(state.nodes.iter().map(|it| &*it.name)).collect();
+            let text = format!("there is no site or node {name}; there are {}", known.join(", "));
+            return Err(Problem::new(Reason::InvalidRequest, text).check("lost"));
+        }
+    }
+    Ok(nodes)
 }
 
 /// The database with a name, or the names that are near to it.

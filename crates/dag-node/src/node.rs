@@ -37,6 +37,7 @@ use crate::host::Host;
 use crate::journal::{Acknowledged, CopyOf, Event, Journal, Role};
 use crate::leader::operation::Operations;
 use crate::marks::Marks;
+use crate::merge::Merges;
 use crate::notes::Notes;
 use crate::peers::Peers;
 use crate::reports::PeerReports;
@@ -93,6 +94,10 @@ pub struct Node {
     pub differing: Differing,
     /// Up to when its copies surely have everything that was acknowledged.
     pub marks: Marks,
+    /// How far its old copies are merged.
+    pub merges: Merges,
+    /// Held while it forms the control group anew.
+    pub forming: tokio::sync::Mutex<()>,
     /// Where the logs of the active copies ended, and when.
     pub paces: Mutex<HashMap<DatabaseId, Pace>>,
     /// Snapshots of its copies.
@@ -180,7 +185,9 @@ impl Node {
             failed: Failures::default(),
             scrubs: Scrubs::default(),
             differing: Differing::default(),
-            marks: Marks::default(),
+            marks: Marks::of(&store),
+            merges: Merges::default(),
+            forming: tokio::sync::Mutex::default(),
             seeds: Seeds::default(),
             paces: Mutex::default(),
             snapshots: Snapshots::default(),
@@ -306,8 +313,9 @@ impl Node {
         }
         let root = &self.store.root;
         root.join(formation.dag()).map_err(|fault| fault.to_string())?;
-        if root.lineage().0.epoch < formation.lineage().epoch {
-            let saved = root.save_lineage(formation.lineage(), Bytes::new());
+        let first = formation.chain();
+        if root.lineage().0.epoch < first.last().epoch {
+            let saved = root.save_lineage(first.last(), links::beside(&first));
             saved.map_err(|fault| fault.to_string())?;
         }
         let (lineage, beside) = root.lineage();

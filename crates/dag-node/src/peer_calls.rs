@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use active_manager::report::Reports;
+use dac::keeper::Heard;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::snapshot_service_client::SnapshotServiceClient;
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, NodeId};
+use dag_format::links;
+use dag_types::{DatabaseId, Lineage, Millis, NodeId};
+use replication::peer::PeerRegistry as _;
 
 use crate::host::Connection;
 use crate::node::Node;
@@ -49,7 +52,30 @@ impl Node {
         let dag = self.member().ok()?.formation.dag();
         let dag_id = dag.0.to_vec().into();
         let request = api::ListCopiesRequest { node_id: node.0, dag_id, ..request };
-        tokio::time::timeout(patience, Word::of(self, client.list_copies(request))).await.ok()?
+        let asking = Word::of(self, client.list_copies(request));
+        let mut word = tokio::time::timeout(patience, asking).await.ok()??;
+        self.compare_lineage(node, &mut word);
+        Some(word)
+    }
+
+    /// Tells the gate who answered, in which lineage. The copies of another control group are none of this one's.
+    fn compare_lineage(&self, node: NodeId, word: &mut Word) -> Option<()> {
+        let (member, answer) = (self.member().ok()?, &mut word.answer);
+        let gate = answer.gate.as_ref().filter(|gate| gate.node_id == node.0)?;
+        let lineage = Lineage::try_from(gate.lineage.as_ref()?).ok()?;
+        let open_for = (gate.state() == api::GateState::Open).then_some(Millis(gate.left_ms));
+        member.gate.tell(Heard::Peer { node, lineage, open_for });
+        let chain = member.peers.chain().up_to(lineage).or_else(|| {
+            let theirs = links::chain_of(lineage, &answer.facts.as_ref()?.links).ok()?;
+            member.peers.heard_chain(&theirs);
+            Some(theirs)
+        })?;
+        if member.peers.apart(&chain).is_some() {
+            answer.copies.clear();
+            answer.acknowledged.clear();
+        }
+        word.chain = Some(chain);
+        Some(())
     }
 
     /// The copies on another node, as they are now.

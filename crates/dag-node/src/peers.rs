@@ -15,7 +15,7 @@ use std::time::Duration;
 use active_manager::control::ControlState;
 use dac::keeper::Heard;
 use dag_api::admin::v1::NodeAddresses;
-use dag_types::{Boot, DagId, Lineage, LineageChain, NodeId, StoreId};
+use dag_types::{Boot, DagId, Kinship, Lineage, LineageChain, NodeId, StoreId};
 use replication::peer::{PeerIdentity, PeerRegistry, Refusal};
 use tokio::time::Instant;
 
@@ -185,6 +185,22 @@ impl Peers {
         known.members.iter().map(corrected).collect()
     }
 
+    /// A member spoke, on whichever port: it is not silent.
+    pub fn heard(&self, node: NodeId) {
+        let is_member = self.known.read().expect(UNPOISONED).members.contains_key(&node);
+        if let Some(gate) = self.gate.get().filter(|_| is_member) {
+            gate.tell(Heard::Peer { node, lineage: self.lineage(), open_for: None });
+        }
+    }
+
+    /// What a chain is to this node's, where it stands for another control group.
+    pub fn apart(&self, theirs: &LineageChain) -> Option<Kinship> {
+        let own = &self.known.read().expect(UNPOISONED).chain;
+        let kinship = own.kinship(theirs);
+        (own.control_link() != theirs.control_link() || kinship == Kinship::Forked)
+            .then_some(kinship)
+    }
+
     /// The newest lineage.
     pub fn lineage(&self) -> Lineage {
         self.known.read().expect(UNPOISONED).local.lineage
@@ -222,7 +238,9 @@ impl PeerRegistry for Peers {
     }
 
     fn admit(&self, peer: &PeerIdentity) -> Result<(), Refusal> {
-        self.known.write().expect(UNPOISONED).admit(peer)
+        self.known.write().expect(UNPOISONED).admit(peer)?;
+        self.heard(peer.node);
+        Ok(())
     }
 }
 

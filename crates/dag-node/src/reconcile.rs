@@ -10,8 +10,9 @@
 //! | lives here | lacks an address | it gets it |
 //! | lives here | deleted | brought back |
 //! | deleted, unknown, or lives elsewhere | lives here | deleted, for as long as retention keeps it |
+//! | unknown, and the directory went on from an older state | lives here | entered there |
 //!
-//! What is under way differs for a moment as well, so the last two are done only where they are seen twice. And
+//! What is under way differs for a moment as well, so deletions and their reversal are done only where they are seen twice. And
 //! nothing is deleted where the directory itself went on from an older state: it may not know who lives here.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use std::time::Duration;
 use active_manager::control::{ControlState, DatabaseRecord};
 use active_manager::directory::{self, MailboxRecord, moves};
 use dag_api::{Problem, Reason};
-use dag_types::{DatabaseId, Generation, MailboxId};
+use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
 use mailbox::command::{ChangeAddresses, CreateMailbox, DeleteMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome, query};
 use replication::Group;
@@ -46,6 +47,7 @@ const PAGE: usize = 1_000;
 enum Difference {
     Missing { addresses: Vec<String> },
     Addresses { add: Vec<String> },
+    Unlisted { addresses: Vec<String> },
     Deleted,
     Stranger,
 }
@@ -75,17 +77,18 @@ enum Course {
 /// Compares the databases that are mounted here, until the node is stopped.
 pub async fn run(node: Arc<Node>) {
     let anywhere = Anywhere::new(node.clone());
-    let mut known: BTreeMap<(DatabaseId, Generation), Course> = BTreeMap::new();
+    let mut known: BTreeMap<(DatabaseId, Generation, Generation), Course> = BTreeMap::new();
     while !node.stopping.is_cancelled() {
         if !node.pause(LOOK).await {
             return;
         }
         let Some(control) = node.control() else { continue };
+        let directory = directory_generation(&control);
         let anew = |record: &&DatabaseRecord| {
-            record.is_mailbox_database() && record.generation() > Generation::FIRST
+            record.is_mailbox_database() && record.generation().max(directory) > Generation::FIRST
         };
         for record in control.databases.iter().filter(anew) {
-            let which = (record.id(), record.generation());
+            let which = (record.id(), record.generation(), directory);
             let Some(group) = serving(&node, record.id()) else {
                 // Whoever mounts it next compares it anew.
                 known.remove(&which);
@@ -117,10 +120,13 @@ fn serving(node: &Node, database: DatabaseId) -> Option<Group> {
     node.group(database).ok().filter(|group| group.serving().is_ok())
 }
 
+fn directory_generation(control: &ControlState) -> Generation {
+    control.database(DatabaseId::DIRECTORY).map_or(Generation::FIRST, DatabaseRecord::generation)
+}
+
 /// Whether the directory is surely younger than the database.
 fn deletes(control: &ControlState, record: &DatabaseRecord) -> bool {
-    let directory = control.database(DatabaseId::DIRECTORY);
-    let is_whole = directory.is_some_and(|known| known.generation() == Generation::FIRST);
+    let is_whole = directory_generation(control) == Generation::FIRST;
     is_whole && record.replicas.iter().any(|copy| !copy.from_snapshot.is_empty())
 }
 
@@ -136,6 +142,10 @@ async fn compare(
     // What the database has is read first: what comes to it later the directory knows before.
     anywhere.level_directory(Instant::now() + STEP).await?;
     let directory = node.group(DatabaseId::DIRECTORY)?.view();
+    let may_lack = node.control().is_some_and(|state| {
+        directory_generation(&state) > Generation::FIRST
+            && state.dag.version() >= DagVersion::SITES_CHANGE
+    });
     let found = node.blocking(move || {
         let view = View(&*view);
         let here = all_here(&view).map_err(|fault| status::fault(&fault, database))?;
@@ -145,7 +155,9 @@ async fn compare(
         let records = directory::query::all(&View(&*directory)).map_err(unreadable)?;
         let moving = moves::all(&View(&*directory)).map_err(unreadable)?;
         let moving = moving.iter().filter_map(|moving| MailboxId::from_slice(&moving.mailbox));
-        Ok(differences(database, &here, &records, &moving.collect()))
+        let mut found = differences(database, &here, &records, &moving.collect());
+        found.extend(unlisted(&here, &records).filter(|_| may_lack));
+        Ok(found)
     });
     let found: Result<Differences, Problem> = found.await.ok_or_else(|| {
         Problem::new(Reason::Internal, "the comparison of mailboxes ended without an answer")
@@ -215,6 +227,17 @@ fn differences(
     found
 }
 
+/// Mailboxes that live here, and whose making the directory has not seen to its end.
+fn unlisted<'a>(
+    here: &'a BTreeMap<MailboxId, Here>,
+    records: &[MailboxRecord],
+) -> impl Iterator<Item = (MailboxId, Difference)> + use<'a> {
+    let confirmed = records.iter().filter(|record| record.confirmed);
+    let listed: BTreeSet<MailboxId> = confirmed.map(MailboxRecord::id).collect();
+    let others = here.iter().filter(move |(id, mailbox)| !mailbox.deleted && !listed.contains(id));
+    others.map(|(id, mailbox)| (*id, Difference::Unlisted { addresses: mailbox.addresses.clone() }))
+}
+
 async fn mend(
     anywhere: &Anywhere,
     database: DatabaseId,
@@ -225,6 +248,10 @@ async fn mend(
         Difference::Missing { addresses } => CreateMailbox::new(mailbox, addresses.clone()).into(),
         Difference::Addresses { add } => {
             ChangeAddresses::new(mailbox, add.clone(), Vec::new()).into()
+        }
+        Difference::Unlisted { addresses } => {
+            let by = Instant::now() + STEP;
+            return anywhere.register(mailbox, addresses, &[database], by).await.map(drop);
         }
         Difference::Deleted => UndeleteMailbox::new(mailbox).into(),
         Difference::Stranger => DeleteMailbox::new(mailbox).into(),

@@ -9,6 +9,7 @@
 //! | [`cluster`] | how everything stands, for decisions |
 //! | [`copies`], [`seeds`], `queues` | each copy, for people |
 //! | [`gates`] | each node's gate |
+//! | [`sites`] | each site, what is missing and what came back |
 //! | [`show`] | a whole status |
 
 pub mod cluster;
@@ -17,13 +18,16 @@ pub mod gates;
 mod queues;
 pub mod seeds;
 pub mod show;
+pub mod sites;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use active_manager::control::command::EndMerge;
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse};
-use dag_types::{DagVersion, DatabaseId, Millis, NodeId, ReadableVersions};
+use dag_types::{DagVersion, DatabaseId, LineageChain, Millis, NodeId, ReadableVersions};
+use prost::Message as _;
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -54,6 +58,10 @@ pub struct Report {
     pub gate: Option<GateStatus>,
     /// Itself; none where its version does not tell.
     pub facts: Option<Facts>,
+    /// Its lineage.
+    pub chain: Option<LineageChain>,
+    /// It has merged its old copies, and waits for that to be noted.
+    pub merged: Option<EndMerge>,
 }
 
 /// What a node said of itself.
@@ -86,6 +94,8 @@ pub struct Word {
     pub asked: Millis,
     /// By this node's wall clock.
     pub heard: Millis,
+    /// Its lineage.
+    pub chain: Option<LineageChain>,
 }
 
 impl Word {
@@ -96,7 +106,7 @@ impl Word {
     ) -> Option<Self> {
         let asked = node.wall();
         let answer = call.await.ok()?.into_inner();
-        Some(Self { answer, asked, heard: node.wall() })
+        Some(Self { answer, asked, heard: node.wall(), chain: None })
     }
 
     fn facts(&self) -> Option<Facts> {
@@ -140,10 +150,13 @@ impl PeerReports {
     /// Keeps a node's word.
     pub fn heard(&self, node: NodeId, word: Word) {
         let facts = word.facts();
+        let merged = word.answer.facts.as_ref().map(|facts| facts.merged.clone());
+        let merged = merged.and_then(|order| EndMerge::decode(order).ok());
+        let merged = merged.filter(|order| order.node == node.0);
         let ListCopiesResponse { mut copies, gate, .. } = word.answer;
         copies.retain(|copy| copy.node_id == node.0);
         let gate = gate.filter(|gate| gate.node_id == node.0);
-        let report = Report { at: Instant::now(), copies, gate, facts };
+        let report = Report { at: Instant::now(), copies, gate, facts, chain: word.chain, merged };
         self.by_node.lock().expect(UNPOISONED).insert(node, Arc::new(report));
     }
 

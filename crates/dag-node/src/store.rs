@@ -7,10 +7,13 @@
 //!  <root>/paths                other folders of databases (paths.rs)
 //!  <root>/addresses            where the nodes are now (addresses.rs)
 //!  <root>/acknowledged         what copies of other nodes acknowledged (turned_back.rs)
+//!  <root>/marks                up to when the copies here have everything (marks.rs)
+//!  <root>/takeover             what this node forms a control group of (control_copy.rs)
 //! ```
 //! Everything here blocks and is called from blocking threads, but for [`close`].
 
 mod close;
+pub mod closed;
 pub mod paths;
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,19 +22,18 @@ use std::sync::{Arc, Mutex};
 
 use dag_api::admin::v1::NodeAddresses;
 use dag_types::{DatabaseId, Generation, Millis, NodeId, ReplicaId, StoreId};
-use replication::reform::Loss;
-use replication::{Machine, OpenCopy};
+use replication::{Machine, MachineFault, OpenCopy};
 use seeding::install::{self, InstallOrder};
 use seeding::reform::{self, ReformOrder, RestoreOrder};
 use seeding::snapshot::SnapshotId;
 use seeding::{SeedFault, target};
 use storage::copy_directory::{CopyDirectory, CopyPlace, CopyStart, OpenFault};
-use storage::disk::Disk;
+use storage::disk::{Disk, read_whole, replace_whole};
 use storage::durations::Durations;
 use storage::flusher::{Attached, Flusher, Pressure};
 use storage::identity::{CopyIdentity, NodeRoot, RootFault};
-use storage::log::EntryCache;
-use storage::state::StateEngine;
+use storage::log::{CopyLog, EntryCache};
+use storage::state::{Position, StateEngine, StateStore};
 use storage::volume::Volume;
 use thiserror::Error;
 
@@ -82,6 +84,8 @@ pub struct Store {
     pub acknowledged: Acknowledged,
     /// Where the nodes are now.
     pub addresses: Arc<Addresses>,
+    /// Held while a closed copy is read: it has one owner at a time.
+    closed_turn: tokio::sync::Mutex<()>,
     copies: Mutex<HashMap<DatabaseId, Held>>,
 }
 
@@ -134,6 +138,7 @@ impl Store {
             paths,
             acknowledged,
             addresses: Arc::new(addresses),
+            closed_turn: tokio::sync::Mutex::default(),
             copies: Mutex::default(),
         })
     }
@@ -183,25 +188,23 @@ impl Store {
     }
 
     /// Opens the first copy of a new generation of its group, or makes it of the copy that this node
-    /// had in the generation before, which nobody has open and which stays as it is. `loss`: what the new
-    /// one may lack.
+    /// had in the generation before, which nobody has open and which stays as it is. `level` makes the
+    /// old state the new one.
     pub fn open_reformed(
         &self,
         database: DatabaseId,
         (generation, replica): (Generation, ReplicaId),
         path: &str,
-        (from, loss): (ReplicaId, Option<Loss>),
-        machine: &dyn Machine,
+        from: (Generation, ReplicaId),
+        level: impl FnOnce(&CopyLog, &dyn StateStore) -> Result<Position, MachineFault>,
     ) -> Result<Opened, SeedFault> {
         let place = self.place(database, path);
         let new = self.root.copy_identity(database, generation, replica);
-        let old = self.root.copy_identity(database, Generation(generation.0 - 1), from);
+        let old = self.root.copy_identity(database, from.0, from.1);
         let installed = self.is_installed(&place, &new)?;
         let order = ReformOrder { place, old, new };
-        let own = self.root.identity().node;
         let directory = reform::reform(&order, &*self.engine, |log, state| {
-            let levelled = replication::reform::level(machine, log, state, (replica, own), loss);
-            levelled.map_err(|fault| fault.to_string())
+            level(log, state).map_err(|fault| fault.to_string())
         })?;
         Ok(self.keep(directory, (!installed).then_some("reform")))
     }
@@ -235,6 +238,26 @@ impl Store {
             return Err(OpenFault::Missing { folder }.into());
         }
         Ok(installed)
+    }
+
+    /// Reads a file of the root that [`Self::write_record`] wrote, if there is one.
+    pub fn read_record<M: prost::Message + Default>(
+        &self,
+        name: &str,
+    ) -> std::io::Result<Option<M>> {
+        let path = self.root.folder().join(name);
+        if !self.disk.exists(&path)? {
+            return Ok(None);
+        }
+        let framed = read_whole(&*self.disk, &path)?.into();
+        let payload = dag_format::value::payload(name.as_bytes(), &framed);
+        M::decode(payload.map_err(std::io::Error::other)?).map(Some).map_err(std::io::Error::other)
+    }
+
+    /// Replaces a file of the root, with a checksum. Durable on return.
+    pub fn write_record(&self, name: &str, record: &impl prost::Message) -> std::io::Result<()> {
+        let framed = dag_format::value::frame(name.as_bytes(), &record.encode_to_vec());
+        replace_whole(&*self.disk, &self.root.folder().join(name), &framed)
     }
 
     /// What this node says of where it is.

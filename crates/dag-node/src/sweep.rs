@@ -42,7 +42,8 @@ async fn sweep(node: &Node, group: &Group) {
         if !is_due(group, now) {
             return;
         }
-        let sweep = Sweep { before_ms: now, limit: SWEEP_ROWS.max as u32 };
+        let keeps_delivery_ids = node.control().is_some_and(|state| state.awaits_merge());
+        let sweep = Sweep { before_ms: now, limit: SWEEP_ROWS.max as u32, keeps_delivery_ids };
         let command = Command::new("", node.wall(), sweep.into()).encode_to_bytes();
         let swept = group.propose(command, Instant::now() + STEP).await;
         let outcome = swept.ok().and_then(|swept| Response::decode_from(swept.reply).ok());

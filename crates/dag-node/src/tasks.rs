@@ -9,8 +9,8 @@ use crate::failovers::Failover;
 use crate::node::Node;
 use crate::snapshots::SnapshotEvent;
 use crate::{
-    compare, driver, gate, leader, marks, notes, reconcile, relocation, scrub, seeds, snapshots,
-    sweep, tidy,
+    compare, driver, gate, leader, marks, merge, notes, reconcile, relocation, scrub, seeds,
+    snapshots, sweep, tidy,
 };
 
 /// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
@@ -40,6 +40,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(seeds::keep_house(here()));
     node.spawn(notes::tell::<SnapshotEvent>(here()));
     node.spawn(notes::tell::<Failover>(here()));
+    node.spawn_blocking(merge::run(here()));
     node.spawn_blocking(scrub::run(here()));
     node.spawn_blocking(snapshots::keeper::run(here()));
     node.spawn_blocking(tidy::run(here()));

@@ -97,15 +97,14 @@ pub async fn send_anew(
 ) {
     let control = DatabaseId::CONTROL.0;
     let Some(known) = before.iter().find(|known| known.database_id == control) else { return };
-    let turned_back = |copy: &&api::DatabaseCopy| {
-        let same = copy.database_id == control && copy.replica_id == known.replica_id;
-        same && copy.last_log_index > 0 && copy.last_log_index < known.index
-    };
-    if let Some(copy) = copies.iter().find(turned_back)
-        && let Some(group) = member.registry.get(DatabaseId::CONTROL)
-        && group.role().0 == Role::Leader
-    {
-        group.allow_revert(ReplicaId(copy.replica_id)).await;
+    let Some(copy) = copies.iter().find(|copy| copy.database_id == control) else { return };
+    let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
+    let is_shorter =
+        copy.replica_id == known.replica_id && (1..known.index).contains(&copy.last_log_index);
+    // A disk of before a takeover has an empty copy of this group, and still tells of the old one.
+    let is_older = copy.generation < group.spec().generation.0;
+    if (is_shorter || is_older) && group.role().0 == Role::Leader {
+        group.allow_revert(ReplicaId(known.replica_id)).await;
     }
 }
 

@@ -16,6 +16,16 @@ groups:
           description: "{{ $value }} databases are mounted nowhere or lost most of their copies. `dagctl status` names them."
           runbook: docs/runbooks/database-reformed.md
 
+      - alert: HoldfastSitesForked
+        expr: max(holdfast_health{code="FORKED"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Two sites were activated apart, and both serve"
+          description: "Choose one with `dagctl site activate SITE --plan`; the other's mail is merged."
+          runbook: docs/runbooks/active-site-lost.md
+
       - alert: HoldfastControlGroupDown
         expr: max by (code) (holdfast_health{code=~"NO_CONTROL_LEADER|CONTROL_MAJORITY_LOST|GATE_CLOSED"}) > 0
         for: 1m
@@ -109,7 +119,7 @@ groups:
 
       # Nothing of this keeps mail back, and each may be as somebody wants it. A day is long enough to say so.
       - alert: HoldfastNeedsCare
-        expr: max by (code) (holdfast_health{code=~"CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
+        expr: max by (code) (holdfast_health{code=~"CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
         for: 1d
         labels:
           severity: info

@@ -7,7 +7,7 @@
 //! | version | what came with it |
 //! | --- | --- |
 //! | 1 | the release 0.1 |
-//! | 2 | mailbox commands up to version 7: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated |
+//! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged |
 
 use core::fmt;
 

@@ -30,6 +30,7 @@ mod lineage;
 mod log_id;
 mod mutant;
 mod registry;
+mod series;
 mod time;
 mod view;
 mod write;
@@ -46,6 +47,7 @@ pub use lineage::{ChainProblem, Kinship, LineageChain, LineageKind, LineageStep}
 pub use log_id::{Chain, LogId};
 pub use mutant::Mutant;
 pub use registry::{GrantId, RegisteredNode, RegisteredSite, Registry};
+pub use series::Series;
 pub use time::Millis;
 pub use view::StateView;
 pub use write::Write;

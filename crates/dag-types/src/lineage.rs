@@ -1,6 +1,6 @@
 //! The chain of all site activations, and which of two chains is newer.
 //!
-//! A DAG begins with one link. Each change of the list of started sites appends one. Two sites that
+//! A DAG begins with one link. Each activation that gives nodes up appends one. Two sites that
 //! were activated apart have chains that share a beginning and then differ, and no number can tell
 //! that: the side that activated twice has the greater epoch and is not newer. So chains are
 //! compared link by link.
@@ -16,8 +16,9 @@ use core::fmt;
 
 use thiserror::Error;
 
-use crate::ids::{ActivationId, Lineage};
+use crate::ids::{ActivationId, Generation, Lineage};
 use crate::mutant::Mutant;
+use crate::series::Series;
 
 /// How a link came to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -144,6 +145,52 @@ impl LineageChain {
         self.links.iter().any(|link| link.lineage == lineage)
     }
 
+    /// This chain up to one of its links.
+    pub fn up_to(&self, lineage: Lineage) -> Option<Self> {
+        let last = self.links.iter().position(|link| link.lineage == lineage)?;
+        Some(Self { links: self.links[..=last].to_vec() })
+    }
+
+    /// The link that formed the control group anew, which is the only one that a node with this chain runs. None:
+    /// it is the group that the DAG was created with.
+    pub fn control_link(&self) -> Option<Lineage> {
+        let forms = |link: &&LineageStep| {
+            matches!(link.kind, LineageKind::ActivateUnfenced | LineageKind::Accept)
+        };
+        self.links.iter().rfind(forms).map(|link| link.lineage)
+    }
+
+    /// The generation of that control group.
+    pub fn control_generation(&self) -> Generation {
+        self.control_link().and_then(Series::of).map_or(Generation::FIRST, Series::generation)
+    }
+
+    /// Whether a node with this chain may run a copy of the control group of a generation.
+    pub fn allows_control(&self, generation: Generation) -> bool {
+        generation == self.control_generation() || Mutant::OldControlGoesOn.planted()
+    }
+
+    /// This chain and a link that forms the control group anew. It is newer than each of the other `branches`, and
+    /// than all that they come from.
+    pub fn taken_over(&self, activation: ActivationId, branches: &[Self]) -> Self {
+        let mut rejected = Vec::new();
+        for branch in branches {
+            rejected.push(branch.last().activation);
+            for link in branch.links.iter().filter(|link| !self.contains(link.lineage)) {
+                rejected.push(link.lineage.activation);
+                rejected.extend(&link.rejected);
+            }
+        }
+        rejected.sort_unstable();
+        rejected.dedup();
+        let epochs = branches.iter().map(|branch| branch.last().epoch);
+        let epoch = epochs.fold(self.last().epoch, u64::max) + 1;
+        let kind =
+            if branches.is_empty() { LineageKind::ActivateUnfenced } else { LineageKind::Accept };
+        let link = LineageStep { lineage: Lineage { epoch, activation }, kind, rejected };
+        self.extended(link).expect("its epoch follows, and only an accepting link rejects")
+    }
+
     /// What the other chain is to this one.
     pub fn kinship(&self, other: &Self) -> Kinship {
         let (mine, theirs) = (self.last(), other.last());
@@ -171,7 +218,8 @@ impl LineageChain {
     fn replaces(&self, other: &Self) -> bool {
         let prefix = self.links.starts_with(&other.links);
         let rejected = other.last().activation;
-        prefix || self.links.iter().any(|link| link.rejected.contains(&rejected))
+        let later = self.last().epoch > other.last().epoch;
+        prefix || (later && self.links.iter().any(|link| link.rejected.contains(&rejected)))
     }
 }
 
@@ -230,6 +278,19 @@ mod tests {
         assert_eq!(lost.kinship(&healed), Kinship::Newer);
         assert_eq!(kept.kinship(&healed), Kinship::Newer);
         assert_eq!(healed.kinship(&lost), Kinship::Older);
+    }
+
+    #[test]
+    fn a_takeover_is_newer_than_every_link_of_the_branches_that_it_rejects() {
+        let (kept, lost) = (chain(&[1, 2]), chain(&[1, 3, 4]));
+        let healed = kept.taken_over(ActivationId([9; 16]), core::slice::from_ref(&lost));
+        for older in [&kept, &lost, &chain(&[1, 3]), &chain(&[1])] {
+            assert_eq!(older.kinship(&healed), Kinship::Newer);
+        }
+        assert_eq!(healed.control_generation(), Generation(40_900));
+        assert!(
+            kept.allows_control(Generation::FIRST) && !healed.allows_control(Generation::FIRST)
+        );
     }
 
     #[test]

@@ -62,6 +62,14 @@ pub enum Mutant {
     MarkUnconfirmed,
     /// A copy takes another entry of the same index for the one that a leader named.
     MarkByIndex,
+    /// A node forgets at a start that it promised to take part in a takeover.
+    PromiseNotDurable,
+    /// A node promises a second node that would form the control group.
+    TwoFormers,
+    /// Two sites that go on apart count on from the same numbers.
+    NumbersGivenTwice,
+    /// A node runs its old copy of the control group though it knows of a newer group.
+    OldControlGoesOn,
 }
 
 impl Mutant {
@@ -100,6 +108,14 @@ impl Mutant {
 
     /// Those of what a copy says of itself when its site is all that is left: also for the exploration.
     pub const MARKS: [Self; 2] = [Self::MarkUnconfirmed, Self::MarkByIndex];
+
+    /// Those of a control group that is formed anew: also for the exploration.
+    pub const TAKEOVER: [Self; 4] = [
+        Self::PromiseNotDurable,
+        Self::TwoFormers,
+        Self::NumbersGivenTwice,
+        Self::OldControlGoesOn,
+    ];
 
     /// Whether this fault is planted in this process.
     #[cfg(debug_assertions)]

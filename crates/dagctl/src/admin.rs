@@ -213,10 +213,12 @@ fn in_order(nodes: &[Known], first: Option<Known>) -> Vec<Known> {
     first.iter().chain(rest).cloned().collect()
 }
 
-/// How much an answer about the whole DAG is worth: a member's, then the youngest.
-fn standing(status: &GetStatusResponse) -> (bool, std::cmp::Reverse<u64>) {
+/// How much an answer about the whole DAG is worth: a member's, then that of the last activation, then the
+/// youngest.
+fn standing(status: &GetStatusResponse) -> (bool, u64, std::cmp::Reverse<u64>) {
     let age = status.age.as_ref().map_or(u64::MAX, |age| age.age_ms);
-    (!status.dag_id.is_empty(), std::cmp::Reverse(age))
+    let epoch = status.lineage.as_ref().map_or(0, |lineage| lineage.epoch);
+    (!status.dag_id.is_empty(), epoch, std::cmp::Reverse(age))
 }
 
 /// Whether another node may know better.

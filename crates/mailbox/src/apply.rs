@@ -20,6 +20,7 @@ mod folder_update;
 mod inbox;
 mod items;
 mod mailbox;
+mod merge;
 mod message;
 mod numbers;
 mod relocation;
@@ -160,7 +161,10 @@ fn scope(operation: &Operation) -> Result<Option<MailboxId>, Rejection> {
         | Operation::LeaveMailbox(_)
         | Operation::AdoptRows(_)
         | Operation::AdoptMailbox(_)
-        | Operation::CloseDatabase(_) => return Ok(None),
+        | Operation::CloseDatabase(_)
+        | Operation::ReadHistories(_)
+        | Operation::MergeFolder(_)
+        | Operation::MergeEmail(_) => return Ok(None),
     };
     parse_mailbox_id(mailbox_id).map(Some)
 }
@@ -292,6 +296,11 @@ fn carry_out_on_mailbox<V: MailboxView>(
             relocation::adopt_mailbox(transaction, adopt).map(Outcome::Done)
         }
         Operation::CloseDatabase(_) => removal::close_database(transaction).map(Outcome::Done),
+        Operation::ReadHistories(read) => {
+            merge::histories(transaction, read).map(Outcome::Histories)
+        }
+        Operation::MergeFolder(old) => merge::folder(transaction, old).map(Outcome::FolderMerged),
+        Operation::MergeEmail(old) => merge::email(transaction, old).map(Outcome::EmailMerged),
         other => unreachable!("{other:?} is carried out elsewhere"),
     }
 }

@@ -9,6 +9,7 @@
 //! copy that does not know that version stops. What version 1 could say is encoded as it always was.
 
 mod folders;
+mod merge;
 mod messages;
 mod relocation;
 mod removal;
@@ -28,6 +29,7 @@ use crate::records::{MailboxSettings, body_chunks, chunk_bytes};
 use crate::view::Fault;
 
 pub use folders::{DeleteFolder, RenameInbox, SetRights, SubscribeName, UpdateFolder};
+pub use merge::{CommonPast, MergeEmail, MergeFolder, OldPlacement, ReadHistories};
 pub use messages::{
     AppendItem, AppendMany, CopyMessages, MoveMessages, PurgeItems, RestoreItems, StageChunk,
     Transfer,
@@ -37,7 +39,7 @@ pub use removal::{ChangeAddresses, CloseDatabase, PurgeMailbox, UndeleteMailbox}
 pub use settings::{SettingsChange, UpdateMailbox};
 
 /// The newest version of the commands that this crate can read.
-pub const COMMAND_VERSION: u32 = 7;
+pub const COMMAND_VERSION: u32 = 8;
 /// From this version on a new folder's UIDVALIDITY is the second of its creation, or more.
 pub(crate) const UID_VALIDITY_BY_TIME: u32 = 5;
 /// From this version on mailboxes can be removed, moved to another database, and get other addresses.
@@ -46,6 +48,8 @@ pub const MAILBOXES_CHANGE: u32 = 6;
 pub(crate) const TRASH_IS_FREE: u32 = 7;
 /// From this version on folders take over the numbers that another server gave out.
 pub const NUMBERS_TAKEN_OVER: u32 = 7;
+/// From this version on old copies are merged, and what was removed of lost messages is remembered for that.
+pub(crate) const OLD_COPIES_MERGE: u32 = 8;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -79,7 +83,7 @@ pub struct Command {
     #[prost(
         oneof = "Operation",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, \
-                30, 31, 32, 33, 34, 35, 36, 37"
+                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40"
     )]
     pub operation: Option<Operation>,
 }
@@ -171,6 +175,15 @@ pub enum Operation {
     /// An empty database stays empty, because it is about to be removed.
     #[prost(message, tag = "37")]
     CloseDatabase(CloseDatabase),
+    /// Tells an old copy which losses mailboxes went through.
+    #[prost(message, tag = "38")]
+    ReadHistories(ReadHistories),
+    /// A folder that only an old copy has.
+    #[prost(message, tag = "39")]
+    MergeFolder(MergeFolder),
+    /// An email that came or changed in an old copy.
+    #[prost(message, tag = "40")]
+    MergeEmail(MergeEmail),
 }
 
 impl Operation {
@@ -185,6 +198,9 @@ impl Operation {
 
     /// The version that is needed to read it; 0 where version 1 will do.
     fn version(&self) -> u32 {
+        if self.merges() || matches!(self, Self::Sweep(sweep) if sweep.keeps_delivery_ids) {
+            return OLD_COPIES_MERGE;
+        }
         let parsed_is_new = |content: &Content| {
             !content.parsed.thread_keys.is_empty() || !content.parsed.header_tokens.is_empty()
         };
@@ -215,6 +231,10 @@ impl Operation {
 }
 
 impl Operation {
+    fn merges(&self) -> bool {
+        matches!(self, Self::ReadHistories(_) | Self::MergeFolder(_) | Self::MergeEmail(_))
+    }
+
     fn changes_mailboxes(&self) -> bool {
         matches!(
             self,
@@ -485,6 +505,9 @@ pub struct Sweep {
     /// Rows at most.
     #[prost(uint32, tag = "2")]
     pub limit: u32,
+    /// Delivery ids stay for another while: an old copy may still bring their messages.
+    #[prost(bool, tag = "3")]
+    pub keeps_delivery_ids: bool,
 }
 
 impl Command {
@@ -531,6 +554,8 @@ impl Command {
         );
         let deletes = matches!(self.operation, Some(Operation::DeleteMailbox(_)));
         let copies = matches!(self.operation, Some(Operation::CopyMessages(_)));
+        let removes =
+            matches!(self.operation, Some(Operation::Expunge(_) | Operation::MoveMessages(_)));
         if self.operation.as_ref().is_some_and(Operation::has_foreign_numbers) {
             // Whoever proposes it has asked whether all can read it.
             self.version = self.version.max(NUMBERS_TAKEN_OVER);
@@ -540,6 +565,8 @@ impl Command {
             self.version = self.version.max(MAILBOXES_CHANGE);
         } else if copies && known() >= TRASH_IS_FREE {
             self.version = self.version.max(TRASH_IS_FREE);
+        } else if removes && known() >= OLD_COPIES_MERGE {
+            self.version = self.version.max(OLD_COPIES_MERGE);
         }
         self
     }
@@ -679,5 +706,8 @@ operation_from!(
     LeaveMailbox,
     AdoptRows,
     AdoptMailbox,
-    CloseDatabase
+    CloseDatabase,
+    ReadHistories,
+    MergeFolder,
+    MergeEmail
 );

@@ -22,6 +22,7 @@
 //! | 21 | thread key | mailbox, key | [`ThreadKey`](crate::records::ThreadKey) |
 //! | 22 | thread | mailbox, thread, email | [`Marker`](crate::records::Marker) |
 //! | 23 | lost numbers | mailbox, the first mod-sequence behind them | [`LostNumbers`](crate::records::LostNumbers) |
+//! | 24 | merged | mailbox, hash of what an old copy had | [`MergedRecord`](crate::records::MergedRecord) |
 //! | 80 | body | digest, chunk | the bytes themselves |
 //! | c0 | request | mailbox, hash of the request id | [`RequestRecord`](crate::records::RequestRecord) |
 //! | c1 | delivery | mailbox, hash of the delivery id | [`DeliveryRecord`](crate::records::DeliveryRecord) |
@@ -82,6 +83,8 @@ pub mod table {
     pub const THREAD: u8 = 0x22;
     /// Mod-sequences that a loss took back.
     pub const LOST_NUMBERS: u8 = 0x23;
+    /// What came back from old copies.
+    pub const MERGED: u8 = 0x24;
     /// Bodies.
     pub const BODY: u8 = 0x80;
     /// Request ids.
@@ -94,7 +97,7 @@ pub mod table {
     pub const TRACE: u8 = 0xc3;
 
     /// All tables of this crate, in order.
-    pub const ALL: [u8; 25] = [
+    pub const ALL: [u8; 26] = [
         DATABASE,
         MAILBOX,
         ADDRESS,
@@ -115,6 +118,7 @@ pub mod table {
         THREAD_KEY,
         THREAD,
         LOST_NUMBERS,
+        MERGED,
         BODY,
         REQUEST,
         DELIVERY,
@@ -124,7 +128,7 @@ pub mod table {
 }
 
 /// Tables whose keys begin with a mailbox: all that is its own.
-pub const OF_MAILBOXES: [u8; 20] = [
+pub const OF_MAILBOXES: [u8; 21] = [
     table::MAILBOX,
     table::ADDRESS,
     table::FOLDER,
@@ -143,6 +147,7 @@ pub const OF_MAILBOXES: [u8; 20] = [
     table::THREAD_KEY,
     table::THREAD,
     table::LOST_NUMBERS,
+    table::MERGED,
     table::REQUEST,
     table::DELIVERY,
 ];
@@ -271,6 +276,11 @@ pub fn thread(mailbox: MailboxId, thread: u64, email: u64) -> Bytes {
 /// Mod-sequences below `end` that a loss took back.
 pub fn lost_numbers(mailbox: MailboxId, end: u64) -> Bytes {
     key(table::LOST_NUMBERS, [&mailbox.0, &end.to_be_bytes()])
+}
+
+/// What became of a folder or an email of an old copy, which these parts name.
+pub(crate) fn merged(mailbox: MailboxId, parts: &[&[u8]]) -> Bytes {
+    key(table::MERGED, [&mailbox.0, &first_half(blake3::hash(&parts.concat()).as_bytes())])
 }
 
 /// A chunk of a body. A body that came with its message is one chunk, number 0; a staged one is as

@@ -20,9 +20,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{MailboxId, Millis, Mutant, Write};
 
+use crate::command::{OLD_COPIES_MERGE, UidRange};
 use crate::keys::{self, table};
 use crate::limits;
-use crate::records::{FolderRecord, LostNumbers, MailboxRecord};
+use crate::records::{FolderRecord, LostNumbers, LostUids, MailboxRecord};
 use crate::transaction::{Stop, Transaction, decode};
 use crate::view::MailboxView;
 
@@ -34,6 +35,8 @@ const RANDOM_BITS: u32 = 24;
 const WIDE_BITS: u32 = 20;
 /// Rows that one batch changes, unless a single mailbox has more.
 const BATCH_ROWS: usize = 10_000;
+/// Losses of one mailbox that are looked at, and removals that are remembered of each.
+pub(crate) const REMEMBERED: usize = 1_000;
 
 /// Lets the counters of the next mailboxes behind `done` jump. Gives the writes, for one batch, and the last
 /// of these mailboxes; none: all have jumped.
@@ -53,8 +56,10 @@ pub fn jump<V: MailboxView>(
         Err(Stop::Rejected(_)) => unreachable!("nothing here can be refused"),
     };
     if done.is_none() {
+        // A lost folder's UIDVALIDITY is the second of its creation, however old the last one is.
+        let now = u32::try_from(transaction.now_ms() / 1_000).unwrap_or(0);
         let last = &mut transaction.database.last_uid_validity;
-        *last = jump.narrow(*last);
+        *last = jump.narrow(now.max(*last));
     }
     Ok((transaction.finish(), next))
 }
@@ -110,22 +115,26 @@ impl Jump {
         mut mailbox: MailboxRecord,
     ) -> Result<usize, Stop<V::Error>> {
         let after = mailbox.highest_modseq;
+        let (last_email, stamp_ms) = (mailbox.last_email, transaction.now_ms());
+        let mut lost = LostNumbers { after, last_email, stamp_ms, ..LostNumbers::default() };
         mailbox.highest_modseq = self.wide(after);
         mailbox.last_email = self.wide(mailbox.last_email);
         mailbox.last_item = self.wide(mailbox.last_item);
         mailbox.last_folder = self.narrow(mailbox.last_folder);
         transaction.update(&keys::mailbox(id), &mailbox);
-        let lost = keys::lost_numbers(id, mailbox.highest_modseq);
-        transaction.insert(lost, &LostNumbers { after });
         let folders = keys::of_mailbox(table::FOLDER, id);
         let most = limits::FOLDERS_PER_MAILBOX.max as usize;
         let folders = transaction.scan::<FolderRecord>(&folders, &keys::end_of(&folders), most)?;
         let rows = folders.len() + 2;
         for (key, mut folder) in folders {
-            folder.uid_next = self.narrow(folder.uid_next);
+            let first = folder.uid_next;
+            folder.uid_next = self.narrow(first);
+            let last = folder.uid_next - 1;
+            lost.uids.push(LostUids { folder: keys::last_u32(&key), first, last, to_folder: 0 });
             folder.highest_modseq = mailbox.highest_modseq;
             transaction.update(&key, &folder);
         }
+        transaction.insert(keys::lost_numbers(id, mailbox.highest_modseq), &lost);
         Ok(rows)
     }
 }
@@ -141,4 +150,43 @@ pub(crate) fn behind<V: MailboxView>(
     let Some((key, value)) = view.scan(&from, &to, 1)?.pop() else { return Ok(None) };
     let lost: LostNumbers = decode(&key, &value)?;
     Ok((known > lost.after).then(|| keys::last_u64(&key)))
+}
+
+/// The losses of a mailbox, the oldest first.
+pub(crate) fn of_mailbox<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    mailbox: MailboxId,
+) -> Result<Vec<(Bytes, LostNumbers)>, Stop<V::Error>> {
+    let from = keys::of_mailbox(table::LOST_NUMBERS, mailbox);
+    transaction.scan(&from, &keys::end_of(&from), REMEMBERED)
+}
+
+/// Remembers that a client expunged lost messages, or moved them `to_folder`. A range counts only if it ends among
+/// them: who says `1:*` may never have seen them.
+pub(crate) fn note_removed<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    (mailbox, folder): (MailboxId, u32),
+    uids: &[UidRange],
+    to_folder: u32,
+) -> Result<(), Stop<V::Error>> {
+    if transaction.version < OLD_COPIES_MERGE {
+        return Ok(());
+    }
+    for (key, mut lost) in of_mailbox(transaction, mailbox)? {
+        let Some(gap) = lost.uids.iter().find(|gap| gap.folder == folder).copied() else {
+            continue;
+        };
+        let known = lost.removed.len();
+        for range in uids.iter().filter(|range| gap.contains(folder, range.last)) {
+            let first = range.first.max(gap.first);
+            let removed = LostUids { folder, first, last: range.last, to_folder };
+            if lost.removed.len() < REMEMBERED && !lost.removed.contains(&removed) {
+                lost.removed.push(removed);
+            }
+        }
+        if lost.removed.len() > known {
+            transaction.update(&key, &lost);
+        }
+    }
+    Ok(())
 }

@@ -8,6 +8,7 @@ mod batches;
 mod changes;
 mod folders;
 mod items;
+mod merge;
 mod messages;
 mod relocation;
 mod search;
@@ -27,6 +28,7 @@ pub use folders::{
     rights_table,
 };
 pub use items::{Item, get_item, list_items};
+pub use merge::{MergeCount, OldMailbox, history};
 pub use messages::{
     BodyRow, Email, Message, MessageFilter, body_rows, find_delivery, get_email, get_message,
     list_messages,

@@ -432,6 +432,59 @@ pub struct LostNumbers {
     /// The last one before them.
     #[prost(uint64, tag = "1")]
     pub after: u64,
+    /// The last email id before them.
+    #[prost(uint64, tag = "2")]
+    pub last_email: u64,
+    /// The database's stamp before them.
+    #[prost(uint64, tag = "3")]
+    pub stamp_ms: u64,
+    /// The UIDs that each folder jumped over.
+    #[prost(message, repeated, tag = "4")]
+    pub uids: Vec<LostUids>,
+    /// Those of them that somebody expunged or moved since, though nothing was there: it counts when they come back.
+    #[prost(message, repeated, tag = "5")]
+    pub removed: Vec<LostUids>,
+}
+
+/// UIDs that lost entries may have given out.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LostUids {
+    /// In this folder.
+    #[prost(uint32, tag = "1")]
+    pub folder: u32,
+    /// The first one.
+    #[prost(uint32, tag = "2")]
+    pub first: u32,
+    /// The last one.
+    #[prost(uint32, tag = "3")]
+    pub last: u32,
+    /// Where they were moved; 0: nowhere.
+    #[prost(uint32, tag = "4")]
+    pub to_folder: u32,
+}
+
+impl LostUids {
+    pub(crate) fn contains(&self, folder: u32, uid: u32) -> bool {
+        self.folder == folder && (self.first..=self.last).contains(&uid)
+    }
+}
+
+/// What became of a folder or an email of an old copy. It stays, so that another old copy brings nothing twice, and
+/// nothing back that was deleted since.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct MergedRecord {
+    /// Its id here; 0: it was deleted before it came.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The old copy's mod-sequence up to which its changes were taken over.
+    #[prost(uint64, tag = "2")]
+    pub through: u64,
+    /// A message with a greater mod-sequence was changed here since.
+    #[prost(uint64, tag = "3")]
+    pub modseq: u64,
+    /// With fewer placements it was, too.
+    #[prost(uint32, tag = "4")]
+    pub placements: u32,
 }
 
 /// The latest change of a message, or that it vanished. A message has one such row: its next

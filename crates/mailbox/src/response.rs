@@ -1,5 +1,6 @@
 //! What a command answers: replicated, so that a repeat on any copy gives the same answer.
 
+mod merge;
 mod reason;
 
 use alloc::string::String;
@@ -14,6 +15,7 @@ use crate::command::UidRange;
 use crate::records::MailboxSettings;
 use crate::view::Fault;
 
+pub use merge::{EmailMerged, FolderMerged, Histories, History, Loss, Merged, Presence};
 pub use reason::Reason;
 
 /// The answer to a command.
@@ -28,7 +30,8 @@ pub struct Response {
     /// What came of it; always there.
     #[prost(
         oneof = "Outcome",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, \
+                32, 33, 34"
     )]
     pub outcome: Option<Outcome>,
 }
@@ -102,6 +105,15 @@ pub enum Outcome {
     /// To `ChangeAddresses`.
     #[prost(message, tag = "31")]
     AddressesChanged(AddressesChanged),
+    /// To `ReadHistories`.
+    #[prost(message, tag = "32")]
+    Histories(Histories),
+    /// To `MergeFolder`.
+    #[prost(message, tag = "33")]
+    FolderMerged(FolderMerged),
+    /// To `MergeEmail`.
+    #[prost(message, tag = "34")]
+    EmailMerged(EmailMerged),
 }
 
 /// Nothing more to say.

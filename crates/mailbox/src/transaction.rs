@@ -99,6 +99,11 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
         })
     }
 
+    /// The state before the command.
+    pub(crate) fn before(&self) -> &'v V {
+        self.view
+    }
+
     /// The time of this command, in milliseconds since 1970: equal on all copies.
     pub(crate) fn now_ms(&self) -> u64 {
         self.database.stamp_ms

@@ -29,6 +29,7 @@ mod seeding;
 mod seeds_disturbed;
 mod single_node;
 mod sites;
+mod sites_apart;
 mod snapshots;
 mod sources;
 mod storm;

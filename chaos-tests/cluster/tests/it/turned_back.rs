@@ -40,7 +40,7 @@ fn copy_folder(from: &PathBuf, to: &PathBuf) -> anyhow::Result<()> {
 }
 
 /// What the disk of a running node holds at one moment.
-fn snapshot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
+pub fn snapshot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
     let folder = cluster.node(node)?.folder.clone();
     let kept = folder.with_extension("kept");
     cluster.pause(node)?;
@@ -49,7 +49,7 @@ fn snapshot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
     Ok(kept)
 }
 
-fn put_back(cluster: &ScratchCluster, node: &str, kept: &PathBuf) -> anyhow::Result<()> {
+pub fn put_back(cluster: &ScratchCluster, node: &str, kept: &PathBuf) -> anyhow::Result<()> {
     let folder = cluster.node(node)?.folder.clone();
     std::fs::remove_dir_all(&folder)?;
     std::fs::rename(kept, &folder)?;

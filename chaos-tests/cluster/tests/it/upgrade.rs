@@ -24,7 +24,7 @@ const DATABASES: [&str; 3] = ["DB1", "DB2", "DB3"];
 const CATHY: &str = "cathy@example.org";
 
 /// The programs of a release; built where this machine has none yet.
-fn released() -> anyhow::Result<PathBuf> {
+pub fn released() -> anyhow::Result<PathBuf> {
     let tool = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tools/released");
     let output = Command::new(tool).arg(RELEASED).output().context("run tools/released")?;
     let words = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -3,7 +3,7 @@
 use super::*;
 
 impl World {
-    pub(super) fn first() -> Self {
+    pub(super) fn first(witness: bool) -> Self {
         let chain = LineageChain::first(ActivationId([1; 16]));
         let gate = |node: usize| {
             let saved = Saved { chain: chain.clone(), promise: None };
@@ -16,9 +16,10 @@ impl World {
                 length: 1,
                 boots: 1,
                 generation: 0,
-                gate: Some(gate(node)),
+                gate: (witness || node != WITNESS).then(|| gate(node)),
                 paused: false,
-                forked: false,
+                promise: None,
+                forming: None,
                 allowed_until: Millis(0),
                 granted: None,
                 asked: None,
@@ -31,13 +32,15 @@ impl World {
             boots: [1; DATA],
             grants: [None; DATA],
             fencing: false,
+            awaited: 0,
         };
         let mut world = Self {
             now: BEGIN,
             net: Net::Whole,
             nodes: [node(0), node(1), node(2), node(3), node(4)],
             groups: vec![Shared::new(Group {
-                members: ALL,
+                generation: Generation::FIRST,
+                members: if witness { ALL } else { FIRST_VOTERS },
                 term: 0,
                 leader: None,
                 granter: None,
@@ -47,6 +50,10 @@ impl World {
                 chain,
                 parent: 0,
                 unfenced: false,
+                rejected: 0,
+                maker: 0,
+                participants: 0,
+                confirmed: false,
                 site: 0,
                 group: 0,
                 held_until: Millis(0),
@@ -80,8 +87,7 @@ impl World {
     }
 
     pub(super) fn speaks_for(&self, node: usize, group: usize) -> bool {
-        let Node { group: own, link, forked, .. } = *self.nodes[node];
-        own == group && self.links[link].group == group && !forked
+        self.nodes[node].group == group
     }
 
     pub(super) fn members_heard(&self, node: usize, group: usize) -> u8 {
@@ -106,6 +112,10 @@ impl World {
             if link == ancestor {
                 return true;
             }
+            let mut rejected = (0..link).filter(|it| self.links[link].rejected & (1 << it) != 0);
+            if rejected.any(|branch| self.comes_from(branch, ancestor)) {
+                return true;
+            }
             if link == 0 {
                 return false;
             }
@@ -122,7 +132,7 @@ impl World {
         };
         let site = |site: usize| RegisteredSite {
             name: SITES[site].to_owned(),
-            started: !log.stopped[site],
+            started: !log.stopped[site] && log.awaited == 0,
             lists: vec![bits(SITE[site]).map(number).collect::<BTreeSet<NodeId>>()],
         };
         Registry {
@@ -141,7 +151,9 @@ impl World {
         let mut out = Vec::new();
         let mut actions = gate.step(now, input);
         while !actions.is_empty() {
-            let Node { gate: Some(gate), asked, .. } = &mut *self.nodes[node] else { return out };
+            let Node { gate: Some(gate), asked, promise, .. } = &mut *self.nodes[node] else {
+                return out;
+            };
             let mut more = Vec::new();
             let mut saved = None;
             for action in actions.drain(..) {
@@ -150,9 +162,7 @@ impl World {
                         more.extend(gate.step(now, gate::Input::LineageSaved(chain.last())));
                         saved = Some(chain);
                     }
-                    gate::Action::SavePromise(activation) => {
-                        more.extend(gate.step(now, gate::Input::PromiseSaved(activation)));
-                    }
+                    gate::Action::SavePromise(activation) => *promise = activation,
                     gate::Action::Request(to, renewal) => *asked = Some((to, renewal)),
                     other => out.push(other),
                 }
@@ -162,15 +172,7 @@ impl World {
             }
             actions = more;
         }
-        self.note_fork(node);
         out
-    }
-
-    pub(super) fn note_fork(&mut self, node: usize) {
-        let gate = self.nodes[node].gate.as_ref();
-        let forked =
-            gate.and_then(DacGate::silent_because).is_some_and(|why| why.contains("FORKED"));
-        self.nodes[node].forked |= forked;
     }
 
     pub(super) fn chain_saved(&mut self, node: usize, chain: &LineageChain) {
@@ -179,7 +181,11 @@ impl World {
         if !self.comes_from(link, self.nodes[node].link) {
             self.break_rule(Broken::LineageLeft);
         }
-        self.nodes[node].link = link;
+        let own = &mut *self.nodes[node];
+        (own.link, own.promise) = (link, None);
+        if !chain.allows_control(self.groups[own.group].generation) {
+            (own.group, own.length) = (self.links[link].group, 0);
+        }
     }
 
     /// Everything that must hold of every gate at every moment.
@@ -228,8 +234,7 @@ impl World {
     }
 
     pub(super) fn can_acknowledge(&self, node: usize) -> bool {
-        let Node { gate: Some(gate), generation, link, forked: false, .. } = &*self.nodes[node]
-        else {
+        let Node { gate: Some(gate), generation, link, .. } = &*self.nodes[node] else {
             return false;
         };
         let voters = self.generations[*generation];
@@ -273,7 +278,7 @@ impl World {
                 let (id, lineage) = (number(other), chain.last());
                 let asked = self.gate(node, gate::Input::Peer { node: id, lineage, open_for });
                 if asked.contains(&gate::Action::AskChain(id)) {
-                    self.gate(node, gate::Input::Chain(chain));
+                    self.hear_chain(node, chain);
                 }
                 let gate = self.nodes[node].gate.as_ref().expect("it runs");
                 if gate.closed(self.now).is_none() && self.nodes[node].granted.is_none() {
@@ -308,7 +313,11 @@ impl World {
 
     pub(super) fn lead(&mut self, group: usize) {
         let Some(leader) = self.leader(group) else { return };
+        if self.links[self.nodes[leader].link].group != group {
+            self.break_rule(Broken::OldControlLeads);
+        }
         self.commit(group, leader, |_| {});
+        self.confirm(group, leader);
         self.register_starts(group, leader);
         self.granter(group, leader, granter::Input::Tick);
         for node in bits(self.contacts(leader) & (SITE[0] | SITE[1])) {
@@ -373,6 +382,7 @@ impl World {
                         }
                         for answer in self.gate(node, gate::Input::Question(question)) {
                             if let gate::Action::Answer(_, answer) = answer {
+                                self.note_answer(node);
                                 todo.push(granter::Input::Answer(answer));
                             }
                         }
@@ -423,8 +433,8 @@ impl World {
         let group = self.links[link].group;
         let stopped = self.groups[group].log.stopped;
         let given_up = (link + 1..self.links.len()).any(|other| {
-            let Link { unfenced, site, .. } = *self.links[other];
-            unfenced && !stopped[site] && !self.comes_from(link, other)
+            let Link { confirmed, site, .. } = *self.links[other];
+            confirmed && !stopped[site] && !self.comes_from(link, other)
         });
         if given_up {
             self.break_rule(Broken::ColdOpening);
@@ -433,22 +443,37 @@ impl World {
 
     // --- Activations ----------------------------------------------------------------------------
 
+    pub(super) fn link_id(&self, maker: usize, by_minority: bool) -> ActivationId {
+        ActivationId::made_by(number(maker), &[], by_minority, self.commands.into())
+    }
+
+    /// A link that a node made for a site, behind its own.
     pub(super) fn new_link(
         &mut self,
-        parent: usize,
-        kind: LineageKind,
+        chain: LineageChain,
+        maker: usize,
         site: usize,
         group: usize,
     ) -> usize {
-        let chain = &self.links[parent].chain;
-        let id = ActivationId([self.links.len() as u8 + 1; 16]);
-        let lineage = Lineage { epoch: chain.last().epoch + 1, activation: id };
-        let link = LineageStep { lineage, kind, rejected: Vec::new() };
-        let chain = chain.extended(link).expect("epochs count up");
-        let unfenced = kind == LineageKind::ActivateUnfenced;
-        let held_until = Millis(0);
-        let link = Link { chain, parent, unfenced, site, group, held_until };
-        self.links.push(Shared::new(link));
+        let series = Series::of(chain.last());
+        if self.links.iter().any(|link| Series::of(link.chain.last()) == series) {
+            self.break_rule(Broken::SameNumbers);
+        }
+        let rejects = |link: &usize| {
+            chain.last_link().rejected.contains(&self.links[*link].chain.last().activation)
+        };
+        self.links.push(Shared::new(Link {
+            parent: self.nodes[maker].link,
+            unfenced: chain.control_link() == Some(chain.last()),
+            rejected: (0..self.links.len()).filter(rejects).fold(0, |m, n| m | 1 << n),
+            maker,
+            participants: 0,
+            confirmed: false,
+            site,
+            group,
+            held_until: Millis(0),
+            chain,
+        }));
         self.links.len() - 1
     }
 
@@ -463,7 +488,12 @@ impl World {
         if log.stopped != [false; 2] || !silent || heard & SITE[site] == 0 {
             return None;
         }
-        let link = self.new_link(log.link, LineageKind::ActivateFenced, site, group);
+        let chain = &self.links[log.link].chain;
+        let lineage =
+            Lineage { epoch: chain.last().epoch + 1, activation: self.link_id(leader, false) };
+        let link = LineageStep { lineage, kind: LineageKind::ActivateFenced, rejected: Vec::new() };
+        let link =
+            self.new_link(chain.extended(link).expect("epochs count up"), leader, site, group);
         self.groups[group].members &= !SITE[other];
         self.commit(group, leader, |log| {
             log.link = link;
@@ -501,89 +531,18 @@ impl World {
         }
     }
 
-    pub(super) fn activate_unfenced(&mut self, site: usize) -> Option<()> {
-        let first = bits(SITE[site]).find(|node| self.runs(*node) && !self.nodes[*node].forked)?;
-        let parts: Vec<usize> =
-            bits(self.contacts(first)).filter(|node| !self.nodes[*node].forked).collect();
-        let mask = parts.iter().fold(0, |m, n| m | 1 << n);
-        if !is_majority(mask, SITE[site]) || self.groups.len() > 2 {
-            return None;
-        }
-        // With a control majority the fenced verb is the one to use.
-        let majority = (0..self.groups.len()).any(|group| {
-            let members = parts.iter().filter(|node| self.speaks_for(**node, group));
-            let members = members.fold(0, |m, n| m | 1 << n);
-            is_majority(members, self.groups[group].members)
-        });
-        let activation = ActivationId([self.links.len() as u8 + 1; 16]);
-        let ids: Vec<NodeId> = parts.iter().map(|node| number(*node)).collect();
-        let refused = parts.iter().any(|node| {
-            let gate = self.nodes[*node].gate.as_ref().expect("it runs");
-            !gate.reasons_against_part(self.now, activation, &ids).is_empty()
-        });
-        let newest = parts.iter().map(|node| self.nodes[*node].link).max()?;
-        let apart = parts.iter().any(|node| !self.comes_from(newest, self.nodes[*node].link));
-        if majority || refused || apart {
-            return None;
-        }
-        self.complete_unfenced(site, newest, &parts, activation, ids);
-        Some(())
-    }
-
-    pub(super) fn complete_unfenced(
-        &mut self,
-        site: usize,
-        parent: usize,
-        parts: &[usize],
-        activation: ActivationId,
-        ids: Vec<NodeId>,
-    ) {
-        for node in parts {
-            let participants = ids.clone();
-            self.gate(*node, gate::Input::TakePart { activation, participants });
-        }
-        let group = self.groups.len();
-        let link = self.new_link(parent, LineageKind::ActivateUnfenced, site, group);
-        let members = parts.iter().fold(0, |m, n| m | 1 << n);
-        let mut stopped = [true; 2];
-        stopped[site] = false;
-        let log = Log {
-            length: 1,
-            link,
-            stopped,
-            boots: core::array::from_fn(|node| self.nodes[node].boots),
-            grants: [None; DATA],
-            fencing: false,
-        };
-        self.groups.push(Shared::new(Group { members, term: 0, leader: None, granter: None, log }));
-        let chain = self.links[link].chain.clone();
-        for node in parts {
-            self.gate(*node, gate::Input::Chain(chain.clone()));
-            self.nodes[*node].group = group;
-            self.nodes[*node].length = 1;
-        }
-        self.re_form(members & SITE[site]);
-    }
-
     pub(super) fn start_site(&mut self, site: usize) -> Option<()> {
         let group = (0..self.groups.len()).find(|group| self.leader(*group).is_some())?;
         let leader = self.leader(group)?;
         let log = self.groups[group].log;
         let back = bits(self.contacts(leader) & SITE[site])
-            .filter(|node| self.nodes[*node].link == log.link && !self.nodes[*node].forked);
+            .filter(|node| self.nodes[*node].link == log.link);
         let back = back.fold(0, |m, n| m | 1 << n);
         if !log.stopped[site] || log.fencing || !is_majority(back, SITE[site]) {
             return None;
         }
-        let link = self.new_link(log.link, LineageKind::Start, self.links[log.link].site, group);
-        for node in bits(back) {
-            self.nodes[node].group = group;
-        }
         self.groups[group].members |= back;
-        self.commit(group, leader, |log| {
-            log.link = link;
-            log.stopped = [false; 2];
-        });
+        self.commit(group, leader, |log| log.stopped = [false; 2]);
         Some(())
     }
 
@@ -591,8 +550,9 @@ impl World {
 
     pub(super) fn power_lost(&mut self, mask: u8) {
         for node in bits(mask) {
-            let Node { gate, paused, granted, allowed_until, .. } = &mut *self.nodes[node];
+            let Node { gate, paused, granted, allowed_until, forming, .. } = &mut *self.nodes[node];
             *gate = None;
+            *forming = None;
             *paused = false;
             *granted = None;
             *allowed_until = Millis(0);
@@ -608,8 +568,8 @@ impl World {
     pub(super) fn started(&mut self, mask: u8) {
         for node in bits(mask) {
             self.nodes[node].boots += 1;
-            let Node { link, boots, .. } = *self.nodes[node];
-            let saved = Saved { chain: self.links[link].chain.clone(), promise: None };
+            let Node { link, boots, promise, .. } = *self.nodes[node];
+            let saved = Saved { chain: self.links[link].chain.clone(), promise };
             let gate = DacGate::at_boot(self.now, holder(node, boots), TIMES, saved);
             if gate.closed(self.now).is_none() {
                 self.break_rule(Broken::OpenAtStart);

@@ -24,13 +24,15 @@ fn nothing_breaks_up_to_a_small_bound_and_every_mutant_is_found() {
         explore("marks", Marks::default(), Bound::steps(SHORT, 8)),
         explore("lease", Lease { ticks: 6, under_way: 2 }, Bound::steps(SHORT, 8)),
         explore("sites", Sites::default(), Bound::steps(SHORT, 4)),
+        explore("takeover", Sites::takeover(true), Bound::steps(SHORT, 6)),
+        explore("takeover without a witness", Sites::takeover(false), Bound::steps(SHORT, 6)),
     ];
     for explored in &clean {
         println!("{}", explored.words());
         assert!(explored.broken.is_none(), "{}", explored.words());
         assert!(explored.states > 100, "{} explored too little", explored.model);
     }
-    for mutant in Mutant::PROTOCOL.into_iter().chain(Mutant::MARKS) {
+    for mutant in Mutant::PROTOCOL.into_iter().chain(Mutant::MARKS).chain(Mutant::TAKEOVER) {
         let explored = hunt(mutant, LONG_ENOUGH);
         println!("{mutant:?}: {}", explored.words());
         assert!(explored.broken.is_some(), "{mutant:?} was not found");

@@ -259,6 +259,9 @@ pub struct Settings {
     /// How many of them are kept. None: [`Settings::SNAPSHOTS_KEPT`].
     #[prost(uint32, optional, tag = "8")]
     pub snapshots_kept: Option<u32>,
+    /// A site that is silent for so long is given up without a command; 0: by hand only.
+    #[prost(uint64, tag = "9")]
+    pub site_failover_ms: u64,
 }
 
 /// An executable that is run when something happens, on the control leader's node.
@@ -326,6 +329,7 @@ impl Settings {
         hooks: Vec::new(),
         snapshot_every_ms: None,
         snapshots_kept: None,
+        site_failover_ms: 0,
     };
     /// A snapshot a day,
     pub const SNAPSHOT_EVERY_MS: u64 = 24 * 3_600_000;
@@ -357,6 +361,9 @@ impl Settings {
         within("replay_queue_max", self.replay_queue_max, 1, 1_000_000);
         if self.snapshot_every() > 0 {
             within("snapshot_every_ms", self.snapshot_every(), 10_000, 40 * DAY);
+        }
+        if self.site_failover_ms > 0 {
+            within("site_failover_ms", self.site_failover_ms, 10_000, DAY);
         }
         within("snapshots_kept", self.snapshot_keep().into(), 1, 100);
         problems.extend(self.hooks.iter().filter_map(Hook::problem));

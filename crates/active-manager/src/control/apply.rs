@@ -27,7 +27,7 @@ use super::state::ControlState;
 use super::{
     apply_activation as activation, apply_joining as joining, apply_members as members,
     apply_operation as operation, apply_reform as reform, apply_removal, apply_seed as seed,
-    apply_site as site, apply_version,
+    apply_site as site, apply_version, merge,
 };
 use crate::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
 use crate::placement::{self, PlacedCopy, Placement, Wish};
@@ -71,6 +71,8 @@ pub fn apply<V: StateView>(
         Order::ActivateSite(order) => site::activate(&mut change, at, command, order)?,
         Order::StartSite(order) => site::start(&mut change, at, order)?,
         Order::SettleVoters(order) => site::settle_voters(&mut change, at, order)?,
+        Order::ConfirmLink(order) => site::confirm_link(&mut change, at, order)?,
+        Order::EndMerge(order) => merge::end(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };
     let response = match verdict {
@@ -192,7 +194,7 @@ fn put_dag<V: StateView>(
             started_sites: definition.sites.clone(),
             at_ms: command.at_ms,
             who: command.who.clone(),
-            rejected: Vec::new(),
+            ..LineageLink::default()
         },
     );
     for name in &definition.sites {
@@ -444,7 +446,7 @@ fn note_snapshot<V: StateView>(
 
 // --- Audit -------------------------------------------------------------------------------------
 
-fn audit<V: StateView>(
+pub(super) fn audit<V: StateView>(
     change: &mut Change<'_, V>,
     at: LogId,
     command: &Command,
@@ -545,6 +547,8 @@ fn audited(order: &Order) -> (&'static str, String) {
         }
         Order::RaiseVersion(order) => ("raise version", format!("DAG version {}", order.version)),
         Order::ActivateSite(order) => ("activate site", format!("site {}", order.site)),
+        Order::ConfirmLink(_) => ("confirm link", "lineage".into()),
+        Order::EndMerge(order) => ("merge old copies", format!("node {}", order.node)),
         Order::StartSite(order) => ("start site", format!("site {}", order.site)),
         Order::SettleVoters(order) => ("settle voters", format!("database {}", order.database)),
         Order::RemoveDatabase(order) => ("remove database", format!("database {}", order.database)),

@@ -113,11 +113,31 @@ pub(super) fn forget_old<V: StateView>(
     state: &ControlState,
     newest: u64,
 ) {
-    let horizon = newest.saturating_sub(OPERATIONS_KEPT);
-    let old = state.operations.iter().filter(|op| op.operation <= horizon && op.is_over());
+    let mut old: Vec<&Operation> = state.operations.iter().filter(|op| op.is_over()).collect();
+    if state.lineage.len() == 1 {
+        old.retain(|op| op.operation <= newest.saturating_sub(OPERATIONS_KEPT));
+    } else {
+        // Numbers jump at each link, and an activation ends after hundreds of its parts.
+        old.sort_by_key(|op| op.ended_ms);
+        old.truncate(old.len().saturating_sub(OPERATIONS_KEPT as usize));
+    }
     for operation in old {
         change.delete(number_key(OPERATIONS, operation.operation));
     }
+}
+
+/// Ends an operation as failed, in the middle of whichever step it is.
+pub(super) fn abort<V: StateView>(
+    change: &mut Change<'_, V>,
+    command: &Command,
+    mut operation: Operation,
+    outcome: String,
+) {
+    super::apply_seed::end_step(&mut operation, command, false, &outcome);
+    operation.state = OperationState::Failed.into();
+    operation.outcome = outcome;
+    operation.ended_ms = command.at_ms.max(1);
+    put(change, &operation);
 }
 
 pub(super) fn put<V: StateView>(change: &mut Change<'_, V>, operation: &Operation) {

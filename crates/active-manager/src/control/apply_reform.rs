@@ -21,9 +21,9 @@ use dag_types::{DatabaseId, LogId, NodeId, StateView};
 
 use super::apply::{Verdict, put_database};
 use super::apply_operation::{self as operations, wrong_term};
-use super::apply_seed::{end_step, place_voters};
+use super::apply_seed::place_voters;
 use super::command::{Command, EndReform, ReformDatabase, RestoreDatabase, SeenOpening};
-use super::operation::OperationState;
+use super::merge::{self, LossRecord};
 use super::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
 use super::response::{FailedCheck, NoDag, Rejection};
 use super::seed::SeedRecord;
@@ -81,7 +81,7 @@ fn begin<V: StateView>(
     };
     let mut counters = change.pending_or_before::<Counters>(COUNTERS, "the counters")?;
     let mut anew = database.clone();
-    anew.generation += 1;
+    anew.generation = state.next_generation(database).0;
     anew.reforming = order.operation;
     for copy in &mut anew.replicas {
         *copy = next_copy(copy, (order, origin), counters.next_replica, anew.generation);
@@ -91,6 +91,11 @@ fn begin<V: StateView>(
     place_voters(&state, &mut anew);
     change.put(COUNTERS, &counters);
     put_database(change, &anew);
+    if let Some(after_ms) = order.missing_after_ms {
+        let (round, database) = (counters.next_replica, order.database);
+        let loss = LossRecord { round, database, after_ms, until_ms: command.at_ms };
+        merge::note_loss(change, &state, loss);
+    }
     for seed in state.seeds.iter().filter(|seed| seed.database == order.database) {
         give_up(change, command, seed)?;
     }
@@ -110,7 +115,7 @@ fn reformable<'a>(
         FailedCheck::new("database-exists", subject, "none", "a database of this DAG")
     })?;
     let name = || database.name.clone();
-    if database.reforming == order.operation && database.generation == order.generation + 1 {
+    if database.reforming == order.operation && database.generation > order.generation {
         return Ok(None);
     }
     if database.generation != order.generation {
@@ -153,6 +158,7 @@ fn next_copy(
     generation: u32,
 ) -> ReplicaRecord {
     let chosen = old.replica == order.replica;
+    let skips = generation != order.generation + 1;
     let (from_replica, from_snapshot) = match origin {
         Origin::Copy if chosen => (old.replica, Bytes::new()),
         Origin::Snapshot(snapshot) if chosen => (0, snapshot.clone()),
@@ -172,6 +178,7 @@ fn next_copy(
         from_replica,
         left_behind: !chosen,
         from_snapshot,
+        from_generation: if chosen && skips { order.generation } else { 0 },
     }
 }
 
@@ -182,13 +189,8 @@ fn give_up<V: StateView>(
     seed: &SeedRecord,
 ) -> Result<(), V> {
     change.delete(SeedRecord::key(seed.database, seed.node));
-    if let Ok(mut operation) = operations::find(change, seed.operation)? {
-        let outcome = "its database was formed anew".to_string();
-        end_step(&mut operation, command, false, &outcome);
-        operation.state = OperationState::Failed.into();
-        operation.outcome = outcome;
-        operation.ended_ms = command.at_ms.max(1);
-        operations::put(change, &operation);
+    if let Ok(operation) = operations::find(change, seed.operation)? {
+        operations::abort(change, command, operation, "its database was formed anew".to_string());
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ fn scene() -> (Scene, ReformDatabase) {
         openings: openings_of(&scene.control, &[NodeId(1), NodeId(2)]),
         operation: 9,
         term: TERM,
+        missing_after_ms: None,
     };
     (scene, order)
 }

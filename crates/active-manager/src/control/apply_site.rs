@@ -13,15 +13,18 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{ActivationId, DagVersion, DatabaseId, LogId, NodeId, StateView};
+use dag_types::{ActivationId, DagVersion, DatabaseId, LogId, NodeId, Series, StateView};
 
 use super::apply::{Verdict, put_database};
-use super::apply_operation::wrong_term;
+use super::apply_activation::decided;
+use super::apply_operation::{self as operations, wrong_term};
 use super::apply_seed::{none_joins, place_voters};
-use super::command::{ActivateSite, Command, SettleVoters, StartSite};
+use super::command::{ActivateSite, Command, ConfirmLink, SettleVoters, StartSite};
+use super::merge;
+use super::operation::{Operation, OperationKind};
 use super::record::{
-    DAG, DagRecord, DatabaseRecord, LINEAGE, LineageLink, LinkKind, ReplicaRecord, SITES,
-    SiteRecord, number_key, text_key,
+    COUNTERS, Counters, DAG, DagRecord, DatabaseRecord, LINEAGE, LineageLink, LinkKind,
+    ReplicaRecord, SITES, SiteRecord, number_key, text_key,
 };
 use super::response::{FailedCheck, NoDag, Rejection};
 use super::state::ControlState;
@@ -43,38 +46,102 @@ pub(super) fn activate<V: StateView>(
     if let Some(check) = cannot_activate(&state, order) {
         return Ok(Verdict::failed(check));
     }
-    let lost = |site: &&SiteRecord| site.started && order.lost.contains(&site.name);
-    let lost: Vec<&SiteRecord> = state.sites.iter().filter(lost).collect();
-    if lost.is_empty() && state.dag.primary_site == order.site {
+    let gives_up = order.lost.iter().any(|site| state.is_started(site));
+    if !gives_up && state.dag.primary_site == order.site {
         return Ok(Verdict::was_so());
     }
     let id = ActivationId::from_slice(&order.activation);
     let known = |id: ActivationId| state.lineage.iter().any(|link| link.lineage().activation == id);
-    if !lost.is_empty() && id.is_none_or(known) {
+    if gives_up && id.is_none_or(known) {
         let subject = format!("site {}", order.site);
         let value = "used, or not sixteen bytes";
         let check = FailedCheck::new("activation-id", subject, value, "a new id of sixteen bytes");
         return Ok(Verdict::failed(check));
     }
-    for site in &lost {
-        put_site(change, SiteRecord { started: false, ..(*site).clone() });
-    }
-    if !lost.is_empty() {
-        let stay = |site: &&SiteRecord| site.started && !order.lost.contains(&site.name);
-        let last = state.lineage.last().cloned().unwrap_or_default();
+    if gives_up {
         let link = LineageLink {
-            epoch: last.epoch + 1,
+            epoch: state.last_lineage().epoch + 1,
             activation: order.activation.clone(),
             kind: LinkKind::ActivateFenced.into(),
-            parent: last.activation,
-            started_sites: state.sites.iter().filter(stay).map(|it| it.name.clone()).collect(),
-            at_ms: command.at_ms,
-            who: command.who.clone(),
-            rejected: Vec::new(),
+            awaited: state.awaited().to_vec(),
+            ..LineageLink::default()
         };
-        change.put(number_key(LINEAGE, link.epoch), &link);
+        append_link(change, &state, command, order, link)?;
     }
     change.put(DAG, &DagRecord { primary_site: order.site.clone(), ..state.dag });
+    Ok(Verdict::changed())
+}
+
+/// Gives the lost sites up, begins the link's series of numbers, and the operation that lets databases go on.
+pub(super) fn append_link<V: StateView>(
+    change: &mut Change<'_, V>,
+    state: &ControlState,
+    command: &Command,
+    order: &ActivateSite,
+    mut link: LineageLink,
+) -> Result<(), V> {
+    for site in &state.sites {
+        let started = site.name == order.site || (site.started && !order.lost.contains(&site.name));
+        link.started_sites.extend(started.then(|| site.name.clone()));
+        put_site(change, SiteRecord { started, ..site.clone() });
+    }
+    link.parent = state.lineage.last().map(|last| last.activation.clone()).unwrap_or_default();
+    (link.at_ms, link.who) = (command.at_ms, command.who.clone());
+    change.put(number_key(LINEAGE, link.epoch), &link);
+
+    let first = Series::of(link.lineage()).map_or(0, Series::first_number);
+    let mut counters = change.pending_or_before::<Counters>(COUNTERS, "the counters")?;
+    counters.next_database = counters.next_database.max(first);
+    counters.next_replica = counters.next_replica.max(first);
+    counters.operations = first.max(counters.operations + 1);
+    change.put(COUNTERS, &counters);
+
+    end_moves(change, state, command, &order.site);
+    let operation = Operation {
+        operation: counters.operations,
+        kind: OperationKind::ActivateSite.into(),
+        object: crate::site::SITES.into(),
+        begun: Some(decided(command)),
+        plan: order.plan.clone(),
+        ..Operation::default()
+    };
+    operations::put(change, &operation);
+    merge::begin(change, state, counters.next_replica);
+    Ok(())
+}
+
+/// What was planned with the lost nodes ends: else databases would follow them when they return.
+fn end_moves<V: StateView>(
+    change: &mut Change<'_, V>,
+    state: &ControlState,
+    command: &Command,
+    site: &str,
+) {
+    use OperationKind::{
+        ActivateSite, DrainNode, MoveDatabase, MoveSite, Rebalance, ReformDatabase, StartSite,
+    };
+    let kinds =
+        [ActivateSite, DrainNode, MoveDatabase, MoveSite, Rebalance, ReformDatabase, StartSite];
+    for operation in state.running().filter(|known| kinds.contains(&known.kind())) {
+        let outcome = format!("site {site} was activated meanwhile");
+        operations::abort(change, command, operation.clone(), outcome);
+    }
+}
+
+/// Gates may open in the lineage of a takeover.
+pub(super) fn confirm_link<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    order: &ConfirmLink,
+) -> Result<Verdict, V> {
+    let mut state = match state_for(change, at, "the lineage", order.term)? {
+        Ok(state) => state,
+        Err(verdict) => return Ok(verdict),
+    };
+    let Some(link) = state.lineage.pop().filter(|link| !link.awaited.is_empty()) else {
+        return Ok(Verdict::was_so());
+    };
+    change.put(number_key(LINEAGE, link.epoch), &LineageLink { awaited: Vec::new(), ..link });
     Ok(Verdict::changed())
 }
 

@@ -8,6 +8,7 @@ use dag_types::{Boot, GrantId, Lineage, NodeId, StoreId};
 
 use super::activation::{ActivationPolicy, MoveCause, Settings};
 use super::definition::{Definition, NodeDefinition};
+use super::merge::MergeResult;
 use super::operation::OperationKind;
 
 /// One entry of the control log.
@@ -29,7 +30,7 @@ pub struct Command {
     #[prost(
         oneof = "Order",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
-                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 70, 71, 72"
+                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 70, 71, 72, 73, 74"
     )]
     pub order: Option<Order>,
 }
@@ -148,6 +149,12 @@ pub enum Order {
     /// The voters of a database are placed anew, by the sites that are started.
     #[prost(message, tag = "72")]
     SettleVoters(SettleVoters),
+    /// Enough nodes have the link of a takeover on disk: gates may open.
+    #[prost(message, tag = "73")]
+    ConfirmLink(ConfirmLink),
+    /// A node has merged its old copies.
+    #[prost(message, tag = "74")]
+    EndMerge(EndMerge),
 }
 
 /// See [`Order::ActivateSite`].
@@ -165,6 +172,31 @@ pub struct ActivateSite {
     /// The control term of the leader that asks.
     #[prost(uint64, tag = "4")]
     pub term: u64,
+    /// The plan of the operation that begins with the link.
+    #[prost(string, tag = "5")]
+    pub plan: String,
+}
+
+/// See [`Order::ConfirmLink`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ConfirmLink {
+    /// The control term of the leader that asks.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+}
+
+/// See [`Order::EndMerge`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct EndMerge {
+    /// The node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// The round that it began in.
+    #[prost(uint64, tag = "2")]
+    pub round: u64,
+    /// What came back.
+    #[prost(message, required, tag = "3")]
+    pub result: MergeResult,
 }
 
 /// See [`Order::StartSite`].
@@ -214,6 +246,10 @@ pub struct ReformDatabase {
     /// The control term of the leader that asks.
     #[prost(uint64, tag = "7")]
     pub term: u64,
+    /// Nodes of a lost site may bring back what was acknowledged after this time; 0: the time is not known. None:
+    /// nothing is waited for.
+    #[prost(uint64, optional, tag = "8")]
+    pub missing_after_ms: Option<u64>,
 }
 
 /// See [`Order::RestoreDatabase`].

@@ -8,6 +8,7 @@
 //! | [`activation`] | policies, suspensions, maintenance, settings, openings of gates |
 //! | [`operation`] | long operations and their steps |
 //! | [`seed`] | copies that are being built |
+//! | [`merge`] | what a site's loss left missing, and who may still hold it |
 //! | [`record`] | what is stored, and under which key |
 //! | [`definition`] | what a DAG is created from, and everything that can be wrong with it |
 //! | [`state`] | all records read at once, for decisions and for status |
@@ -23,9 +24,11 @@ mod apply_reform;
 mod apply_removal;
 mod apply_seed;
 mod apply_site;
+mod apply_takeover;
 mod apply_version;
 pub mod command;
 pub mod definition;
+pub mod merge;
 pub mod operation;
 pub mod record;
 pub mod response;
@@ -43,8 +46,10 @@ pub use apply_reform::{LEFT_BEHIND, last_opening, openings_of};
 pub(crate) use apply_seed::without;
 pub use apply_seed::{copy_object, move_object};
 pub use apply_site::{settled_voters, voters};
+pub use apply_takeover::{FormControl, form_control};
 pub use command::{Command, CreateDag, CreateDatabase, Order, RegisterBoot};
 pub use definition::{Definition, FoundingReplica};
+pub use merge::{Conflicts, LossRecord, MergeRecord, MergeResult};
 pub use operation::{Operation, OperationKind, OperationState, StepRecord};
 pub use record::{
     AuditRow, DagRecord, DatabaseRecord, LineageLink, LinkKind, NodeRecord, ReplicaRecord,

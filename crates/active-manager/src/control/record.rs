@@ -18,6 +18,8 @@
 //! | 0x1d | (one) | [`Settings`](super::Settings) |
 //! | 0x1f | (one) | the content digest |
 //! | 0x20 | database, node | [`SeedRecord`](super::SeedRecord) |
+//! | 0x21 | round | [`LossRecord`](super::LossRecord) |
+//! | 0x22 | node | [`MergeRecord`](super::MergeRecord) |
 //! | 0xc0, 0xc1 | request id; time and request id | remembered requests |
 //!
 //! Numbers in keys are big endian, so that keys sort as numbers do.
@@ -164,9 +166,33 @@ pub struct LineageLink {
     /// Sixteen bytes each: the last links of the branches that it rejects; only in an `accept`.
     #[prost(bytes = "bytes", repeated, tag = "8")]
     pub rejected: Vec<Bytes>,
+    /// The data nodes that took part in a takeover, until enough of them are known to have the link on disk: no gate
+    /// opens meanwhile.
+    #[prost(uint64, repeated, tag = "9")]
+    pub awaited: Vec<u64>,
 }
 
 impl LineageLink {
+    /// What a chain says of a link.
+    pub fn of(step: &LineageStep) -> Self {
+        let bytes = |id: &ActivationId| Bytes::copy_from_slice(&id.0);
+        let kind = match step.kind {
+            LineageKind::First => LinkKind::First,
+            LineageKind::Stop => LinkKind::Stop,
+            LineageKind::Start => LinkKind::Start,
+            LineageKind::ActivateFenced => LinkKind::ActivateFenced,
+            LineageKind::ActivateUnfenced => LinkKind::ActivateUnfenced,
+            LineageKind::Accept => LinkKind::Accept,
+        };
+        Self {
+            epoch: step.lineage.epoch,
+            activation: bytes(&step.lineage.activation),
+            kind: kind.into(),
+            rejected: step.rejected.iter().map(bytes).collect(),
+            ..Self::default()
+        }
+    }
+
     /// The link as chains have it; none where its kind is unknown here.
     pub fn step(&self) -> Option<LineageStep> {
         let rejected = self.rejected.iter().map(|id| ActivationId::from_slice(id));
@@ -309,6 +335,9 @@ pub struct ReplicaRecord {
     /// with has one.
     #[prost(bytes = "bytes", tag = "10")]
     pub from_snapshot: Bytes,
+    /// The generation of `from_replica`; 0: the number before its own.
+    #[prost(uint32, tag = "11")]
+    pub from_generation: u32,
 }
 
 impl ReplicaRecord {

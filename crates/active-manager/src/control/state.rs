@@ -6,14 +6,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::{
-    ChainProblem, DatabaseId, Lineage, LineageChain, NodeId, RegisteredNode, RegisteredSite,
-    Registry, StateView,
+    ChainProblem, DatabaseId, Generation, Lineage, LineageChain, NodeId, RegisteredNode,
+    RegisteredSite, Registry, Series, StateView,
 };
 
 use super::activation::{
     COPY_POLICIES, CopyPolicy, DATABASE_POLICIES, DatabasePolicy, NODE_POLICIES, NodePolicy,
     OPENINGS, OpeningRecord, SETTINGS, Settings,
 };
+use super::merge::{LOSSES, LossRecord, MERGES, MergeRecord};
 use super::operation::{OPERATIONS, Operation};
 use super::record::{
     AUDIT, AuditRow, COUNTERS, Counters, DAG, DATABASES, DagRecord, DatabaseRecord, LINEAGE,
@@ -50,6 +51,10 @@ pub struct ControlState {
     pub settings: Settings,
     /// Copies that are being built.
     pub seeds: Vec<SeedRecord>,
+    /// What losses of sites left missing.
+    pub losses: Vec<LossRecord>,
+    /// The old copies of each data node, since the last such loss.
+    pub merges: Vec<MergeRecord>,
     /// Replica ids below this one were given out.
     pub next_replica: u64,
     /// Mailbox databases below this one were made; one that is not there any more was removed.
@@ -76,6 +81,8 @@ impl ControlState {
             openings: read_table(view, OPENINGS, "an opening")?,
             settings: read(view, SETTINGS, "the settings")?.unwrap_or(Settings::DEFAULT),
             seeds: read_table(view, SEEDS, "a seed")?,
+            losses: read_table(view, LOSSES, "a loss")?,
+            merges: read_table(view, MERGES, "a merge")?,
             next_replica: counters.next_replica,
             next_database: counters.next_database,
         }))
@@ -90,6 +97,35 @@ impl ControlState {
     /// The last link.
     pub fn last_lineage(&self) -> Lineage {
         self.lineage.last().map(LineageLink::lineage).unwrap_or_default()
+    }
+
+    /// As [`LineageLink::awaited`], of the last link.
+    pub fn awaited(&self) -> &[u64] {
+        self.lineage.last().map_or(&[], |link| &link.awaited)
+    }
+
+    /// The generation of the control group whose state this is.
+    pub fn control_generation(&self) -> Generation {
+        self.database(DatabaseId::CONTROL).map_or(Generation::FIRST, DatabaseRecord::generation)
+    }
+
+    /// The generation in which a database would go on.
+    pub fn next_generation(&self, database: &DatabaseRecord) -> Generation {
+        let series = Series::of(self.last_lineage()).map(Series::generation);
+        Generation(database.generation().max(series.unwrap_or_default()).0 + 1)
+    }
+
+    /// Whether this control group was formed anew and has never opened a node's gate. What the node did, it did
+    /// under another group.
+    pub fn is_outside(&self, node: NodeId) -> bool {
+        self.control_generation() > Generation::FIRST
+            && self.openings.iter().all(|opening| opening.node != node.0)
+    }
+
+    /// The data nodes of a site.
+    pub fn data_nodes<'a>(&'a self, site: &'a str) -> impl Iterator<Item = NodeId> + Clone + 'a {
+        let here = move |node: &&NodeRecord| !node.witness && node.site == site;
+        self.nodes.iter().filter(here).map(NodeRecord::id)
     }
 
     /// The node with a number.
@@ -200,7 +236,7 @@ impl ControlState {
         });
         let sites = self.sites.iter().map(|site| RegisteredSite {
             name: site.name.clone(),
-            started: site.started,
+            started: site.started && self.awaited().is_empty(),
             lists: self.lists(&site.name),
         });
         Ok(Registry { chain, sites: sites.collect(), nodes: nodes.collect() })

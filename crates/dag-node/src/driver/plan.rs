@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use active_manager::control::{ControlState, DatabaseRecord, ReplicaRecord, move_object};
 use active_manager::eligibility;
-use dag_types::{Boot, DatabaseId, Generation, NodeId, ReplicaId, StoreId};
+use dag_types::{Boot, DatabaseId, Generation, LineageChain, NodeId, ReplicaId, Series, StoreId};
 use seeding::snapshot::SnapshotId;
 
 use crate::formation::Formation;
@@ -20,6 +20,8 @@ pub struct Situation<'a> {
     pub store: StoreId,
     /// What was agreed when the DAG was formed.
     pub formation: &'a Formation,
+    /// The lineage on its disk.
+    pub chain: &'a LineageChain,
     /// The applied control log; none before its first entry.
     pub control: Option<&'a ControlState>,
     /// The term of the last entry of it that was applied when it was read.
@@ -40,6 +42,8 @@ pub struct Situation<'a> {
 pub struct Running {
     /// Which.
     pub replica: ReplicaId,
+    /// The incarnation of its group.
+    pub generation: Generation,
     /// It never voted and its log is empty.
     pub blank: bool,
     /// It leads, by its own word.
@@ -143,18 +147,24 @@ pub enum Action {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// The copy that this node had in the generation before.
-    Copy(ReplicaId),
+    Copy(Generation, ReplicaId),
     /// A snapshot of this node.
     Snapshot(SnapshotId),
+    /// The old control group where this node formed the new one; else nothing.
+    Takeover,
 }
 
 impl Origin {
-    fn of(record: &ReplicaRecord) -> Option<Self> {
+    fn of(record: &ReplicaRecord, generation: Generation) -> Option<Self> {
+        let before = match record.from_generation {
+            0 => generation.0.saturating_sub(1),
+            named => named,
+        };
         let snapshot = record.from_snapshot.as_ref().try_into().map(u128::from_be_bytes);
         match (snapshot, record.from_replica) {
             (Ok(id), _) => Some(Self::Snapshot(SnapshotId(id))),
             (_, 0) => None,
-            (_, replica) => Some(Self::Copy(ReplicaId(replica))),
+            (_, replica) => Some(Self::Copy(Generation(before), ReplicaId(replica))),
         }
     }
 }
@@ -162,19 +172,47 @@ impl Origin {
 /// Decides everything that is due now.
 pub fn decide(situation: &Situation<'_>) -> Vec<Action> {
     let mut actions = Vec::new();
+    let changes_group = change_control_group(situation, &mut actions);
     match situation.control {
+        None if changes_group => {}
         None => founding(situation, &mut actions),
         Some(state) => {
-            for database in &state.databases {
+            let is_current =
+                |it: &&DatabaseRecord| it.id() != DatabaseId::CONTROL || !changes_group;
+            for database in state.databases.iter().filter(is_current) {
                 for_database(situation, state, database, &mut actions);
             }
             actions.extend(removed(situation, state));
-            if leads(situation, DatabaseId::CONTROL) {
+            if leads(situation, DatabaseId::CONTROL) && !changes_group {
                 register_boots(situation, state, &mut actions);
             }
         }
     }
     actions
+}
+
+/// Stops the copy of a control group that the lineage has left, for ever, and starts that of the new one. Gives
+/// whether the new group's state is still to come.
+fn change_control_group(situation: &Situation<'_>, actions: &mut Vec<Action>) -> bool {
+    let Situation { chain, formation, node, .. } = *situation;
+    let Some(series) = chain.control_link().and_then(Series::of) else { return false };
+    let database = DatabaseId::CONTROL;
+    match situation.running.get(&database) {
+        Some(running) if chain.allows_control(running.generation) => {
+            return situation
+                .control
+                .is_none_or(|it| it.control_generation() != running.generation);
+        }
+        Some(_) => actions.push(Action::Stop { database }),
+        None => {
+            let joined_it = formation.chain().control_link() == chain.control_link();
+            let told = formation.control_replicas().pop().filter(|_| joined_it);
+            let replica = told.map_or(series.control_replica(node), |told| told.replica);
+            let copy = Copy { replica, seeded: false, path: "", from: Some(Origin::Takeover) };
+            start(situation, database, series.generation(), copy, actions);
+        }
+    }
+    true
 }
 
 /// Copies whose database was removed: it comes into the control log together with the ids of its copies.
@@ -239,7 +277,13 @@ fn for_database(
             return left_behind(situation, record, own, actions);
         }
         (Some(own), None) => {
-            return start(situation, database, record.generation(), Copy::of(own), actions);
+            return start(
+                situation,
+                database,
+                record.generation(),
+                Copy::of(own, record.generation()),
+                actions,
+            );
         }
         (own, Some(running)) if database != DatabaseId::CONTROL && is_gone(state, own, running) => {
             return actions.push(Action::Stop { database });
@@ -261,10 +305,12 @@ fn for_database(
 }
 
 /// Whether the copy that runs here has left its place. Ids are given out in order, so a control log
-/// that names an older copy, or has not given this one out yet, is only behind.
+/// that names an older copy, or has not given this one out yet, is only behind. But a branch that was given up
+/// may have given out any number before the last link's.
 fn is_gone(state: &ControlState, own: Option<&ReplicaRecord>, running: &Running) -> bool {
+    let series = Series::of(state.last_lineage()).map_or(0, Series::first_number);
     match own {
-        Some(own) => running.replica < own.id(),
+        Some(own) => running.replica < own.id() || running.replica.0 < series,
         None => running.replica.0 < state.next_replica,
     }
 }
@@ -307,6 +353,11 @@ fn members(state: &ControlState, record: &DatabaseRecord, running: &Running) -> 
     // What a step of a move, or an earlier leader, left in the middle of a change is ended here: both
     // sets of a joint membership would be needed for ever.
     let differ = voters != running.voters || running.joint;
+    // A move may have ended with the site that it led to; its new voters would never agree.
+    let is_lost = |copy: &ReplicaRecord| !state.is_started(state.site_of(copy.node()));
+    if voting.clone().any(|copy| is_lost(copy) && !running.voters.contains(&copy.id())) {
+        return None;
+    }
     if differ && (!moves || voters != running.voters && (admitted || !left.is_empty())) {
         return Some(Action::ChangeVoters { database, voters });
     }
@@ -331,8 +382,8 @@ struct Copy<'a> {
 }
 
 impl<'a> Copy<'a> {
-    fn of(record: &'a ReplicaRecord) -> Self {
-        let from = Origin::of(record);
+    fn of(record: &'a ReplicaRecord, generation: Generation) -> Self {
+        let from = Origin::of(record, generation);
         Self { replica: record.id(), seeded: record.seeded, path: &record.path, from }
     }
 }

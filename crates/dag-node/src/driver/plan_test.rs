@@ -154,6 +154,7 @@ impl Case {
             node: NodeId(self.node),
             store: self.store,
             formation: &formation(),
+            chain: &formation().chain(),
             control: self.control.as_ref(),
             read_in: self.read_in,
             running: &self.running,
@@ -542,7 +543,7 @@ fn the_first_copy_of_a_generation_is_made_of_the_old_one() {
     assert_eq!(about_db1(&case), [Action::Stop { database: DB1 }]);
     let old = case.running.remove(&DB1).unwrap().replica;
     let (database, generation, replica) = (DB1, Generation(2), ReplicaId(old.0 + 90));
-    let (seeded, path, from) = (true, String::new(), Some(Origin::Copy(old)));
+    let (seeded, path, from) = (true, String::new(), Some(Origin::Copy(Generation(1), old)));
     let start = Action::Start { database, generation, replica, seeded, path, from };
     assert_eq!(about_db1(&case), [start]);
     // It leads, and tells nothing to copies that are not there.

@@ -12,7 +12,7 @@ use dac::hearing::Unreached;
 use dac::keeper::{Action, Heard, Lease, Seen};
 use dac::{Closed, LeaseTimes};
 use dag_format::links;
-use dag_types::{ActivationId, Candidacy, DatabaseId, GrantId, LineageChain, NodeId};
+use dag_types::{ActivationId, Candidacy, DagVersion, DatabaseId, GrantId, LineageChain, NodeId};
 use replication::{Group, Role, StartError, gate_wire};
 use tokio::sync::mpsc;
 
@@ -185,7 +185,14 @@ impl Keeper {
     async fn save(&mut self, chain: LineageChain) {
         let root = self.node.store.root.clone();
         let (last, beside) = (chain.last(), links::beside(&chain));
-        let saving = move || root.save_lineage(last, beside);
+        let forms = chain.control_link().is_some();
+        let saving = move || {
+            // An older program would run the old control group again.
+            if forms {
+                root.require_version(root.dag_version().max(DagVersion::SITES_CHANGE))?;
+            }
+            root.save_lineage(last, beside)
+        };
         match self.node.blocking(saving).await {
             Some(Ok(())) => {
                 self.gate.keeper().take_in(Heard::LineageSaved(last));
@@ -193,6 +200,7 @@ impl Keeper {
                 let member = self.member();
                 member.peers.adopt(chain);
                 member.registry.recheck_peers();
+                self.node.wake.notify_one();
             }
             Some(Err(fault)) => {
                 tracing::error!(%fault, "save the newest lineage");
@@ -203,16 +211,14 @@ impl Keeper {
         }
     }
 
-    /// A promise counts once it is on the disk, and outlives every start of the node: until the
-    /// activation is complete or called off, it answers no control leader.
-    async fn promise(&mut self, activation: ActivationId) {
+    /// A promise counts once it is on the disk, and outlives a start of the node.
+    async fn promise(&mut self, activation: Option<ActivationId>) {
         let root = self.node.store.root.clone();
-        let saved = self.node.blocking(move || root.save_promise(Some(activation))).await;
-        match saved {
-            Some(Ok(())) => {
-                tracing::warn!(%activation, "takes part in an unfenced activation");
-                self.gate.keeper().take_in(Heard::PromiseSaved(activation));
-            }
+        match self.node.blocking(move || root.save_promise(activation)).await {
+            Some(Ok(())) => match activation {
+                Some(activation) => tracing::warn!(%activation, "takes part in a site activation"),
+                None => tracing::warn!("the site activation was not completed: the promise ends"),
+            },
             Some(Err(fault)) => {
                 tracing::error!(%fault, "save a promise");
                 self.gate.keeper().take_in(Heard::StoreFailed);

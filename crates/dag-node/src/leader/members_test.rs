@@ -24,6 +24,8 @@ pub(in crate::leader) fn leaving(site: &[u64]) -> ControlState {
         openings: Vec::new(),
         settings: active_manager::control::Settings::DEFAULT,
         seeds: Vec::new(),
+        losses: Vec::new(),
+        merges: Vec::new(),
         next_replica: 9,
         next_database: 16,
     }

@@ -35,7 +35,8 @@ use super::move_path::Paths;
 use super::orders::{Leadership, unreadable};
 use super::reform::Reform;
 use super::remove_node::Leave;
-use super::site::{Activate, StartSite};
+use super::site::Activate;
+use super::site_return::StartSite;
 use super::switchover::Move;
 use super::{CONTROL, Caller, Leader, Look};
 use crate::status;
@@ -77,7 +78,7 @@ pub enum Plan {
 
 impl Plan {
     /// As the record holds it.
-    fn written(&self) -> String {
+    pub(super) fn written(&self) -> String {
         serde_json::to_string(self).expect("texts and numbers can be written")
     }
 
@@ -358,6 +359,10 @@ impl Leader {
         }
         let known = lead.state.operations.iter().find(|op| op.operation == at.operation);
         let known = known.cloned().ok_or_else(unreadable)?;
+        // An activation ends what was planned with the lost nodes.
+        if known.state() == OperationState::Failed {
+            return Err(ended(at.operation, &known.outcome));
+        }
         Ok((lead, known))
     }
 
@@ -510,11 +515,14 @@ pub(super) fn resume_orphaned(look: &Look<'_>, orphans: &mut BTreeMap<u64, Insta
     for known in look.state.running().filter(ours) {
         let since = orphans.get(&known.operation).copied().unwrap_or(now);
         seen.insert(known.operation, since);
-        if now.duration_since(since) >= ORPHANED {
+        // Mail waits for an activation that began with its link, which no request carries on.
+        let is_urgent = matches!(Plan::of(known), Some(Plan::Activate(it)) if it.has_link());
+        if is_urgent || now.duration_since(since) >= ORPHANED {
             seen.remove(&known.operation);
             let (leader, known, term) = (look.leader.clone(), known.clone(), look.term);
-            let node = leader.node.clone();
-            node.spawn(async move { leader.resume(known, term).await });
+            let about = format!("operation {}", known.operation);
+            let resuming = async move { leader.resume(known, term).await };
+            look.under_way.once(&look.leader.node, about, resuming);
         }
     }
     *orphans = seen;

@@ -151,6 +151,7 @@ fn reform() -> Reform {
         lossless: false,
         verdict: "UNKNOWN".into(),
         snapshot: String::new(),
+        next: 0,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use active_manager::control::command::{CopySuspension, NodeOrder, SetNodePolicy};
 use active_manager::control::{ActivationPolicy, ControlState, Hook, Order, Settings};
-use active_manager::seed;
+use active_manager::{seed, site};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::{Problem, Reason};
@@ -62,9 +62,12 @@ impl Leader {
         let state = self.confirm(deadline).await?.state;
         let newer =
             |hook: &api::Hook| ["health-", "site-"].iter().any(|kind| hook.event.starts_with(kind));
-        if wish.add_hook.as_ref().is_some_and(newer) && state.dag.version() < DagVersion::MORE_HOOKS
-        {
+        let is_newer = wish.add_hook.as_ref().is_some_and(newer) || wish.site_failover_ms > Some(0);
+        if is_newer && state.dag.version() < DagVersion::MORE_HOOKS {
             return Err(status::older_nodes(state.dag.version(), DagVersion::MORE_HOOKS));
+        }
+        if wish.site_failover_ms > Some(0) {
+            refuse(&[site::third_place(&state)], "site-failover")?;
         }
         let before = state.settings;
         let after = Settings {
@@ -75,6 +78,7 @@ impl Leader {
             auto_balance: wish.auto_balance.unwrap_or(before.auto_balance),
             snapshot_every_ms: wish.snapshot_every_ms.or(before.snapshot_every_ms),
             snapshots_kept: wish.snapshots_kept.or(before.snapshots_kept),
+            site_failover_ms: wish.site_failover_ms.unwrap_or(before.site_failover_ms),
             hooks: hooks(before.hooks, wish),
         };
         let settings = Some(shown(&after));
@@ -157,5 +161,6 @@ fn shown(settings: &Settings) -> api::DagSettings {
         hooks: settings.hooks.iter().map(hook).collect(),
         snapshot_every_ms: settings.snapshot_every(),
         snapshots_kept: settings.snapshot_keep(),
+        site_failover_ms: settings.site_failover_ms,
     }
 }

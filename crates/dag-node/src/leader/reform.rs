@@ -18,7 +18,9 @@ use active_manager::control::{
     ControlState, DatabaseRecord, Operation, OperationState, Order, openings_of,
 };
 use active_manager::course::{Next, Row};
-use active_manager::reform::{self, LostSince, Survivor, Verdict, plan_reform, survivors};
+use active_manager::reform::{
+    self, LostSince, Survivor, Verdict, in_started_sites, plan_reform, survivors,
+};
 use active_manager::report::{CopyReport, Reports};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
@@ -64,6 +66,9 @@ pub struct Reform {
     /// 32 hexadecimal digits: no copy is left, and `node` has this snapshot. Empty: it goes on from a copy.
     #[serde(default)]
     pub snapshot: String,
+    /// The generation that it begins; 0: the next number.
+    #[serde(default)]
+    pub next: u32,
 }
 
 /// A step of it.
@@ -78,7 +83,12 @@ pub enum ReformStep {
 impl Reform {
     const STEPS: [ReformStep; 2] = [ReformStep::Form, ReformStep::Serve];
 
-    pub(super) fn of(database: &DatabaseRecord, found: &reform::Reform, request: &str) -> Self {
+    pub(super) fn of(
+        state: &ControlState,
+        database: &DatabaseRecord,
+        found: &reform::Reform,
+        request: &str,
+    ) -> Self {
         Self {
             request: request.to_owned(),
             database: database.database,
@@ -88,6 +98,7 @@ impl Reform {
             lossless: found.verdict == Verdict::Zero,
             verdict: format!("{}: {}", verdict_words(&found.verdict), found.reason),
             snapshot: String::new(),
+            next: state.next_generation(database).0,
         }
     }
 
@@ -97,7 +108,7 @@ impl Reform {
 
     /// The generation that it begins.
     pub(super) fn next_generation(&self) -> Generation {
-        Generation(self.generation + 1)
+        Generation(self.next.max(self.generation + 1))
     }
 
     pub(super) fn words(&self) -> String {
@@ -188,18 +199,18 @@ impl Leader {
         let (found, plan) = match snapshot_of(&request)? {
             Some(from) => {
                 let found = self.plan_restore(&lead, &reports, &database, from).await?;
-                let plan = Reform::of(&database, &found, &request.request_id);
+                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
                 let snapshot = SnapshotId(from.snapshot).to_string();
                 (found, Reform { node: from.node.0, snapshot, ..plan })
             }
             None => {
-                let left = survivors(&reports, &database);
+                let left = in_started_sites(&lead.state, survivors(&reports, &database));
                 let found = self.plan_reform(&lead, &reports, &database, &left).await?;
-                let plan = Reform::of(&database, &found, &request.request_id);
+                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
                 (found, plan)
             }
         };
-        let response = show(&database, &found, &plan);
+        let response = show(&found, &plan);
         if request.plan_only {
             return Ok(response);
         }
@@ -225,6 +236,10 @@ impl Leader {
 
     /// What is left until the gates of these nodes are surely closed; none where this node cannot say.
     pub(super) fn takeover_wait(&self, lead: &Leadership, nodes: &[NodeId]) -> Option<Millis> {
+        // They were silent for two lease times before this control group was formed.
+        if !nodes.is_empty() && nodes.iter().all(|node| lead.state.is_outside(*node)) {
+            return Some(Millis(0));
+        }
         let fenced = self.node.fence(nodes);
         fenced.filter(|fenced| fenced.term == lead.term).map(|fenced| fenced.left)
     }
@@ -271,7 +286,7 @@ impl Leader {
         database: &DatabaseRecord,
     ) -> Result<Ready, StepError> {
         let reports = self.node.ask_all(STALE).await;
-        let left = self.hold_all(at, database, &reports).await;
+        let left = in_started_sites(&lead.state, self.hold_all(at, database, &reports).await);
         let found = self.plan_reform(lead, &reports, database, &left).await?;
         check_all(&found)?;
         if planned.lossless && found.verdict != Verdict::Zero {
@@ -283,7 +298,10 @@ impl Leader {
         let chosen = self.choose(at, database, &left, (best.node, lossless)).await;
         // It may answer in a moment.
         chosen.map_err(|problem| StepError::Failed(problem.check("survivor")))?;
-        let order = planned.order(at, &lead.state, database, (best.node, best.replica.0));
+        let mut order = planned.order(at, &lead.state, database, (best.node, best.replica.0));
+        if !lossless && lead.state.awaits_merge() {
+            order.missing_after_ms = Some(found.missing_after.map_or(0, |after| after.0));
+        }
         let outcome = format!(
             "generation {} from node {}, whose log ends at {}; loss: {}",
             planned.next_generation(),
@@ -373,8 +391,8 @@ impl Leader {
         if fenced.is_none_or(|fenced| fenced.term != term || fenced.left > Millis(0)) {
             return;
         }
-        let request = self.node.new_id();
-        let plan = Plan::Reform(Reform::of(&database, &found, &request));
+        let (request, Some(state)) = (self.node.new_id(), self.node.control()) else { return };
+        let plan = Plan::Reform(Reform::of(&state, &database, &found, &request));
         tracing::warn!(db = %database.database, "its majority is lost, its mail is not: it goes on");
         let caller = Caller::node(&self.node, "the majority of its voters is lost");
         if let Err(problem) = self.start(&request, plan, term, caller).await {
@@ -417,6 +435,7 @@ impl Reform {
             openings: openings_of(state, &others),
             operation: at.operation,
             term: at.term,
+            missing_after_ms: None,
         }
     }
 }
@@ -512,11 +531,7 @@ fn check_accepted(
     }
 }
 
-fn show(
-    database: &DatabaseRecord,
-    found: &reform::Reform,
-    plan: &Reform,
-) -> api::ReformDatabaseResponse {
+fn show(found: &reform::Reform, plan: &Reform) -> api::ReformDatabaseResponse {
     let verdict = match found.verdict {
         Verdict::Zero => api::LossVerdict::Zero,
         Verdict::Unknown => api::LossVerdict::Unknown,
@@ -527,7 +542,7 @@ fn show(
         verdict: verdict.into(),
         verdict_reason: found.reason.clone(),
         node_id: plan.node,
-        generation: database.generation + 1,
+        generation: plan.next_generation().0,
         missing: found.missing.iter().map(|node| node.0).collect(),
         token: found.token.clone(),
         operation: 0,

@@ -4,44 +4,45 @@
 //! ```text
 //!  the others answer:  every database moves ──► primary site ──► control voters
 //!  they are silent:    a new lineage without them ──► control voters ──► every database goes on here
-//!  they are back:      their copies are whole ──► started ──► control voters
+//!  no majority here:   the control group anew (takeover.rs) ──► gates open ──► every database goes on ──► voters
 //! ```
-//! The last line happens by itself, and moves no database. Giving a site up cannot be taken back: its nodes close
-//! their gates as soon as they hear of the lineage.
+//! Giving a site up cannot be taken back: its nodes close their gates as soon as they hear of the lineage. The
+//! entry that does it begins the operation, so no other one stands in its way.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use active_manager::control::command::{self, ActivateSite, SettleVoters};
-use active_manager::control::{
-    ControlState, DatabaseRecord, Operation, OperationState, Order, settled_voters, voters,
-};
+use active_manager::control::command::{ActivateSite, ConfirmLink};
+use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
-use active_manager::placement;
-use active_manager::reform::{self, Verdict, survivors};
+use active_manager::reform::{self, Verdict, in_started_sites, survivors};
 use active_manager::report::Reports;
-use active_manager::site::{Activation, Fate, Planned, SITES, plan_activation, whole_again};
+use active_manager::site::{
+    Activation, Fate, Planned, SITES, control_voters, plan_activation, serving,
+};
+use active_manager::takeover::{absent, is_confirmed};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{ActivationId, DagVersion, DatabaseId, Millis, NodeId};
+use dag_types::{ActivationId, DagVersion, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::balance::ToSite;
 use super::operation::{Execution, Plan, StepError, StepResult, Steps, begun_by, part_of};
-use super::orders::{Leadership, refuse, show_checks};
+use super::orders::{Leadership, refuse, show_checks, unreadable};
 use super::reform::Reform;
-use super::{Caller, Leader, Look};
-use crate::named::site_named;
+use super::{CONTROL, Caller, Leader};
+use crate::named::{nodes_named, site_named};
 use crate::reports::STALE;
+use crate::reports::sites::show_losses;
 
 /// How long databases may take to go on, beyond the takeover wait.
 const GO_ON: Duration = Duration::from_secs(90);
 /// For how long a database without any copy here is waited for, beyond the takeover wait: its node may answer.
 const COPY: Duration = Duration::from_secs(10);
+/// How long a link may take until this node has read it from its control log.
+const APPLIED: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(200);
-/// How long a site that was given up is whole before it counts again.
-const WHOLE: Duration = Duration::from_secs(5);
 
 /// A site that becomes the one that serves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,18 +52,20 @@ pub struct Activate {
     pub site: String,
     /// The silent sites that are given up.
     pub lost: Vec<String>,
-    /// The id of the new link, 32 hexadecimal digits.
-    pub activation: String,
+    pub steps: Vec<ActivateStep>,
     /// Those that move, or go on here.
     pub databases: Vec<(u64, String)>,
 }
 
 /// A step of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ActivateStep {
+    /// Enough nodes have the link of a takeover on disk.
+    Confirm,
     /// Every database moves to the site.
     Move,
-    /// The control log names the site, and what is given up.
+    /// The control log names the site as the primary one.
     Decide,
     /// The control group's majority stands there.
     Votes,
@@ -71,23 +74,53 @@ pub enum ActivateStep {
 }
 
 impl Activate {
-    fn of(found: &Activation, site: String, request: &str, id: ActivationId) -> Self {
-        let goes = |planned: &&Planned| !matches!(planned.fate, Fate::Serves(_));
+    /// `forms`: the control group is formed anew.
+    pub(super) fn of(found: &Activation, site: &str, request: &str, forms: bool) -> Self {
+        use ActivateStep::{Confirm, Decide, GoOn, Move, Votes};
+        let is_lost = |it: &Planned| matches!(it.fate, Fate::GoesOn(_, Verdict::Unknown, _));
+        let steps = match (forms, found.lost.is_empty()) {
+            // A change of the voters may take the lead from the former; mail does not wait for that.
+            (true, _) => vec![Confirm, GoOn, Votes],
+            (false, false) => vec![Votes, GoOn],
+            (false, true) if found.databases.iter().any(is_lost) => vec![GoOn, Move, Decide, Votes],
+            (false, true) => vec![Move, Decide, Votes],
+        };
         // Without a loss those that stand here may still have their voters elsewhere.
-        let databases =
-            found.databases.iter().filter(|planned| found.lost.is_empty() || goes(planned));
-        Self {
-            request: request.to_owned(),
-            site,
-            lost: found.lost.clone(),
-            activation: id.0.iter().map(|byte| format!("{byte:02x}")).collect(),
-            databases: databases.map(|it| (it.database.0, it.name.clone())).collect(),
-        }
+        let goes = |it: &&Planned| steps.contains(&Move) || !matches!(it.fate, Fate::Serves(_));
+        let databases = found.databases.iter().filter(goes);
+        let databases = databases.map(|it| (it.database.0, it.name.clone())).collect();
+        let (request, site, lost) = (request.to_owned(), site.to_owned(), found.lost.clone());
+        Self { request, site, lost, steps, databases }
     }
 
-    fn forward(&self) -> Vec<ActivateStep> {
-        use ActivateStep::{Decide, GoOn, Move, Votes};
-        if self.lost.is_empty() { vec![Move, Decide, Votes] } else { vec![Decide, Votes, GoOn] }
+    /// Whether it begins with a link of the lineage.
+    pub(super) fn has_link(&self) -> bool {
+        !self.steps.contains(&ActivateStep::Decide)
+    }
+
+    /// The order that appends that link.
+    pub(super) fn order(&self, id: ActivationId, term: u64) -> Order {
+        Order::ActivateSite(ActivateSite {
+            site: self.site.clone(),
+            lost: self.lost.clone(),
+            activation: id.0.to_vec().into(),
+            term,
+            plan: Plan::Activate(self.clone()).written(),
+        })
+    }
+
+    pub(super) fn show(&self, found: &Activation) -> api::ActivateSiteResponse {
+        let given_up =
+            self.lost.iter().map(|it| format!("give {it} up: no gate opens there any more"));
+        api::ActivateSiteResponse {
+            checks: show_checks(&found.checks),
+            steps: given_up.chain(self.steps.iter().map(|step| self.step_words(*step))).collect(),
+            lost: found.lost.clone(),
+            databases: found.databases.iter().map(show_database).collect(),
+            token: found.token.clone(),
+            was_so: found.is_so,
+            ..api::ActivateSiteResponse::default()
+        }
     }
 
     pub(super) fn words(&self) -> String {
@@ -98,11 +131,11 @@ impl Activate {
     }
 
     fn step_words(&self, step: ActivateStep) -> String {
-        let (site, lost) = (&self.site, self.lost.join(", "));
+        let site = &self.site;
         match step {
             ActivateStep::Move => format!("move {} databases to {site}", self.databases.len()),
-            ActivateStep::Decide if lost.is_empty() => format!("make {site} the primary site"),
-            ActivateStep::Decide => format!("give {lost} up: no gate opens there any more"),
+            ActivateStep::Decide => format!("make {site} the primary site"),
+            ActivateStep::Confirm => format!("wait until {site} follows the new control group"),
             ActivateStep::Votes => format!("give {site} the majority of the control group"),
             ActivateStep::GoOn => {
                 format!("let {} databases go on in {site}", self.databases.len())
@@ -113,18 +146,12 @@ impl Activate {
     /// What is decided is seen through, also where a person would rather not.
     fn course(&self, known: &Operation) -> Next<ActivateStep> {
         let mut known = known.clone();
-        if !self.lost.is_empty() && known.steps.first().is_some_and(|decided| decided.succeeded) {
+        if self.has_link() {
             known.state = OperationState::Running.into();
         }
-        let row = Row { forward: self.forward(), back: |_: &ActivateStep| None, halves: false };
+        let row = Row { forward: self.steps.clone(), back: |_: &ActivateStep| None, halves: false };
         let stays = format!("cancelled; what moved to {} stays there", self.site);
         row.next(&known, self.words(), stays)
-    }
-
-    fn id(&self) -> ActivationId {
-        let byte = |at: usize| self.activation.get(2 * at..2 * at + 2);
-        let byte = |at| byte(at).and_then(|hex| u8::from_str_radix(hex, 16).ok()).unwrap_or(0);
-        ActivationId(std::array::from_fn(byte))
     }
 }
 
@@ -162,78 +189,13 @@ impl Steps for Activate {
                 }
             }
             ActivateStep::Decide => {
-                leader.check_silent(at, &self.lost).await?;
-                let order = ActivateSite {
-                    site: self.site.clone(),
-                    lost: self.lost.clone(),
-                    activation: self.id().0.to_vec().into(),
-                    term: at.term,
-                };
+                let order =
+                    ActivateSite { site: self.site.clone(), term: at.term, ..Default::default() };
                 leader.order_at(at, Order::ActivateSite(order)).await
             }
+            ActivateStep::Confirm => leader.confirm_link(at).await,
             ActivateStep::Votes => leader.settle_control_voters(at).await,
-            ActivateStep::GoOn => leader.go_on(at, self).await,
-        }
-    }
-}
-
-/// A site that was given up and counts again.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StartSite {
-    pub site: String,
-}
-
-/// A step of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StartStep {
-    /// Gates open there.
-    Start,
-    /// Its nodes vote in the control group.
-    Votes,
-}
-
-impl StartSite {
-    pub(super) fn words(&self) -> String {
-        format!("site {} is whole, and counts again", self.site)
-    }
-}
-
-impl Steps for StartSite {
-    type Step = StartStep;
-
-    async fn next(
-        &self,
-        _: &Leader,
-        _: &ControlState,
-        known: &Operation,
-    ) -> Result<Next<StartStep>, Problem> {
-        let forward = vec![StartStep::Start, StartStep::Votes];
-        let row = Row { forward, back: |_: &StartStep| None, halves: false };
-        Ok(row.next(known, self.words(), "cancelled".into()))
-    }
-
-    fn describe(&self, step: &StartStep, _: bool) -> (u64, String) {
-        let site = &self.site;
-        let words = match step {
-            StartStep::Start => format!("let gates open in {site}"),
-            StartStep::Votes => format!("let {site} vote in the control group"),
-        };
-        (0, words)
-    }
-
-    async fn perform(
-        &self,
-        leader: &Leader,
-        at: &Execution,
-        _: u32,
-        step: &StartStep,
-    ) -> StepResult {
-        match step {
-            StartStep::Start => {
-                let order = command::StartSite { site: self.site.clone(), term: at.term };
-                leader.order_at(at, Order::StartSite(order)).await
-            }
-            StartStep::Votes => leader.settle_control_voters(at).await,
+            ActivateStep::GoOn => leader.go_on(at).await,
         }
     }
 }
@@ -244,24 +206,36 @@ impl Leader {
         &self,
         request: api::ActivateSiteRequest,
         caller: Caller,
-        deadline: Instant,
     ) -> Result<api::ActivateSiteResponse, Problem> {
-        let lead = self.confirm(deadline).await?;
-        let site = site_named(&lead.state, &request.site)?;
-        let begun = begun_by(&lead.state, &request.request_id);
-        // Typed by two people, it is one activation.
-        if let Some(operation) = begun.or_else(|| under_way(&lead.state, &site)) {
-            return Ok(api::ActivateSiteResponse { operation, ..Default::default() });
+        match self.take_over(&request, &caller).await? {
+            Some(response) => Ok(response),
+            None => self.activate_with_majority(request, caller).await,
         }
-        let named = request.lost.iter().map(|name| site_named(&lead.state, name));
-        let named = named.collect::<Result<Vec<_>, _>>()?;
+    }
+
+    pub(super) async fn activate_with_majority(
+        &self,
+        request: api::ActivateSiteRequest,
+        caller: Caller,
+    ) -> Result<api::ActivateSiteResponse, Problem> {
+        let lead = self.confirm(Instant::now() + self.node.settings.attempt).await?;
+        let site = site_named(&lead.state, &request.site)?;
+        let named = nodes_named(&lead.state, &request.lost)?;
         let began = Instant::now();
         let reports = self.node.ask_all(STALE).await;
         let asked = Millis(began.elapsed().as_millis() as u64);
         let found = plan_activation(&lead.state, (&reports, asked), &site, &named);
-        let id = ActivationId(self.node.random().to_be_bytes());
-        let plan = Activate::of(&found, site.clone(), &request.request_id, id);
-        let response = self.show(&lead, &found, &plan);
+        // Typed by two people, it is one activation.
+        let running = under_way(&lead.state, &site).filter(|_| found.lost.is_empty());
+        if let Some(operation) = begun_by(&lead.state, &request.request_id).or(running) {
+            return Ok(api::ActivateSiteResponse { operation, ..Default::default() });
+        }
+        let plan = Activate::of(&found, &site, &request.request_id, false);
+        let lost: Vec<NodeId> =
+            found.lost.iter().flat_map(|it| lead.state.data_nodes(it)).collect();
+        let wait = self.takeover_wait(&lead, &lost).filter(|_| !lost.is_empty());
+        let wait_ms = wait.map_or(0, |wait| wait.0);
+        let response = api::ActivateSiteResponse { wait_ms, ..plan.show(&found) };
         if request.plan_only || found.is_so {
             return Ok(response);
         }
@@ -272,66 +246,87 @@ impl Leader {
             let nodes = lead.state.nodes.iter().map(|node| node.id()).filter(answer).collect();
             self.raise(&lead, nodes, DagVersion::SITES_CHANGE, &caller).await?;
         }
-        let request_id = request.request_id;
-        let operation = self.start(&request_id, Plan::Activate(plan), lead.term, caller).await?;
+        let operation = match plan.has_link() {
+            true => self.give_up(&lead, &plan, &caller).await?,
+            false => {
+                self.start(&request.request_id, Plan::Activate(plan), lead.term, caller).await?
+            }
+        };
         Ok(api::ActivateSiteResponse { operation, ..response })
     }
 
-    fn show(
+    /// Appends the link. Gives the operation that began with it.
+    async fn give_up(
         &self,
         lead: &Leadership,
-        found: &Activation,
         plan: &Activate,
-    ) -> api::ActivateSiteResponse {
-        let lost = lead.state.nodes.iter().filter(|node| found.lost.contains(&node.site));
-        let lost: Vec<NodeId> = lost.map(|node| node.id()).collect();
-        let wait = if lost.is_empty() { None } else { self.takeover_wait(lead, &lost) };
-        api::ActivateSiteResponse {
-            checks: show_checks(&found.checks),
-            steps: plan.forward().into_iter().map(|step| plan.step_words(step)).collect(),
-            lost: found.lost.clone(),
-            databases: found.databases.iter().map(show_database).collect(),
-            token: found.token.clone(),
-            operation: 0,
-            was_so: found.is_so,
-            wait_ms: wait.map_or(0, |wait| wait.0),
-        }
+        caller: &Caller,
+    ) -> Result<u64, Problem> {
+        let nodes: Vec<NodeId> = lead.state.nodes.iter().map(|node| node.id()).collect();
+        let id = ActivationId::made_by(self.node.id(), &nodes, false, self.node.random());
+        self.order(plan.order(id, lead.term), caller).await?;
+        self.await_state(|state| {
+            let is_behind = state.last_lineage() == lead.state.last_lineage();
+            last_activation(state).filter(|_| !is_behind)
+        })
+        .await
     }
 
-    /// A leader that resumes the operation later may find the lost sites again.
-    async fn check_silent(&self, at: &Execution, lost: &[String]) -> Result<(), StepError> {
-        let (lead, _) = self.record(at).await?;
-        let reports = self.node.ask_all(STALE).await;
-        let is_lost = |site: &String| lost.contains(site) && lead.state.is_started(site);
-        let lost = lead.state.nodes.iter().filter(|node| !node.witness && is_lost(&node.site));
-        match lost.into_iter().find(|node| reports.reaches(node.id())) {
-            None => Ok(()),
-            Some(node) => {
-                let (name, site) = (&node.name, &node.site);
-                Err(StepError::failed(format!("{name} answers: {site} was not given up")))
+    /// What is found in this node's control state as soon as that has it.
+    pub(super) async fn await_state<T>(
+        &self,
+        find: impl Fn(&ControlState) -> Option<T>,
+    ) -> Result<T, Problem> {
+        let (mut changes, mut found) = (self.node.control_changes(), None);
+        let waiting = changes.wait_for(|state| {
+            found = state.as_deref().and_then(&find);
+            found.is_some()
+        });
+        drop(tokio::time::timeout(APPLIED, waiting).await);
+        found.ok_or_else(unreadable)
+    }
+
+    /// Waits without a limit: a node that is missing may start again, or is named by the next takeover.
+    async fn confirm_link(&self, at: &Execution) -> StepResult {
+        loop {
+            let (lead, _) = self.record(at).await?;
+            let status = self.node.group(CONTROL)?.status();
+            // Only a node with the link on its disk is sent the new log.
+            let follows = |node| {
+                node == self.node.id()
+                    || super::members::matched(&lead.state, &status, node).is_some()
+            };
+            if is_confirmed(&lead.state, follows) {
+                return self.order_at(at, Order::ConfirmLink(ConfirmLink { term: at.term })).await;
             }
+            tokio::time::sleep(LOOK / 4).await;
         }
     }
 
-    /// The control group's voters stand where the started sites want them.
-    async fn settle_control_voters(&self, at: &Execution) -> StepResult {
-        let (lead, _) = self.record(at).await?;
-        let wanted = placement::control_voters(&lead.state.electorate()).voters;
+    /// The control group's voters stand where the started sites want them. After a loss silent nodes are left out,
+    /// and get their votes when they are back.
+    pub(super) async fn settle_control_voters(&self, at: &Execution) -> StepResult {
+        let (Leadership { state, .. }, _) = self.record(at).await?;
+        let reports = self.node.cluster_reports(STALE);
+        let silent = absent(&state, &reports).filter(|_| state.lineage.len() > 1);
+        let wanted = control_voters(&state, &silent.map(|node| node.id()).collect::<Vec<_>>());
         let wanted: Vec<u64> = wanted.iter().map(|node| node.0).collect();
         self.place_control_voters(at, &wanted).await
     }
 
     /// Lets every database go on that serves nowhere, each by an operation of its own. One that has no copy here
     /// waits, and the others do not wait for it.
-    async fn go_on(&self, at: &Execution, planned: &Activate) -> StepResult {
+    async fn go_on(&self, at: &Execution) -> StepResult {
         let wait = Duration::from_millis(self.node.member()?.lease_times().takeover_wait().0);
         let (begin, mut tries) = (Instant::now(), BTreeMap::new());
         loop {
             let (lead, _) = self.record(at).await?;
             let reports = self.node.cluster_reports(STALE);
+            // What a node said before it had the link, it said before its gate closed.
+            let is_current =
+                |node| reports.node(node).is_some_and(|it| it.lineage == lead.state.last_lineage());
             let idle = |database: &&DatabaseRecord| {
-                let meant = planned.databases.iter().any(|(id, _)| *id == database.database);
-                meant && reports.active(database.id()).is_none()
+                database.id() != CONTROL && !serving(&reports, database).is_some_and(is_current)
             };
             let idle: Vec<&DatabaseRecord> = lead.state.databases.iter().filter(idle).collect();
             let mut copyless = Vec::new();
@@ -340,15 +335,14 @@ impl Leader {
                     copyless.push(database.name.as_str());
                 }
             }
-            let served = planned.databases.len() - idle.len();
+            let served = lead.state.databases.len() - 1 - idle.len();
             if idle.is_empty() {
                 return Ok(format!("all {served} databases serve"));
             }
             if copyless.len() == idle.len() && begin.elapsed() >= wait + COPY {
-                let lost = planned.lost.join(", ");
                 let list = copyless.join(", ");
                 return Ok(format!(
-                    "{served} databases serve; no copy is here, and {lost} is waited for: {list}"
+                    "{served} databases serve; no copy is here, and lost nodes are waited for: {list}"
                 ));
             }
             if begin.elapsed() >= wait + GO_ON {
@@ -373,19 +367,27 @@ impl Leader {
         if lead.state.running().any(|known| known.object == object) {
             return Ok(true);
         }
-        let left = survivors(reports, database);
+        let left = in_started_sites(&lead.state, survivors(reports, database));
         let found = self.plan_reform(lead, reports, database, &left).await?;
-        if found.is_possible() {
+        let is_here = left.iter().any(|copy| lead.state.is_started(lead.state.site_of(copy.node)));
+        if found.is_possible() && is_here {
             let number = tries.entry(database.database).or_insert(0);
             *number += 1;
-            let request = format!("{}-{number}", part_of(at.operation, database.database));
-            let plan = Plan::Reform(Reform::of(database, &found, &request));
+            let request =
+                format!("{}-{}-{number}", part_of(at.operation, database.database), at.term);
+            let plan = Plan::Reform(Reform::of(&lead.state, database, &found, &request));
             if let Err(problem) = self.start(&request, plan, at.term, at.caller.clone()).await {
                 tracing::debug!(problem = problem.message, "a database was not formed anew");
             }
         }
-        Ok(found.best.is_some())
+        Ok(is_here)
     }
+}
+
+/// The newest activation, whether it is over or not.
+pub(super) fn last_activation(state: &ControlState) -> Option<u64> {
+    let activates = |known: &&Operation| matches!(Plan::of(known), Some(Plan::Activate(_)));
+    state.operations.iter().rfind(activates).map(|known| known.operation)
 }
 
 /// The activation of a site that is under way.
@@ -415,11 +417,12 @@ fn show_database(planned: &Planned) -> api::SiteDatabase {
         node_id: node,
         missing: missing.into(),
         missing_after_ms: after.map_or(0, |after| after.0),
+        earlier_losses: show_losses(&planned.name, &planned.earlier),
     }
 }
 
 /// What may be missing is accepted by the token of the plan that stated it.
-fn check_accepted(found: &Activation, site: &str, token: &str) -> Result<(), Problem> {
+pub(super) fn check_accepted(found: &Activation, site: &str, token: &str) -> Result<(), Problem> {
     let missing = |planned: &Planned| {
         matches!(planned.fate, Fate::Waits | Fate::GoesOn(_, Verdict::Unknown, _))
     };
@@ -434,59 +437,4 @@ fn check_accepted(found: &Activation, site: &str, token: &str) -> Result<(), Pro
     };
     let next = format!("dagctl site activate {site} --plan");
     Err(Problem::new(Reason::CheckFailed, format!("{check}: {text}")).check(check).next(next))
-}
-
-/// Since when each site that was given up is whole.
-pub(super) type WholeSince = BTreeMap<String, Instant>;
-
-/// Lets a site count again once it is whole, and databases vote where the started sites want it.
-pub(super) fn look(look: &Look<'_>, whole: &mut WholeSince) {
-    if look.state.lineage.len() < 2 {
-        return;
-    }
-    let now: BTreeSet<String> = whole_again(look.state, look.reports).into_iter().collect();
-    whole.retain(|site, _| now.contains(site));
-    for site in now {
-        let since = *whole.entry(site.clone()).or_insert_with(Instant::now);
-        if since.elapsed() >= WHOLE && !look.state.running().any(|known| known.object == SITES) {
-            let work = look.leader.clone().start_site(site, look.term);
-            look.under_way.once(&look.leader.node, SITES.into(), work);
-        }
-    }
-    for database in look.state.databases.iter().filter(|database| is_misplaced(look, database)) {
-        let order = SettleVoters { database: database.database, term: look.term };
-        let about = format!("voters of database {}", database.database);
-        look.order(
-            about,
-            Order::SettleVoters(order),
-            "its sites were given up, or are back".into(),
-        );
-    }
-}
-
-/// Whether a database that serves has a vote in a site that was given up, or lacks one that came back.
-fn is_misplaced(look: &Look<'_>, database: &DatabaseRecord) -> bool {
-    let (state, id) = (look.state, database.id());
-    let is_built = state.seeds.iter().any(|seed| seed.database() == id);
-    if id == DatabaseId::CONTROL || is_built || look.reports.settled_voters(id).is_none() {
-        return false;
-    }
-    let about = [reform::object(id.0), active_manager::control::move_object(id.0)];
-    if state.running().any(|known| about.contains(&known.object)) {
-        return false;
-    }
-    let (now, wanted) = (voters(database), settled_voters(state, database));
-    let given_up = now.iter().any(|node| !state.is_started(state.site_of(*node)));
-    now != wanted && (given_up || wanted.len() > now.len())
-}
-
-impl Leader {
-    async fn start_site(self, site: String, term: u64) {
-        let caller = Caller::node(&self.node, format!("every copy in {site} is whole"));
-        let request = self.node.new_id();
-        match self.start(&request, Plan::StartSite(StartSite { site }), term, caller).await {
-            Ok(op) => tracing::info!(op, "a site that was given up counts again"),
-            Err(problem) => tracing::debug!(problem = problem.message, "a site was not started"),
-        }
-    }
 }

@@ -82,7 +82,10 @@ impl Node {
     fn node_report(&self, gate: &api::GateStatus, fresh: Duration) -> NodeReport {
         let node = NodeId(gate.node_id);
         let own = node == self.id();
-        let reachable = own || gate.age_ms < fresh.as_millis() as u64;
+        let answers = own || gate.age_ms < fresh.as_millis() as u64;
+        let report = self.reports.of(node).filter(|_| answers);
+        let apart = report.and_then(|it| self.member().ok()?.peers.apart(it.chain.as_ref()?));
+        let reachable = answers && apart.is_none();
         let lineage = gate.lineage.as_ref().and_then(|lineage| Lineage::try_from(lineage).ok());
         let facts = match own {
             true => Some(self.own_facts()),
@@ -98,6 +101,7 @@ impl Node {
                 api::GateState::None | api::GateState::Unspecified => GateReport::Unknown,
             },
             lineage: lineage.unwrap_or_default(),
+            apart,
             control_copy_runs: reachable,
             disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
             clock_skew: facts.as_ref().map_or(Millis(0), |facts| facts.clock_skew),

@@ -6,7 +6,10 @@ use active_manager::control::{ActivationPolicy, ControlState, DatabaseRecord};
 use active_manager::health::{self, Code};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
+use dag_format::links;
 use dag_types::{DatabaseId, Millis, NodeId, ReadableVersions};
+use prost::Message as _;
+use replication::peer::PeerRegistry as _;
 
 use super::copies::{FOLLOWED, known_copies};
 use super::{STALE, gates, seeds};
@@ -208,6 +211,8 @@ impl Node {
             (name.is_empty() || copy.database_name.eq_ignore_ascii_case(name))
                 && (request.node_id == 0 || copy.node_id == request.node_id)
         });
+        let peers = self.member().map(|member| &member.peers);
+        peers.iter().for_each(|peers| peers.heard(asking));
         let facts = api::NodeFacts {
             version: VERSION.to_owned(),
             insecure: self.is_insecure(),
@@ -217,6 +222,8 @@ impl Node {
             oldest_dag_version: ReadableVersions::OURS.oldest.0,
             newest_dag_version: ReadableVersions::OURS.newest.0,
             running_ms: self.running().0,
+            links: peers.map(|peers| links::beside(&peers.chain())).unwrap_or_default(),
+            merged: self.merges.ended().map(|end| end.encode_to_vec().into()).unwrap_or_default(),
             commit: self.settings.commit.to_owned(),
         };
         let acknowledged = self.store.acknowledged.of(asking);
@@ -267,13 +274,7 @@ impl Node {
             response.dag_version = state.dag.version().0;
             let databases = state.databases.iter().filter(|record| record.is_mailbox_database());
             response.databases = databases.map(|record| self.api_database(record)).collect();
-            let primary = &state.dag.primary_site;
-            let site = |site: &active_manager::control::SiteRecord| api::SiteStatus {
-                name: site.name.clone(),
-                started: site.started,
-                primary: site.name == *primary,
-            };
-            response.sites = state.sites.iter().map(site).collect();
+            self.show_sites(member, &state, &mut response);
         }
         let members = member.peers.members();
         let nodes = members.iter().map(|(id, peer)| self.node_status(*id, peer, &response.copies));

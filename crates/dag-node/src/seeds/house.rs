@@ -34,8 +34,8 @@ pub async fn keep_house(node: Arc<Node>) {
     }
 }
 
-/// What decides which folders are of use: the copies and the seeds of this node.
-type Seen = (Vec<(DatabaseId, ReplicaId)>, Vec<(ReplicaId, i32)>);
+/// What decides which folders are of use: the copies, the seeds and the merge of this node.
+type Seen = (Vec<(DatabaseId, ReplicaId)>, Vec<(ReplicaId, i32)>, Option<u64>);
 
 fn seen(node: &Node, state: &ControlState) -> Seen {
     let copies = state
@@ -43,7 +43,11 @@ fn seen(node: &Node, state: &ControlState) -> Seen {
         .iter()
         .filter_map(|record| record.replica_on(node.id()).map(|copy| (record.id(), copy.id())));
     let seeds = state.seeds.iter().filter(|seed| seed.node() == node.id());
-    (copies.collect(), seeds.map(|seed| (seed.replica(), seed.phase)).collect())
+    (
+        copies.collect(),
+        seeds.map(|seed| (seed.replica(), seed.phase)).collect(),
+        state.pending_merge(node.id()),
+    )
 }
 
 /// One round; gives what it saw where everything is in order now.
@@ -80,7 +84,9 @@ fn discard_strays(
     for name in list(node, &place.folder)? {
         match parse(&name) {
             Some(Folder::Copy(generation, replica))
-                if open != Some(replica) && is_stray(node.id(), state, database, replica) =>
+                if open != Some(replica)
+                    && is_stray(node.id(), state, database, replica)
+                    && !state.awaits_copy(node.id(), database, generation) =>
             {
                 let old = node.store.root.copy_identity(database, generation, replica);
                 install::retire(&place, &old, node.wall())?;

@@ -7,14 +7,11 @@ use std::time::Duration;
 
 use active_manager::control::SeedRecord;
 use dag_types::ReplicaId;
-use replication::reform::level;
+use seeding::install;
 use seeding::trash::TRASH;
-use seeding::{install, reform};
 use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 
-use super::strays::{Folder, parse};
-use crate::machine::machine;
 use crate::node::Node;
 
 /// Where a checkpoint of a copy that goes on meanwhile lies, below the seed's folder.
@@ -37,7 +34,7 @@ pub(super) async fn open(
     }
     let state = closed_state(node, seed)?;
     if !node.store.disk.exists(&state).unwrap_or(false) {
-        return earlier(node, seed, &staged.join(OLD));
+        return earlier(node, seed, &staged.join(OLD)).await;
     }
     let opened = match checkpoint(node, seed, &staged.join(OLD)).await {
         Some(taken) => taken.and_then(|taken| node.store.engine().open_read_only(&taken)),
@@ -53,40 +50,16 @@ pub(super) async fn open(
     }
 }
 
-/// The newest copy of an earlier generation, also where it lies in the trash by now. Its last entries may stand
-/// in its log alone.
-fn earlier(node: &Node, seed: &SeedRecord, folder: &Path) -> Option<Arc<dyn StateRead>> {
-    let (state, store) = (node.control()?, &node.store);
-    let database = seed.database();
+/// The newest copy that the node has, also where it lies in the trash by now.
+async fn earlier(node: &Node, seed: &SeedRecord, folder: &Path) -> Option<Arc<dyn StateRead>> {
+    let (state, store, database) = (node.control()?, &node.store, seed.database());
     let old = state.database(database)?.replica_on(node.id())?;
     let copies = store.place(database, &old.path).folder;
-    let places = [copies.join(TRASH), copies].map(|folder| store.place_in(folder));
-    let found = places.iter().flat_map(|place| {
-        let names = store.disk.list(&place.folder).unwrap_or_default();
-        names.into_iter().filter_map(move |name| match parse(&name)? {
-            Folder::Copy(generation, replica) if generation < seed.generation() => {
-                Some((generation, replica, place))
-            }
-            _ => None,
-        })
-    });
-    let (generation, replica, place) = found.max_by_key(|found| (found.0, found.1))?;
-    let copy = store.root.copy_identity(database, generation, replica);
-    let (machine, engine) = (machine(database, &node.watchers), store.engine());
-    let read = || {
-        store.disk.remove_dir_all(folder).map_err(|fault| fault.to_string())?;
-        let filled = reform::leveled(place, &copy, &*engine, folder, |log, state| {
-            let leveled = level(&*machine, log, state, (replica, node.id()), None);
-            leveled.map_err(|fault| fault.to_string())
-        });
-        let (state, position) = filled.map_err(|fault| fault.to_string())?;
-        position?;
-        state.flush().map_err(|fault| fault.to_string())?;
-        drop(state);
-        engine.open_read_only(folder).map_err(|fault| fault.to_string())
-    };
-    let opened = read().inspect_err(|fault| {
-        tracing::warn!(db = %database, fault, "the copy of an earlier generation is of no use");
+    let places = [copies.join(TRASH), copies];
+    let found = places.iter().flat_map(|it| store.copies_in(database, it).unwrap_or_default());
+    let newest = found.max()?;
+    let opened = store.read_closed(&newest, folder).await.inspect_err(|fault| {
+        tracing::warn!(db = %database, %fault, "the copy of an earlier generation is of no use");
     });
     opened.ok()
 }

@@ -5,6 +5,8 @@ use std::path::Path;
 use active_manager::control::{ControlState, SeedPhase};
 use dag_types::{DatabaseId, Generation, NodeId, ReplicaId};
 
+use crate::store::closed::copy_named;
+
 /// A folder of a database that belongs to one copy.
 pub enum Folder {
     /// A copy.
@@ -18,8 +20,7 @@ pub fn parse(name: &Path) -> Option<Folder> {
     if let Some(replica) = name.strip_prefix("seed-") {
         return Some(Folder::Seed(ReplicaId(replica.parse().ok()?)));
     }
-    let (generation, replica) = name.strip_prefix("gen-")?.split_once('-')?;
-    Some(Folder::Copy(Generation(generation.parse().ok()?), ReplicaId(replica.parse().ok()?)))
+    copy_named(name).map(|(generation, replica)| Folder::Copy(generation, replica))
 }
 
 /// Whether a copy is of use no longer. What the control log has not given out yet is not its

@@ -120,6 +120,10 @@ pub struct SetArgs {
     /// How many of those that were taken by schedule are kept
     #[arg(long)]
     snapshots_kept: Option<u32>,
+    /// Give a site up by itself after so long a silence, where a witness in a third place agrees and at most 5 s of
+    /// mail are missing; 0: by hand only
+    #[arg(long, value_name = "TIME", value_parser = span::seconds)]
+    site_failover: Option<Duration>,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -134,6 +138,8 @@ struct SettingsLine {
     auto_balance: bool,
     snapshot_every_s: u64,
     snapshots_kept: u32,
+    /// 0: by hand only.
+    site_failover_s: u64,
     /// Event, executable, and after how many seconds it is killed.
     hooks: Vec<(String, String, u64)>,
 }
@@ -156,6 +162,7 @@ pub async fn set(args: SetArgs, admin: &Admin, form: Form) -> Result {
         auto_balance: args.auto_balance,
         snapshot_every_ms: args.snapshot_every.map(millis),
         snapshots_kept: args.snapshots_kept,
+        site_failover_ms: args.site_failover.map(millis),
         ..ChangeSettingsRequest::default()
     };
     change_settings(request, args.how, admin, form).await
@@ -190,6 +197,7 @@ fn line(settings: &DagSettings) -> SettingsLine {
         auto_balance: settings.auto_balance,
         snapshot_every_s: settings.snapshot_every_ms / 1000,
         snapshots_kept: settings.snapshots_kept,
+        site_failover_s: settings.site_failover_ms / 1000,
         hooks: settings
             .hooks
             .iter()
@@ -199,6 +207,10 @@ fn line(settings: &DagSettings) -> SettingsLine {
 }
 
 fn show_settings(line: &SettingsLine) -> String {
+    let failover = match line.site_failover_s {
+        0 => "by hand".to_owned(),
+        seconds => format!("{seconds} s"),
+    };
     let hooks = line.hooks.iter().map(|(event, program, limit)| {
         [format!("hook on {event}"), format!("{program}, killed after {limit} s")]
     });
@@ -212,6 +224,7 @@ fn show_settings(line: &SettingsLine) -> String {
             ["auto-balance".to_owned(), line.auto_balance.to_string()],
             ["snapshot-every".to_owned(), format!("{} s", line.snapshot_every_s)],
             ["snapshots-kept".to_owned(), line.snapshots_kept.to_string()],
+            ["site-failover".to_owned(), failover],
         ]
         .into_iter()
         .chain(hooks),

@@ -29,6 +29,7 @@ pub mod restore_db;
 pub mod seed;
 pub mod site;
 mod site_loss;
+mod site_status;
 pub mod snapshot;
 pub mod status;
 pub mod trace;

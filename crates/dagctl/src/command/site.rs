@@ -1,18 +1,17 @@
-//! `dagctl site activate` and `site status`: which site serves, and how it came to that.
+//! `dagctl site activate`: a site becomes the one that serves.
 
 use std::time::Instant;
 
 use dag_api::admin::v1::{
-    ActivateSiteRequest, ActivateSiteResponse, CopyStatus, GetStatusResponse, LossVerdict,
-    SiteDatabase, SiteFate, SiteStatus,
+    ActivateSiteRequest, ActivateSiteResponse, LossVerdict, SiteDatabase, SiteFate,
 };
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
 use crate::command::events::moment;
-use crate::command::site_loss::Loss;
-use crate::failure::{Failure, Result};
+use crate::command::site_status::{self, Missing};
+use crate::failure::Result;
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::{Form, span, table};
@@ -25,7 +24,7 @@ const LOOK: std::time::Duration = std::time::Duration::from_millis(500);
 pub enum Site {
     /// Make a site the one that serves: everything moves there, and a site that is silent is given up
     Activate(ActivateArgs),
-    /// Which site serves, and which is coming back
+    /// Which site serves, what its loss would take, and what came back from a lost one
     Status,
 }
 
@@ -34,8 +33,8 @@ pub enum Site {
 pub struct ActivateArgs {
     /// The site that shall serve
     site: String,
-    /// Silent sites that are surely lost; needed only where a plan asks for it
-    #[arg(long, value_name = "SITE", value_delimiter = ',')]
+    /// Silent sites or nodes that are surely switched off; needed only where a plan asks for it
+    #[arg(long, value_name = "SITE|NODE", value_delimiter = ',')]
     lost: Vec<String>,
     /// Do what was planned under this token, and accept what it says is missing
     #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
@@ -57,6 +56,10 @@ struct Activated {
     token: String,
     /// Until the gates of the lost sites are surely closed.
     wait_ms: u64,
+    /// The node that forms the control group anew; null: the group has its majority.
+    former: Option<String>,
+    /// Nodes that went on apart, and follow now.
+    forked: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -70,6 +73,8 @@ struct Line {
     missing: &'static str,
     /// Everything that was acknowledged before is there.
     missing_after: Option<String>,
+    /// What earlier losses left missing.
+    missing_earlier: Vec<Missing>,
 }
 
 impl Object for Activated {
@@ -95,31 +100,56 @@ impl Object for Activated {
                 }
             };
         }
-        let count = |fate: &str| databases.iter().filter(|line| line.fate == fate).count();
-        let mut text = match lost.is_empty() {
-            true => format!(
-                "Every site answers: {} databases move to {site}, and nothing is lost.",
-                count("moves")
-            ),
-            false => format!(
-                "{lost} is silent, and {site} goes on without it: {} databases begin to serve, {} pause for a second.",
-                count("goes on"),
-                count("serves")
-            ),
-        };
+        let mut text = self.situation();
         if *wait_ms > 0 {
             text.push_str(&format!("\nGates there are surely closed in {}.", span(*wait_ms)));
         }
-        let rows = databases.iter().filter(|line| line.fate != "serves").map(|line| {
-            let node = line.node.clone().unwrap_or_else(|| "-".into());
-            let after = line.missing_after.as_deref().unwrap_or_default();
-            [line.database.clone(), node, format!("{} {after}", line.missing).trim().to_owned()]
-        });
+        let rows = databases
+            .iter()
+            .filter(|line| line.fate != "serves" || !line.missing_earlier.is_empty())
+            .map(|line| {
+                let node = line.node.clone().unwrap_or_else(|| "-".into());
+                let after = line.missing_after.as_deref().unwrap_or_default();
+                let earlier =
+                    line.missing_earlier.iter().map(|it| format!("; earlier: {}", it.words()));
+                let now = format!("{} {after}", line.missing).trim().to_owned();
+                [line.database.clone(), node, now + &earlier.collect::<String>()]
+            });
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
             text.push_str(&format!("\n\n{}\n", table(["DATABASE", "FROM", "MISSING"], rows)));
         }
+        if databases.iter().any(|line| line.missing != "NOTHING") {
+            text.push_str(
+                "What is missing comes back by itself when a node returns that has it.\n",
+            );
+        }
         text
+    }
+}
+
+impl Activated {
+    fn situation(&self) -> String {
+        let Self { site, former, .. } = self;
+        let count = |fate: &str| self.databases.iter().filter(|line| line.fate == fate).count();
+        let (lost, forked) = (self.lost.join(", "), self.forked.join(", "));
+        let (begin, pause) = (count("goes on"), count("serves"));
+        let databases = format!("{begin} databases begin to serve, {pause} pause for a moment.");
+        match former {
+            Some(_) if !forked.is_empty() => format!(
+                "FORKED: {forked} went on apart. {site} is chosen: they close, and what they took in is merged.\n{databases}"
+            ),
+            Some(_) => format!(
+                "The nodes that answer are no majority of the control group. {site} goes on with them: {databases}\n\
+                 If the silent nodes run, they serve whoever reaches them: have them switched off. If you are wrong,\n\
+                 what they take in is merged when they are heard again."
+            ),
+            None if lost.is_empty() && begin == 0 => {
+                format!("{} databases move to {site}, and nothing is lost.", count("moves"))
+            }
+            None if lost.is_empty() => format!("{site} takes over: {databases}"),
+            None => format!("{lost} is silent, and {site} goes on without it: {databases}"),
+        }
     }
 }
 
@@ -127,13 +157,7 @@ impl Object for Activated {
 pub async fn run(command: Site, admin: &Admin, form: Form) -> Result {
     match command {
         Site::Activate(args) => activate(args, admin, form).await,
-        Site::Status => {
-            let status = admin.get_status().await?;
-            if status.dag_id.is_empty() {
-                return Err(Failure::without_dag("There is no DAG yet, so no site serves."));
-            }
-            form.print(&sites(&status), |sites| show(sites))
-        }
+        Site::Status => site_status::run(admin, form).await,
     }
 }
 
@@ -160,6 +184,8 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
         databases: answer.databases.iter().map(|known| line(known, &names)).collect(),
         token: answer.token.clone(),
         wait_ms: answer.wait_ms,
+        former: (answer.former_node != 0).then(|| names.name(answer.former_node)),
+        forked: answer.forked_nodes.iter().map(|node| names.name(*node)).collect(),
     };
     let mut change = Change::new(activated, answer.steps, &answer.checks);
     if answer.was_so {
@@ -209,72 +235,8 @@ fn line(known: &SiteDatabase, names: &Names) -> Line {
     };
     let node = (known.node_id != 0).then(|| names.name(known.node_id));
     let missing_after = (missing == "AFTER").then(|| moment(known.missing_after_ms)).flatten();
-    Line { database: known.name.clone(), fate, node, missing, missing_after }
-}
-
-/// How a site stands.
-#[derive(Debug, Serialize)]
-struct SiteLine {
-    site: String,
-    /// `serves`, `ready` or `coming back`.
-    state: &'static str,
-    active_databases: usize,
-    nodes: usize,
-    silent_nodes: Vec<String>,
-    /// What its loss would take now; null: nothing is active there, or no other site could serve.
-    if_lost: Option<Loss>,
-}
-
-fn sites(status: &GetStatusResponse) -> Vec<SiteLine> {
-    let site = |site: &SiteStatus| {
-        let here = |name: &str| name == site.name;
-        let nodes =
-            status.nodes.iter().filter(|it| it.node.as_ref().is_some_and(|n| here(&n.site)));
-        let ids: Vec<u64> =
-            nodes.clone().filter_map(|it| Some(it.node.as_ref()?.node_id)).collect();
-        let silent = nodes.filter(|it| !it.reachable);
-        let active = status.copies.iter().filter(|copy| {
-            copy.status() == CopyStatus::Mounted
-                && ids.contains(&copy.node_id)
-                && copy.database_id != 0
-        });
-        let active_databases = active.count();
-        SiteLine {
-            site: site.name.clone(),
-            state: match (site.started, active_databases) {
-                (false, _) => "coming back",
-                (true, 0) => "ready",
-                (true, _) => "serves",
-            },
-            active_databases,
-            nodes: ids.len(),
-            silent_nodes: silent.filter_map(|it| Some(it.node.as_ref()?.name.clone())).collect(),
-            if_lost: {
-                let mut others =
-                    status.sites.iter().filter(|it| it.started && it.name != site.name);
-                others.find_map(|other| Loss::of(status, &site.name, &other.name))
-            },
-        }
-    };
-    status.sites.iter().map(site).collect()
-}
-
-fn show(sites: &[SiteLine]) -> String {
-    let rows = sites.iter().map(|line| {
-        let silent = match line.silent_nodes.as_slice() {
-            [] => "all answer".to_owned(),
-            silent => format!("silent: {}", silent.join(", ")),
-        };
-        let active = line.active_databases.to_string();
-        [line.site.clone(), line.state.to_owned(), active, line.nodes.to_string(), silent]
-    });
-    let mut text = table(["SITE", "STATE", "ACTIVE", "NODES", ""], rows);
-    for line in sites {
-        if let Some(loss) = &line.if_lost {
-            text.push_str(&format!("\n{}", loss.words(&line.site)));
-        }
-    }
-    text
+    let missing_earlier = known.earlier_losses.iter().map(Missing::of).collect();
+    Line { database: known.name.clone(), fate, node, missing, missing_after, missing_earlier }
 }
 
 #[cfg(test)]
@@ -283,13 +245,14 @@ mod tests {
 
     #[test]
     fn a_plan_says_what_is_missing_of_each_database() {
-        let names = Names::of(&GetStatusResponse::default());
+        let names = Names::of(&Default::default());
         let database = |name: &str, fate: SiteFate, missing: LossVerdict| SiteDatabase {
             name: name.into(),
             fate: fate.into(),
             node_id: 0,
             missing: missing.into(),
             missing_after_ms: if name == "DB5" { 1_766_400_000_900 } else { 0 },
+            earlier_losses: vec![],
         };
         let databases = [
             database("DB1", SiteFate::GoesOn, LossVerdict::Unknown),
@@ -306,6 +269,8 @@ mod tests {
             databases: databases.iter().map(|known| line(known, &names)).collect(),
             token: "s1-0123456789abcdef".into(),
             wait_ms: 8_400,
+            former: None,
+            forked: vec![],
         };
         let page = activated.headline();
         for words in [

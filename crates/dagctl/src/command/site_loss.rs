@@ -18,6 +18,10 @@ pub struct Loss {
     worst: String,
     /// Databases of which it has no copy whose state is known.
     unknown: Vec<String>,
+    /// From the loss until it could serve, about.
+    takeover_ms: u64,
+    /// The command for that.
+    command: String,
 }
 
 impl Loss {
@@ -45,21 +49,28 @@ impl Loss {
         }
         let databases = missing.len();
         let (missing_ms, worst) = missing.into_iter().max().unwrap_or_default();
-        let to = to.to_owned();
+        let lost =
+            status.sites.iter().find(|known| known.name == site).cloned().unwrap_or_default();
+        let named =
+            if lost.holds_control_majority { format!(" --lost {site}") } else { String::new() };
+        let (to, command) = (to.to_owned(), format!("dagctl site activate {to}{named}"));
         (databases > 0 || !unknown.is_empty()).then_some(Self {
             to,
             databases,
             missing_ms,
             worst,
             unknown,
+            takeover_ms: lost.takeover_ms,
+            command,
         })
     }
 
     /// For people.
     pub fn words(&self, site: &str) -> String {
-        let Self { to, databases, missing_ms, worst, unknown } = self;
+        let Self { databases, missing_ms, worst, unknown, command, .. } = self;
+        let seconds = self.takeover_ms.div_ceil(1000);
         let mut text = format!(
-            "If {site} were lost now: `dagctl site activate {to}` takes {databases} databases over"
+            "If {site} were lost now: `{command}` takes {databases} databases over in about {seconds} s"
         );
         if *databases > 0 {
             text.push_str(&format!(", without the last {} at most ({worst})", span(*missing_ms)));

@@ -39,7 +39,10 @@ pub(super) fn check_actor(actor: &[String], operation: &Operation) -> Result<(),
         | Operation::LeaveMailbox(_)
         | Operation::AdoptRows(_)
         | Operation::AdoptMailbox(_)
-        | Operation::CloseDatabase(_) => Err(Rejection::new(Reason::FieldInvalid).about("actor")),
+        | Operation::CloseDatabase(_)
+        | Operation::ReadHistories(_)
+        | Operation::MergeFolder(_)
+        | Operation::MergeEmail(_) => Err(Rejection::new(Reason::FieldInvalid).about("actor")),
         _ => Ok(()),
     }
 }

@@ -130,7 +130,7 @@ fn check_address<V: MailboxView>(
     }
 }
 
-fn delivery_record(at: &StoredAt, digest: &BodyDigest) -> DeliveryRecord {
+pub(super) fn delivery_record(at: &StoredAt, digest: &BodyDigest) -> DeliveryRecord {
     DeliveryRecord {
         digest: Bytes::copy_from_slice(&digest[..16]),
         folder: at.folder,

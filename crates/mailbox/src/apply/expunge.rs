@@ -10,7 +10,7 @@ use crate::records::Placement;
 use crate::response::Expunged;
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
-use crate::{flags, rights, uid_set};
+use crate::{flags, lost_numbers, rights, uid_set};
 
 pub(super) fn expunge<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
@@ -24,6 +24,7 @@ pub(super) fn expunge<V: MailboxView>(
     access::demand(transaction, mailbox_id, folder_id, rights::EXPUNGE)?;
     let keep = items::keeps(&mailbox.settings(), command.beyond_recovery)?;
     let mut messages = messages_in(transaction, mailbox_id, folder_id, &uids)?;
+    lost_numbers::note_removed(transaction, (mailbox_id, folder_id), &uids, 0)?;
     if command.only_deleted {
         messages.retain(|(_, message)| message.flags & flags::DELETED != 0);
     }

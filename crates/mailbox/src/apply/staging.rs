@@ -124,6 +124,7 @@ fn contents(operation: &Operation) -> impl Iterator<Item = &Content> {
         Operation::Deliver(deliver) => (Some(&deliver.content), &[][..]),
         Operation::Append(append) => (Some(&append.content), &[][..]),
         Operation::AppendMany(append) => (None, &append.messages[..]),
+        Operation::MergeEmail(old) => (old.content.as_ref(), &[][..]),
         _ => (None, &[][..]),
     };
     one.into_iter().chain(many.iter().map(|item| &item.content))

@@ -61,7 +61,10 @@ pub(super) fn sweep<V: MailboxView>(
             let detail = "this version does not know what is due there";
             return Err(fault(Fault::damaged(&key, detail)));
         };
-        let step = expire(transaction, (due_ms, what), until, budget, &mut swept)?;
+        let step = match what {
+            Due::Delivery(..) if command.keeps_delivery_ids => postpone(transaction, &what)?,
+            _ => expire(transaction, (due_ms, what), until, budget, &mut swept)?,
+        };
         budget -= step.rows.clamp(1, budget);
         if !step.finished {
             swept.more = true;
@@ -72,6 +75,17 @@ pub(super) fn sweep<V: MailboxView>(
         }
     }
     Ok(swept)
+}
+
+fn postpone<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    what: &Due,
+) -> Result<Step, Stop<V::Error>> {
+    let later = keys::due(transaction.now_ms().saturating_add(limits::DELIVERY_ID_KEPT_MS), what);
+    if transaction.get::<Marker>(&later)?.is_none() {
+        transaction.insert(later, &Marker {});
+    }
+    Ok(ONE_ROW)
 }
 
 fn expire<V: MailboxView>(

@@ -18,7 +18,7 @@ use crate::records::{EmailRecord, FolderProfile, KeywordTable, MessageRecord, Pl
 use crate::response::Transferred;
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
-use crate::{keys, rights, special_use, uid_set};
+use crate::{keys, lost_numbers, rights, special_use, uid_set};
 
 /// A transfer that may be carried out.
 struct Plan {
@@ -68,6 +68,9 @@ impl Plan {
         let target = Target::load(transaction, to, to_folder, validity)?;
         let has = access::demand(transaction, to, to_folder, rights::INSERT)?;
         let messages = messages_in(transaction, from, from_folder, &uids)?;
+        if leaves && from == to {
+            lost_numbers::note_removed(transaction, (from, from_folder), &uids, to_folder)?;
+        }
         let discards =
             from == to && from_folder != to_folder && is_free_trash(transaction, to, to_folder)?;
         if from != to || !(leaves || discards) {

@@ -6,7 +6,7 @@ use mailbox::query::{self, ChangesSince, FeedPosition, FolderChanges};
 
 use crate::world::*;
 
-fn lose(world: &mut World, random: u32) {
+pub fn lose(world: &mut World, random: u32) {
     let mut done: Option<MailboxId> = None;
     loop {
         let (writes, next) = jump(&world.view, random, done).expect("readable");

@@ -12,6 +12,7 @@ mod generated;
 mod invariants;
 mod items;
 mod lost_numbers;
+mod merge;
 mod model;
 mod model_bodies;
 mod model_more;

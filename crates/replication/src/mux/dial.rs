@@ -76,7 +76,13 @@ impl Dialer {
                 Ok(Opened { pipe, peer, kind, said, recheck })
             }
             Err(refusal) => {
-                tracing::warn!(peer = hello.node, %refusal, "refuse a stream");
+                match refusal {
+                    // Repeated for as long as sites are forked, which the status says.
+                    Refusal::OlderLineage { .. } => {
+                        tracing::debug!(peer = hello.node, %refusal, "refuse a stream")
+                    }
+                    _ => tracing::warn!(peer = hello.node, %refusal, "refuse a stream"),
+                }
                 let frame = pb::frame::Frame::Refusal(refusal.to_wire());
                 let _ = pipe.sender.send(pb::Frame { frame: Some(frame) }).await;
                 Err(refusal.into())

@@ -208,6 +208,7 @@ pub(super) fn formation(state: &ControlState, own: NodeId) -> Option<api::JoinDa
         members: state.nodes.iter().map(member).collect(),
         first_activation_id: state.lineage.first()?.activation.clone(),
         control_replica,
+        links: dag_format::links::beside(&state.chain().ok()?),
     })
 }
 

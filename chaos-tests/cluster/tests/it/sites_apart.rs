@@ -1,0 +1,88 @@
+//! Two sites without a witness that both run and do not hear each other. For root only: each node is a user of
+//! its own, so that routes can tell the sites apart.
+
+use anyhow::ensure;
+use cluster::sites::{ALPHA, BETA, expect_whole, fill};
+use cluster::{ask, cuts};
+use testkit::scratch::{Scratch, ScratchCluster};
+
+/// None: the test has run in another process, or cannot run.
+async fn apart(test: &str) -> anyhow::Result<Option<ScratchCluster>> {
+    if !cuts::in_own_network(&format!("sites_apart::{test}"))? {
+        return Ok(None);
+    }
+    if !cuts::prepare_both_ways()? {
+        eprintln!("NOT RUN, for root only: {test}");
+        return Ok(None);
+    }
+    let mut cluster = Scratch::shape("two-site").up().await?;
+    let names = cluster.names();
+    cluster.kill_all(&names)?;
+    for name in &names {
+        let user = cuts::own_user(cluster.node(name)?.id);
+        cluster.start_through(name, user);
+    }
+    cluster.restart(&names).await?;
+    cluster.dagctl(["dag", "create"])?;
+    fill(&cluster)?;
+    cuts::cut_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    cuts::cut_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
+    Ok(Some(cluster))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_served_on_closes_at_first_contact() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let Some(cluster) = apart("a_site_that_served_on_closes_at_first_contact").await? else {
+        return Ok(());
+    };
+    BETA.activate(&cluster, "--lost alpha")?;
+    ALPHA.deliver(&cluster, &["alpha", "both"]).await?;
+    BETA.deliver(&cluster, &["beta", "both"]).await?;
+    ALPHA.expect_inbox(&cluster, &["alpha", "both"]).await?;
+    cuts::heal_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
+    ALPHA.wait_until(&cluster, ALPHA, "coming back")?;
+    for node in ALPHA.nodes {
+        let explain = ALPHA.command(&cluster, &format!("gate explain {node}"))?;
+        ask::refused(&cluster, &explain)?;
+    }
+    cuts::heal_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    expect_whole(&cluster)?;
+    ALPHA.expect_inbox(&cluster, &["beta", "both", "alpha"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_activated_go_on_until_one_is_chosen() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let Some(cluster) = apart("both_activated_go_on_until_one_is_chosen").await? else {
+        return Ok(());
+    };
+    ALPHA.activate(&cluster, "")?;
+    BETA.activate(&cluster, "--lost alpha")?;
+    cuts::heal_between(&cluster, &BETA.nodes, &ALPHA.nodes)?;
+    cuts::heal_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
+    for (site, other) in [(ALPHA, BETA), (BETA, ALPHA)] {
+        site.wait_until(&cluster, other, "FORKED")?;
+        site.deliver(&cluster, &[site.name, "both"]).await?;
+        site.expect_inbox(&cluster, &[site.name, "both"]).await?;
+    }
+    let plan = ALPHA.activate(&cluster, "")?;
+    ensure!(plan["forked"] == serde_json::json!(BETA.nodes), "{plan:#}");
+    ALPHA.wait_until(&cluster, BETA, "ready")?;
+    expect_whole(&cluster)?;
+    BETA.expect_inbox(&cluster, &["alpha", "both", "beta"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_answers_on_its_admin_port_is_not_lost() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let Some(cluster) = apart("a_node_that_answers_on_its_admin_port_is_not_lost").await? else {
+        return Ok(());
+    };
+    let (_, apply) = BETA.plan(&cluster, "--lost alpha")?;
+    cuts::cut_all_but_admin(&cluster, "a1")?;
+    cuts::heal_between(&cluster, &BETA.nodes, &["a1"])?;
+    BETA.wait_until(&cluster, ALPHA, "serves")?;
+    ask::refused_by_check(&cluster, &apply, "lost-is-silent")
+}

@@ -1,0 +1,168 @@
+//! What a site's loss left missing, and which nodes may still hold it in their old copies.
+//!
+//! ```text
+//!  a link gives nodes up ──► every data node: pending ── it has merged its old copies ──► done
+//!  a database goes on with a loss ──► a loss record, named in every plan until no node is pending
+//! ```
+//! A node that is removed or replaced took what it had along, and is not waited for.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use dag_types::{DatabaseId, Generation, NodeId, StateView};
+
+use super::apply::Verdict;
+use super::command::EndMerge;
+use super::record::number_key;
+use super::response::FailedCheck;
+use super::state::ControlState;
+use crate::change::{Change, Fault, read};
+
+pub(crate) const LOSSES: u8 = 0x21;
+pub(crate) const MERGES: u8 = 0x22;
+
+/// Mail of a database that may be missing.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct LossRecord {
+    /// The round of merging that began with it.
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    /// The database.
+    #[prost(uint64, tag = "2")]
+    pub database: u64,
+    /// Everything that was acknowledged before is there, since 1970; 0: not known.
+    #[prost(uint64, tag = "3")]
+    pub after_ms: u64,
+    /// When the database went on.
+    #[prost(uint64, tag = "4")]
+    pub until_ms: u64,
+}
+
+/// A node's old copies.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MergeRecord {
+    /// The node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// The store that holds them.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub store: Bytes,
+    /// Grows whenever there may be more of them.
+    #[prost(uint64, tag = "3")]
+    pub round: u64,
+    /// None: they are not merged yet, and are kept.
+    #[prost(message, optional, tag = "4")]
+    pub result: Option<MergeResult>,
+}
+
+/// What came back from a node's old copies.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MergeResult {
+    /// Messages that only they had.
+    #[prost(uint64, tag = "1")]
+    pub messages: u64,
+    /// Messages that were flagged, moved or deleted as there.
+    #[prost(uint64, tag = "2")]
+    pub changes: u64,
+    /// Mailboxes with changes that were not taken over; [`Self::LISTED`] at most.
+    #[prost(message, repeated, tag = "3")]
+    pub conflicts: Vec<Conflicts>,
+    /// Such mailboxes beyond that.
+    #[prost(uint64, tag = "4")]
+    pub unlisted: u64,
+    /// Copies that could not be read, and why.
+    #[prost(string, repeated, tag = "5")]
+    pub unreadable: Vec<String>,
+}
+
+impl MergeResult {
+    /// Mailboxes that one result names.
+    pub const LISTED: usize = 1_000;
+}
+
+/// Changes of a mailbox that were not taken over.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Conflicts {
+    /// Sixteen bytes. The witness holds this log, and is to know no address.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub mailbox: Bytes,
+    /// How many.
+    #[prost(uint64, tag = "2")]
+    pub changes: u64,
+}
+
+impl ControlState {
+    /// The nodes whose old copies are not merged yet.
+    pub fn pending_merges(&self) -> impl Iterator<Item = &MergeRecord> {
+        self.merges.iter().filter(|merge| {
+            let node = self.node(NodeId(merge.node));
+            merge.result.is_none() && node.is_some_and(|node| node.store == merge.store)
+        })
+    }
+
+    /// The round in which a node has to merge.
+    pub fn pending_merge(&self, node: NodeId) -> Option<u64> {
+        self.pending_merges().find(|merge| merge.node == node.0).map(|merge| merge.round)
+    }
+
+    /// Whether an old copy may still bring something back.
+    pub fn awaits_merge(&self) -> bool {
+        self.pending_merges().next().is_some()
+    }
+
+    /// Whether a node's copy of a generation is an old one that has to be merged.
+    pub fn awaits_copy(&self, node: NodeId, database: DatabaseId, generation: Generation) -> bool {
+        database >= DatabaseId::FIRST_MAILBOX_DATABASE
+            && self.pending_merge(node).is_some()
+            && self.database(database).is_none_or(|record| record.generation() != generation)
+    }
+
+    /// What is still missing of a database.
+    pub fn open_losses(&self, database: DatabaseId) -> Vec<LossRecord> {
+        let is_open = |loss: &&LossRecord| loss.database == database.0 && self.awaits_merge();
+        self.losses.iter().filter(is_open).copied().collect()
+    }
+}
+
+/// Has every data node merge its old copies.
+pub(super) fn begin<V: StateView>(change: &mut Change<'_, V>, state: &ControlState, round: u64) {
+    if !state.awaits_merge() {
+        state.losses.iter().for_each(|loss| change.delete(number_key(LOSSES, loss.round)));
+    }
+    state.merges.iter().for_each(|merge| change.delete(number_key(MERGES, merge.node)));
+    for node in state.nodes.iter().filter(|node| !node.witness) {
+        let merge = MergeRecord { node: node.node, store: node.store.clone(), round, result: None };
+        change.put(number_key(MERGES, node.node), &merge);
+    }
+}
+
+pub(super) fn note_loss<V: StateView>(
+    change: &mut Change<'_, V>,
+    state: &ControlState,
+    loss: LossRecord,
+) {
+    begin(change, state, loss.round);
+    change.put(number_key(LOSSES, loss.round), &loss);
+}
+
+pub(super) fn end<V: StateView>(
+    change: &mut Change<'_, V>,
+    order: &EndMerge,
+) -> Result<Verdict, Fault<V::Error>> {
+    let key = number_key(MERGES, order.node);
+    let merge = read::<V, MergeRecord>(change.before(), &key, "a merge")?;
+    Ok(match merge.filter(|merge| merge.round == order.round) {
+        None => {
+            let (subject, value) =
+                (format!("node {}", order.node), format!("round {}", order.round));
+            Verdict::failed(FailedCheck::new("merge-round", subject, value, "the last round"))
+        }
+        Some(MergeRecord { result: Some(_), .. }) => Verdict::was_so(),
+        Some(merge) => {
+            change.put(key, &MergeRecord { result: Some(order.result.clone()), ..merge });
+            Verdict::changed()
+        }
+    })
+}

@@ -1,0 +1,80 @@
+//! Copies that no group runs any more, for reading.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dag_types::{DatabaseId, Generation, ReplicaId};
+use replication::reform::level;
+use seeding::{SeedFault, reform};
+use storage::copy_directory::OpenFault;
+use storage::state::StateRead;
+
+use super::Store;
+use crate::machine::machine;
+
+/// A copy's folder.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CopyFolder {
+    /// The database.
+    pub database: DatabaseId,
+    /// The incarnation of its group.
+    pub generation: Generation,
+    /// The copy.
+    pub replica: ReplicaId,
+    /// The folder that it lies in.
+    pub within: PathBuf,
+}
+
+/// Which copy a folder of this name holds.
+pub fn copy_named(name: &str) -> Option<(Generation, ReplicaId)> {
+    let (generation, replica) = name.strip_prefix("gen-")?.split_once('-')?;
+    Some((Generation(generation.parse().ok()?), ReplicaId(replica.parse().ok()?)))
+}
+
+/// Whether what keeps a copy from opening may be over in a moment.
+pub fn passes(fault: &SeedFault) -> bool {
+    use OpenFault::{InUse, NoSpace};
+    matches!(fault, SeedFault::InUse { .. } | SeedFault::Copy(InUse { .. } | NoSpace { .. }))
+}
+
+impl Store {
+    /// The copies that lie in a folder, the oldest first.
+    pub fn copies_in(
+        &self,
+        database: DatabaseId,
+        within: &Path,
+    ) -> std::io::Result<Vec<CopyFolder>> {
+        let copy = |name: PathBuf| {
+            let (generation, replica) = copy_named(name.to_str()?)?;
+            Some(CopyFolder { database, generation, replica, within: within.to_path_buf() })
+        };
+        let mut copies: Vec<_> = self.disk.list(within)?.into_iter().filter_map(copy).collect();
+        copies.sort();
+        Ok(copies)
+    }
+
+    /// The state of a closed copy with its whole log applied, in the folder `into`: its last seconds stand in the
+    /// log alone. The copy stays as it is. Blocks.
+    pub async fn read_closed(
+        &self,
+        copy: &CopyFolder,
+        into: &Path,
+    ) -> Result<Arc<dyn StateRead>, SeedFault> {
+        let _turn = self.closed_turn.lock().await;
+        let place = self.place_in(copy.within.clone());
+        let identity = self.root.copy_identity(copy.database, copy.generation, copy.replica);
+        // Nobody watches what is applied here.
+        let machine = machine(copy.database, &Arc::default());
+        let cleared = self.disk.remove_dir_all(into);
+        cleared.map_err(|fault| SeedFault::Level { detail: fault.to_string() })?;
+        let (state, position) =
+            reform::leveled(&place, &identity, &*self.engine, into, |log, state| {
+                let own = (copy.replica, identity.node);
+                level(&*machine, log, state, own, None).map_err(|fault| fault.to_string())
+            })?;
+        position.map_err(|detail| SeedFault::Level { detail })?;
+        state.flush()?;
+        drop(state);
+        Ok(self.engine.open_read_only(into)?)
+    }
+}

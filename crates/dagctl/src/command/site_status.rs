@@ -1,0 +1,181 @@
+//! `dagctl site status`: which site serves, what its loss would take, and what came back from a lost one.
+
+use std::collections::BTreeMap;
+
+use dag_api::admin::v1::{CopyStatus, GetStatusResponse, MergeStatus, OpenLoss, SiteStatus};
+use serde::Serialize;
+
+use crate::admin::Admin;
+use crate::command::events::moment;
+use crate::command::site_loss::Loss;
+use crate::failure::{Failure, Result};
+use crate::names::Names;
+use crate::output::{Form, table};
+
+/// Of a list, so many lines are shown to people.
+const SHOWN: usize = 10;
+
+/// How a site stands.
+#[derive(Debug, Serialize)]
+struct SiteLine {
+    site: String,
+    /// `serves`, `ready`, `silent`, `given up`, `coming back` or `FORKED`.
+    state: &'static str,
+    active_databases: usize,
+    copies: usize,
+    whole_copies: usize,
+    nodes: usize,
+    silent_nodes: Vec<String>,
+    /// What its loss would take now; null: nothing is active there, or no other site could serve.
+    if_lost: Option<Loss>,
+    /// Of the primary site: what it lacks until lost nodes are back.
+    missing: Vec<Missing>,
+    /// What came back from its old copies, since the last loss of a site.
+    merged: Merged,
+}
+
+/// Mail of a database that may be missing.
+#[derive(Debug, Serialize)]
+pub struct Missing {
+    database: String,
+    /// Null: not known.
+    after: Option<String>,
+    /// When the database went on.
+    went_on: Option<String>,
+}
+
+impl Missing {
+    pub fn of(loss: &OpenLoss) -> Self {
+        let database = loss.database_name.clone();
+        Self { database, after: moment(loss.after_ms), went_on: moment(loss.until_ms) }
+    }
+
+    pub fn words(&self) -> String {
+        self.after.as_ref().map_or_else(|| "UNKNOWN".into(), |after| format!("AFTER {after}"))
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Merged {
+    /// Nodes whose old copies are not merged yet.
+    pending: Vec<String>,
+    messages: u64,
+    changes: u64,
+    /// Changes that were not taken over, by mailbox.
+    conflicts: BTreeMap<String, u64>,
+    unlisted_mailboxes: u64,
+    unreadable: Vec<String>,
+}
+
+impl Merged {
+    /// Two nodes find the same conflicts, and only the first brings a message.
+    fn add(&mut self, merge: &MergeStatus, node: String) {
+        self.messages += merge.messages;
+        self.changes += merge.changes;
+        self.unlisted_mailboxes = self.unlisted_mailboxes.max(merge.unlisted_mailboxes);
+        for found in &merge.conflicts {
+            let name = if found.address.is_empty() { &found.mailbox_id } else { &found.address };
+            let known = self.conflicts.entry(name.clone()).or_default();
+            *known = found.changes.max(*known);
+        }
+        self.unreadable.extend(merge.unreadable.iter().map(|why| format!("{node}: {why}")));
+        self.pending.extend(merge.pending.then_some(node));
+    }
+}
+
+pub async fn run(admin: &Admin, form: Form) -> Result {
+    let status = admin.get_status().await?;
+    if status.dag_id.is_empty() {
+        return Err(Failure::without_dag("There is no DAG yet, so no site serves."));
+    }
+    let sites: Vec<SiteLine> = status.sites.iter().map(|site| line(&status, site)).collect();
+    form.print(&sites, |sites| show(sites))
+}
+
+fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
+    let names = Names::of(status);
+    let nodes = status.nodes.iter().filter_map(|it| Some((it.node.as_ref()?, it.reachable)));
+    let nodes: BTreeMap<u64, bool> =
+        nodes.filter(|(it, _)| it.site == site.name).map(|(it, up)| (it.node_id, up)).collect();
+    let silent_nodes: Vec<String> =
+        nodes.iter().filter(|(_, up)| !**up).map(|(id, _)| names.name(*id)).collect();
+    let copies =
+        status.copies.iter().filter(|it| nodes.contains_key(&it.node_id) && it.database_id != 0);
+    let count = |wanted: CopyStatus| copies.clone().filter(|it| it.status() == wanted).count();
+    let active_databases = count(CopyStatus::Mounted);
+    let mut gates = status.gates.iter().filter(|gate| nodes.get(&gate.node_id) == Some(&true));
+    let is_forked = status.warnings.iter().any(|warning| warning.code == "FORKED")
+        && gates.any(|gate| gate.lineage != status.lineage);
+    let mut merged = Merged::default();
+    for merge in status.merges.iter().filter(|merge| nodes.contains_key(&merge.node_id)) {
+        merged.add(merge, names.name(merge.node_id));
+    }
+    let mut others = status.sites.iter().filter(|it| it.started && it.name != site.name);
+    SiteLine {
+        site: site.name.clone(),
+        state: match (site.started, silent_nodes.len() == nodes.len()) {
+            _ if is_forked => "FORKED",
+            (false, true) => "given up",
+            (false, false) => "coming back",
+            (true, true) => "silent",
+            (true, false) if active_databases == 0 => "ready",
+            (true, false) => "serves",
+        },
+        active_databases,
+        whole_copies: active_databases
+            + count(CopyStatus::Healthy)
+            + count(CopyStatus::SeedingSource),
+        copies: copies.count(),
+        nodes: nodes.len(),
+        silent_nodes,
+        if_lost: others.find_map(|other| Loss::of(status, &site.name, &other.name)),
+        missing: status.open_losses.iter().filter(|_| site.primary).map(Missing::of).collect(),
+        merged,
+    }
+}
+
+fn show(sites: &[SiteLine]) -> String {
+    let rows = sites.iter().map(|line| {
+        let nodes = match line.silent_nodes.as_slice() {
+            [] => format!("{}, all answer", line.nodes),
+            silent => format!("{}, silent: {}", line.nodes, silent.join(", ")),
+        };
+        let whole = format!("{} of {}", line.whole_copies, line.copies);
+        [line.site.clone(), line.state.to_owned(), line.active_databases.to_string(), whole, nodes]
+    });
+    let mut lines = vec![table(["SITE", "STATE", "ACTIVE", "COPIES WHOLE", "NODES"], rows)];
+    let pending: Vec<&str> =
+        sites.iter().flat_map(|it| &it.merged.pending).map(|it| &**it).collect();
+    for SiteLine { site, state, if_lost, missing, merged, .. } in sites {
+        let head =
+            format!("May be missing until the old copies of {} are merged:", pending.join(", "));
+        lines.extend(list(
+            head,
+            missing.iter().map(|it| format!("{}  {}", it.database, it.words())),
+        ));
+        let Merged { messages, changes, conflicts, unreadable, .. } = merged;
+        if messages + changes > 0 {
+            lines.push(format!(
+                "{messages} messages and {changes} changes that only {site} had are back."
+            ));
+        }
+        let head = format!("Changes in {site} that were not taken over:");
+        lines.extend(list(head, conflicts.iter().map(|(name, count)| format!("{name}  {count}"))));
+        lines.extend(list("Old copies that could not be read:".into(), unreadable.iter().cloned()));
+        lines.extend(if_lost.as_ref().map(|loss| loss.words(site)));
+        if *state == "FORKED" {
+            lines.push(format!(
+                "{site} goes on apart. Choose one: `dagctl site activate SITE --plan`"
+            ));
+        }
+    }
+    lines.join("\n")
+}
+
+/// The first items under a heading; none where there are no items.
+fn list(head: String, items: impl ExactSizeIterator<Item = String>) -> Option<String> {
+    let all = items.len();
+    let more = (all > SHOWN).then(|| format!("and {} more: -o json", all - SHOWN));
+    let lines = items.take(SHOWN).chain(more);
+    (all > 0).then(|| lines.fold(head, |text, line| format!("{text}\n  {line}")))
+}

@@ -1,0 +1,391 @@
+//! What only an old copy has comes back, email by email.
+//!
+//! | in the old copy | here | what happens |
+//! | --- | --- | --- |
+//! | came | unknown | stored under a new UID, whatever the quota; in `Recovered` where its folder is gone |
+//! | came | its UID was expunged or moved | that is done now |
+//! | came | came too, or was deleted since | nothing |
+//! | flagged, moved, expunged | untouched | the same is done here |
+//! | flagged, moved, expunged | touched | nothing: a conflict |
+//!
+//! The same email is known by its id in the common past, else by its delivery id, else by body and arrival.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use dag_types::MailboxId;
+use prost::Message as _;
+
+use super::append::keyword_bits;
+use super::folder::{INBOX, NewFolder, ROOT};
+use super::message::{self, NewMessage, Target};
+use super::{
+    deliver, email, expunge, flags, folder, items, live_mailbox, parse_mailbox_id, transfer,
+};
+use crate::command::{
+    Content, Expunge, FlagAction, MergeEmail, MergeFolder, OldPlacement, ReadHistories, StoreFlags,
+    Transfer, UidRange, id_bytes,
+};
+use crate::keys::{self, table};
+use crate::records::{
+    DeliveryRecord, EmailRecord, FolderName, FolderProfile, KeywordTable, Marker, MergedRecord,
+    MessageRecord, Placement,
+};
+use crate::response::{EmailMerged, FolderMerged, Histories, Merged};
+use crate::transaction::{Stop, Transaction};
+use crate::view::MailboxView;
+use crate::{keywords, limits, lost_numbers, query, special_use};
+
+/// Takes messages whose folder is gone. In the INBOX old spam would be new.
+const RECOVERED: &str = "Recovered";
+
+type Result<T, V> = core::result::Result<T, Stop<<V as MailboxView>::Error>>;
+
+pub(super) fn histories<V: MailboxView>(
+    transaction: &Transaction<'_, V>,
+    command: &ReadHistories,
+) -> Result<Histories, V> {
+    limits::MESSAGES_PER_COMMAND.check(command.mailbox_ids.len())?;
+    let history = |id: &Bytes| {
+        query::history(transaction.before(), parse_mailbox_id(id)?).map_err(Stop::Fault)
+    };
+    Ok(Histories { mailboxes: command.mailbox_ids.iter().map(history).collect::<Result<_, V>>()? })
+}
+
+pub(super) fn folder<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    command: &MergeFolder,
+) -> Result<FolderMerged, V> {
+    let mut merge = Merge::open(transaction, &command.mailbox_id)?;
+    special_use::check(command.special_use)?;
+    let parts = [b"folder", &command.uid_validity.to_be_bytes()[..], command.name.as_bytes()];
+    let key = keys::merged(merge.mailbox, &parts);
+    if let Some(known) = merge.transaction.get::<MergedRecord>(&key)? {
+        return Ok(FolderMerged { folder: known.id as u32 });
+    }
+    let parent =
+        if command.parent == ROOT { ROOT } else { merge.live_or_recovered(command.parent)? };
+    let is_taken = merge.has(&keys::special_use(merge.mailbox, command.special_use))?;
+    let special_use = if is_taken { special_use::NONE } else { command.special_use };
+    let new = NewFolder { parent, name: &command.name, special_use };
+    let folder = merge.folder_named(&new, command.subscribed)?;
+    transaction.insert(key, &MergedRecord { id: folder.into(), ..MergedRecord::default() });
+    Ok(FolderMerged { folder })
+}
+
+pub(super) fn email<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    old: &MergeEmail,
+) -> Result<EmailMerged, V> {
+    limits::PLACEMENTS_PER_EMAIL.check(old.placements.len())?;
+    let mut merge = Merge::open(transaction, &old.mailbox_id)?;
+    // Two old copies may end in different entries that nobody confirmed, with equal ids.
+    let body: &[u8] = if old.email <= old.common.last_email { &[] } else { &old.blake3 };
+    let numbers = [old.common.modseq, old.email].map(u64::to_be_bytes).concat();
+    let key = keys::merged(merge.mailbox, &[b"email", &numbers, body]);
+    let known = match merge.transaction.get::<MergedRecord>(&key)? {
+        Some(known) => Some(known),
+        None => merge.find(old)?,
+    };
+    let (merged, record) = match known {
+        Some(known) => merge.change(old, known)?,
+        None => merge.bring(old)?,
+    };
+    if merged != Merged::NeedsContent {
+        transaction.put_bytes(&key, Some(record.encode_to_vec().into()));
+    }
+    Ok(EmailMerged { merged: merged.into() })
+}
+
+/// A mailbox that takes something from an old copy.
+struct Merge<'t, 'v, V: MailboxView> {
+    transaction: &'t mut Transaction<'v, V>,
+    mailbox: MailboxId,
+}
+
+impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
+    fn open(transaction: &'t mut Transaction<'v, V>, mailbox_id: &[u8]) -> Result<Self, V> {
+        let mailbox = parse_mailbox_id(mailbox_id)?;
+        live_mailbox(transaction, mailbox)?;
+        Ok(Self { transaction, mailbox })
+    }
+
+    fn has(&mut self, key: &Bytes) -> Result<bool, V> {
+        Ok(self.transaction.get::<Marker>(key)?.is_some())
+    }
+
+    // --- Folders --------------------------------------------------------------------------------
+
+    fn folder_named(&mut self, new: &NewFolder<'_>, subscribed: bool) -> Result<u32, V> {
+        let name = keys::folder_name(self.mailbox, new.parent, new.name);
+        if let Some(known) = self.transaction.get::<FolderName>(&name)? {
+            return Ok(known.folder);
+        }
+        let mut mailbox = live_mailbox(self.transaction, self.mailbox)?;
+        let quota = mailbox.settings.take();
+        let made = folder::make_checked(self.transaction, self.mailbox, &mut mailbox, new)?;
+        mailbox.settings = quota;
+        self.transaction.update(&keys::mailbox(self.mailbox), &mailbox);
+        let key = keys::folder_profile(self.mailbox, made.folder);
+        let mut profile = self.transaction.need::<FolderProfile>(&key)?;
+        profile.subscribed |= subscribed;
+        self.transaction.update(&key, &profile);
+        Ok(made.folder)
+    }
+
+    fn live_or_recovered(&mut self, folder: u32) -> Result<u32, V> {
+        if self.has(&keys::folder(self.mailbox, folder))? {
+            return Ok(folder);
+        }
+        let special_use = special_use::NONE;
+        self.folder_named(&NewFolder { parent: ROOT, name: RECOVERED, special_use }, true)
+    }
+
+    // --- Which email it is ----------------------------------------------------------------------
+
+    /// The email that stands for the old one here, as it was before anybody touched it.
+    fn find(&mut self, old: &MergeEmail) -> Result<Option<MergedRecord>, V> {
+        let known = |id, modseq| Some(MergedRecord { id, through: 0, modseq, placements: 1 });
+        if old.email <= old.common.last_email {
+            return Ok(known(old.email, old.common.modseq));
+        }
+        if let Some(seen) = self.transaction.get::<DeliveryRecord>(&self.delivery_key(old))?
+            && old.blake3.starts_with(&seen.digest)
+        {
+            return Ok(known(seen.email, seen.modseq));
+        }
+        let Some((id, twin)) = self.twin(old)? else { return Ok(None) };
+        let first = self.messages(id)?.into_iter().find(|(_, it)| it.saved_ms == twin.received_ms);
+        Ok(known(id, first.map_or(0, |(_, message)| message.created_modseq)))
+    }
+
+    fn delivery_key(&self, old: &MergeEmail) -> Bytes {
+        keys::delivery(self.mailbox, &keys::hash_id(&old.delivery_id))
+    }
+
+    /// The same append: from the end of the log that this generation began with, or repeated by a client that got no
+    /// answer. Both come first behind the common past.
+    fn twin(&mut self, old: &MergeEmail) -> Result<Option<(u64, EmailRecord)>, V> {
+        let Ok(digest) = old.blake3.as_ref().try_into() else { return Ok(None) };
+        if !old.delivery_id.is_empty() || !self.has(&keys::body_record(digest))? {
+            return Ok(None);
+        }
+        let from = keys::after(&keys::email(self.mailbox, old.common.last_email));
+        let to = keys::end_of(&keys::of_mailbox(table::EMAIL, self.mailbox));
+        let most = limits::MESSAGES_PER_COMMAND.max as usize;
+        for (key, email) in self.transaction.scan::<EmailRecord>(&from, &to, most)? {
+            let beside = |it: &Placement| old.placements.iter().any(|old| old.folder == it.folder);
+            let same = email.blake3 == old.blake3
+                && email.delivery_id.is_empty()
+                && (email.received_ms == old.received_ms || email.placements.iter().any(beside));
+            if same && self.claim(keys::last_u64(&key))? {
+                return Ok(Some((keys::last_u64(&key), email)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// An email here stands for one old email at most: what was appended twice is two. False: it is taken.
+    fn claim(&mut self, id: u64) -> Result<bool, V> {
+        let key = keys::merged(self.mailbox, &[b"claim", &id.to_be_bytes()]);
+        let is_free = !self.has(&key)?;
+        if is_free {
+            self.transaction.insert(key, &MergedRecord { id, ..MergedRecord::default() });
+        }
+        Ok(is_free)
+    }
+
+    /// Where an email stands, in folders that are not deleted.
+    fn messages(&mut self, id: u64) -> Result<Vec<(Placement, MessageRecord)>, V> {
+        let email = self.transaction.get::<EmailRecord>(&keys::email(self.mailbox, id))?;
+        let mut messages = Vec::new();
+        for at in email.unwrap_or_default().placements {
+            if self.has(&keys::folder(self.mailbox, at.folder))? {
+                let key = keys::message(self.mailbox, at.folder, at.uid);
+                messages.push((at, self.transaction.need(&key)?));
+            }
+        }
+        Ok(messages)
+    }
+
+    // --- Changes --------------------------------------------------------------------------------
+
+    fn change(
+        &mut self,
+        old: &MergeEmail,
+        known: MergedRecord,
+    ) -> Result<(Merged, MergedRecord), V> {
+        if known.through >= old.changed || old.is_untouched {
+            return Ok((Merged::Known, known));
+        }
+        let (here, wanted) = (self.messages(known.id)?, self.wanted(old)?);
+        if self.is_equal(&here, &wanted)? {
+            return Ok((Merged::Known, MergedRecord { through: old.changed, ..known }));
+        }
+        let stands = |old: &OldPlacement| {
+            here.iter().any(|(at, _)| (at.folder, at.uid) == (old.folder, old.uid))
+        };
+        let is_untouched = here.len() >= known.placements.max(1) as usize
+            && here.iter().all(|(_, message)| message.modseq <= known.modseq)
+            && wanted.iter().filter(|old| old.is_common).all(stands);
+        match is_untouched {
+            true => Ok((Merged::Changed, self.arrange(known.id, wanted, old.changed)?)),
+            false => Ok((Merged::Conflict, known)),
+        }
+    }
+
+    fn bring(&mut self, old: &MergeEmail) -> Result<(Merged, MergedRecord), V> {
+        let wanted = self.wanted(old)?;
+        let nothing = MergedRecord { through: old.changed, ..MergedRecord::default() };
+        let settings = live_mailbox(self.transaction, self.mailbox)?.settings();
+        if wanted.is_empty() && !items::keeps(&settings, false)? {
+            return Ok((Merged::Known, nothing));
+        }
+        let Some(content) = &old.content else { return Ok((Merged::NeedsContent, nothing)) };
+        // What was expunged passes through a folder on its way to the recoverable items.
+        let folder = self.live_or_recovered(wanted.first().map_or(INBOX, |first| first.folder))?;
+        let id = self.store(old, content, folder)?;
+        let merged = if wanted.is_empty() { Merged::Changed } else { Merged::Stored };
+        Ok((merged, self.arrange(id, wanted, old.changed)?))
+    }
+
+    fn store(&mut self, old: &MergeEmail, content: &Content, folder: u32) -> Result<u64, V> {
+        let (digest, key) = (message::check_content(content)?, self.delivery_key(old));
+        let has_id = !old.delivery_id.is_empty() && !self.has(&key)?;
+        let new = NewMessage {
+            content,
+            internal_date_ms: old.internal_date_ms,
+            flags: 0,
+            keywords: 0,
+            sender: &old.sender,
+            delivery_id: if has_id { &old.delivery_id } else { "" },
+        };
+        let mut target = Target::load(self.transaction, self.mailbox, folder, 0)?;
+        let (modseq, quota) = (target.next_modseq()?, target.mailbox.settings.take());
+        let at = message::store(self.transaction, &mut target, &new, modseq)?;
+        target.mailbox.settings = quota;
+        target.save(self.transaction);
+        message::refer_to_body(self.transaction, &digest, content, 1)?;
+        match has_id {
+            true => self.transaction.insert(key, &deliver::delivery_record(&at, &digest)),
+            false => self.claim(at.email_id).map(drop)?,
+        }
+        Ok(at.email_id)
+    }
+
+    /// The old copy's placements, after what clients did here to their lost UIDs.
+    fn wanted(&mut self, old: &MergeEmail) -> Result<Vec<OldPlacement>, V> {
+        let losses = lost_numbers::of_mailbox(self.transaction, self.mailbox)?;
+        let removals = losses.iter().flat_map(|(_, lost)| &lost.removed);
+        let now = |old: &OldPlacement| {
+            let removed = removals.clone().find(|uids| uids.contains(old.folder, old.uid));
+            let folder = removed.map_or(old.folder, |removed| removed.to_folder);
+            (folder != 0).then(|| OldPlacement { folder, ..old.clone() })
+        };
+        Ok(old.placements.iter().filter_map(now).collect())
+    }
+
+    fn is_equal(
+        &mut self,
+        here: &[(Placement, MessageRecord)],
+        wanted: &[OldPlacement],
+    ) -> Result<bool, V> {
+        let mut wanted: Vec<&OldPlacement> = wanted.iter().collect();
+        for (at, message) in here {
+            let key = keys::keywords(self.mailbox, at.folder);
+            let table = self.transaction.get::<KeywordTable>(&key)?.unwrap_or_default();
+            let names = table.names_of(message.keywords());
+            let same = wanted.iter().position(|old| {
+                (old.folder, old.flags, old.keywords.len())
+                    == (at.folder, message.flags, names.len())
+                    && names.iter().all(|name| old.keywords.contains(name))
+            });
+            let Some(same) = same else { return Ok(false) };
+            wanted.swap_remove(same);
+        }
+        Ok(wanted.is_empty())
+    }
+
+    /// Moves, copies, flags and expunges until an email stands as `wanted`. It stands somewhere now.
+    fn arrange(
+        &mut self,
+        id: u64,
+        mut wanted: Vec<OldPlacement>,
+        through: u64,
+    ) -> Result<MergedRecord, V> {
+        let mut spare: Vec<Placement> = self.messages(id)?.into_iter().map(|(at, _)| at).collect();
+        let mut uids = Vec::new();
+        for old in &mut wanted {
+            old.folder = self.live_or_recovered(old.folder)?;
+            let same = spare.iter().position(|at| (at.folder, at.uid) == (old.folder, old.uid));
+            let same = same.or_else(|| spare.iter().position(|at| at.folder == old.folder));
+            uids.push(same.map(|at| spare.remove(at).uid));
+        }
+        for (old, uid) in wanted.iter().zip(uids) {
+            let uid = match uid {
+                Some(uid) => uid,
+                None => self.place(id, spare.pop(), old.folder)?,
+            };
+            self.set_flags(uid, old)?;
+        }
+        for Placement { folder, uid } in spare {
+            let (mailbox_id, uids) = self.address(uid);
+            expunge::expunge(
+                self.transaction,
+                &Expunge { mailbox_id, folder, uids, ..Expunge::default() },
+            )?;
+        }
+        let modseq = live_mailbox(self.transaction, self.mailbox)?.highest_modseq;
+        Ok(MergedRecord { id, through, modseq, placements: wanted.len() as u32 })
+    }
+
+    fn address(&self, uid: u32) -> (Bytes, Vec<UidRange>) {
+        (id_bytes(self.mailbox), alloc::vec![UidRange::new(uid, uid)])
+    }
+
+    /// Gives an email a UID in a folder, by a move where it has a placement to spare.
+    fn place(&mut self, id: u64, from: Option<Placement>, to_folder: u32) -> Result<u32, V> {
+        let mut target = Target::load(self.transaction, self.mailbox, to_folder, 0)?;
+        if let Some(Placement { folder, uid }) = from {
+            let (mailbox_id, uids) = self.address(uid);
+            let moved = Transfer { mailbox_id, folder, uids, to_folder, ..Transfer::default() };
+            return transfer::relocate(self.transaction, &moved).map(|_| target.folder.uid_next);
+        }
+        let size = self.transaction.need::<EmailRecord>(&keys::email(self.mailbox, id))?.size;
+        let record = MessageRecord { email: id, size, ..MessageRecord::default() };
+        let modseq = target.next_modseq()?;
+        let uid = message::place(self.transaction, &mut target, record, 0, modseq)?;
+        target.save(self.transaction);
+        email::enter(self.transaction, self.mailbox, id, Placement { folder: to_folder, uid })?;
+        Ok(uid)
+    }
+
+    /// A keyword for which the folder has no room stays behind, and the message does not.
+    fn set_flags(&mut self, uid: u32, old: &OldPlacement) -> Result<(), V> {
+        let mut keywords: Vec<String> = Vec::new();
+        for name in keywords::normalise_all(&old.keywords)? {
+            match keyword_bits(
+                self.transaction,
+                self.mailbox,
+                old.folder,
+                alloc::vec![name.clone()],
+            ) {
+                Ok(_) => keywords.push(name),
+                Err(Stop::Rejected(_)) => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        let (mailbox_id, uids) = self.address(uid);
+        let replace = StoreFlags {
+            mailbox_id,
+            folder: old.folder,
+            uids,
+            action: FlagAction::Replace.into(),
+            system_flags: old.flags,
+            keywords,
+            ..StoreFlags::default()
+        };
+        flags::store(self.transaction, &replace).map(drop)
+    }
+}

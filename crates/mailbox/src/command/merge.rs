@@ -1,0 +1,114 @@
+//! The commands that bring back what only an old copy has. [`crate::query::OldMailbox`] makes them.
+//!
+//! A repetition does nothing, nor does the same from another old copy.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::Content;
+
+/// Asks which losses mailboxes went through. It changes nothing.
+#[derive(Clone, PartialEq, Message)]
+pub struct ReadHistories {
+    /// Sixteen bytes each.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub mailbox_ids: Vec<Bytes>,
+}
+
+/// Up to where an old copy's mailbox and the one that serves are the same. Zero: they were made apart.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct CommonPast {
+    /// The last mod-sequence of both.
+    #[prost(uint64, tag = "1")]
+    pub modseq: u64,
+    /// The last email id of both.
+    #[prost(uint64, tag = "2")]
+    pub last_email: u64,
+}
+
+/// Finds or makes the folder for one that only an old copy has.
+#[derive(Clone, PartialEq, Message)]
+pub struct MergeFolder {
+    /// In which mailbox.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub mailbox_id: Bytes,
+    /// Its UIDVALIDITY in the old copy.
+    #[prost(uint32, tag = "2")]
+    pub uid_validity: u32,
+    /// The folder here that holds it; 0 is the root.
+    #[prost(uint32, tag = "3")]
+    pub parent: u32,
+    /// Its own name.
+    #[prost(string, tag = "4")]
+    pub name: String,
+    /// As in [`super::CreateFolder`]; left out where another folder has it.
+    #[prost(uint32, tag = "5")]
+    pub special_use: u32,
+    /// The owner's subscription.
+    #[prost(bool, tag = "6")]
+    pub subscribed: bool,
+}
+
+/// Makes an email as an old copy has it, unless it was changed here since.
+#[derive(Clone, PartialEq, Message)]
+pub struct MergeEmail {
+    /// In which mailbox.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub mailbox_id: Bytes,
+    /// What both have.
+    #[prost(message, required, tag = "2")]
+    pub common: CommonPast,
+    /// Its id in the old copy.
+    #[prost(uint64, tag = "3")]
+    pub email: u64,
+    /// The mod-sequence of its last change there.
+    #[prost(uint64, tag = "4")]
+    pub changed: u64,
+    /// Where it stands there; empty: it was expunged.
+    #[prost(message, repeated, tag = "5")]
+    pub placements: Vec<OldPlacement>,
+    /// Nobody changed it there since it came.
+    #[prost(bool, tag = "6")]
+    pub is_untouched: bool,
+    /// BLAKE3 of its body.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub blake3: Bytes,
+    /// Empty where it was appended.
+    #[prost(string, tag = "8")]
+    pub delivery_id: String,
+    /// The envelope's sender.
+    #[prost(string, tag = "9")]
+    pub sender: String,
+    /// INTERNALDATE.
+    #[prost(uint64, tag = "10")]
+    pub internal_date_ms: u64,
+    /// When the old copy took it.
+    #[prost(uint64, tag = "11")]
+    pub received_ms: u64,
+    /// Sent only after the answer that it is needed.
+    #[prost(message, optional, tag = "15")]
+    pub content: Option<Content>,
+}
+
+/// A message of an old copy.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct OldPlacement {
+    /// Its folder, by the id that this has here.
+    #[prost(uint32, tag = "1")]
+    pub folder: u32,
+    /// Its UID there.
+    #[prost(uint32, tag = "2")]
+    pub uid: u32,
+    /// It stood there in the common past.
+    #[prost(bool, tag = "3")]
+    pub is_common: bool,
+    /// Bits of [`crate::flags`].
+    #[prost(uint32, tag = "4")]
+    pub flags: u32,
+    /// By name.
+    #[prost(string, repeated, tag = "5")]
+    pub keywords: Vec<String>,
+}

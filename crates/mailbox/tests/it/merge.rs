@@ -1,0 +1,196 @@
+//! What only an old copy has comes back: once, and never against what was done since.
+
+use dag_types::Millis;
+use mailbox::command::{
+    CopyMessages, CreateMailbox, DeleteFolder, FlagAction, MoveMessages, SettingsChange,
+    StoreFlags, Sweep, id_bytes,
+};
+use mailbox::flags::{FLAGGED, SEEN};
+use mailbox::query::{self, MergeCount, OldMailbox};
+use mailbox::response::DeliverCode;
+use mailbox::{Command, Operation, limits};
+
+use crate::invariants::invariant_digest_equals_recomputation;
+use crate::lost_numbers::lose;
+use crate::world::*;
+
+const ARCHIVE: u32 = 2;
+
+/// Dallas and Los Angeles right after the loss. Anna has the messages 1 to 4, and an empty archive.
+fn parted() -> (World, World) {
+    let mut dallas = anna_and_ben();
+    dallas.fill_inbox(4);
+    dallas.run(create_folder(ANNA, 0, "Archive"));
+    let mut serving = dallas.clone();
+    lose(&mut serving, 7);
+    (dallas, serving)
+}
+
+/// Applies by the newest rules, a moment later.
+fn act(world: &mut World, operation: impl Into<Operation>) {
+    world.now_ms += 1;
+    let command = Command::new(world.index.to_string(), Millis(world.now_ms), operation.into());
+    world.apply(&command.by_rules_of(|| mailbox::COMMAND_VERSION));
+}
+
+fn archive(uid: u32) -> MoveMessages {
+    MoveMessages { transfer: transfer(&[(uid, uid)], ARCHIVE) }
+}
+
+fn flag(uid: u32, flags: u32) -> StoreFlags {
+    store(ANNA, &[(uid, uid)], FlagAction::Add, flags)
+}
+
+/// Gives messages, changes and conflicts.
+fn merge(old: &World, serving: &mut World) -> (u64, u64, u64) {
+    let [theirs, ours] = [old, &*serving].map(|it| query::history(&it.view, id(ANNA)).unwrap());
+    let Some(common) = theirs.common_past(&ours) else { return (0, 0, 0) };
+    let mut mailbox = OldMailbox::read(&old.view, (id(ANNA), id(ANNA)), common).unwrap();
+    while let Some(operation) = mailbox.next(&old.view).unwrap() {
+        mailbox.answered(&old.view, &serving.run(operation)).unwrap();
+    }
+    invariant_digest_equals_recomputation(serving);
+    let MergeCount { messages, changes, conflicts } = mailbox.count;
+    (messages, changes, conflicts)
+}
+
+/// Every message as `folder body flags keywords`, sorted.
+fn shown(world: &World) -> Vec<String> {
+    let mut lines = Vec::new();
+    for folder in query::list_folders(&world.view, id(ANNA), None, 100).unwrap().items {
+        for uid in world.uids(ANNA, folder.id) {
+            let message = world.message(ANNA, folder.id, uid).unwrap();
+            let rows = query::body_rows(&world.view, &world.email(ANNA, message.email_id)).unwrap();
+            let body = &world.view.rows()[&rows[0].key];
+            let body = String::from_utf8_lossy(&body[..body.len().min(9)]);
+            let (flags, keywords) = (message.system_flags, message.keywords.join(","));
+            lines.push(format!("{} {body} {flags} {keywords}", folder.name).trim().to_owned());
+        }
+    }
+    assert_eq!(lines.len() as u64, world.mailbox(ANNA).messages);
+    lines.sort();
+    lines
+}
+
+#[test]
+fn lost_messages_come_back_once_under_new_uids_whatever_the_quota() {
+    let (mut dallas, mut serving) = parted();
+    for name in ["lost", "repeated"] {
+        act(&mut dallas, deliver(name, &[ANNA], name));
+    }
+    act(&mut dallas, StoreFlags { keywords: vec!["work".into()], ..flag(5, SEEN) });
+    act(&mut dallas, create_folder(ANNA, ARCHIVE, "New"));
+    for body in ["twice", "twice", "retried", &"large".repeat(1 << 20)] {
+        act(&mut dallas, append(ANNA, if body == "retried" { INBOX } else { 3 }, body));
+    }
+    serving.now_ms += 500;
+    act(&mut serving, deliver("repeated", &[ANNA], "repeated"));
+    act(&mut serving, append(ANNA, INBOX, "retried"));
+    serving.set(SettingsChange { quota_messages: Some(1), ..SettingsChange::default() });
+    let next = serving.folder(ANNA, INBOX).uid_next;
+    assert_eq!(merge(&dallas, &mut serving), (4, 0, 0));
+    assert_eq!(shown(&serving), shown(&dallas));
+    let back = serving.message(ANNA, INBOX, next).expect("at the end of its folder");
+    assert_eq!(
+        serving.email(ANNA, back.email_id).internal_date,
+        dallas.email(ANNA, 5).internal_date
+    );
+    assert_eq!(serving.mailbox(ANNA).settings.quota_messages, 1);
+    assert_eq!(merge(&dallas, &mut serving), (0, 0, 0));
+    assert_eq!(serving.deliver(deliver("lost", &[ANNA], "lost"))[0].code(), DeliverCode::Duplicate);
+}
+
+#[test]
+fn changes_count_where_nobody_touched_the_message_since() {
+    let (mut dallas, mut serving) = parted();
+    act(&mut dallas, flag(1, SEEN));
+    act(&mut dallas, archive(2));
+    act(&mut dallas, expunge(ANNA, &[(3, 4)]));
+    act(&mut serving, flag(4, FLAGGED));
+    assert_eq!(merge(&dallas, &mut serving), (0, 3, 1));
+    assert_eq!(shown(&serving), ["Archive 2 0", "INBOX 1 1", "INBOX 4 4"]);
+}
+
+#[test]
+fn nothing_returns_that_was_deleted_since() {
+    let (mut dallas, mut serving) = parted();
+    for name in ["seen", "filed", "again", "unseen"] {
+        act(&mut dallas, deliver(name, &[ANNA], name));
+    }
+    act(&mut dallas, append(ANNA, INBOX, "draft"));
+    act(&mut dallas, archive(1));
+    act(&mut serving, expunge(ANNA, &[(5, 5)]));
+    act(&mut serving, archive(6));
+    act(&mut serving, deliver("again", &[ANNA], "again"));
+    act(&mut serving, expunge(ANNA, &[(1, u32::MAX)]));
+    serving.now_ms += 2 * limits::DELIVERY_ID_KEPT_MS;
+    act(&mut serving, Sweep { keeps_delivery_ids: true, ..sweep(u64::MAX, 1_000) });
+    assert_eq!(merge(&dallas, &mut serving), (3, 0, 1));
+    assert_eq!(shown(&serving), ["Archive filed 0", "INBOX draft 0", "INBOX unseen 0"]);
+    // The second node of Dallas returns later.
+    act(&mut serving, expunge(ANNA, &[(1, u32::MAX)]));
+    merge(&dallas, &mut serving);
+    assert_eq!(shown(&serving), ["Archive filed 0"]);
+}
+
+#[test]
+fn a_message_whose_folder_is_gone_is_recovered_and_one_on_hold_is_kept() {
+    let (mut dallas, mut serving) = parted();
+    for world in [&mut dallas, &mut serving] {
+        world.set(SettingsChange { litigation_hold: Some(true), ..SettingsChange::default() });
+    }
+    act(&mut dallas, append(ANNA, ARCHIVE, "spam"));
+    act(&mut dallas, deliver("evidence", &[ANNA], "evidence"));
+    act(&mut dallas, expunge(ANNA, &[(5, 5)]));
+    let mailbox_id = id_bytes(id(ANNA));
+    act(&mut serving, DeleteFolder { mailbox_id, folder: ARCHIVE, ..DeleteFolder::default() });
+    assert_eq!(merge(&dallas, &mut serving), (1, 1, 1), "the setting is listed");
+    assert_eq!(shown(&serving)[4..], ["Recovered spam 0"]);
+    assert_eq!(serving.mailbox(ANNA).items, 1);
+}
+
+#[test]
+fn a_copy_that_is_only_behind_brings_nothing_and_a_mailbox_made_apart_everything() {
+    let (old, _) = parted();
+    let mut later = old.clone();
+    act(&mut later, expunge(ANNA, &[(1, 4)]));
+    assert_eq!(merge(&old, &mut later), (0, 0, 0));
+    let mut apart = World { now_ms: 9_000, ..World::default() };
+    apart.run(CreateMailbox::new(id(ANNA), vec![]));
+    assert_eq!(merge(&old, &mut apart), (4, 0, 0));
+    assert_eq!(shown(&apart), shown(&old));
+}
+
+/// Either side may be the one that is given up, and a copy that lags may return first or last.
+#[test]
+fn whatever_one_side_did_alone_the_other_ends_the_same() {
+    for seed in 0..200_u64 {
+        let (mut old, mut serving) = parted();
+        if seed % 2 == 0 {
+            std::mem::swap(&mut old, &mut serving);
+        }
+        let (mut dice, mut behind) = (seed, old.clone());
+        for step in 0..30 {
+            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let uids = old.uids(ANNA, INBOX);
+            let uid = uids.get((dice >> 50) as usize % uids.len().max(1)).copied().unwrap_or(1);
+            let name = format!("m{step}");
+            let operation: Operation = match (dice >> 33) % 6 {
+                0 => deliver(&name, &[ANNA], &name).into(),
+                1 => append(ANNA, INBOX, "equal").into(),
+                2 => flag(uid, 1 << (step % 3)).into(),
+                3 => archive(uid).into(),
+                4 => CopyMessages { transfer: transfer(&[(uid, uid)], ARCHIVE) }.into(),
+                // What came and went for good leaves nothing that could overrule a copy that lags.
+                _ => expunge(ANNA, &[(uid.min(4), uid.min(4))]).into(),
+            };
+            act(&mut old, operation);
+            if step == 15 {
+                behind = old.clone();
+            }
+        }
+        let order = if seed % 4 < 2 { [&behind, &old] } else { [&old, &behind] };
+        assert_eq!(order.map(|copy| merge(copy, &mut serving).2), [0, 0], "seed {seed}");
+        assert_eq!(shown(&serving), shown(&old), "seed {seed}");
+    }
+}
