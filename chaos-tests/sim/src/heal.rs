@@ -22,6 +22,8 @@ const SEED_MS: u64 = 300_000;
 const DIFFERING_MAX: usize = 6;
 /// After how long it is looked again what is still to be built.
 const ROUND_MS: u64 = 5_000;
+/// How long a seed that was asked for may take to begin.
+const BEGIN_MS: u64 = 1_000;
 /// How long one step may take.
 const STEP_MS: u64 = 80_000;
 
@@ -69,7 +71,7 @@ pub fn heal(world: &mut World) -> bool {
 fn content(world: &mut World) -> bool {
     let limit = world.now_ms + SEED_MS;
     while !world.is_content() && world.now_ms < limit {
-        world.advance(ROUND_MS);
+        world.until(ROUND_MS, World::is_content);
         let seeding = world.seeding();
         hand_over(world, &seeding);
         let left = (1..=NODES).find(|id| !is_member(world, *id));
@@ -129,7 +131,8 @@ fn reseed(world: &mut World) -> bool {
             let whole = at % 2 == 1;
             drop(world.ask_for_seed(Wished { database, node, whole, limit: 0 }));
         }
-        world.advance(ROUND_MS);
+        world.advance(BEGIN_MS);
+        world.until(ROUND_MS - BEGIN_MS, |world| world.seeding().is_empty() && is_held(world));
     }
     let (broken, seeding) = (broken(world), world.seeding());
     let how: Vec<String> = mailbox_databases().map(|database| standing(world, database)).collect();

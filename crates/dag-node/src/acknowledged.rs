@@ -61,9 +61,12 @@ impl Acknowledged {
         for follower in &group.followers {
             let Some(matched) = follower.matched else { continue };
             let entry = if matched.index <= committed.index { matched } else { committed };
-            let last = Last { node: follower.node, entry };
-            let before = known.copies.insert((group.database, follower.replica), last);
-            known.changed |= before != Some(last);
+            let copy = (group.database, follower.replica);
+            // A copy that is sent its log again still owes what it once had.
+            if known.copies.get(&copy).is_none_or(|before| before.entry < entry) {
+                known.copies.insert(copy, Last { node: follower.node, entry });
+                known.changed = true;
+            }
         }
         // Copies that were replaced never return.
         let members: BTreeSet<ReplicaId> = group.members.iter().map(|it| it.replica).collect();

@@ -18,7 +18,7 @@ use active_manager::control::{
     Command, ControlState, CreateDag, Order, Outcome, RegisterBoot, Response,
 };
 use dac::keeper::Heard;
-use dag_api::admin::v1::{AcknowledgedEntry, ListCopiesRequest};
+use dag_api::admin::v1::ListCopiesRequest;
 use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaId, StoreId};
 use futures::{StreamExt, stream};
 use prost::Message as _;
@@ -88,8 +88,7 @@ pub async fn collect_reports(node: Arc<Node>) {
                 let request =
                     ListCopiesRequest { asking_node, addresses, ..ListCopiesRequest::default() };
                 let word = node.ask(id, request, PATIENCE);
-                let before = node.store.acknowledged.of(id);
-                hear(&node, member, id, before, word)
+                hear(&node, member, id, word)
             });
             futures::future::join_all(asking.collect::<Vec<_>>()).await;
             for group in member.registry.status() {
@@ -102,18 +101,16 @@ pub async fn collect_reports(node: Arc<Node>) {
     }
 }
 
-/// Takes a node's word: `before` is what this one remembered of it when it asked.
+/// Takes a node's word.
 async fn hear(
     node: &Arc<Node>,
     member: &Member,
     id: NodeId,
-    before: Vec<AcknowledgedEntry>,
     word: impl Future<Output = Option<Word>>,
 ) {
     let Some(word) = word.await else { return };
     node.store.addresses.learn(word.answer.addresses.clone());
     turned_back::hear(node, member, id, word.answer.acknowledged.clone());
-    turned_back::send_anew(member, &before, &word.answer.copies).await;
     node.reports.heard(id, word);
 }
 

@@ -89,25 +89,6 @@ fn lacks(node: &Node, database: DatabaseId, status: &GroupStatus, entry: LogId) 
     copy.log().id_at(entry.index) != Some(entry)
 }
 
-/// Lets the control group's leader send a copy anew what it once had.
-pub async fn send_anew(
-    member: &Member,
-    before: &[api::AcknowledgedEntry],
-    copies: &[api::DatabaseCopy],
-) {
-    let control = DatabaseId::CONTROL.0;
-    let Some(known) = before.iter().find(|known| known.database_id == control) else { return };
-    let Some(copy) = copies.iter().find(|copy| copy.database_id == control) else { return };
-    let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
-    let is_shorter =
-        copy.replica_id == known.replica_id && (1..known.index).contains(&copy.last_log_index);
-    // A disk of before a takeover has an empty copy of this group, and still tells of the old one.
-    let is_older = copy.generation < group.spec().generation.0;
-    if (is_shorter || is_older) && group.role().0 == Role::Leader {
-        group.allow_revert(ReplicaId(known.replica_id)).await;
-    }
-}
-
 /// Keeps the mail of a copy whose leader lacks entries that were agreed to, before it is built anew: a
 /// protected snapshot, out of which `dagctl mail restore` brings it back.
 pub fn keep_mail(node: &Arc<Node>, status: &GroupStatus) {

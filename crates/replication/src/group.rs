@@ -394,7 +394,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let quarantine = self.quarantine();
         let name = format!("database {}", inner.spec.database);
         let timeouts = inner.options.timeouts;
-        let config = timeouts.config(&name, self.campaigns());
+        let config = timeouts.config(&name, self.spec().database, self.campaigns());
         let network = Network { link: inner.link.clone(), runtime: PhantomData };
         let machine = inner.copy.next_instance().await;
         let replica = inner.spec.replica.0;
@@ -609,14 +609,6 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     pub fn keep_log(&self, keep: bool) {
         self.inner.keeps_log.store(keep, Ordering::SeqCst);
-    }
-
-    pub async fn allow_revert(&self, replica: ReplicaId) {
-        let Some(instance) = self.instance() else { return };
-        let allowed = instance.raft.trigger().allow_next_revert(&replica.0, true).await;
-        if !matches!(allowed, Ok(Ok(()))) {
-            tracing::debug!(db = %self.spec().database, %replica, "its log is not sent anew");
-        }
     }
 
     pub fn allow_mount(&self, allowed: bool) {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dag_types::DatabaseId;
 use openraft::{Config, SnapshotPolicy};
 
 /// How many copies of a group campaign one after the other; a sixth goes with the last.
@@ -77,7 +78,7 @@ impl Timeouts {
     }
 
     /// openraft's settings of one instance. Every deviation from its defaults has a reason beside.
-    pub(crate) fn config(&self, name: &str, campaigns: bool) -> Arc<Config> {
+    pub(crate) fn config(&self, name: &str, database: DatabaseId, campaigns: bool) -> Arc<Config> {
         let config = Config {
             cluster_name: name.to_owned(),
             heartbeat_interval: self.heartbeat,
@@ -108,7 +109,9 @@ impl Timeouts {
             // In entries; it only decides when a blocking `add_learner` returns.
             replication_lag_threshold: 1_000,
             backoff: "50ms 100ms ...1s".to_owned(),
-            allow_log_reversion: Some(false),
+            // A copy of the control group on a disk that was turned back is sent its log again; other copies are
+            // built anew. openraft ignores a permission that comes after the first conflict.
+            allow_log_reversion: Some(database == DatabaseId::CONTROL),
             ..Config::default()
         };
         Arc::new(config.validate().expect("the shapes satisfy openraft's inequalities"))
@@ -145,7 +148,7 @@ mod tests {
     fn every_shape_is_accepted_by_openraft() {
         for shape in [Timeouts::DEFAULT, Timeouts::FAST, Timeouts::WAN] {
             assert_eq!(shape.problems(), Vec::<String>::new());
-            let config = shape.config("test", false);
+            let config = shape.config("test", DatabaseId::CONTROL, false);
             assert!(!config.enable_elect);
             assert_eq!(config.enable_leader_restore, Some(false));
             assert_eq!(config.enable_pre_vote, Some(true));

@@ -96,7 +96,10 @@ impl Reform {
             generation: database.generation,
             node: found.best.as_ref().map_or(0, |best| best.node.0),
             lossless: found.verdict == Verdict::Zero,
-            verdict: format!("{}: {}", verdict_words(&found.verdict), found.reason),
+            verdict: match found.missing_after {
+                None => format!("{}: {}", verdict_words(&found.verdict), found.reason),
+                after => format!("it lacks {}", missing_words(&found.verdict, after)),
+            },
             snapshot: String::new(),
             next: state.next_generation(database).0,
         }

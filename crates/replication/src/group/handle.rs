@@ -119,11 +119,6 @@ impl Group {
         self.0.owe(entry);
     }
 
-    /// Sends a follower its log anew, from where it ends now, although it acknowledged more.
-    pub async fn allow_revert(&self, replica: ReplicaId) {
-        self.0.allow_revert(replica).await;
-    }
-
     /// Ends a leadership: closes the way to it and replaces the Raft instance, because openraft
     /// has no step-down. The other voters elect another leader after their timeout.
     pub async fn demote(&self) -> Result<(), StartError> {
@@ -267,7 +262,6 @@ trait Calls: Send + Sync {
     fn allow_mount(&self, allowed: bool);
     fn keep_log(&self, keep: bool);
     fn owe(&self, entry: LogId);
-    fn allow_revert(&self, replica: ReplicaId) -> BoxFuture<'_, ()>;
     fn serving(&self) -> Result<Serving, NotActive>;
     fn demote(&self) -> Future<'_, (), StartError>;
     fn step_down(&self) -> Future<'_, (), StartError>;
@@ -340,10 +334,6 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn owe(&self, entry: LogId) {
         Self::owe(self, entry);
-    }
-
-    fn allow_revert(&self, replica: ReplicaId) -> BoxFuture<'_, ()> {
-        Box::pin(Self::allow_revert(self, replica))
     }
 
     fn serving(&self) -> Result<Serving, NotActive> {

@@ -206,30 +206,29 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     fn add_members(&self, status: &mut GroupStatus) {
         let Some(instance) = self.instance() else { return };
-        // Cloned, because a held reference would keep openraft from publishing the next one.
-        let metrics = instance.raft.metrics().borrow_watched().clone();
+        // openraft cannot publish the next metrics meanwhile, so nothing below may wait.
+        let metrics = instance.raft.metrics();
+        let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         status.joint = membership.get_joint_config().len() > 1;
         status.committed = metrics.local_committed.as_ref().map(log_id).max(status.committed);
         let at = metrics.membership_config.log_id().as_ref().map(log_id);
         status.settled = !status.joint && at.is_some() && at <= status.committed;
-        let voters: Vec<u64> = membership.voter_ids().collect();
         status.members = membership
             .nodes()
             .map(|(replica, member)| MemberStatus {
                 replica: ReplicaId(*replica),
                 node: member.node,
-                voter: voters.contains(replica),
+                voter: membership.get_joint_config().iter().any(|voters| voters.contains(replica)),
             })
             .collect();
-        let Some(replication) = metrics.replication else { return };
-        let beats = metrics.heartbeat.unwrap_or_default();
+        let Some(replication) = &metrics.replication else { return };
         status.followers = replication
-            .into_iter()
-            .filter(|(replica, _)| *replica != status.replica.0)
-            .filter_map(|(replica, matched)| {
+            .iter()
+            .filter(|(replica, _)| **replica != status.replica.0)
+            .filter_map(|(&replica, matched)| {
                 let member = membership.get_node(&replica)?;
-                let heard = beats.get(&replica).copied().flatten();
+                let heard = metrics.heartbeat.as_ref().and_then(|beats| *beats.get(&replica)?);
                 Some(FollowerStatus {
                     replica: ReplicaId(replica),
                     node: member.node,
