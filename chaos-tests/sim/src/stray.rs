@@ -40,6 +40,8 @@ const OTHER: Generation = Generation(2);
 const REPLICA: ReplicaId = ReplicaId(9_999);
 /// How long the stray copy speaks to the others: several elections of the slowest weather.
 const SPEAKS_MS: u64 = 30_000;
+/// Until a follower has forgotten its leader.
+const FORGETS_MS: u64 = 10_000;
 
 /// The process of a stray copy.
 pub struct Stray {
@@ -158,16 +160,17 @@ fn scene(world: &mut World) -> Result<(), Missing> {
         return Err("the cluster does not come up");
     }
     // Whoever has heard a leader a moment ago gives nobody a vote, and an election of their own may
-    // come first: so their leader goes, and nobody but the stray copy asks to follow it.
+    // come first: so all but one of its voters go, and nobody but the stray copy can win that vote.
     let leader = world.serving(database).ok_or("nobody serves")?;
-    world.bar(database);
-    world.stop(leader, false);
+    let state = world.control().ok_or("there is no control log")?;
+    let copies = &state.database(database).ok_or("there is no database")?.replicas;
+    let voters = copies.iter().filter(|copy| copy.voter).map(|copy| copy.node);
+    let left = voters.clone().skip(1).find(|node| *node != leader).ok_or("no voter follows")?;
+    voters.filter(|node| *node != left).for_each(|node| world.stop(node, false));
+    world.advance(FORGETS_MS);
     world.stop(WITNESS, false);
     start(world, database);
-    for _ in 0..SPEAKS_MS / 100 {
-        world.bar(database);
-        world.advance(100);
-    }
+    world.advance(SPEAKS_MS);
     let stray = world.stray.as_ref().and_then(Stray::group);
     let asks = stray.is_some_and(|group| Generation::of_term(group.status().term) == OTHER);
     asks.then_some(()).ok_or("the stray copy never asks for a vote")
