@@ -153,7 +153,13 @@ impl Scene<'_> {
             let node = if serving.site == lost.site { 3 - 2 * place } else { lost.nodes[0] };
             self.cycle_power(node);
         }
-        self.check_end(&serving)
+        let ended = self.check_end(&serving);
+        // The chosen branch names copies that the other one has replaced: these fail, and are built anew.
+        for node in (1..=DATA_NODES).filter(|node| is_forked && !serving.nodes.contains(node)) {
+            let replaced = format!("there is no copy in /node-{node}/");
+            self.world.findings.retain(|it| !(it.starts_with("F1") && it.contains(&replaced)));
+        }
+        ended
     }
 
     fn happens(&mut self, what: &'static str, permille: u64) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use active_manager::control::{ControlState, LEFT_BEHIND};
 use dag_node::node::Node as DagNode;
-use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, ReplicaId};
+use dag_types::{Boot, DatabaseId, Generation, LogId, ReplicaId};
 use history::journal::{self, BootOf, LineageText};
 use replication::{Event, GroupEvent};
 use tokio::sync::oneshot;
@@ -252,13 +252,6 @@ impl World {
     /// The last start of a node.
     pub fn boot(&self, id: u64) -> Boot {
         self.boots.get(&id).copied().unwrap_or_default()
-    }
-
-    /// No copy of a database asks for votes, until a node's gate or its control log changes.
-    pub fn bar(&self, database: DatabaseId) {
-        for group in self.nodes.values().filter_map(|node| node.group(database)) {
-            group.stand(Candidacy::Never);
-        }
     }
 
     /// Runs something among the clients.
