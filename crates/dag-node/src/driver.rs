@@ -169,7 +169,7 @@ async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFa
             node.store.open_restored(database, made, &path, made_of, &*machine)
         }
         (Some(Origin::Copy(before, from)), _) => {
-            let loss = node.held.loss(database, before, random);
+            let loss = node.loss(database, before, random);
             let (made, own) = ((generation, replica), (replica, node.id()));
             node.store.open_reformed(database, made, &path, (before, from), |log, state| {
                 replication::reform::level(&*machine, log, state, own, loss)

@@ -24,16 +24,6 @@ use crate::steps::is_over;
 #[derive(Debug, Default)]
 pub struct Held {
     holds: Mutex<BTreeMap<DatabaseId, Hold>>,
-    chosen: Mutex<BTreeMap<DatabaseId, Chosen>>,
-}
-
-/// A copy that its database goes on from, and what all copies that are left know together. It outlives the
-/// hold, which ends when the next generation is on record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Chosen {
-    generation: Generation,
-    committed: Option<LogId>,
-    lossless: bool,
 }
 
 /// A copy that is stopped.
@@ -65,35 +55,15 @@ impl Held {
         self.held().insert(database, hold);
     }
 
-    /// Notes that the generation after this one will be made of the copy here.
-    pub fn choose(
-        &self,
-        (database, generation): (DatabaseId, Generation),
-        committed: Option<LogId>,
-        lossless: bool,
-    ) {
-        self.chosen().insert(database, Chosen { generation, committed, lossless });
-    }
-
-    /// What the generation after this one may lack. Where this process was not told, it may lack something.
-    pub fn loss(&self, database: DatabaseId, generation: Generation, random: u32) -> Option<Loss> {
-        let chosen = self.chosen().get(&database).copied();
-        match chosen.filter(|chosen| chosen.generation == generation) {
-            Some(Chosen { lossless: true, .. }) => None,
-            chosen => {
-                let committed = chosen.and_then(|chosen| chosen.committed);
-                Some(Loss { committed, random })
-            }
-        }
-    }
-
     fn held(&self) -> MutexGuard<'_, BTreeMap<DatabaseId, Hold>> {
         self.holds.lock().expect("no panic while the holds are held")
     }
+}
 
-    fn chosen(&self) -> MutexGuard<'_, BTreeMap<DatabaseId, Chosen>> {
-        self.chosen.lock().expect("no panic while the choices are held")
-    }
+/// The root's file with the request that chose the copy here. It outlives the hold and the process: without it
+/// the last acknowledged messages would get other UIDs.
+fn choice_file(database: DatabaseId) -> String {
+    format!("chosen-{database}")
 }
 
 fn holds(state: &ControlState, database: DatabaseId, hold: &Hold) -> bool {
@@ -102,6 +72,19 @@ fn holds(state: &ControlState, database: DatabaseId, hold: &Hold) -> bool {
 }
 
 impl Node {
+    /// What the generation after this one may lack; blocks. Where no choice can be read, it may lack something.
+    pub(crate) fn loss(
+        &self,
+        database: DatabaseId,
+        generation: Generation,
+        random: u32,
+    ) -> Option<Loss> {
+        let saved = self.store.read_record::<api::HoldCopyRequest>(&choice_file(database));
+        let saved = saved.ok().flatten().filter(|saved| saved.generation == generation.0);
+        let chosen = saved.and_then(|saved| saved.chosen).unwrap_or_default();
+        (!chosen.lossless).then(|| Loss { committed: chosen.committed.map(LogId::from), random })
+    }
+
     /// Stops the copy of this node and says where its log ends. Repeating it says the same.
     pub async fn hold_copy(
         self: &Arc<Self>,
@@ -127,9 +110,13 @@ impl Node {
             return Err(refused("operation-running", format!("operation {operation} is over")));
         }
         if let Some(stands) = self.held.of(database, operation).and_then(|hold| hold.stands) {
-            if let Some(chosen) = request.chosen {
-                let committed = chosen.committed.map(LogId::from);
-                self.held.choose((database, generation), committed, chosen.lossless);
+            if request.chosen.is_some() {
+                let node = self.clone();
+                let save = move || node.store.write_record(&choice_file(database), &request);
+                let saved = self.blocking(save).await.ok_or_else(crate::status::shutting_down)?;
+                saved.map_err(|fault| {
+                    Problem::new(Reason::Internal, format!("note the chosen copy: {fault}"))
+                })?;
             }
             return Ok(answer(&stands));
         }
