@@ -195,7 +195,7 @@ async fn a_site_fails_over_by_itself_where_that_is_set() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn disks_of_before_a_takeover_close_no_gate_and_follow() -> anyhow::Result<()> {
+async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site")).await?;
     let kept = [snapshot(&cluster, "a1")?, snapshot(&cluster, "a2")?];
@@ -209,6 +209,15 @@ async fn disks_of_before_a_takeover_close_no_gate_and_follow() -> anyhow::Result
     let left_beta =
         |status: &Value| !ask::active_in(status, "DB1").is_some_and(|it| it.starts_with('b'));
     ask::watch_never(&cluster, "beta stops", Duration::from_secs(10), left_beta)?;
+    // A disk of before its node's last start is refused for good.
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.activate(&cluster, "")?;
+    ALPHA.nodes.iter().try_for_each(|node| wipe(&cluster, node))?;
+    cluster.restart(&ALPHA.names()).await?;
+    for node in ALPHA.nodes {
+        cluster.dagctl(["node", "replace", node, "--timeout", "120"])?;
+    }
+    BETA.wait_until(&cluster, ALPHA, "ready")?;
     expect_whole(&cluster)?;
     ALPHA.expect_inbox(&cluster, &["first", "second"]).await.map(drop)
 }
