@@ -592,14 +592,15 @@ async fn passive_copies_answer_labelled_reads_and_no_others() {
     };
     let newest = mail.list_messages(list(ReadConsistency::Linearizable, None)).await;
     assert_eq!(reason(newest), Reason::NotActiveCopy);
-    // Its gate may open only after that of the active copy's node.
+    // The other two are a majority: this node may have neither opened its gate nor started its copy yet.
+    let early = [Reason::GateClosed, Reason::NotActiveCopy];
     let until = tokio::time::Instant::now() + Duration::from_secs(20);
     let level = loop {
         match mail.list_messages(list(ReadConsistency::AtLeast, token.clone())).await {
             Ok(level) => break level.into_inner(),
-            Err(closed) => assert_eq!(problem(closed).reason, Reason::GateClosed),
+            Err(refused) => assert!(early.contains(&problem(refused.clone()).reason), "{refused}"),
         }
-        assert!(tokio::time::Instant::now() < until, "its gate does not open");
+        assert!(tokio::time::Instant::now() < until, "the passive copy does not answer");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert_eq!(level.messages.len(), 2);
