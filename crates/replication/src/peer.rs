@@ -89,7 +89,9 @@ pub enum Refusal {
     #[error("the node's store is not the registered one; it may come back only as a new store")]
     UnknownStore,
     /// The node's start is older than one seen before, or a clone of it.
-    #[error("the node's boot is older than boot {newest}, or a clone of it")]
+    #[error(
+        "the node's boot is older than boot {newest}, or a clone of it; a disk that was turned back may come back only as a new store"
+    )]
     OlderBoot {
         /// The greatest boot counter seen.
         newest: u64,

@@ -209,7 +209,10 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
     let left_beta =
         |status: &Value| !ask::active_in(status, "DB1").is_some_and(|it| it.starts_with('b'));
     ask::watch_never(&cluster, "beta stops", Duration::from_secs(10), left_beta)?;
-    // A disk of before its node's last start is refused.
+    // A disk of before its node's last start is refused, and its node says so.
+    let admin = cluster.node("a1")?.admin.to_string();
+    let status = cluster.try_dagctl(["status", "--json", "--nodes", &admin])?;
+    ensure!(String::from_utf8_lossy(&status.stdout).contains("turned back"), "{status:?}");
     cluster.kill_all(&ALPHA.names())?;
     BETA.activate(&cluster, "")?;
     ALPHA.nodes.iter().try_for_each(|node| wipe(&cluster, node))?;

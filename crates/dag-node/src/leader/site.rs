@@ -426,14 +426,22 @@ pub(super) fn check_accepted(found: &Activation, site: &str, token: &str) -> Res
     let missing = |planned: &Planned| {
         matches!(planned.fate, Fate::Waits | Fate::GoesOn(_, Verdict::Unknown, _))
     };
+    let unknown = found.databases.iter().filter(|planned| missing(planned)).count();
     let (check, text) = match token {
-        "" if !found.databases.iter().any(missing) => return Ok(()),
+        "" if unknown == 0 => return Ok(()),
         "" => (
             "loss-acknowledged",
-            "mail may be missing; a plan says of what, and its token accepts that",
+            format!(
+                "databases of which mail may be missing: {unknown}, needed: 0, or the token of a plan that names them"
+            ),
         ),
         token if token == found.token => return Ok(()),
-        _ => ("plan-token", "the world moved since the plan was made"),
+        _ => (
+            "plan-token",
+            format!(
+                "{token}, needed: the token of a current plan; the world moved since the plan was made"
+            ),
+        ),
     };
     let next = format!("dagctl site activate {site} --plan");
     Err(Problem::new(Reason::CheckFailed, format!("{check}: {text}")).check(check).next(next))

@@ -52,7 +52,11 @@ impl Dialer {
             LinkError::Refused(Refusal::OlderLineage { newest }) => {
                 self.registry.heard_chain(newest);
             }
-            LinkError::Refused(why @ (Refusal::UnknownStore | Refusal::UnknownNode { .. })) => {
+            LinkError::Refused(
+                why @ (Refusal::UnknownStore
+                | Refusal::UnknownNode { .. }
+                | Refusal::OlderBoot { .. }),
+            ) => {
                 self.registry.not_counted_by(to, why);
             }
             _ => {}
