@@ -53,6 +53,9 @@ enum Undo {
     Stray,
 }
 
+/// How often a fault that could not happen is tried again.
+const RETRY_MS: u64 = 200;
+
 impl UnderWay {
     /// Does what is due in this tick: ends what is over, begins what is planned.
     pub fn step(&mut self, world: &mut World, due: &[Planned]) {
@@ -65,7 +68,9 @@ impl UnderWay {
         for (_, undo) in over {
             undo.carry_out(world);
         }
-        for planned in std::mem::take(&mut self.waiting).iter().chain(due) {
+        let again: Vec<Planned> =
+            self.waiting.extract_if(.., |_| now.is_multiple_of(RETRY_MS)).collect();
+        for planned in again.iter().chain(due) {
             self.begin(world, planned);
         }
     }

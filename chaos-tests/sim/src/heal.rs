@@ -11,7 +11,7 @@ use dag_types::{DatabaseId, NodeId, ReplicaId};
 
 use crate::operator::running;
 use crate::seeds::Wished;
-use crate::shape::{NODES, mailbox_databases};
+use crate::shape::{NODES, SPARE, mailbox_databases};
 use crate::world::World;
 
 /// How long it may take until every database serves, in milliseconds.
@@ -74,6 +74,9 @@ fn content(world: &mut World) -> bool {
         world.until(ROUND_MS, World::is_content);
         let seeding = world.seeding();
         hand_over(world, &seeding);
+        if world.serving(DatabaseId::DIRECTORY) == Some(SPARE) {
+            world.move_away(DatabaseId::DIRECTORY);
+        }
         let left = (1..=NODES).find(|id| !is_member(world, *id));
         if let Some(id) = left.filter(|_| running(world).is_empty() && world.replacing.is_none())
             && !join_again(world, id)
@@ -193,8 +196,13 @@ fn is_member(world: &World, id: u64) -> bool {
         && node.group(DatabaseId::CONTROL).is_ok()
 }
 
+/// Asks a second time where the first operation has ended without success: it may have begun under the faults.
 fn takes_its_place(world: &mut World, id: u64) -> bool {
-    if world.until(SEED_MS, |world| world.replacing.is_none() && is_member(world, id)) {
+    let is_back = |world: &World| world.replacing.is_none() && is_member(world, id);
+    if !world.until(STEP_MS, is_back) && running(world).is_empty() {
+        world.take_place(id);
+    }
+    if world.until(SEED_MS, is_back) {
         return true;
     }
     let running = running(world).join("; ");

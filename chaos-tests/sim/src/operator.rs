@@ -304,8 +304,8 @@ impl World {
             What::Move { database } => {
                 let database = DatabaseId(database);
                 let Some(active) = self.serving(database) else { return };
-                // The other node of the same site.
-                let to_node = ((active - 1) ^ 1) + 1;
+                // The other node of the same site; the spare one has no partner, and the DAG chooses.
+                let to_node = if active == SPARE { 0 } else { ((active - 1) ^ 1) + 1 };
                 let database_name = name_of(database);
                 Order::Move(api::MoveDatabaseRequest {
                     database_name,

@@ -39,8 +39,6 @@ use crate::world::{World, lock};
 const MAKE: Duration = Duration::from_secs(50);
 /// Between two snapshots of a database that are taken by schedule.
 const SNAPSHOT_EVERY_MS: u64 = 20_000;
-/// The mark at which copies are compared.
-const MARK: u64 = 1;
 
 /// What came of a run.
 pub struct Outcome {
@@ -170,10 +168,12 @@ fn phases(world: &mut World, record: &mut Record) -> bool {
     world.work.going.store(false, Ordering::Relaxed);
     world.until(20_000, |world| world.work.open.load(Ordering::Relaxed) == 0);
     world.check_snapshots();
-    // Damage that nobody had read before may show as late as this.
-    read_everything(world)
-        && (world.failed.is_empty() || heal(world))
-        && compare_copies(world, record)
+    // Damage that nobody had read before may show as late as this, and a failed log of an idle copy only when the
+    // mark is written.
+    let mut compare = |world: &mut World, mark| {
+        (world.failed.is_empty() || heal(world)) && compare_copies(world, record, mark)
+    };
+    read_everything(world) && compare(world, 1) && (world.failed.is_empty() || compare(world, 2))
 }
 
 /// Starts all nodes, and makes the databases and their mailboxes; false where that fails.
@@ -349,29 +349,30 @@ fn read_everything(world: &mut World) -> bool {
     read
 }
 
-fn compare_copies(world: &mut World, record: &mut Record) -> bool {
+fn compare_copies(world: &mut World, record: &mut Record, mark: u64) -> bool {
+    record.digests.clear();
     let all: Vec<DatabaseId> = databases(world).collect();
     all.into_iter().all(|database| {
         let marked = repeat(world, database, |group| async move {
-            group.mark_digest(MARK, Instant::now() + Duration::from_secs(10)).await.is_ok()
+            group.mark_digest(mark, Instant::now() + Duration::from_secs(10)).await.is_ok()
         });
         let level = marked && world.until(50_000, |world| is_level(world, database));
         if !level {
             let how = standing(world, database);
             world.find(format!("L5: database {database} takes no digest mark: {how}"));
         }
-        collect_digests(world, record, database);
+        collect_digests(world, record, database, mark);
         level
     })
 }
 
-fn collect_digests(world: &mut World, record: &mut Record, database: DatabaseId) {
+fn collect_digests(world: &mut World, record: &mut Record, database: DatabaseId, mark: u64) {
     let groups: Vec<(u64, Group)> =
         world.nodes.values().filter_map(|node| Some((node.id, node.group(database)?))).collect();
     for (node, group) in groups {
         check_digest(world, node, &group);
         let marks = group.digest_marks().unwrap_or_default();
-        record.digests.extend(marks.into_iter().filter(|at| at.mark == MARK).map(|at| {
+        record.digests.extend(marks.into_iter().filter(|at| at.mark == mark).map(|at| {
             CopyDigest {
                 database: database.0,
                 replica: group.replica().0,

@@ -351,14 +351,15 @@ impl World {
     /// Looks at seeds at the end of a tick.
     pub fn watch_seeds(&mut self) {
         self.ask_again();
-        let Some(state) = self.control().filter(|state| !state.seeds.is_empty()) else { return };
+        let seeding =
+            self.nodes.values().filter_map(|node| node.running()).any(|node| node.is_seeding());
+        let Some(state) = seeding.then(|| self.control()).flatten() else { return };
         for seed in &state.seeds {
             self.watch_building(seed);
             let (replica, database) = (seed.replica(), seed.database());
             let counts = |id: &u64| {
                 let group = self.nodes[id].group(database);
-                let members = group.map(|group| group.status().members).unwrap_or_default();
-                members.iter().any(|member| member.replica == replica && member.voter)
+                group.is_some_and(|group| group.is_voter(replica))
             };
             if let Some(node) = (1..=DATA_NODES).find(counts) {
                 self.note_vote(node, database, replica);

@@ -58,7 +58,7 @@ impl Addresses {
     /// Takes what somebody says. Gives whether any of it is news.
     pub fn learn(&self, heard: impl IntoIterator<Item = NodeAddresses>) -> bool {
         let mut said = self.said.write().expect(UNPOISONED);
-        let before = said.clone();
+        let mut changed = false;
         for node in heard {
             let known = said.get(&NodeId(node.node_id));
             let is_later = known.is_none_or(|known| {
@@ -66,9 +66,10 @@ impl Addresses {
             });
             if is_later && is_sound(&node) {
                 said.insert(NodeId(node.node_id), node);
+                changed = true;
             }
         }
-        if *said == before {
+        if !changed {
             return false;
         }
         let noted = Noted { nodes: said.values().cloned().collect() };

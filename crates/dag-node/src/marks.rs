@@ -120,13 +120,13 @@ impl Node {
         let now = self.boottime();
         let mut known = self.marks.known();
         known.questions.hear(asking, now, sent);
-        let led = member.registry.status().into_iter().filter(|it| it.role == Role::Leader);
+        let led = member.registry.groups().into_iter().filter(|it| it.role().0 == Role::Leader);
         let mark = |status: GroupStatus| {
             status.members.iter().find(|member| member.node == asking)?;
             let asked = known.questions.confirmed(asking, confirmed(&status, now)?)?;
             Some(written(status.database, Mark { asked, end: status.last? }))
         };
-        led.filter_map(mark).collect()
+        led.map(|group| group.status()).filter_map(mark).collect()
     }
 
     /// Takes in what the leaders on another node say to the copies here.

@@ -76,6 +76,11 @@ impl Group {
         self.0.digest_marks()
     }
 
+    /// Whether a copy votes, in any set of the membership that this copy uses.
+    pub fn is_voter(&self, replica: ReplicaId) -> bool {
+        self.0.is_voter(replica)
+    }
+
     /// Who leads, as far as this copy knows.
     pub fn leader(&self) -> Option<LeaderHint> {
         self.0.leader()
@@ -254,6 +259,7 @@ trait Calls: Send + Sync {
     fn view(&self) -> Arc<dyn StateRead>;
     fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>>;
     fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault>;
+    fn is_voter(&self, replica: ReplicaId) -> bool;
     fn leader(&self) -> Option<LeaderHint>;
     fn status(&self) -> GroupStatus;
     fn may_campaign(&self) -> bool;
@@ -302,6 +308,10 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault> {
         Self::digest_marks(self)
+    }
+
+    fn is_voter(&self, replica: ReplicaId) -> bool {
+        Self::is_voter(self, replica)
     }
 
     fn leader(&self) -> Option<LeaderHint> {

@@ -151,6 +151,14 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         Some(LeaderHint { replica: ReplicaId(replica), node: member.node })
     }
 
+    pub fn is_voter(&self, replica: ReplicaId) -> bool {
+        let Some(instance) = self.instance() else { return false };
+        let metrics = instance.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let sets = metrics.membership_config.membership().get_joint_config();
+        sets.iter().any(|voters| voters.contains(&replica.0))
+    }
+
     /// The node of a member, by the membership that this copy uses.
     pub(crate) fn node_of(&self, replica: u64) -> Option<NodeId> {
         let instance = self.instance()?;

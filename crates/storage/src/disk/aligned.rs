@@ -24,6 +24,11 @@ impl AlignedBuffer {
         Self { room, start, capacity, length: 0 }
     }
 
+    /// A buffer that is filled with so many zeroes.
+    pub fn zeroes(length: usize) -> Self {
+        Self { length, ..Self::new(length) }
+    }
+
     /// Bytes pushed so far.
     pub fn len(&self) -> usize {
         self.length

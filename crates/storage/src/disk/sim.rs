@@ -160,6 +160,12 @@ impl State {
         files.iter().filter_map(|inode| self.files.get(inode)).map(Content::len).sum()
     }
 
+    /// Whether the files may grow by so many bytes. Walks the folders only where room is short.
+    fn has_room(&self, growth: u64) -> bool {
+        let fits = |used: u64| used + growth <= self.options.capacity_bytes;
+        growth == 0 || fits(self.files.values().map(Content::len).sum()) || fits(self.used_bytes())
+    }
+
     /// Gives up the content of a file that no name leads to.
     fn forget(&mut self, inode: Option<u64>) {
         if let Some(inode) = inode

@@ -8,7 +8,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use dag_types::Millis;
 
@@ -147,11 +147,11 @@ pub(super) fn grow(segment: &mut Segment, bytes: u64) -> io::Result<()> {
 }
 
 fn fill(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
-    let mut zeroes = AlignedBuffer::new(FILL_BYTES.min(to.saturating_sub(from) as usize));
+    static ZEROES: LazyLock<AlignedBuffer> = LazyLock::new(|| AlignedBuffer::zeroes(FILL_BYTES));
     let mut at = from;
     while at < to {
         let bytes = (to - at).min(FILL_BYTES as u64) as usize;
-        file.write_at(zeroes.blocks_mut(bytes), at)?;
+        file.write_at(&ZEROES.filled()[..bytes], at)?;
         at += bytes as u64;
     }
     Ok(())

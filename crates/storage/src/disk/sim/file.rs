@@ -124,7 +124,7 @@ impl State {
     ) -> io::Result<()> {
         let length = self.files.get(&inode).ok_or(io::ErrorKind::NotFound)?.len();
         let growth = (offset + data.len() as u64).saturating_sub(length);
-        if growth > 0 && self.used_bytes() + growth > self.options.capacity_bytes {
+        if !self.has_room(growth) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let content = self.files.get_mut(&inode).ok_or(io::ErrorKind::NotFound)?;
@@ -230,7 +230,7 @@ impl DiskFile for SimFile {
         self.with(|state| {
             let length = state.files.get(&self.inode).ok_or(io::ErrorKind::NotFound)?.len();
             let growth = bytes.saturating_sub(length);
-            if growth > 0 && state.used_bytes() + growth > state.options.capacity_bytes {
+            if !state.has_room(growth) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             let content = state.files.get_mut(&self.inode).ok_or(io::ErrorKind::NotFound)?;
