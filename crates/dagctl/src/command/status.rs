@@ -157,6 +157,11 @@ fn unhealthy(shown: &Shown) -> Failure {
     }
 }
 
+/// Whether the node's own message says more than the tables: that it is no member, or that the others refuse it.
+fn has_news(shown: &Shown) -> bool {
+    !matches!(shown.message.as_str(), "" | "Member.")
+}
+
 fn reasons(shown: &Shown) -> Failure {
     let mut failure = unhealthy(shown);
     for warning in shown.warnings.iter().filter(|warning| warning.severity == "ERROR") {
@@ -174,7 +179,7 @@ fn reasons(shown: &Shown) -> Failure {
     for node in lost {
         failure = failure.why(format!("node {} does not answer", node.name));
     }
-    if shown.state != node_state(NodeState::Member) && !shown.message.is_empty() {
+    if has_news(shown) {
         failure = failure.why(&shown.message);
     }
     failure
@@ -297,8 +302,7 @@ pub fn show(shown: &Shown) -> String {
     };
     let warnings: Vec<_> = shown.warnings.iter().filter(|it| !is_start(it)).collect();
     text.push_str(&show_warnings(&warnings));
-    // A member has nothing to say beyond what is shown above.
-    if shown.state != node_state(NodeState::Member) && !shown.message.is_empty() {
+    if has_news(shown) {
         text.push_str(&format!("\n\n{}", shown.message));
     }
     text
