@@ -119,6 +119,7 @@ async fn after_a_power_cut_nothing_is_given_up_while_a_site_is_awaited() -> anyh
     ensure!(output.status.code() == Some(4) && told, "{output:?}");
     trial.cluster.restart(&names(&["a1", "a2"])).await?;
     trial.fault("power cut", &all, from, Some(now()))?;
+    work.progress(100, Duration::from_secs(60)).await?;
     let status = ask::wait_healthy(&trial.cluster, Duration::from_secs(90))?;
     ensure!(generation(&status, "DB1") == 1, "{status:#}");
     trial.end(work).await

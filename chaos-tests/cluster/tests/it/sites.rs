@@ -1,9 +1,10 @@
 //! A site that is lost for good, or only seems to be, with a witness and without:
 //! `docs/runbooks/active-site-lost.md`.
 
+use std::fs::File;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
 use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
@@ -195,6 +196,33 @@ async fn a_site_fails_over_by_itself_where_that_is_set() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_old_copy_that_is_closed_late_is_not_sent_anew() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.activate(&cluster, "")?;
+    let copies = cluster.node("a1")?.folder.join("copies/16");
+    let find = |prefix: &str| {
+        let mut entries = std::fs::read_dir(&copies).ok()?.flatten();
+        entries.find(|it| it.file_name().to_string_lossy().starts_with(prefix))
+    };
+    let lock = File::open(find("gen-").context("the old copy")?.path().join("LOCK"))?;
+    lock.lock()?;
+    cluster.restart(&ALPHA.names()).await?;
+    ask::wait_for(&cluster, "a seed", Duration::from_secs(60), |_| find("seed-").is_some())?;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    drop(lock);
+    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    let all = ask::json(&cluster, "ops list")?;
+    let seed =
+        all.as_array().into_iter().flatten().find(|it| it["object"] == "database 16 on node 1");
+    let shown =
+        ask::json(&cluster, &format!("ops show {}", seed.context("its seed")?["operation"]))?;
+    ensure!(shown.to_string().contains("by delta"), "{shown:#}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site")).await?;
@@ -211,7 +239,7 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
     ask::watch_never(&cluster, "beta stops", Duration::from_secs(10), left_beta)?;
     // A disk of before its node's last start is refused, and its node says so.
     let admin = cluster.node("a1")?.admin.to_string();
-    let status = cluster.try_dagctl(["status", "--json", "--nodes", &admin])?;
+    let status = cluster.try_dagctl(["status", "--nodes", &admin])?;
     ensure!(String::from_utf8_lossy(&status.stdout).contains("turned back"), "{status:?}");
     cluster.kill_all(&ALPHA.names())?;
     BETA.activate(&cluster, "")?;

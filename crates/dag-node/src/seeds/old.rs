@@ -13,6 +13,7 @@ use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 
 use crate::node::Node;
+use crate::store::closed::passes;
 
 /// Where a checkpoint of a copy that goes on meanwhile lies, below the seed's folder.
 const OLD: &str = "old";
@@ -50,18 +51,31 @@ pub(super) async fn open(
     }
 }
 
-/// The newest copy that the node has, also where it lies in the trash by now.
+/// The newest copy that the node has, also where it lies in the trash by now. A node that has just come back may
+/// still be closing it, or move it to the trash meanwhile.
 async fn earlier(node: &Node, seed: &SeedRecord, folder: &Path) -> Option<Arc<dyn StateRead>> {
     let (state, store, database) = (node.control()?, &node.store, seed.database());
     let old = state.database(database)?.replica_on(node.id())?;
     let copies = store.place(database, &old.path).folder;
-    let places = [copies.join(TRASH), copies];
-    let found = places.iter().flat_map(|it| store.copies_in(database, it).unwrap_or_default());
-    let newest = found.max()?;
-    let opened = store.read_closed(&newest, folder).await.inspect_err(|fault| {
-        tracing::warn!(db = %database, %fault, "the copy of an earlier generation is of no use");
-    });
-    opened.ok()
+    // The trash is listed last, so that a copy on its way there is seen at least once.
+    let places = [copies.clone(), copies.join(TRASH)];
+    let newest =
+        || places.iter().flat_map(|it| store.copies_in(database, it).unwrap_or_default()).max();
+    let mut looks_left = PATIENCE.div_duration_f32(LOOK) as u32;
+    loop {
+        let copy = newest()?;
+        let fault = match store.read_closed(&copy, folder).await {
+            Ok(opened) => return Some(opened),
+            Err(fault) => fault,
+        };
+        if looks_left == 0 || !(passes(&fault) || newest() != Some(copy)) {
+            tracing::warn!(db = %database, %fault, "the copy of an earlier generation is of no use");
+            return None;
+        }
+        // Counted, not timed: waiting behind other copies that are read uses up no patience.
+        looks_left -= 1;
+        tokio::time::sleep(LOOK).await;
+    }
 }
 
 /// Where its state lies, as the control log has it.
