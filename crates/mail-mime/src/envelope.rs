@@ -1,9 +1,10 @@
 //! The header fields that front ends show (RFC 9051 7.5.2, ENVELOPE).
 
 use dag_api::mailbox::v1::{EmailAddress, Envelope};
-use mail_parser::{Addr, Address, HeaderName, HeaderValue, Message};
+use mail_parser::{Addr, Address, HeaderValue};
 use prost::Message as _;
 
+use crate::header::{Field, Header};
 use crate::limits;
 
 /// Bytes of a text that are kept: a line's length (RFC 5322 2.1.1).
@@ -16,23 +17,22 @@ const ADDRESSES: usize = 100;
 const IDS: usize = 20;
 
 /// The envelope of a header, with more than is stored.
-pub(crate) fn of_header(header: &Message<'_>) -> Envelope {
-    let (in_reply_to, references) = (ids(header.in_reply_to()), ids(header.references()));
-    let lists = [header.from(), header.to(), header.cc(), header.bcc()];
-    let is_cut = lists.into_iter().flatten().any(|list| list.iter().count() > ADDRESSES);
+pub(crate) fn of_header(header: &Header<'_>) -> Envelope {
+    let list = |field: Field| header.value(field).as_address();
+    let lists = [Field::From, Field::To, Field::Cc, Field::Bcc].map(list);
     Envelope {
-        date: cut(header.header_raw(HeaderName::Date).unwrap_or_default().trim(), TEXT_BYTES),
-        subject: cut(header.subject().unwrap_or_default(), TEXT_BYTES),
-        from: addresses(header.from()),
-        sender: addresses(header.sender()),
-        reply_to: addresses(header.reply_to()),
-        to: addresses(header.to()),
-        cc: addresses(header.cc()),
-        bcc: addresses(header.bcc()),
-        message_id: message_id(header),
-        in_reply_to,
-        references,
-        truncated: is_cut,
+        date: cut(header.text(Field::Date).trim(), TEXT_BYTES),
+        subject: cut(header.text(Field::Subject), TEXT_BYTES),
+        from: addresses(list(Field::From)),
+        sender: addresses(list(Field::Sender)),
+        reply_to: addresses(list(Field::ReplyTo)),
+        to: addresses(list(Field::To)),
+        cc: addresses(list(Field::Cc)),
+        bcc: addresses(list(Field::Bcc)),
+        message_id: cut(header.text(Field::MessageId), TEXT_BYTES),
+        in_reply_to: ids(header.value(Field::InReplyTo)),
+        references: ids(header.value(Field::References)),
+        truncated: lists.into_iter().flatten().any(|list| list.iter().count() > ADDRESSES),
     }
 }
 
@@ -61,12 +61,15 @@ pub(crate) fn bounded(mut envelope: Envelope) -> Envelope {
 
 /// The text without what follows its first bytes, and without NUL, which some front ends cannot say.
 pub(crate) fn cut(text: &str, bytes: usize) -> String {
+    if text.is_empty() {
+        return String::new();
+    }
     let text = &text[..text.floor_char_boundary(bytes)];
-    if text.contains('\0') { text.replace('\0', "") } else { text.to_owned() }
-}
-
-fn message_id(header: &Message<'_>) -> String {
-    cut(header.message_id().unwrap_or_default(), TEXT_BYTES)
+    if memchr::memchr(0, text.as_bytes()).is_some() {
+        text.replace('\0', "")
+    } else {
+        text.to_owned()
+    }
 }
 
 fn ids(value: &HeaderValue<'_>) -> Vec<String> {

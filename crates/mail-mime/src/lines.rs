@@ -15,6 +15,19 @@ pub(crate) fn count(bytes: &[u8]) -> usize {
         + usize::from(bytes.last().is_some_and(|byte| *byte != b'\n'))
 }
 
+/// Whether a line is words of visible ASCII with one space between them.
+pub(crate) fn is_plain(line: &str) -> bool {
+    let bytes = line.as_bytes();
+    let ends = [bytes.first(), bytes.last()];
+    if !ends.into_iter().all(|end| end.is_some_and(u8::is_ascii_graphic)) {
+        return false;
+    }
+    // No early exit, so that the compiler compares many bytes at a time.
+    bytes.iter().zip(&bytes[1..]).fold(true, |plain, (byte, next)| {
+        plain & (byte.is_ascii_graphic() | ((*byte == b' ') & (*next != b' ')))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,11 +1,12 @@
 //! The first words of a message's text (RFC 8970).
 
+use std::ops::ControlFlow;
+
 use dag_api::mailbox::v1::BodyPart;
 use mail_parser::decoders::charsets::map::charset_decoder;
 use mail_parser::decoders::html::html_to_text;
 
-use crate::limits;
-use crate::transfer;
+use crate::{limits, lines, transfer};
 
 /// Bytes of the part that are looked at.
 const READ_BYTES: usize = 16 << 10;
@@ -31,7 +32,7 @@ pub(crate) fn of(message: &[u8], body: &BodyPart) -> String {
 }
 
 fn decoded(part: &BodyPart, bytes: &[u8]) -> String {
-    in_unicode(part, &transfer::decode(&part.encoding, bytes).unwrap_or_default())
+    in_unicode(part, transfer::decode(&part.encoding, bytes).unwrap_or_default())
 }
 
 /// The first text of this kind that is no attachment.
@@ -44,16 +45,14 @@ fn first_text<'t>(part: &'t BodyPart, subtype: &str) -> Option<&'t BodyPart> {
     parts.into_iter().find_map(|part| first_text(part, subtype))
 }
 
-fn in_unicode(part: &BodyPart, bytes: &[u8]) -> String {
+fn in_unicode(part: &BodyPart, bytes: Vec<u8>) -> String {
     let charset = part.parameters.iter().find(|parameter| parameter.name == "charset");
     let charset = charset.map(|charset| charset.value.to_ascii_lowercase()).unwrap_or_default();
-    let decoder = charset_decoder(charset.as_bytes());
-    match decoder {
-        Some(decode) if !(bytes.is_ascii() && extends_ascii(&charset)) => decode(bytes),
-        _ => match str::from_utf8(bytes) {
-            Ok(text) => text.to_owned(),
-            Err(_) => String::from_utf8_lossy(bytes).into_owned(),
-        },
+    let needs_decoding = !(bytes.is_ascii() && extends_ascii(&charset));
+    match needs_decoding.then(|| charset_decoder(charset.as_bytes())).flatten() {
+        Some(decode) => decode(&bytes),
+        None => String::from_utf8(bytes)
+            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
     }
 }
 
@@ -67,29 +66,46 @@ fn extends_ascii(charset: &str) -> bool {
 
 /// Words with one space between them; quoted lines say what the reader knows, so they are left out.
 fn shortened(text: &str) -> String {
-    let lines = text.lines().filter(|line| !line.starts_with('>'));
-    let words = lines.flat_map(str::split_whitespace);
-    let mut preview = String::with_capacity(limits::PREVIEW_CHARACTERS);
-    let mut left = limits::PREVIEW_CHARACTERS;
-    for word in words {
-        if left == 0 {
-            break;
+    let mut preview = Preview {
+        text: String::with_capacity(limits::PREVIEW_CHARACTERS),
+        left: limits::PREVIEW_CHARACTERS,
+    };
+    let mut unquoted = text.lines().filter(|line| !line.starts_with('>'));
+    let _ = unquoted.try_for_each(|line| match line.trim_ascii() {
+        plain if lines::is_plain(plain) => preview.add(plain, true),
+        line => {
+            line.split_whitespace().try_for_each(|word| preview.add(word, lines::is_plain(word)))
         }
-        if !preview.is_empty() {
-            preview.push(' ');
-            left -= 1;
+    });
+    preview.text.truncate(preview.text.trim_end().len());
+    preview.text
+}
+
+struct Preview {
+    text: String,
+    /// Characters that still fit.
+    left: usize,
+}
+
+impl Preview {
+    /// Adds as much as fits, and breaks when nothing more does.
+    fn add(&mut self, words: &str, is_plain: bool) -> ControlFlow<()> {
+        if !self.text.is_empty() {
+            self.text.push(' ');
+            self.left -= 1;
         }
-        if word.len() <= left && word.bytes().all(|byte| byte.is_ascii_graphic()) {
-            preview.push_str(word);
-            left -= word.len();
-            continue;
+        if is_plain {
+            let fits = words.len().min(self.left);
+            self.text.push_str(&words[..fits]);
+            self.left -= fits;
+        } else {
+            for letter in words.chars().filter(|letter| !letter.is_control()).take(self.left) {
+                self.text.push(letter);
+                self.left -= 1;
+            }
         }
-        for letter in word.chars().filter(|letter| !letter.is_control()).take(left) {
-            preview.push(letter);
-            left -= 1;
-        }
+        if self.left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
-    preview.trim_end().to_owned()
 }
 
 #[cfg(test)]

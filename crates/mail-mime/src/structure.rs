@@ -8,11 +8,14 @@
 //! of its allowance, and what lies deeper stays one piece, marked as truncated.
 
 use std::ops::Range;
+use std::sync::LazyLock;
 
 use dag_api::mailbox::v1::{BodyParameter, BodyPart, Envelope};
-use mail_parser::{ContentType, HeaderValue, Message, MimeHeaders as _};
+use mail_parser::{ContentType, HeaderValue};
+use memchr::memmem::Finder;
 
-use crate::{envelope, header, limits, lines};
+use crate::header::{Field, Header};
+use crate::{envelope, limits, lines};
 
 /// Bytes of a part's header that are read.
 const PART_HEADER_BYTES: usize = 16 << 10;
@@ -45,7 +48,7 @@ struct Entity<'m> {
     range: Range<usize>,
     /// Where the body begins.
     body: usize,
-    header: Option<Message<'m>>,
+    header: Header<'m>,
 }
 
 impl<'m> Entity<'m> {
@@ -53,12 +56,12 @@ impl<'m> Entity<'m> {
     fn begin(message: &'m [u8], range: Range<usize>, header_bytes: usize) -> Self {
         let body = range.start + header_length(&message[range.clone()]);
         let length = (body - range.start).min(header_bytes);
-        let header = header::read(&message[range.clone()], length);
+        let header = Header::read(&message[range.clone()], length);
         Self { range, body, header }
     }
 
     fn envelope(&self) -> Envelope {
-        self.header.as_ref().map(envelope::of_header).unwrap_or_default()
+        envelope::of_header(&self.header)
     }
 }
 
@@ -86,7 +89,7 @@ impl<'m> Reading<'m> {
             header_offset: entity.range.start as u64,
             body_offset: entity.body as u64,
             end_offset: entity.range.end as u64,
-            ..entity.header.as_ref().map(described).unwrap_or_default()
+            ..described(&entity.header)
         };
         if part.r#type.is_empty() {
             (part.r#type, part.subtype) = (usual.0.into(), usual.1.into());
@@ -95,7 +98,7 @@ impl<'m> Reading<'m> {
             part.encoding = "7bit".into();
         }
         let body = entity.body..entity.range.end;
-        self.descend(&mut part, entity.header.as_ref(), body, &section, depth);
+        self.descend(&mut part, &entity.header, body, &section, depth);
         part.section = section;
         part
     }
@@ -103,7 +106,7 @@ impl<'m> Reading<'m> {
     fn descend(
         &mut self,
         part: &mut BodyPart,
-        header: Option<&Message<'_>>,
+        header: &Header<'_>,
         body: Range<usize>,
         section: &str,
         depth: usize,
@@ -131,7 +134,7 @@ impl<'m> Reading<'m> {
         }
         // RFC 2046 5.1.5.
         let usual = if part.subtype == "digest" { ("message", "rfc822") } else { PLAIN };
-        let boundary = header.and_then(|header| header.content_type());
+        let boundary = header.value(Field::Type).as_content_type();
         let boundary = boundary.and_then(|kind| kind.attribute("boundary")).unwrap_or_default();
         for range in pieces(self.message, body, boundary.as_bytes()) {
             if self.parts >= limits::PARTS {
@@ -176,13 +179,15 @@ fn header_length(entity: &[u8]) -> usize {
 /// The bytes between boundary lines. The line end before a boundary belongs to the boundary
 /// (RFC 2046 5.1.1). Without a last boundary, the last piece reaches to the end.
 fn pieces(message: &[u8], body: Range<usize>, boundary: &[u8]) -> Vec<Range<usize>> {
+    static DASHES: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\n--"));
     let mut found = Vec::new();
     if boundary.is_empty() {
         return found;
     }
     let mut begin = None;
-    let mut at = body.start;
-    for line in lines::of(&message[body.clone()]) {
+    let dashed = DASHES.find_iter(&message[body.clone()]).map(|end| body.start + end + 1);
+    for at in std::iter::once(body.start).chain(dashed) {
+        let line = lines::of(&message[at..body.end]).next().unwrap_or_default();
         let next = at + line.len();
         if let Some(is_last) = boundary_line(line, boundary) {
             if let Some(begin) = begin {
@@ -196,7 +201,6 @@ fn pieces(message: &[u8], body: Range<usize>, boundary: &[u8]) -> Vec<Range<usiz
                 return found;
             }
         }
-        at = next;
     }
     found.extend(begin.map(|begin| begin..body.end));
     found
@@ -219,23 +223,21 @@ fn without_line_end(message: &[u8], begin: usize, end: usize) -> usize {
     begin + piece.len()
 }
 
-fn described(header: &Message<'_>) -> BodyPart {
-    let kind = header.content_type();
-    let disposition = header.content_disposition();
+fn described(header: &Header<'_>) -> BodyPart {
+    let text = |field: Field| envelope::cut(header.text(field), TEXT_BYTES);
+    let kind = header.value(Field::Type).as_content_type();
+    let disposition = header.value(Field::Disposition).as_content_type();
     BodyPart {
         r#type: kind.map(|kind| lower(&kind.c_type)).unwrap_or_default(),
         subtype: kind.and_then(|kind| kind.subtype()).map(lower).unwrap_or_default(),
         parameters: kind.map(parameters).unwrap_or_default(),
-        content_id: text(header.content_id()),
-        description: text(header.content_description()),
-        encoding: header
-            .content_transfer_encoding()
-            .map(|name| lower(name.trim()))
-            .unwrap_or_default(),
+        content_id: text(Field::ContentId),
+        description: text(Field::Description),
+        encoding: lower(header.text(Field::Encoding).trim()),
         disposition: disposition.map(|kind| lower(&kind.c_type)).unwrap_or_default(),
         disposition_parameters: disposition.map(parameters).unwrap_or_default(),
-        languages: languages(header.content_language()),
-        location: text(header.content_location()),
+        languages: languages(header.value(Field::Language)),
+        location: text(Field::Location),
         ..BodyPart::default()
     }
 }
@@ -260,9 +262,7 @@ fn parameters(kind: &ContentType<'_>) -> Vec<BodyParameter> {
 }
 
 fn lower(text: &str) -> String {
-    envelope::cut(text, TEXT_BYTES).to_ascii_lowercase()
-}
-
-fn text(text: Option<&str>) -> String {
-    text.map(|text| envelope::cut(text, TEXT_BYTES)).unwrap_or_default()
+    let mut text = envelope::cut(text, TEXT_BYTES);
+    text.make_ascii_lowercase();
+    text
 }

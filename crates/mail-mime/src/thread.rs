@@ -3,7 +3,7 @@
 
 use dag_api::mailbox::v1::Envelope;
 
-use crate::limits;
+use crate::{limits, lines};
 
 /// Keys that messages of one conversation share; ascending, each once.
 pub(crate) fn keys(envelope: &Envelope) -> Vec<[u8; 16]> {
@@ -28,8 +28,10 @@ fn key(subject: &str, id: &str) -> [u8; 16] {
 
 /// The subject without what answers and forwards add to it (RFC 5256 2.1), in lower case.
 fn base_subject(subject: &str) -> String {
-    let words: Vec<String> = subject.split_whitespace().map(str::to_lowercase).collect();
-    let whole = words.join(" ");
+    let mut whole = subject.to_lowercase();
+    if !lines::is_plain(&whole) {
+        whole = whole.split_whitespace().collect::<Vec<_>>().join(" ");
+    }
     let mut base = whole.as_str();
     loop {
         let before = base;

@@ -3,6 +3,8 @@
 //! A word is letters and digits in a row, in lower case. Its hash is taken together with the field's
 //! name, so that a word of the subject does not find a sender.
 
+use std::collections::BTreeSet;
+
 use dag_api::mailbox::v1::{EmailAddress, Envelope};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -15,45 +17,60 @@ pub const FIELDS: [&str; 4] = ["subject", "from", "to", "cc"];
 /// words are not kept.
 pub fn tokens_of(field: &str, text: &str) -> Option<Vec<[u8; 8]>> {
     let field = FIELDS.into_iter().find(|known| known.eq_ignore_ascii_case(field))?;
-    Some(words(text).map(|word| token(field, word)).collect())
+    let mut found = Tokens::new();
+    found.add(field, text);
+    Some(found.hashes)
 }
 
 /// Of a whole header; ascending, each once.
 pub(crate) fn tokens(envelope: &Envelope) -> Vec<[u8; 8]> {
-    let mut found = Vec::new();
-    found.extend(words(&envelope.subject).map(|word| token("subject", word)));
+    let mut found = Tokens::new();
+    found.add("subject", &envelope.subject);
     let lists = [("from", &envelope.from), ("to", &envelope.to), ("cc", &envelope.cc)];
     for (field, list) in lists {
         for EmailAddress { name, address, .. } in list {
-            found.extend(words(name).chain(words(address)).map(|word| token(field, word)));
+            found.add(field, name);
+            found.add(field, address);
         }
     }
-    let mut kept: Vec<[u8; 8]> = Vec::new();
-    for token in found {
-        if kept.len() == limits::WORDS {
-            break;
-        }
-        if !kept.contains(&token) {
-            kept.push(token);
-        }
+    let mut kept = found.hashes;
+    if kept.len() > limits::WORDS {
+        let mut seen = BTreeSet::new();
+        kept.retain(|hash| seen.len() < limits::WORDS && seen.insert(*hash));
     }
-    kept.sort_unstable();
+    kept.sort_unstable_by_key(|hash| u64::from_be_bytes(*hash));
+    kept.dedup();
     kept
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty())
+/// Hashes in the order of their words.
+struct Tokens {
+    hashes: Vec<[u8; 8]>,
+    /// What is hashed: the field's name, a zero, the word.
+    input: Vec<u8>,
 }
 
-fn token(field: &str, word: &str) -> [u8; 8] {
-    let mut text = String::with_capacity(field.len() + 1 + word.len());
-    text.push_str(field);
-    text.push('\0');
-    if word.is_ascii() {
-        text.push_str(word);
-        text.make_ascii_lowercase();
-    } else {
-        text.push_str(&word.to_lowercase());
+impl Tokens {
+    fn new() -> Self {
+        Self { hashes: Vec::with_capacity(32), input: Vec::with_capacity(64) }
     }
-    xxh3_64(text.as_bytes()).to_be_bytes()
+
+    fn add(&mut self, field: &str, text: &str) {
+        self.input.clear();
+        self.input.extend_from_slice(field.as_bytes());
+        self.input.push(0);
+        let mut hash = |word: &[u8]| {
+            if !word.is_empty() {
+                self.input.truncate(field.len() + 1);
+                self.input.extend(word.iter().map(u8::to_ascii_lowercase));
+                self.hashes.push(xxh3_64(&self.input).to_be_bytes());
+            }
+        };
+        if text.is_ascii() {
+            text.as_bytes().split(|byte| !byte.is_ascii_alphanumeric()).for_each(hash);
+        } else {
+            let words = text.split(|letter: char| !letter.is_alphanumeric());
+            words.for_each(|word| hash(word.to_lowercase().as_bytes()));
+        }
+    }
 }
