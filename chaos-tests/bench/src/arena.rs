@@ -1,6 +1,6 @@
 //! The cluster that is measured, and where its databases are active.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ pub struct Arena {
     pub cluster: LocalCluster,
     /// The databases, in the order of their creation.
     pub databases: Vec<Target>,
-    bins: std::path::PathBuf,
+    bins: PathBuf,
     // Removed after the cluster's processes are gone: fields are dropped in their order.
     _folder: TempDir,
 }
@@ -57,7 +57,8 @@ impl Arena {
         mailboxes: usize,
         copies: Option<&str>,
     ) -> anyhow::Result<Self> {
-        Self::up_as(folder, shape, timeouts, (databases, mailboxes, copies), Vec::new()).await
+        Self::up_as(folder, bins()?, shape, timeouts, (databases, mailboxes, copies), Vec::new())
+            .await
     }
 
     /// The same as [`up`](Self::up), with further settings for all nodes.
@@ -69,18 +70,24 @@ impl Arena {
         mailboxes: usize,
         settings: Vec<Setting>,
     ) -> anyhow::Result<Self> {
-        Self::up_as(folder, shape, timeouts, (databases, mailboxes, None), settings).await
+        Self::up_as(folder, bins()?, shape, timeouts, (databases, mailboxes, None), settings).await
+    }
+
+    /// Three nodes with one database, run by the programs in `bins`.
+    pub async fn of_programs(folder: &Path, bins: &Path, mailboxes: usize) -> anyhow::Result<Self> {
+        let content = (1, mailboxes, None);
+        Self::up_as(folder, bins.into(), "three-node", Timeouts::Default, content, Vec::new()).await
     }
 
     async fn up_as(
         folder: &Path,
+        bins: PathBuf,
         shape: &str,
         timeouts: Timeouts,
         (databases, mailboxes, copies): (usize, usize, Option<&str>),
         mut settings: Vec<Setting>,
     ) -> anyhow::Result<Self> {
         let scratch = tempfile::Builder::new().prefix("cluster-").tempdir_in(folder)?;
-        let bins = bins()?;
         settings.push("log_level=warn".parse()?);
         let cluster = LocalCluster::up(UpOptions {
             shape: Shape::read(&testkit::scratch::shapes().join(shape))?,

@@ -1,7 +1,7 @@
 //! Deliveries a second, and what they cost.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::getpid;
 use serde::{Deserialize, Serialize};
@@ -25,8 +25,8 @@ pub struct Cells<'a> {
     pub settings: Vec<Setting>,
 }
 
-const WARM_UP: Duration = Duration::from_secs(2);
-const MAILBOXES: usize = 64;
+/// Mailboxes of a database.
+pub const MAILBOXES: usize = 64;
 /// Bytes that the nodes of a cluster write before the next cell gets a cluster of its own.
 const WRITTEN_MAX: u64 = 8 << 30;
 
@@ -104,7 +104,7 @@ pub fn size_name(size: usize) -> String {
 
 /// Whether a cell is among those asked for: no pattern asks for all of them, and a pattern for
 /// those whose names begin with its words.
-fn wanted(only: &[String], name: &str) -> bool {
+pub fn wanted(only: &[String], name: &str) -> bool {
     let begins = |pattern: &String| {
         name.strip_prefix(pattern.as_str())
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
@@ -199,8 +199,7 @@ impl Cells<'_> {
     ) -> anyhow::Result<Cell> {
         let limit = limits::beside(self.folder, size)?;
         let supply = Supply::new(size, run_number());
-        let from = Instant::now() + WARM_UP;
-        let window = Window { from, to: from + self.seconds };
+        let window = Window::after_warm_up(self.seconds);
         let (tally, used) = tokio::join!(
             load::closed(arena, &supply, clients, way, window),
             Used::over(arena, window)
@@ -219,8 +218,7 @@ impl Cells<'_> {
         let arena = self.arena(databases).await?;
         let limit = limits::beside(self.folder, size)?;
         let supply = Supply::new(size, run_number());
-        let from = Instant::now() + WARM_UP;
-        let window = Window { from, to: from + self.seconds };
+        let window = Window::after_warm_up(self.seconds);
         let (tally, used) =
             tokio::join!(load::open(&arena, &supply, rate, window), Used::over(&arena, window));
         let clients = rate as usize;

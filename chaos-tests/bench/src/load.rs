@@ -16,6 +16,7 @@ use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{
     BodyChunk, DeliverHeader, DeliverMessageRequest, DeliverMessagesRequest,
 };
+use futures::stream::{FuturesUnordered, TryStreamExt as _};
 use hdrhistogram::Histogram;
 use testkit::mail::Pool;
 use tokio::sync::mpsc;
@@ -88,6 +89,14 @@ pub struct Window {
     pub from: Instant,
     /// Nothing is sent from here on.
     pub to: Instant,
+}
+
+impl Window {
+    /// Counts for so long, from two seconds after now.
+    pub fn after_warm_up(length: Duration) -> Self {
+        let from = Instant::now() + Duration::from_secs(2);
+        Self { from, to: from + length }
+    }
 }
 
 /// What all loops of a measurement share.
@@ -172,6 +181,31 @@ pub async fn closed(
     let mut tally = Tally::new();
     while let Some(done) = loops.join_next().await {
         tally.merge(&done??);
+    }
+    Ok(tally)
+}
+
+/// Runs a closed loop against another system: `deliver` stores a mail for the client of that number.
+pub async fn closed_by(
+    supply: &Supply,
+    clients: usize,
+    window: Window,
+    deliver: impl AsyncFn(usize, Bytes) -> anyhow::Result<()>,
+) -> anyhow::Result<Tally> {
+    let send = async |client: usize, count: u64| {
+        let since = Instant::now();
+        deliver(client, supply.mail(client, count)).await.map(|()| (client, count, since))
+    };
+    let mut open: FuturesUnordered<_> = (0..clients).map(|client| send(client, 1)).collect();
+    let mut tally = Tally::new();
+    while let Some((client, count, since)) = open.try_next().await? {
+        let now = Instant::now();
+        if (window.from..window.to).contains(&now) {
+            tally.add(supply.size, now - since);
+        }
+        if now < window.to {
+            open.push(send(client, count + 1));
+        }
     }
     Ok(tally)
 }

@@ -9,6 +9,7 @@
 //! | [`limits`] | the disk and the loopback by themselves, in the same minute as each cell |
 //! | [`load`] | closed and open loops of deliveries |
 //! | [`cells`] | durable deliveries a second, latency, processor time, memory, bytes to disk |
+//! | [`compare`] | the same beside PostgreSQL, etcd or another build, as ratios |
 //! | [`gap`] | from the kill of the active node to the next acknowledged write |
 //! | [`flat`] | memory while mails come in for a long time |
 //! | [`hundred`] | a hundred databases: made, written, idle, killed, opened again |
@@ -21,6 +22,7 @@
 
 mod arena;
 mod cells;
+mod compare;
 mod flat;
 mod gap;
 mod hundred;
@@ -70,6 +72,8 @@ enum What {
     },
     /// Deliveries: a closed loop for each size, number of clients and number of databases
     Cells(CellArgs),
+    /// Deliveries beside PostgreSQL and etcd, where they are installed
+    Compare(compare::Options),
     /// Deliveries at a fixed rate, whatever the answers do
     Open {
         /// Deliveries a second
@@ -231,6 +235,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
             let cells = Cells { folder, seconds, timeouts, settings };
             cells.run(&args.grid, report).await
         }
+        What::Compare(options) => compare::run(folder, seconds, &options, report).await,
         What::Open { rate, size, databases } => {
             let cells =
                 Cells { folder, seconds, timeouts: Timeouts::Default, settings: Vec::new() };
@@ -266,6 +271,7 @@ async fn everything(
     report.add(Line::Limits(limits::measure(folder)?))?;
     let cells = Cells { folder, seconds, timeouts: Timeouts::Default, settings: Vec::new() };
     cells.run(&Grid::all(), report).await?;
+    compare::run(folder, seconds, &compare::Options::default(), report).await?;
     for (rate, size) in [(2_000, 4_096), (500, 51_200)] {
         cells.open(rate, size, 1, report).await?;
     }

@@ -13,6 +13,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
 use crate::cells::{Cell, size_name};
+use crate::compare::Comparison;
 use crate::flat::Flat;
 use crate::gap::Gaps;
 use crate::hundred::Hundred;
@@ -55,6 +56,8 @@ pub enum Line {
     Limits(Limits),
     /// Deliveries.
     Cell(Cell),
+    /// Deliveries beside other systems.
+    Comparison(Comparison),
     /// Gaps after kills.
     Gap(Gaps),
     /// Many databases.
@@ -96,6 +99,7 @@ impl Line {
         match self {
             Self::Limits(_) => "limits".to_owned(),
             Self::Cell(cell) => cell.name(),
+            Self::Comparison(comparison) => format!("compare-{}", comparison.cell),
             Self::Gap(gaps) => format!("gap-{}", gaps.timeouts),
             Self::Databases(many) => format!("databases-{}", many.databases),
             Self::Flat(flat) => format!("flat-{}", size_name(flat.size)),
@@ -178,7 +182,12 @@ impl Report {
     /// The tables, in Markdown.
     pub fn tables(&self) -> String {
         let mut text = String::new();
-        for table in [self.limit_text(), self.cell_table(), self.peer_table(), self.rest_text()] {
+        let comparisons = self.lines.iter().filter_map(|line| match line {
+            Line::Comparison(comparison) => Some(comparison.table()),
+            _ => None,
+        });
+        let tables = [self.limit_text(), self.cell_table(), self.peer_table(), self.rest_text()];
+        for table in comparisons.chain(tables) {
             if !table.is_empty() {
                 let _ = writeln!(text, "{table}");
             }
@@ -337,7 +346,7 @@ fn sentence(line: &Line) -> Option<String> {
         Line::Sourcing(sourcing) => Some(sourcing.sentence()),
         Line::PathMove(moved) => Some(moved.sentence()),
         Line::Replay(replay) => Some(replay.sentence()),
-        Line::Limits(_) | Line::Cell(_) | Line::Peer(_) => None,
+        Line::Limits(_) | Line::Cell(_) | Line::Comparison(_) | Line::Peer(_) => None,
     }
 }
 
