@@ -13,6 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, ensure};
 use cluster::damage::{flip_bit, in_log};
 use cluster::prometheus::{self, Prometheus, RULES};
+use cluster::sites::{ALPHA, BETA};
 use cluster::{ask, trial};
 use dag_client::{Client, Delivery};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -179,6 +180,14 @@ async fn each_alert_fires_by_its_fault_and_the_dashboard_is_answered() -> anyhow
             prometheus.until(alert, false).await?;
         }
     }
+    cluster.kill_all(&["w", "a1", "a2"].map(str::to_owned))?;
+    BETA.activate(&cluster, "--lost alpha,w")?;
+    cluster.kill_all(&BETA.names())?;
+    cluster.restart(&ALPHA.names()).await?;
+    ALPHA.activate(&cluster, "--lost beta,w")?;
+    cluster.restart(&BETA.names()).await?;
+    seen.fires("HoldfastSitesForked").await?;
+
     let rules = RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     let rules: BTreeSet<String> = rules.map(str::to_owned).collect();
     ensure!(rules == seen.alerts, "shipped: {rules:?}, fired: {:?}", seen.alerts);
