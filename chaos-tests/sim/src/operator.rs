@@ -34,8 +34,9 @@ use crate::world::World;
 
 /// A database moves for balance at most once in this time.
 pub const MOVE_BLOCK_MS: u64 = 20_000;
-/// How long it may take after healing until every operation is over.
-const OVER_MS: u64 = 150_000;
+/// How long it may take after healing until every operation is over. A slow seed that was asked for under the faults
+/// may begin only then, and start from a newer checkpoint three times.
+const OVER_MS: u64 = 300_000;
 /// How long a node is silent before another disk takes its place.
 const SILENT_MS: u64 = 12_000;
 /// After how long something is asked for again that was not taken.

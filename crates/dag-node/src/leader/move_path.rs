@@ -28,7 +28,7 @@ use dag_types::{DatabaseId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::operation::{Execution, Plan, StepError, StepResult, Steps, list, step_of};
+use super::operation::{Execution, Plan, StepError, StepResult, Steps, begun_by, list, step_of};
 use super::orders::{copy_name, peer_error, refuse, unreadable};
 use super::{Caller, Leader};
 use crate::named::named;
@@ -45,6 +45,9 @@ const LOOK: Duration = Duration::from_millis(200);
 /// The copies of a database that move to another folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Paths {
+    /// The request that began it; a repetition finds the operation by it.
+    #[serde(default)]
+    pub request: String,
     pub database: u64,
     pub name: String,
     /// The database's folder from then on.
@@ -116,6 +119,18 @@ impl Paths {
     }
 }
 
+/// The operation that the same request began. Planning again would not find it: some copies have moved by now.
+fn repeated(
+    state: &ControlState,
+    database: &DatabaseRecord,
+    request: &api::MovePathRequest,
+) -> Option<u64> {
+    let operation = begun_by(state, &request.request_id).filter(|_| !request.plan_only)?;
+    let known = state.operations.iter().find(|known| known.operation == operation)?;
+    let Plan::Paths(planned) = Plan::of(known)? else { return None };
+    (planned.database == database.database && planned.path == request.path).then_some(operation)
+}
+
 impl Steps for Paths {
     type Step = PathStep;
 
@@ -166,6 +181,9 @@ impl Leader {
     ) -> Result<api::MovePathResponse, Problem> {
         let lead = self.confirm(deadline).await?;
         let database = named(&lead.state, &request.database_name)?.clone();
+        if let Some(operation) = repeated(&lead.state, &database, &request) {
+            return Ok(api::MovePathResponse { operation, moves: Vec::new() });
+        }
         let reports = self.node.ask_all(STALE).await;
         let nodes = concerned(&database, &request, &reports)?;
         let (mut moves, mut places) = (Vec::new(), BTreeMap::new());
@@ -194,6 +212,7 @@ impl Leader {
             self.check_path_at(*node, &database, &request.path, true).await?;
         }
         let plan = Plan::Paths(Paths {
+            request: request.request_id.clone(),
             database: database.database,
             name: database.name.clone(),
             path: request.path,

@@ -3,7 +3,7 @@ use super::*;
 
 fn paths() -> Paths {
     let (name, path) = ("DB1".into(), "/new".into());
-    Paths { database: 16, name, path, nodes: vec![1, 2, 3], limit: 0 }
+    Paths { request: "r".into(), database: 16, name, path, nodes: vec![1, 2, 3], limit: 0 }
 }
 
 fn whereabouts(moved: &[u64], active: u64) -> Whereabouts {

@@ -107,6 +107,7 @@ impl Plan {
     fn request(&self) -> &str {
         match self {
             Self::Move(planned) => &planned.request,
+            Self::Paths(planned) => &planned.request,
             Self::Leave(planned) => &planned.request,
             Self::Join(planned) => &planned.request,
             Self::Reform(planned) => &planned.request,

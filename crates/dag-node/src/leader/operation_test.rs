@@ -193,6 +193,7 @@ fn a_plan_is_read_from_its_record_and_a_part_knows_its_whole() {
         Plan::Rebalance(rebalance),
         Plan::ToSite(to_site),
         Plan::Paths(Paths {
+            request: "r".into(),
             database: 16,
             name: "DB1".into(),
             path: "/new".into(),

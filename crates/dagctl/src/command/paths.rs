@@ -77,7 +77,10 @@ pub async fn run(args: MovePathArgs, admin: &Admin, form: Form) -> Result {
             false => Err(plan_result(&[], &plan.database, "be moved", &typed_command())),
         };
     }
-    form.say(show(&plan));
+    // The answer to a repeated request names the operation alone.
+    if !plan.moves.is_empty() {
+        form.say(show(&plan));
+    }
     see(args.database, answer.operation, args.follow, admin, form).await
 }
 
