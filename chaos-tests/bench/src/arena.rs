@@ -89,7 +89,7 @@ impl Arena {
     ) -> anyhow::Result<Self> {
         let scratch = tempfile::Builder::new().prefix("cluster-").tempdir_in(folder)?;
         settings.push("log_level=warn".parse()?);
-        let cluster = LocalCluster::up(UpOptions {
+        let cluster = LocalCluster::make(&UpOptions {
             shape: Shape::read(&testkit::scratch::shapes().join(shape))?,
             folder: scratch.path().to_path_buf(),
             bins: bins.clone(),
@@ -97,8 +97,9 @@ impl Arena {
             settings,
             timeouts: Some(timeouts),
             tls: false,
-        })
-        .await?;
+        })?;
+        testkit::scratch::take_out_what_is_new(&cluster)?;
+        let cluster = cluster.started(Lifetime::WithParent).await?;
         let mut arena = Self { cluster, databases: Vec::new(), bins, _folder: scratch };
         arena.dagctl(&["dag", "create"])?;
         let names: Vec<String> = (1..=databases).map(|number| format!("DB{number}")).collect();

@@ -432,6 +432,7 @@ fn ok(answer: Answer, token: Option<&CommitToken>) -> anyhow::Result<Outcome> {
         lineage: Lineage { ..token.lineage },
         generation: token.generation.0,
         index: token.log_index,
+        part: token.log_part,
     });
     Ok(Outcome::Ok { answer, token })
 }

@@ -220,6 +220,13 @@ pub struct Token {
     pub generation: u32,
     /// Of a write, the index of its entry; of a read, the index that it is as of.
     pub index: u64,
+    /// Of a write, which of its entry's commands it is.
+    #[serde(default, skip_serializing_if = "is_first")]
+    pub part: u32,
+}
+
+fn is_first(part: &u32) -> bool {
+    *part == 0
 }
 
 /// How an operation ended.

@@ -155,6 +155,7 @@ fn sound(seed: u64, operations: u64) -> History {
         let lost_after = !last && dice.roll(40) == 0;
         let answer = (!lost_before).then(|| folder.carry_out(&op));
         let token = Token {
+            part: 0,
             database: 16,
             lineage: Lineage { epoch: 1, activation: ActivationId([1; 16]) },
             generation: 1,

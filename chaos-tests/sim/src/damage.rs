@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use dag_format::envelope::{Body, Envelope};
+use dag_format::envelope::Envelope;
 use dag_format::log::{BATCH_START_BYTES, BatchStart, LogRecord};
 use dag_format::record::{self, Place};
 use storage::disk::{BLOCK, SimDisk};
@@ -24,6 +24,8 @@ use storage::disk::{BLOCK, SimDisk};
 #[derive(Debug, Default)]
 pub struct Atlas {
     damaged: BTreeSet<PathBuf>,
+    /// How often a body file was damaged.
+    pub body_files: u64,
 }
 
 impl Atlas {
@@ -46,8 +48,11 @@ impl Atlas {
     }
 
     /// Empties one of the last written blocks of a log, though not the very last: those behind it
-    /// vouch for it.
+    /// vouch for it. Or the same for a body file.
     pub fn lose_tail(&mut self, disk: &SimDisk, draw: u64) -> bool {
+        if let Some(path) = body_file(disk, draw) {
+            return self.note(&path, lose_bodies(disk, &path, draw >> 8));
+        }
         let logs = self.newest_segments(disk);
         let Some(path) = chosen(&logs, draw) else { return false };
         let Ok(content) = disk.content(path) else { return false };
@@ -75,10 +80,10 @@ impl Atlas {
         })
     }
 
-    /// The next write of a log lands in another place of its segment; false where there is no log.
+    /// The next write of a log lands in another place of its segment or body file; false where there is no log.
     pub fn lead_astray(&mut self, disk: &SimDisk, draw: u64) -> bool {
-        let logs = self.newest_segments(disk);
-        let Some(path) = chosen(&logs, draw) else { return false };
+        let (logs, bodies) = (self.newest_segments(disk), body_file(disk, draw));
+        let Some(path) = bodies.as_ref().or(chosen(&logs, draw)) else { return false };
         disk.misdirect_write(path, (draw >> 8) % 8 * BLOCK as u64);
         self.note(path, true)
     }
@@ -107,6 +112,7 @@ impl Atlas {
 
     /// Remembers the log of a file that was damaged, and gives whether it was.
     fn note(&mut self, path: &Path, damaged: bool) -> bool {
+        self.body_files += u64::from(damaged && is_body_file(path));
         if damaged && is_segment(path) {
             self.damaged.extend(path.parent().map(Path::to_path_buf));
         }
@@ -123,6 +129,35 @@ fn chosen(paths: &[PathBuf], draw: u64) -> Option<&PathBuf> {
 
 fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "seg")
+}
+
+fn is_body_file(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "body")
+}
+
+/// For every other draw, the newest body file of some log.
+fn body_file(disk: &SimDisk, draw: u64) -> Option<PathBuf> {
+    let mut files = disk.files();
+    files.retain(|path| {
+        let text = path.to_string_lossy();
+        is_body_file(path) && text.contains("/log/") && !text.contains("/trash/")
+    });
+    files.reverse();
+    files.dedup_by(|one, next| one.parent() == next.parent());
+    chosen(&files, draw).filter(|_| draw & (1 << 7) == 0).cloned()
+}
+
+/// One write to a body file is lost or torn, or the file ends there.
+fn lose_bodies(disk: &SimDisk, path: &Path, draw: u64) -> bool {
+    let blocks = disk.content(path).map_or(0, |content| content.len() / BLOCK);
+    let Some(block) = (draw >> 2).checked_rem(blocks as u64) else { return false };
+    let at = block * BLOCK as u64;
+    let lost = match draw % 3 {
+        0 => disk.replace_bytes(path, at, &[0; BLOCK]),
+        1 => disk.replace_bytes(path, at + 32, &[0; BLOCK - 32]),
+        _ => disk.cut_file(path, at),
+    };
+    lost.is_ok()
 }
 
 fn forge_in(disk: &SimDisk, path: &Path, draw: u64) -> bool {
@@ -189,7 +224,7 @@ fn commands_of(number: u64, at: usize, start: BatchStart, segment: &[u8]) -> Vec
 /// The request id of a mailbox command.
 fn request_id(payload: &[u8]) -> Option<String> {
     let envelope = Envelope::decode(&Bytes::copy_from_slice(payload)).ok()?;
-    let Body::Command(command) = envelope.body else { return None };
+    let command = envelope.body.commands().first()?.clone();
     let id = mailbox::Command::decode_from(command).ok()?.request_id;
     (!id.is_empty()).then_some(id)
 }

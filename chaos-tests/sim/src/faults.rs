@@ -147,6 +147,7 @@ impl UnderWay {
         if let Some(nodes) = self.carry_out(world, planned) {
             if let Some(node) = planned.fault.harms() {
                 world.harmed.insert(node);
+                world.damaged_body_files = self.atlas.body_files;
             }
             self.note(world, planned.fault.kind(), nodes, planned.for_ms);
         } else if planned.fault.can_wait() {

@@ -16,7 +16,7 @@ use history::journal::{self, LineageText};
 use openraft_rt::AsyncRuntime;
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
-use replication::{EventSink, GroupEvent, Offload, Options, Purge, Registry};
+use replication::{EventSink, GroupEvent, Offload, Options, Purge, Registry, Rounds};
 use tokio_util::sync::CancellationToken;
 
 use crate::calls::{Calls, node_at};
@@ -176,7 +176,9 @@ impl SimHost {
             batch_entries: 8,
             interval: Duration::from_secs(2),
         };
-        Options { purge, offload: Offload::InPlace, ..options }
+        let gather = |ms| Rounds { under_way: 0, wait_max: Duration::from_millis(ms) };
+        let rounds = self.weather.gather_ms.map_or(options.rounds, gather);
+        Options { purge, rounds, offload: Offload::InPlace, ..options }
     }
 
     fn draw(&self) -> u64 {

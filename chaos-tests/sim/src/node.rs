@@ -19,6 +19,7 @@ use dag_node::tasks;
 use dag_types::{DatabaseId, Millis, NodeId};
 use openraft_rt::AsyncRuntime;
 use replication::Group;
+use storage::body_file::BodyRules;
 use storage::disk::{Disk, SimDisk, SimDiskOptions};
 use storage::flusher::{FlushRules, Flusher};
 use storage::identity::NodeRoot;
@@ -260,16 +261,24 @@ impl Boot<'_> {
         let store = Store::open(root, parts).map_err(|fault| fault.to_string())?;
         let stage = Stage::load(&*disk, &folder).map_err(|fault| fault.to_string())?;
         let (journal, host) = (self.host.clone(), self.host.clone());
-        let node = Arc::new(DagNode::new(settings(id), store, stage, journal, host));
+        let node = Arc::new(DagNode::new(settings(id, self.weather), store, stage, journal, host));
         self.host.run(&node);
         node.journal.write(&Event::Started { store: node.store_id().to_string() });
         node.join()?;
         drop(tasks::start(&node));
+        if self.weather.body_bytes_min.is_some() {
+            drop(Rt::spawn(tidy(node.clone())));
+        }
         Ok(node)
     }
 }
 
-fn settings(id: u64) -> NodeSettings {
+fn settings(id: u64, weather: &Weather) -> NodeSettings {
+    let mut scrub = Scrubbing::default();
+    // Nothing else finds a damaged body in a passive copy.
+    if weather.raised && id == weather.victim {
+        scrub.every.0 = Duration::from_secs(4);
+    }
     let [peers, clients, admin] =
         addresses(id).map(|address| address.parse::<SocketAddr>().expect("an address"));
     NodeSettings {
@@ -282,7 +291,7 @@ fn settings(id: u64) -> NodeSettings {
             snapshot_floor: Size::mib(1),
             ..Budget::default()
         },
-        scrub: Scrubbing::default(),
+        scrub,
         hooks: Some("/hooks".into()),
         attempt: Duration::from_secs(2),
         slow_call: Duration::ZERO,
@@ -296,7 +305,13 @@ fn volume_options(weather: &Weather) -> VolumeOptions {
         bytes_max: weather.segment_bytes * 4,
         recycled_max: 2,
     };
-    VolumeOptions { segments, ..VolumeOptions::default() }
+    let small = |batch_bytes_min| BodyRules {
+        batch_bytes_min,
+        file_bytes: 64 << 10,
+        garbage_bytes_min: 100,
+    };
+    let bodies = weather.body_bytes_min.map_or_else(BodyRules::default, small);
+    VolumeOptions { segments, bodies, ..VolumeOptions::default() }
 }
 
 fn flush_rules(weather: &Weather) -> FlushRules {
@@ -339,5 +354,12 @@ async fn flush(flusher: Arc<Flusher>, clock: impl Fn() -> Millis) {
     loop {
         let pause = if flusher.step(clock()) { TICK_MS } else { 10 * TICK_MS };
         tokio::time::sleep(Duration::from_millis(pause)).await;
+    }
+}
+
+/// Rewrites body files; the node's own task does so too seldom for a run.
+async fn tidy(node: Arc<DagNode>) {
+    while node.pause(Duration::from_secs(13)).await {
+        node.store.copies().values().for_each(|copy| drop(copy.tidy_if_due()));
     }
 }

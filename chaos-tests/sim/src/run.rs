@@ -118,6 +118,9 @@ pub fn run(schedule: &Schedule, keep_trace: bool) -> Outcome {
     let complete = ended.is_ok_and(|complete| complete);
     let report = complete.then(|| judge(&history));
     let (trace, trace_text) = (world.trace.hash(), world.trace.text());
+    if world.damaged_body_files > 0 {
+        world.operations.done.insert("BodyFileDamaged".to_owned(), world.damaged_body_files);
+    }
     let outcome = Outcome {
         trace,
         trace_text,

@@ -66,6 +66,15 @@ pub struct Weather {
     /// The last database has two copies, in one site: without one of them it is formed anew.
     #[serde(default)]
     pub pair: bool,
+    /// The DAG has the newest version from the start: it writes body files and rounds.
+    #[serde(default)]
+    pub raised: bool,
+    /// Bytes of bodies from which on a batch puts them into a body file; none: more than any has here.
+    #[serde(default)]
+    pub body_bytes_min: Option<usize>,
+    /// How long commands wait for others, also in an idle group: so few clients would hardly share a round.
+    #[serde(default)]
+    pub gather_ms: Option<u64>,
 }
 
 impl Schedule {
@@ -132,6 +141,9 @@ impl Weather {
             think_ms: *dice.pick(&[600, 1_200, 2_000]),
             victim: *dice.pick(&[1, 1, 2, 2, 3, 3, 4, 4, WITNESS]),
             pair: dice.chance(300),
+            raised: dice.chance(900),
+            body_bytes_min: Some(*dice.pick(&[1, 1, 250])),
+            gather_ms: dice.chance(400).then_some(200),
         };
         weather.between_sites_ms = weather.between_sites_ms.min(weather.distance_max());
         weather

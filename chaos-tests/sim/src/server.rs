@@ -13,7 +13,7 @@ use dag_types::{DatabaseId, MailboxId};
 use history::op::{Seen, SeenMessage, Token};
 use mailbox::query::{self, MessageFilter};
 use mailbox::{Command, Operation, Response};
-use storage::state::StateRead;
+use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 
 /// The folder that every mailbox has.
@@ -88,7 +88,7 @@ async fn write(
 }
 
 async fn read(
-    node: &Node,
+    node: &Arc<Node>,
     database: DatabaseId,
     mailbox: MailboxId,
     deadline: Instant,
@@ -102,13 +102,27 @@ async fn read(
         Err(_) if node.group(database).is_ok_and(|group| group.status().failed.is_some()) => {
             Reply::Refused(None)
         }
-        Err(fault) => Reply::Broken(fault.to_string()),
+        Err(fault) => match fault.downcast_ref() {
+            Some(StateError::Damaged { .. }) => {
+                node.fail_copy(database, &fault.to_string());
+                Reply::Refused(None)
+            }
+            // The read of a body file met a fault of the disk, or no power.
+            Some(StateError::Engine { .. }) => Reply::Refused(None),
+            _ => Reply::Broken(fault.to_string()),
+        },
     })
 }
 
 fn token(token: dag_api::Token) -> Token {
-    let dag_api::Token { database, lineage, generation, log_index } = token;
-    Token { database: database.0, lineage, generation: generation.0, index: log_index }
+    let dag_api::Token { database, lineage, generation, log_index, log_part } = token;
+    Token {
+        database: database.0,
+        lineage,
+        generation: generation.0,
+        index: log_index,
+        part: log_part,
+    }
 }
 
 /// Everything that an INBOX shows, with the key that each body carries.

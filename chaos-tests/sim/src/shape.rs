@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use dag_api::admin::v1 as api;
 use dag_node::formation::{Own, Stage};
-use dag_types::{ActivationId, DagId, DatabaseId, Lineage, NodeId, StoreId};
+use dag_types::{ActivationId, DagId, DatabaseId, Lineage, NodeId, ReadableVersions, StoreId};
 use storage::disk::Disk;
 
 use crate::schedule::Weather;
@@ -123,8 +123,7 @@ pub fn form(disk: &dyn Disk, root: &Path, id: u64, weather: &Weather) {
         definition_digest: digest.into(),
         members: (1..=NODES).map(member).collect(),
         first_activation_id: LINEAGE.activation.0.to_vec().into(),
-        // The oldest that there is: `mixed` raises it.
-        dag_version: 0,
+        dag_version: if weather.raised { ReadableVersions::OURS.newest.0 } else { 0 },
     };
     let own = Own { node: NodeId(id), store: store(id), peer_address: addresses(id)[0].clone() };
     let stage = Stage::Unprovisioned.prepare(&own, &prepare).expect("a sound definition");

@@ -465,8 +465,8 @@ impl Client {
             (Some(rejection), _) => Outcome::Fail { reason: rejection.to_string() },
             (None, Some(answer)) => {
                 // A repetition is answered with where its first attempt stands.
-                let index = if response.replayed { response.log_index } else { token.index };
-                Outcome::Ok { answer, token: Some(Token { index, ..token }) }
+                let first = Token { index: response.log_index, part: response.log_part, ..token };
+                Outcome::Ok { answer, token: Some(if response.replayed { first } else { token }) }
             }
             (None, None) => {
                 self.report(format!("an answer of another kind: {response:?}"));

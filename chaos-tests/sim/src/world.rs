@@ -50,6 +50,8 @@ pub struct World {
     pub findings: Vec<String>,
     /// Nodes whose disk was harmed: a copy there may be Failed.
     pub harmed: BTreeSet<u64>,
+    /// How often a disk damaged a body file.
+    pub damaged_body_files: u64,
     /// Nodes whose disk was lost: what was built there is of no use.
     pub emptied: BTreeSet<u64>,
     /// Copies that Failed, and why.
@@ -107,6 +109,7 @@ impl World {
             trace,
             findings: Vec::new(),
             harmed: BTreeSet::new(),
+            damaged_body_files: 0,
             emptied: BTreeSet::new(),
             failed: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -379,6 +382,10 @@ impl World {
         // What panics while an entry is applied is caught there, and fails the copy.
         panics::forgive(reason);
         self.failed.insert((node, database), reason.to_owned());
+        // A seed takes a file along with its damage, which the new copy's first scrub finds.
+        if self.damaged_body_files > 0 && reason.contains(".body: at byte") {
+            self.harmed.insert(node);
+        }
         // What a database that was formed anew left behind is of no use, and is built anew.
         if !self.harmed.contains(&node) && !reason.contains(LEFT_BEHIND) {
             self.find(format!(

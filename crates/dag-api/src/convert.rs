@@ -50,8 +50,10 @@ pub struct Token {
     pub lineage: Lineage,
     /// Which incarnation of the database's group.
     pub generation: Generation,
-    /// A change's own entry, or what a read has seen.
+    /// A change's entry, or what a read has seen.
     pub log_index: u64,
+    /// Which of its entry's changes it is, from 0.
+    pub log_part: u32,
 }
 
 impl From<Token> for mailbox::CommitToken {
@@ -61,6 +63,7 @@ impl From<Token> for mailbox::CommitToken {
             lineage: Some(token.lineage.into()),
             generation: token.generation.0,
             log_index: token.log_index,
+            log_part: token.log_part,
         }
     }
 }
@@ -73,6 +76,7 @@ impl TryFrom<&mailbox::CommitToken> for Token {
             lineage: lineage(token.lineage.as_ref())?,
             generation: Generation(token.generation),
             log_index: token.log_index,
+            log_part: token.log_part,
         })
     }
 }
@@ -199,6 +203,7 @@ mod tests {
         lineage: Lineage { epoch: 2, activation: ActivationId([9; 16]) },
         generation: Generation(1),
         log_index: 77,
+        log_part: 3,
     };
 
     #[test]

@@ -11,6 +11,7 @@
 //! Conversions between the messages and the types of `dag-types` stand in [`convert`]; nothing is
 //! decided in this crate.
 
+mod codec;
 pub mod convert;
 mod definition;
 pub mod limits;

@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | [`record`] | the frame of all records: crc32 over header, payload and the place they stand at |
 //! | [`log`] | what stands in a log segment: batches with claims, entries, votes, cuts, purges |
+//! | [`body`] | a body in a body file, and the pointer to it |
 //! | [`chain`] | the hash that makes two logs comparable by one value |
 //! | [`envelope`] | the head of an entry's payload: command, mount, digest mark |
 //! | [`links`] | the chain of site activations |
@@ -21,6 +22,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+pub mod body;
 pub mod chain;
 mod cursor;
 pub mod envelope;

@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use dag_types::{Chain, LogId};
 
 use crate::FormatError;
+use crate::body::{BodyPointer, POINTER_BYTES};
 use crate::cursor::{Cursor, put_chained, put_id, put_option};
 use crate::record::{HEADER_BYTES, Place, Record, check_version, header, peek};
 
@@ -35,6 +36,7 @@ const VOTE: u8 = 5;
 const COMMITTED: u8 = 6;
 const PURGE: u8 = 7;
 const SEAL: u8 = 8;
+const SPLIT_ENTRY: u8 = 9;
 
 /// The first record of a batch; its own checksum does not cover the session, which it names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +94,26 @@ pub struct EntryRecord<'a> {
     pub payload: &'a [u8],
 }
 
+/// A body that was taken out of an entry's payload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SplitBody {
+    /// Bytes of the payload between the body before, or the beginning, and this one.
+    pub gap: u32,
+    /// Where it lies, in the log's folder.
+    pub pointer: BodyPointer,
+}
+
+/// Bytes that these bodies take out of a payload.
+pub fn body_bytes(bodies: &[SplitBody]) -> usize {
+    bodies.iter().map(|body| body.pointer.bytes as usize).sum()
+}
+
+/// Bytes of the record of an entry with so long a payload, of which these bodies were taken out.
+pub fn entry_record_bytes(payload: usize, bodies: &[SplitBody]) -> usize {
+    let pointers = if bodies.is_empty() { 0 } else { 4 + bodies.len() * (4 + POINTER_BYTES) };
+    ENTRY_OVERHEAD_BYTES + pointers + payload - body_bytes(bodies)
+}
+
 /// A record of a log segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogRecord<'a> {
@@ -101,6 +123,9 @@ pub enum LogRecord<'a> {
     SegmentStart(SegmentStart),
     /// An entry follows the last one.
     Entry(EntryRecord<'a>),
+    /// The same without the bodies of its payload, which were durable before this record was written. The chain
+    /// is that of the whole payload.
+    SplitEntry(EntryRecord<'a>, Vec<SplitBody>),
     /// Everything behind this entry is cut; `None`: everything.
     Truncate(Option<(LogId, Chain)>),
     /// The vote changed.
@@ -132,6 +157,7 @@ impl<'a> LogRecord<'a> {
             BATCH_START => Self::BatchStart(batch_start(&mut cursor)?),
             SEGMENT_START => Self::SegmentStart(segment_start(&mut cursor)?),
             ENTRY => return entry(cursor),
+            SPLIT_ENTRY => return split_entry(cursor),
             TRUNCATE => Self::Truncate(cursor.option(Cursor::chained)?),
             VOTE => Self::Vote(vote(&mut cursor)?),
             COMMITTED => Self::Committed(cursor.option(Cursor::id)?),
@@ -157,6 +183,15 @@ impl<'a> LogRecord<'a> {
             Self::Entry(entry) => {
                 payload.extend_from_slice(&entry_head(entry));
                 (ENTRY, entry.payload)
+            }
+            Self::SplitEntry(entry, bodies) => {
+                payload.extend_from_slice(&entry_head(entry));
+                payload.extend_from_slice(&(bodies.len() as u32).to_le_bytes());
+                for body in bodies {
+                    payload.extend_from_slice(&body.gap.to_le_bytes());
+                    body.pointer.encode(&mut payload);
+                }
+                (SPLIT_ENTRY, entry.payload)
             }
             Self::Truncate(last) => {
                 put_option(&mut payload, *last, put_chained);
@@ -212,7 +247,7 @@ fn name(kind: u8) -> Result<&'static str, FormatError> {
     Ok(match kind {
         BATCH_START => "a batch's start",
         SEGMENT_START => "a segment's start",
-        ENTRY => "an entry's record",
+        ENTRY | SPLIT_ENTRY => "an entry's record",
         TRUNCATE => "a cut",
         VOTE => "a vote",
         COMMITTED => "a commit position",
@@ -273,6 +308,23 @@ fn put_vote(out: &mut Vec<u8>, vote: VoteRecord) {
 fn entry(mut cursor: Cursor<'_>) -> Result<LogRecord<'_>, FormatError> {
     let (id, kind, chain) = (cursor.id()?, cursor.u8()?, Chain(cursor.array()?));
     Ok(LogRecord::Entry(EntryRecord { id, kind, chain, payload: cursor.rest() }))
+}
+
+fn split_entry(mut cursor: Cursor<'_>) -> Result<LogRecord<'_>, FormatError> {
+    let (id, kind, chain) = (cursor.id()?, cursor.u8()?, Chain(cursor.array()?));
+    let mut bodies = Vec::new();
+    for _ in 0..cursor.u32()? {
+        let (gap, pointer) = (cursor.u32()?, cursor.array::<POINTER_BYTES>()?);
+        bodies.push(SplitBody { gap, pointer: BodyPointer::decode(&pointer)? });
+    }
+    let payload = cursor.rest();
+    let gaps: u64 = bodies.iter().map(|body| u64::from(body.gap)).sum();
+    let whole = u32::try_from(payload.len() + body_bytes(&bodies));
+    if bodies.is_empty() || gaps > payload.len() as u64 || whole.is_err() {
+        let why = "its bodies do not fit its payload";
+        return Err(FormatError::Malformed { what: name(SPLIT_ENTRY)?, why });
+    }
+    Ok(LogRecord::SplitEntry(EntryRecord { id, kind, chain, payload }, bodies))
 }
 
 fn entry_head(entry: &EntryRecord<'_>) -> [u8; ENTRY_HEAD_BYTES] {

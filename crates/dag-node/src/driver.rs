@@ -237,6 +237,7 @@ impl Driver {
 
     fn learn(&self, member: &Member, state: ControlState, at: LogId) {
         let (version, node) = (state.dag.version(), self.node.clone());
+        node.store.use_formats_of(version);
         if version > node.store.root.dag_version() {
             let noting = node.clone();
             node.spawn(async move {
@@ -246,6 +247,7 @@ impl Driver {
                 {
                     tracing::error!(%fault, "note the DAG's version");
                 }
+                noting.store.use_formats_of(version);
             });
         }
         match state.registry() {
@@ -516,7 +518,7 @@ fn heartbeat(formation: &Formation) -> Duration {
 async fn propose_order(node: &Node, group: &Group, order: Order) {
     let (at_ms, who) = (node.wall().0, format!("node {}", node.id()));
     let command = Command { at_ms, who, order: Some(order), ..Command::default() };
-    let proposed = group.propose(command.encode_to_vec().into(), Instant::now() + STEP).await;
+    let proposed = group.propose(replication::Command::of(command), Instant::now() + STEP).await;
     let response = match proposed {
         Ok(committed) => Response::decode(committed.reply),
         Err(error) => return tracing::debug!(%error, "an order of this node was not carried out"),

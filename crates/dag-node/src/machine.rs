@@ -5,10 +5,9 @@ use std::sync::Arc;
 use active_manager::{control, directory};
 use bytes::Bytes;
 use dag_types::{DatabaseId, LogId, MailboxId, Write};
-use mailbox::command::Operation;
 use prost::Message as _;
 use replication::{Effect, Machine, MachineFault};
-use storage::state::StateRead;
+use storage::state::{Row, StateRead};
 
 use crate::watchers::Watchers;
 
@@ -40,10 +39,28 @@ impl Machine for MailboxMachine {
         at: LogId,
         command: &Bytes,
     ) -> Result<Effect, MachineFault> {
+        self.apply_part(view, at, 0, command)
+    }
+
+    fn takes_rounds(&self) -> bool {
+        true
+    }
+
+    fn apply_part(
+        &self,
+        view: &dyn StateRead,
+        at: LogId,
+        part: u32,
+        command: &Bytes,
+    ) -> Result<Effect, MachineFault> {
         let command = mailbox::Command::decode_from(command.clone()).map_err(fault)?;
-        let applied = mailbox::apply(&View(view), at, &command).map_err(fault)?;
+        let applied = mailbox::apply_part(&View(view), at, part, &command).map_err(fault)?;
         self.watchers.touch(self.database, &applied.writes);
         Ok(Effect { writes: applied.writes, reply: applied.response.encode_to_bytes() })
+    }
+
+    fn bodies(&self, command: &Bytes) -> Vec<Row> {
+        mailbox::command::bodies(command)
     }
 
     fn digest(&self, view: &dyn StateRead) -> Result<[u8; 16], MachineFault> {
@@ -63,12 +80,7 @@ impl Machine for MailboxMachine {
     }
 
     fn is_brief(&self, command: &Bytes) -> bool {
-        let command = mailbox::Command::decode_from(command.clone()).ok();
-        match command.and_then(|command| command.operation) {
-            Some(Operation::Deliver(deliver)) => deliver.recipients.len() <= 2,
-            Some(Operation::Append(_)) => true,
-            _ => false,
-        }
+        mailbox::command::is_brief(command)
     }
 }
 

@@ -440,7 +440,7 @@ impl Node {
         &self,
         database: DatabaseId,
         request: &str,
-        command: Bytes,
+        command: impl Into<replication::Command>,
         deadline: Instant,
     ) -> Result<Answer, Problem> {
         let group = match self.group(database) {
@@ -457,7 +457,7 @@ impl Node {
         if self.journal.is_kept() {
             self.journal_answer(&group, &committed, request, deadline);
         }
-        let token = self.token(&group, committed.at.index);
+        let token = Token { log_part: committed.part, ..self.token(&group, committed.at.index) };
         Ok(Answer { reply: committed.reply, token })
     }
 
@@ -478,7 +478,13 @@ impl Node {
     pub fn token(&self, group: &Group, log_index: u64) -> Token {
         let spec = group.spec();
         let lineage = self.lineage();
-        Token { database: spec.database, lineage, generation: spec.generation, log_index }
+        Token {
+            database: spec.database,
+            lineage,
+            generation: spec.generation,
+            log_index,
+            log_part: 0,
+        }
     }
 
     fn journal_answer(

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use dag_api::admin::v1::NodeAddresses;
-use dag_types::{DatabaseId, Generation, Millis, NodeId, ReplicaId, StoreId};
+use dag_types::{DagVersion, DatabaseId, Generation, Millis, NodeId, ReplicaId, StoreId};
 use replication::{Machine, MachineFault, OpenCopy};
 use seeding::install::{self, InstallOrder};
 use seeding::reform::{self, ReformOrder, RestoreOrder};
@@ -33,6 +33,7 @@ use storage::durations::Durations;
 use storage::flusher::{Attached, Flusher, Pressure};
 use storage::identity::{CopyIdentity, NodeRoot, RootFault};
 use storage::log::{CopyLog, EntryCache};
+use storage::state::bodies::BodyEngine;
 use storage::state::{Position, StateEngine, StateStore};
 use storage::volume::Volume;
 use thiserror::Error;
@@ -122,6 +123,7 @@ impl Store {
     /// The store behind a node's root.
     pub fn open(root: NodeRoot, parts: StoreParts) -> Result<Self, StoreError> {
         let StoreParts { volume, engine, flusher, cache_bytes } = parts;
+        let engine = Arc::new(BodyEngine::new(engine, volume.clone()));
         let (disk, folder) = (volume.disk().clone(), root.folder());
         let paths = KnownPaths::open(disk.clone(), folder).map_err(|e| system("read paths", e))?;
         let acknowledged = Acknowledged::open(disk.clone(), folder)
@@ -258,6 +260,11 @@ impl Store {
     pub fn write_record(&self, name: &str, record: &impl prost::Message) -> std::io::Result<()> {
         let framed = dag_format::value::frame(name.as_bytes(), &record.encode_to_vec());
         replace_whole(&*self.disk, &self.root.folder().join(name), &framed)
+    }
+
+    /// Writes the formats of the DAG's version from now on, as far as the root keeps older programs away.
+    pub fn use_formats_of(&self, version: DagVersion) {
+        self.volume.raise_dag_version(version.min(self.root.dag_version()));
     }
 
     /// What this node says of where it is.

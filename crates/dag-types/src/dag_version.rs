@@ -24,6 +24,10 @@ impl DagVersion {
     pub const MORE_HOOKS: Self = Self(2);
     /// From this one on a site may be given up for another.
     pub const SITES_CHANGE: Self = Self(2);
+    /// From this one on bodies may lie in body files.
+    pub const BODY_FILES: Self = Self(2);
+    /// From this one on an entry may hold a round of commands.
+    pub const ROUNDS: Self = Self(2);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

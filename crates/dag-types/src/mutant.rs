@@ -70,12 +70,18 @@ pub enum Mutant {
     NumbersGivenTwice,
     /// A node runs its old copy of the control group though it knows of a newer group.
     OldControlGoesOn,
+    /// Log and state point to a body that is not durable.
+    PointerBeforeBody,
+    /// A body file is emptied while a snapshot has it.
+    BodyFreedUnderSnapshot,
+    /// All commands of a round have one position.
+    RoundSharesPosition,
 }
 
 impl Mutant {
     /// Those of the disk, the log and the machines, in the order of their numbers: what a simulation
     /// of real groups hunts.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 14] = [
         Self::AckBeforeFsync,
         Self::VoteNotDurable,
         Self::ChainNotChecked,
@@ -87,6 +93,9 @@ impl Mutant {
         Self::UnknownEntrySkipped,
         Self::WrongGenerationAccepted,
         Self::OneSyncForAll,
+        Self::PointerBeforeBody,
+        Self::BodyFreedUnderSnapshot,
+        Self::RoundSharesPosition,
     ];
 
     /// Those of the gate, the lineage and Active Manager: what an exploration of the protocol hunts.

@@ -63,6 +63,17 @@ pub struct Applied {
 ///
 /// An error is a fault of this copy: nothing may be written, and the copy stops.
 pub fn apply<V: MailboxView>(view: &V, at: LogId, command: &Command) -> Result<Applied, V::Error> {
+    apply_part(view, at, 0, command)
+}
+
+/// The same for one of several commands of an entry; `part` counts them from 0.
+pub fn apply_part<V: MailboxView>(
+    view: &V,
+    at: LogId,
+    part: u32,
+    command: &Command,
+) -> Result<Applied, V::Error> {
+    let at = (at.index, part);
     let Some(operation) = &command.operation else {
         let detail = "it has no operation that this version knows".to_string();
         return Err(Fault::UnknownCommand { detail }.into());
@@ -74,12 +85,12 @@ pub fn apply<V: MailboxView>(view: &V, at: LogId, command: &Command) -> Result<A
         Ok(response) => response,
         Err(Stop::Rejected(rejection)) => {
             transaction.undo();
-            Response::new(at.index, Outcome::Rejected(rejection))
+            Response::at(at, Outcome::Rejected(rejection))
         }
         Err(Stop::Fault(fault)) => return Err(fault),
     };
     if command.traced && !response.replayed {
-        match trace::note(&mut transaction, at.index, operation, &response) {
+        match trace::note(&mut transaction, at, operation, &response) {
             Err(Stop::Fault(fault)) => return Err(fault),
             Ok(()) | Err(Stop::Rejected(_)) => {}
         }
@@ -91,14 +102,14 @@ pub fn apply<V: MailboxView>(view: &V, at: LogId, command: &Command) -> Result<A
 /// here as an error is not remembered: it concerns the id itself.
 fn answer<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
-    at: LogId,
+    at: (u64, u32),
     request_id: &str,
     operation: &Operation,
 ) -> Result<Response, Stop<V::Error>> {
     access::check_actor(&transaction.actor, operation)?;
     let Some(mailbox) = scope(operation)? else {
         staging::demand_staged(transaction, operation)?;
-        return Ok(Response::new(at.index, carry_out(transaction, operation)?));
+        return Ok(Response::at(at, carry_out(transaction, operation)?));
     };
     if request_id.is_empty() {
         return Err(Rejection::new(Reason::FieldMissing).about("request_id").into());
@@ -125,7 +136,7 @@ fn answer<V: MailboxView>(
         }
         Err(fault) => return Err(fault),
     };
-    let response = Response::new(at.index, outcome);
+    let response = Response::at(at, outcome);
     let due_ms = transaction.now_ms().saturating_add(limits::REQUEST_ID_KEPT_MS);
     transaction.insert(key, &RequestRecord { digest, response: response.encode_to_bytes() });
     transaction.insert(keys::due(due_ms, &Due::Request(mailbox, id)), &Marker {});

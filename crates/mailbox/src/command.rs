@@ -11,6 +11,7 @@
 mod folders;
 mod merge;
 mod messages;
+mod outline;
 mod relocation;
 mod removal;
 mod settings;
@@ -34,12 +35,13 @@ pub use messages::{
     AppendItem, AppendMany, CopyMessages, MoveMessages, PurgeItems, RestoreItems, StageChunk,
     Transfer,
 };
+pub use outline::{bodies, is_brief};
 pub use relocation::{AdoptMailbox, AdoptRows, AdoptedRow, LeaveMailbox, SealMailbox};
 pub use removal::{ChangeAddresses, CloseDatabase, PurgeMailbox, UndeleteMailbox};
 pub use settings::{SettingsChange, UpdateMailbox};
 
 /// The newest version of the commands that this crate can read.
-pub const COMMAND_VERSION: u32 = 8;
+pub const COMMAND_VERSION: u32 = 9;
 /// From this version on a new folder's UIDVALIDITY is the second of its creation, or more.
 pub(crate) const UID_VALIDITY_BY_TIME: u32 = 5;
 /// From this version on mailboxes can be removed, moved to another database, and get other addresses.
@@ -50,6 +52,8 @@ pub(crate) const TRASH_IS_FREE: u32 = 7;
 pub const NUMBERS_TAKEN_OVER: u32 = 7;
 /// From this version on old copies are merged, and what was removed of lost messages is remembered for that.
 pub(crate) const OLD_COPIES_MERGE: u32 = 8;
+/// From this version on a delivery writes fewer rows.
+pub const FEWER_ROWS: u32 = 9;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -187,6 +191,18 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// The messages that it brings.
+    pub(crate) fn contents(&self) -> impl Iterator<Item = &Content> {
+        let (one, many) = match self {
+            Self::Deliver(deliver) => (Some(&deliver.content), &[][..]),
+            Self::Append(append) => (Some(&append.content), &[][..]),
+            Self::AppendMany(append) => (None, &append.messages[..]),
+            Self::MergeEmail(old) => (old.content.as_ref(), &[][..]),
+            _ => (None, &[][..]),
+        };
+        one.into_iter().chain(many.iter().map(|item| &item.content))
+    }
+
     fn has_foreign_numbers(&self) -> bool {
         match self {
             Self::UpdateFolder(update) => update.uid_validity.is_some(),
@@ -567,6 +583,8 @@ impl Command {
             self.version = self.version.max(TRASH_IS_FREE);
         } else if removes && known() >= OLD_COPIES_MERGE {
             self.version = self.version.max(OLD_COPIES_MERGE);
+        } else if matches!(self.operation, Some(Operation::Deliver(_))) && known() >= FEWER_ROWS {
+            self.version = self.version.max(FEWER_ROWS);
         }
         self
     }

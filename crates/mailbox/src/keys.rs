@@ -300,14 +300,17 @@ pub fn delivery(mailbox: MailboxId, id: &IdHash) -> Bytes {
 }
 
 /// What one command did to messages: its stamp, and its place in the log.
-pub fn trace(stamp_ms: u64, log_index: u64) -> Bytes {
-    key(table::TRACE, [&stamp_ms.to_be_bytes(), &log_index.to_be_bytes()])
+pub fn trace(stamp_ms: u64, log_index: u64, log_part: u32) -> Bytes {
+    let part: &[u8] = if log_part == 0 { &[] } else { &log_part.to_be_bytes() };
+    key(table::TRACE, [&stamp_ms.to_be_bytes(), &log_index.to_be_bytes(), part])
 }
 
-/// Stamp and log index of a key made by [`trace`].
-pub fn parse_trace(key: &[u8]) -> Option<(u64, u64)> {
-    let (stamp, index) = key.strip_prefix(&[table::TRACE])?.split_first_chunk::<8>()?;
-    Some((u64::from_be_bytes(*stamp), u64::from_be_bytes(index.try_into().ok()?)))
+/// Stamp, log index and part of a key made by [`trace`].
+pub fn parse_trace(key: &[u8]) -> Option<(u64, u64, u32)> {
+    let (stamp, rest) = key.strip_prefix(&[table::TRACE])?.split_first_chunk::<8>()?;
+    let (index, part) = rest.split_first_chunk::<8>()?;
+    let part = if part.is_empty() { 0 } else { u32::from_be_bytes(part.try_into().ok()?) };
+    Some((u64::from_be_bytes(*stamp), u64::from_be_bytes(*index), part))
 }
 
 /// Something that a sweep removes when its time is over.

@@ -72,7 +72,7 @@ mod transaction;
 pub mod uid_set;
 pub mod view;
 
-pub use apply::{Applied, apply};
+pub use apply::{Applied, apply, apply_part};
 pub use command::{COMMAND_VERSION, Command, Operation};
 pub use digest::Digest;
 pub use response::{Outcome, Reason, Rejection, Response};

@@ -27,6 +27,9 @@ pub struct Response {
     /// Index of the log entry that was carried out: for a replay, the first one's.
     #[prost(uint64, tag = "2")]
     pub log_index: u64,
+    /// Which command of that entry it was.
+    #[prost(uint32, tag = "3")]
+    pub log_part: u32,
     /// What came of it; always there.
     #[prost(
         oneof = "Outcome",
@@ -468,8 +471,8 @@ impl fmt::Display for Rejection {
 
 impl Response {
     /// An answer given for the first time.
-    pub fn new(log_index: u64, outcome: Outcome) -> Self {
-        Self { replayed: false, log_index, outcome: Some(outcome) }
+    pub fn at((log_index, log_part): (u64, u32), outcome: Outcome) -> Self {
+        Self { replayed: false, log_index, log_part, outcome: Some(outcome) }
     }
 
     /// The rejection, if it is one.

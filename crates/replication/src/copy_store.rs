@@ -7,11 +7,14 @@
 //! state's folder in its place, open it. Meanwhile the state is *absent*: reads of it fail, nothing
 //! is applied (the fence is held), nothing is flushed.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
 use bytes::Bytes;
-use dag_types::{LogId, Write};
+use dag_format::body::BodyPointer;
+use dag_types::{DagVersion, LogId, Write};
+use storage::body_file::BodyFile;
 use storage::copy_directory::{CopyDirectory, OpenFault};
 use storage::flusher::{FlushFault, Flushable, LogSynced};
 use storage::log::{CopyLog, LogFault};
@@ -74,6 +77,11 @@ impl OpenCopy {
     /// The copy's log.
     pub fn log(&self) -> &CopyLog {
         &self.log
+    }
+
+    /// The version whose formats may be written.
+    pub(crate) fn dag_version(&self) -> DagVersion {
+        self.volume.dag_version()
     }
 
     /// The state, for as long as the handle is held. Handles are held briefly: a snapshot waits
@@ -231,6 +239,9 @@ impl StateRead for UsedView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
         self.view.get(key)
     }
+    fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
+        self.view.get_range(key, range)
+    }
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
         self.view.scan(from, to, limit)
     }
@@ -246,6 +257,9 @@ impl StateRead for Used {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
         self.store.get(key)
     }
+    fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
+        self.store.get_range(key, range)
+    }
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
         self.store.scan(from, to, limit)
     }
@@ -260,6 +274,9 @@ impl StateRead for Used {
 impl StateStore for Used {
     fn write(&self, batch: Vec<Write>) -> Result<(), StateError> {
         self.store.write(batch)
+    }
+    fn offer_bodies(&self, file: &Arc<BodyFile>, bodies: Vec<(Bytes, BodyPointer)>) {
+        self.store.offer_bodies(file, bodies);
     }
     fn flush(&self) -> Result<(), StateError> {
         self.store.flush()

@@ -67,7 +67,10 @@ fn read_call(mut call: pb::AppendCall, mend: bool) -> u64 {
     match wire::append_from_wire::<TokioRuntime>(call) {
         Err(error) => answer(&error),
         Ok(request) => {
-            let again = wire::append_from_wire::<TokioRuntime>(wire::append_to_wire(&request));
+            let again = wire::append_from_wire::<TokioRuntime>(wire::append_to_wire(
+                &request,
+                &wire::Checksums::default(),
+            ));
             assert_eq!(again.expect("what was written").entries, request.entries);
             request.entries.len().min(4) as u64
         }

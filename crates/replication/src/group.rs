@@ -17,6 +17,7 @@
 mod handle;
 mod members;
 mod reads;
+mod rounds;
 mod status;
 mod transfer;
 mod upkeep;
@@ -46,6 +47,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::MAX_COMMAND_BYTES;
+use crate::bodies::StateBodies;
+use crate::command::Command;
 use crate::copy_store::OpenCopy;
 use crate::event::{Event, Journal, Role};
 use crate::fault::CopyFault;
@@ -60,7 +63,7 @@ use crate::peer::{PeerRegistry, Refusal};
 use crate::standing::Standing;
 use crate::state_machine::{CopyState, DigestAt, Mounted, StateMachine};
 use crate::types::{CommittedLeaderId, Member, Payload, RaftMembership, Reply, Types, log_id};
-use crate::wire::KIND_MEMBERSHIP;
+use crate::wire::{Checksums, KIND_MEMBERSHIP};
 
 pub use handle::Group;
 pub use members::MembersError;
@@ -123,6 +126,8 @@ struct Inner<R: AsyncRuntime> {
     node_room: Arc<Semaphore>,
     room: Arc<Semaphore>,
     reads: mpsc::UnboundedSender<reads::Waiting>,
+    /// None where the machine takes no rounds.
+    rounds: Option<mpsc::UnboundedSender<rounds::Proposal>>,
     /// Wakes the upkeep task.
     wake: Arc<Notify>,
     stop: CancellationToken,
@@ -158,6 +163,8 @@ pub struct Serving {
 pub struct Committed {
     /// Where it stands.
     pub at: LogId,
+    /// Which command of that entry it is, from 0.
+    pub part: u32,
     /// The machine's answer.
     pub reply: Bytes,
     /// By the gate's clock: nothing is answered from here on. None without a gate.
@@ -338,6 +345,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let (offload, log) = (options.offload, copy.log().clone());
         let (noted, flushed) = (fault.clone(), copy.clone());
         flushed.on_fault(Box::new(move |reason| noted.note(reason)));
+        log.share_bodies(Arc::new(StateBodies {
+            machine: machine.clone(),
+            copy: Arc::downgrade(&copy),
+        }));
+        let (rounds, proposals) = machine.takes_rounds().then(mpsc::unbounded_channel).unzip();
         let state = CopyState::open(machine, copy, fault.clone(), offload)?;
         let seen = state.clone();
         let applied = Arc::new(move || seen.applied());
@@ -353,6 +365,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             standing: Mutex::new(Standing::new(spec.candidacy, options.timeouts, Instant::now())),
             gate: gate.clone(),
             reads_waiting: 0.into(),
+            checksums: Checksums::default(),
         });
         let (reads, waiting) = mpsc::unbounded_channel();
         let group = Self {
@@ -377,6 +390,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 node_room: around.node_room.clone(),
                 room: Arc::new(Semaphore::new(options.group_bytes)),
                 reads,
+                rounds,
                 wake,
                 stop: around.stop.child_token(),
                 options,
@@ -385,6 +399,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         group.start_instance().await?;
         let _upkeep = R::spawn(upkeep::run(group.clone()));
         let _reads = R::spawn(reads::run(group.clone(), waiting));
+        let _rounds = proposals.map(|proposals| R::spawn(rounds::run(group.clone(), proposals)));
         Ok(group)
     }
 
@@ -702,27 +717,18 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     pub async fn propose(
         &self,
-        command: Bytes,
+        command: Command,
         deadline: Instant,
     ) -> Result<Committed, ProposeError> {
         self.ensure_well()?;
         let serving = self.serving()?;
-        let _room = self.admit(command.len())?;
+        let _room = self.admit(command.bytes)?;
         let (under, deadline) = self.enter(serving, deadline)?;
-        let envelope = Envelope { lineage: serving.lineage, body: Body::Command(command) };
-        let (at, reply) = self.write(&envelope, serving.term, deadline).await?;
-        let reply = match reply {
-            Reply::Command(reply) => reply,
-            // The mount changed between the check and the commit; nothing was done anywhere.
-            Reply::StaleMount { .. } => return Err(self.not_active().into()),
-            Reply::Mounted(_) | Reply::Digest(_) | Reply::Nothing => {
-                unreachable!("a command is answered as a command")
-            }
-        };
+        let (at, part, reply) = self.write_command(command, serving, deadline).await?;
         let still = self.still_answers(serving, &under);
         still.map_err(|why| ProposeError::OutcomeUnknown { why })?;
         let counts_until = under.deadline();
-        Ok(Committed { at, reply, counts_until })
+        Ok(Committed { at, part, reply, counts_until })
     }
 
     pub async fn mark_digest(
@@ -733,7 +739,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.ensure_well()?;
         let serving = self.serving()?;
         let envelope = Envelope { lineage: serving.lineage, body: Body::DigestMark { mark } };
-        match self.write(&envelope, serving.term, deadline).await? {
+        match self.write(envelope.encode(), serving.term, deadline).await? {
             (at, Reply::Digest(digest)) => Ok(DigestAt { mark, at, digest }),
             _ => unreachable!("a digest mark is answered with a digest"),
         }
@@ -762,7 +768,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     /// Writes an entry as the leader of this term, and waits until it is applied.
     async fn write(
         &self,
-        envelope: &Envelope,
+        payload: Bytes,
         term: u64,
         deadline: Instant,
     ) -> Result<(LogId, Reply), ProposeError> {
@@ -772,7 +778,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let raft = &self.instance().ok_or(ProposeError::NotRunning)?.raft;
         let (responder, answered) = OneshotResponder::<Types<R>, _>::new_pair();
         let write = raft
-            .write(Payload(envelope.encode()))
+            .write(Payload(payload))
             .with_leader(CommittedLeaderId::new(term))
             .responder(responder);
         match tokio::time::timeout_at(deadline, write.into_future()).await {

@@ -54,6 +54,8 @@ pub mod gate_wire;
 pub mod link;
 pub mod peer;
 
+mod bodies;
+mod command;
 mod copy_store;
 mod event;
 mod fault;
@@ -85,6 +87,7 @@ mod timeouts;
 mod types;
 mod wire;
 
+pub use command::Command;
 pub use copy_store::OpenCopy;
 pub use event::{Event, EventSink, GroupEvent, Role};
 pub use gate::{BootClock, Leave, LockedGate, ServingGate};
@@ -96,7 +99,7 @@ pub use group::{
 pub use machine::{Effect, Machine, MachineFault};
 pub use offload::Offload;
 pub use openraft::AsyncRuntime;
-pub use options::{Options, Purge};
+pub use options::{Options, Purge, Rounds};
 pub use registry::Registry;
 pub use rows::MEMBERSHIP_KEY;
 pub use seeds::SeedServer;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dag_types::{LogId, Write};
-use storage::state::{StateError, StateRead};
+use storage::state::{Row, StateError, StateRead};
 use thiserror::Error;
 
 /// Gives the effect of a committed command.
@@ -20,6 +20,28 @@ pub trait Machine: Send + Sync + 'static {
         at: LogId,
         command: &Bytes,
     ) -> Result<Effect, MachineFault>;
+
+    /// Whether several commands may share an entry. Not where a machine takes the entry's index for an id.
+    fn takes_rounds(&self) -> bool {
+        false
+    }
+
+    /// The same as [`Machine::apply`] for a command of a round, which has its own position: `at` and `part`.
+    fn apply_part(
+        &self,
+        _view: &dyn StateRead,
+        _at: LogId,
+        _part: u32,
+        _command: &Bytes,
+    ) -> Result<Effect, MachineFault> {
+        Err(MachineFault::new("this group takes one command an entry"))
+    }
+
+    /// The bodies that a command may store, as rows whose values are slices of it. It decides where bytes lie on
+    /// the disk, never what a command does.
+    fn bodies(&self, _command: &Bytes) -> Vec<Row> {
+        Vec::new()
+    }
 
     /// A digest of the content, equal on all copies that hold the same; computed where a digest
     /// mark is applied.

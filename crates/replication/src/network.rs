@@ -56,6 +56,7 @@ pub(crate) struct GroupLink {
     pub gate: Option<Arc<dyn ServingGate>>,
     /// Reads that wait for a round of heartbeats, so that these are not held back.
     pub reads_waiting: AtomicUsize,
+    pub checksums: wire::Checksums,
 }
 
 impl GroupLink {
@@ -245,7 +246,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             let peer = self.peer();
             let session = peer.append.open(header, link.credit, deadline).await;
             let session = session.map_err(rpc_error)?;
-            let calls = input.map(|request| wire::append_to_wire(&request));
+            let calls = input.map(|request| wire::append_to_wire(&request, &link.checksums));
             let log = link.log.clone();
             let last = move || log.bounds().last.map_or(0, |last| last.index);
             let patience = match link.database {

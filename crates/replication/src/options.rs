@@ -22,20 +22,31 @@ pub struct Options {
     pub append_credit_calls: usize,
     /// Snapshots that the node sends at a time.
     pub snapshots_at_a_time: usize,
+    /// How commands are gathered into entries.
+    pub rounds: Rounds,
     /// When log is purged.
     pub purge: Purge,
     /// Where work that may wait for a disk is done.
     pub offload: Offload,
 }
 
+/// How commands are gathered into entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rounds {
+    /// Commands gather while so many entries are under way.
+    pub under_way: usize,
+    /// How long they gather at most: entries to a distant site, or without a quorum, are under way for long.
+    pub wait_max: Duration,
+}
+
 /// How much log is kept behind what the state has flushed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Purge {
-    /// Entries that are always kept.
+    /// Entries that are always kept; a round counts for each of its commands.
     pub keep_entries: u64,
     /// Entries that the leader keeps for a follower that lags; one further behind gets a snapshot.
     pub lagging_entries: u64,
-    /// Entries that are purged at a time.
+    /// Entries that are purged at a time, counted alike.
     pub batch_entries: u64,
     /// How often it is looked at.
     pub interval: Duration,
@@ -50,6 +61,7 @@ impl Default for Options {
             append_credit_bytes: 2 << 20,
             append_credit_calls: 8,
             snapshots_at_a_time: 2,
+            rounds: Rounds { under_way: 2, wait_max: Duration::from_millis(10) },
             purge: Purge::default(),
             offload: Offload::Threads,
         }

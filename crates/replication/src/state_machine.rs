@@ -24,8 +24,9 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use bytes::Bytes;
 use dac::mount::{Mount, admit_entry, admit_mount};
-use dag_format::envelope::{Body, Envelope};
+use dag_format::envelope::{self, Body, Envelope};
 use dag_format::links;
 use dag_types::{Chain, Lineage, LogId, Mutant, NodeId};
 use futures::{Stream, TryStreamExt};
@@ -38,7 +39,7 @@ use tokio::time::Instant;
 use crate::copy_store::OpenCopy;
 use crate::event::Event;
 use crate::fault::CopyFault;
-use crate::machine::{Machine, MachineFault};
+use crate::machine::{Effect, Machine, MachineFault};
 use crate::offload::Offload;
 use crate::overlay::Overlay;
 use crate::rows;
@@ -53,9 +54,12 @@ const BATCH_ENTRIES: usize = 256;
 /// Payload bytes of one batch, unless a single entry is larger.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Entries of a batch that may be applied on the runtime's own thread, and payload bytes of each.
-const BRIEF_ENTRIES: usize = 2;
+/// Commands of a batch that may be applied on the runtime's own thread, and payload bytes for each.
+const BRIEF_COMMANDS: usize = 2;
 const BRIEF_BYTES: usize = 64 << 10;
+/// As many on a passive copy, which has no requests to take meanwhile, if its last batch took at most so long.
+const PASSIVE_COMMANDS: usize = 64;
+const PASSIVE_TOOK: Duration = Duration::from_millis(5);
 
 /// At the end of a digest mark's number: copies keep their state as it is there for a while.
 /// Numbers are random otherwise, and their order decides which ones a copy remembers.
@@ -210,7 +214,12 @@ impl CopyState {
     pub async fn next_instance<R>(self: &Arc<Self>) -> StateMachine<R> {
         let mut current = self.instance.lock().await;
         *current += 1;
-        StateMachine { copy: self.clone(), instance: *current, runtime: PhantomData }
+        StateMachine {
+            copy: self.clone(),
+            instance: *current,
+            took: Duration::ZERO,
+            runtime: PhantomData,
+        }
     }
 
     /// Applies a batch whole. The caller holds the fence.
@@ -224,7 +233,7 @@ impl CopyState {
         assert_eq!(first.log_id.index, expected, "entries are applied in order, without a gap");
         let mut batch = Batch {
             machine: &*self.machine,
-            view: Overlay::new(&*store, entries.len()),
+            view: Overlay::new(&*store, entries.iter().map(commands).sum()),
             seen: before,
         };
         let replies = entries.iter().map(|entry| batch.apply(entry)).collect::<Result<_, _>>()?;
@@ -244,19 +253,18 @@ impl CopyState {
 
     /// Whether a batch takes less time than two changes of threads cost: then it is applied where
     /// it is found. A lonely client waits for those changes on every write.
-    fn is_brief(&self, entries: &[RaftEntry]) -> bool {
-        entries.len() <= BRIEF_ENTRIES && entries.iter().all(|entry| self.is_brief_entry(entry))
+    fn is_brief(&self, entries: &[RaftEntry], commands_max: usize) -> bool {
+        entries.iter().map(commands).sum::<usize>() <= commands_max
+            && entries.iter().all(|entry| self.is_brief_entry(entry))
     }
 
     fn is_brief_entry(&self, entry: &RaftEntry) -> bool {
         let EntryPayload::Normal(Payload(payload)) = &entry.payload else { return true };
-        if payload.len() > BRIEF_BYTES {
-            return false;
-        }
+        let is_brief =
+            |command: &Bytes| command.len() <= BRIEF_BYTES && self.machine.is_brief(command);
         match Envelope::decode(payload).map(|envelope| envelope.body) {
-            Ok(Body::Command(command)) => self.machine.is_brief(&command),
-            Ok(Body::Mount { .. }) => true,
-            _ => false,
+            Ok(Body::DigestMark { .. }) | Err(_) => false,
+            Ok(body) => body.commands().iter().all(is_brief),
         }
     }
 
@@ -301,7 +309,8 @@ pub(crate) fn apply_offline(
     (at, chain): (LogId, Chain),
 ) -> Result<(), MachineFault> {
     let seen = Seen::read(store)?;
-    let mut batch = Batch { machine, view: Overlay::new(store, entries.len()), seen };
+    let mut batch =
+        Batch { machine, view: Overlay::new(store, entries.iter().map(commands).sum()), seen };
     for entry in entries {
         batch.apply(entry)?;
     }
@@ -338,15 +347,20 @@ impl Batch<'_> {
 
     fn apply_envelope(&mut self, at: LogId, envelope: Envelope) -> Result<Reply, MachineFault> {
         match envelope.body {
-            Body::Command(command) if self.holds(at, envelope.lineage) => {
-                let effect = self
-                    .machine
-                    .apply(&self.view, at, &command)
-                    .map_err(|fault| MachineFault::new(format!("apply entry {at}: {fault}")))?;
-                effect.writes.into_iter().for_each(|write| self.view.write(write));
-                Ok(Reply::Command(effect.reply))
+            Body::Command(_) | Body::Round(_) if !self.holds(at, envelope.lineage) => {
+                Ok(Reply::StaleMount { mounted: self.seen.mounted })
             }
-            Body::Command(_) => Ok(Reply::StaleMount { mounted: self.seen.mounted }),
+            Body::Command(command) => {
+                let effect = self.machine.apply(&self.view, at, &command);
+                Ok(Reply::Commands(vec![self.take(at, effect)?]))
+            }
+            Body::Round(commands) => {
+                let apply = |(part, command)| {
+                    let effect = self.machine.apply_part(&self.view, at, part, &command);
+                    self.take(at, effect)
+                };
+                parts().zip(commands).map(apply).collect::<Result<_, _>>().map(Reply::Commands)
+            }
             Body::Mount { node, term, links } => {
                 let chain = links::chain_of(envelope.lineage, &links)
                     .map_err(|error| MachineFault::new(format!("entry {at}: {error}")))?;
@@ -359,6 +373,18 @@ impl Batch<'_> {
                 Ok(Reply::Digest(digest))
             }
         }
+    }
+
+    /// Writes what a command changes, and gives its answer.
+    fn take(
+        &mut self,
+        at: LogId,
+        effect: Result<Effect, MachineFault>,
+    ) -> Result<Bytes, MachineFault> {
+        let effect =
+            effect.map_err(|fault| MachineFault::new(format!("apply entry {at}: {fault}")))?;
+        effect.writes.into_iter().for_each(|write| self.view.write(write));
+        Ok(effect.reply)
     }
 
     /// Whether a command proposed in this lineage and term counts.
@@ -385,6 +411,8 @@ impl Batch<'_> {
 pub(crate) struct StateMachine<R> {
     copy: Arc<CopyState>,
     instance: u64,
+    /// How long the last batch took.
+    took: Duration,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -426,15 +454,21 @@ impl<R: AsyncRuntime> StateMachine<R> {
         Ok(())
     }
 
-    async fn apply_and_answer(&self, batch: Vec<EntryResponder<Types<R>>>) -> io::Result<()> {
+    async fn apply_and_answer(&mut self, batch: Vec<EntryResponder<Types<R>>>) -> io::Result<()> {
         let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let fence = self.fence().await?;
         let began = Instant::now();
         let copy = self.copy.clone();
-        let offload = if copy.is_brief(&entries) { Offload::InPlace } else { copy.offload };
+        let is_passive = !entries.is_empty() && responders.iter().all(Option::is_none);
+        let most =
+            if is_passive && self.took <= PASSIVE_TOOK { PASSIVE_COMMANDS } else { BRIEF_COMMANDS };
+        if is_passive {
+            copy.store.log().uncache_before(entries[0].log_id.index);
+        }
+        let offload = if copy.is_brief(&entries, most) { Offload::InPlace } else { copy.offload };
         let applied = offload.run_caught(move || copy.apply_batch(&entries)).await;
         drop(fence);
-        let took = began.elapsed();
+        self.took = began.elapsed();
         let replies = self.well(applied)?;
         for (responder, reply) in responders.into_iter().zip(replies) {
             if let Some(responder) = responder {
@@ -442,7 +476,7 @@ impl<R: AsyncRuntime> StateMachine<R> {
             }
         }
         if let Some(last) = self.copy.applied() {
-            self.copy.fault.journal().tell(Event::Applied { last, took });
+            self.copy.fault.journal().tell(Event::Applied { last, took: self.took });
         }
         Ok(())
     }
@@ -520,8 +554,21 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for StateMachine<R> {
 /// Whether the state is kept as it is behind this entry, which therefore ends its batch.
 fn keeps_state(entry: &RaftEntry) -> bool {
     let EntryPayload::Normal(Payload(payload)) = &entry.payload else { return false };
-    let body = Envelope::decode(payload).map(|envelope| envelope.body);
-    matches!(body, Ok(Body::DigestMark { mark }) if mark & KEEP_STATE == KEEP_STATE)
+    let body = || Envelope::decode(payload).map(|envelope| envelope.body);
+    commands(entry) == 1
+        && matches!(body(), Ok(Body::DigestMark { mark }) if mark & KEEP_STATE == KEEP_STATE)
+}
+
+/// The positions of a round's commands within their entry.
+pub(crate) fn parts() -> impl Iterator<Item = u32> {
+    (0..).map(|part| if Mutant::RoundSharesPosition.planted() { 0 } else { part })
+}
+
+fn commands(entry: &RaftEntry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(Payload(payload)) => envelope::weight(payload) as usize,
+        _ => 1,
+    }
 }
 
 fn payload_bytes(entry: &RaftEntry) -> usize {

@@ -93,8 +93,8 @@ impl fmt::Debug for Payload {
 /// What applying an entry answered to its proposer. It never leaves the leader's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// The machine's answer to a command.
-    Command(Bytes),
+    /// The machine's answer to each command of the entry.
+    Commands(Vec<Bytes>),
     /// A mount entry took effect.
     Mounted(Mounted),
     /// The entry was written under another mount than the one applied last. Nothing was changed,

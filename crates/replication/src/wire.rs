@@ -4,8 +4,11 @@
 //! log's cache, in the frame, and behind the decoder. Every entry carries a crc32 from the leader,
 //! so that a body damaged on the way never reaches a follower's log.
 
+use std::sync::Mutex;
+
 use bytes::Bytes;
 use dag_api::peer::v1 as pb;
+use dag_types::LogId;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -73,10 +76,23 @@ pub(crate) fn entry_crc(term: u64, index: u64, kind: u32, payload: &[u8]) -> u32
     hasher.finalize()
 }
 
-pub(crate) fn entry_to_wire(entry: &RaftEntry) -> pb::Entry {
+/// The checksums of the entries that a copy sent last, for its other followers.
+#[derive(Default)]
+pub(crate) struct Checksums(Mutex<[Option<(LogId, u32)>; 16]>);
+
+impl Checksums {
+    fn of(&self, at: LogId, kind: u32, payload: &[u8]) -> u32 {
+        let mut known = self.0.lock().expect("no panic while held");
+        let slot = at.index as usize % known.len();
+        known[slot].take_if(|(other, _)| *other != at);
+        known[slot].get_or_insert_with(|| (at, entry_crc(at.term, at.index, kind, payload))).1
+    }
+}
+
+pub(crate) fn entry_to_wire(entry: &RaftEntry, checksums: &Checksums) -> pb::Entry {
     let (kind, payload) = payload_parts(&entry.payload);
     let (at, kind) = (log_id(&entry.log_id), u32::from(kind));
-    let crc = entry_crc(at.term, at.index, kind, &payload);
+    let crc = checksums.of(at, kind, &payload);
     pb::Entry { term: at.term, index: at.index, kind, payload, crc }
 }
 
@@ -86,7 +102,7 @@ pub(crate) fn entry_from_wire(entry: pb::Entry) -> Result<RaftEntry, WireError> 
         return Err(WireError::Checksum { index });
     }
     let payload = payload_of(kind, payload).map_err(|detail| WireError::Entry { index, detail })?;
-    Ok(RaftEntry { log_id: raft_log_id(dag_types::LogId { term, index }), payload })
+    Ok(RaftEntry { log_id: raft_log_id(LogId { term, index }), payload })
 }
 
 pub(crate) fn id_to_wire(at: &RaftLogId) -> pb::LogId {
@@ -99,7 +115,7 @@ fn ids_to_wire(at: Option<&RaftLogId>) -> Option<pb::LogId> {
 }
 
 pub(crate) fn id_from_wire(at: &pb::LogId) -> RaftLogId {
-    raft_log_id(dag_types::LogId { term: at.term, index: at.index })
+    raft_log_id(LogId { term: at.term, index: at.index })
 }
 
 fn ids_from_wire(at: Option<&pb::LogId>) -> Option<RaftLogId> {
@@ -119,6 +135,7 @@ pub(crate) fn vote_from_wire(vote: Option<&pb::Vote>) -> Result<RaftVote, WireEr
 /// An append request; session, seq and group are filled in by the session.
 pub(crate) fn append_to_wire<R: AsyncRuntime>(
     request: &AppendEntriesRequest<Types<R>>,
+    checksums: &Checksums,
 ) -> pb::AppendCall {
     pb::AppendCall {
         session: 0,
@@ -127,7 +144,7 @@ pub(crate) fn append_to_wire<R: AsyncRuntime>(
         vote: Some(vote_to_wire(&request.vote)),
         prev: ids_to_wire(request.prev_log_id.as_ref()),
         leader_commit: ids_to_wire(request.leader_commit.as_ref()),
-        entries: request.entries.iter().map(entry_to_wire).collect(),
+        entries: request.entries.iter().map(|entry| entry_to_wire(entry, checksums)).collect(),
     }
 }
 
@@ -287,7 +304,7 @@ mod tests {
 
     fn entry() -> RaftEntry {
         RaftEntry {
-            log_id: raft_log_id(dag_types::LogId { term: 3, index: 7 }),
+            log_id: raft_log_id(LogId { term: 3, index: 7 }),
             payload: EntryPayload::Normal(Payload(Bytes::from_static(b"body"))),
         }
     }
@@ -297,7 +314,7 @@ mod tests {
         let body = Bytes::from(vec![7; 1000]);
         let mut entry = entry();
         entry.payload = EntryPayload::Normal(Payload(body.clone()));
-        let wire = entry_to_wire(&entry);
+        let wire = entry_to_wire(&entry, &Checksums::default());
         assert_eq!(wire.payload.as_ptr(), body.as_ptr());
         let EntryPayload::Normal(Payload(back)) = entry_from_wire(wire).unwrap().payload else {
             panic!("a normal entry");
@@ -307,7 +324,7 @@ mod tests {
 
     #[test]
     fn an_entry_damaged_on_the_way_is_refused() {
-        let good = entry_to_wire(&entry());
+        let good = entry_to_wire(&entry(), &Checksums::default());
         assert!(entry_from_wire(good.clone()).is_ok());
         let body = pb::Entry { payload: Bytes::from_static(b"bodx"), ..good.clone() };
         let place = pb::Entry { index: 8, ..good.clone() };
@@ -319,7 +336,7 @@ mod tests {
 
     #[test]
     fn an_entry_of_an_unknown_kind_is_refused() {
-        let mut wire = entry_to_wire(&entry());
+        let mut wire = entry_to_wire(&entry(), &Checksums::default());
         wire.kind = 9;
         wire.crc = entry_crc(wire.term, wire.index, wire.kind, &wire.payload);
         assert!(matches!(entry_from_wire(wire), Err(WireError::Entry { index: 7, .. })));

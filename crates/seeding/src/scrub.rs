@@ -9,9 +9,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dag_format::log::{BATCH_START_BYTES, BatchStart, LogRecord};
+use dag_format::log::{BATCH_START_BYTES, BatchStart, LogRecord, SplitBody, body_bytes};
 use dag_format::record::{self, Place};
 use dag_types::Millis;
+use storage::body_file::{BodyFault, BodyFolder};
 use storage::disk::{BLOCK, Disk, DiskFile, OpenMode};
 use storage::state::{StateError, StateRead};
 
@@ -173,7 +174,8 @@ impl Scrub {
             }
             opened => opened.map_err(&io)?,
         };
-        let mut walk = Walk { file: &*file, segment: number, at, batch, read: 0 };
+        let bodies = BodyFolder { disk: place.disk, path: place.log };
+        let mut walk = Walk { file: &*file, bodies, segment: number, at, batch, read: 0 };
         match walk.go().map_err(&io)? {
             Walked::More => {
                 self.cursor = Cursor::Log { segment: number, position: walk.at, batch: walk.batch };
@@ -279,6 +281,7 @@ fn batch_start(file: &dyn DiskFile, segment: u64, position: u64) -> io::Result<O
 /// A walk through a segment, from batch to batch.
 struct Walk<'a> {
     file: &'a dyn DiskFile,
+    bodies: BodyFolder<'a>,
     segment: u64,
     at: u64,
     batch: Option<u64>,
@@ -314,6 +317,18 @@ impl Walk<'_> {
         Ok(Walked::More)
     }
 
+    /// What is wrong with the bodies of an entry. Those of a purged one may be gone.
+    fn damaged_body(&mut self, bodies: &[SplitBody]) -> io::Result<Option<String>> {
+        let pointers: Vec<_> = bodies.iter().map(|body| body.pointer).collect();
+        match self.bodies.read_all(&pointers) {
+            Ok(_) => self.read += body_bytes(bodies) as u64,
+            Err(BodyFault::Disk(fault)) => return Err(fault),
+            Err(BodyFault::Damaged { file, .. }) if !self.bodies.disk.exists(&file)? => {}
+            Err(damaged) => return Ok(Some(damaged.to_string())),
+        }
+        Ok(None)
+    }
+
     /// The first record of a batch that does not hold.
     fn records(&mut self, start: &BatchStart) -> io::Result<Option<(u64, String)>> {
         let length = u64::from(start.bytes);
@@ -329,9 +344,15 @@ impl Walk<'_> {
         while next < bytes.len() {
             let position = self.at + next as u64;
             let place = Place { segment: self.segment, position, session: start.session };
-            match record::read(&bytes[next..], place) {
-                Ok(record) => next += record.bytes(),
+            let record = match record::read(&bytes[next..], place) {
+                Ok(record) => record,
                 Err(fault) => return Ok(Some((position, fault.to_string()))),
+            };
+            next += record.bytes();
+            if let Ok(LogRecord::SplitEntry(_, bodies)) = LogRecord::decode(record)
+                && let Some(detail) = self.damaged_body(&bodies)?
+            {
+                return Ok(Some((position, detail)));
             }
             count += 1;
         }

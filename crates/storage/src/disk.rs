@@ -19,7 +19,7 @@ use std::time::Duration;
 
 pub use aligned::AlignedBuffer;
 pub use behind::WriteBehind;
-pub use durable::{read_whole, replace_whole, sync_above, take_lock};
+pub use durable::{copy_file, link_or_copy, read_whole, replace_whole, sync_above, take_lock};
 pub use real::RealDisk;
 pub use sim::{SimDisk, SimDiskImage, SimDiskOptions};
 

@@ -1,6 +1,7 @@
 //! One database copy's directory, behind the seams [`disk::Disk`] and [`state::StateStore`].
 //! See ARCHITECTURE.md.
 
+pub mod body_file;
 pub mod copy_directory;
 pub mod disk;
 pub mod durations;

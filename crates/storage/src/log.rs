@@ -12,6 +12,7 @@
 //! writes when), and `dag_format::log` (the bytes).
 
 mod batch;
+mod bodies;
 mod cache;
 mod index;
 mod job;
@@ -25,11 +26,15 @@ mod writer;
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use dag_types::{Chain, LogId, Millis, Mutant};
+use dag_format::chain;
+use dag_types::{Chain, DagVersion, LogId, Millis, Mutant};
 
+pub use self::bodies::BodyConsumer;
+use self::bodies::LogBodies;
 pub use self::cache::EntryCache;
 use self::job::{Job, Work};
 use self::memory::Memory;
@@ -38,6 +43,7 @@ use self::scheduler::LogKey;
 pub use self::segment::SegmentSizes;
 pub use self::types::{Done, LogBounds, LogEntry, LogFault, LogOpenFault, Position, VoteRecord};
 use self::writer::{Next, Summary, Writer, Written};
+use crate::body_file::BodyFolder;
 use crate::disk::{AlignedBuffer, Disk, DiskFile};
 use crate::volume::{Chore, Volume};
 
@@ -141,6 +147,7 @@ impl CopyLog {
             synced_through: found.batch,
             ..new_writer(&place, disk, segment, found.number)
         };
+        writer.bodies.needed_through = found.body_files;
         if let Some(next) = found.next {
             writer.next = Next::Numbered(next);
         }
@@ -163,8 +170,14 @@ impl CopyLog {
         Self { shared }
     }
 
+    /// Lets bodies go to body files from here on, once the volume's version allows them.
+    pub fn share_bodies(&self, consumer: Arc<dyn BodyConsumer>) {
+        self.shared.memory().consumer = Some(consumer);
+    }
+
     /// Appends entries, which follow the last one. Readable on return, durable when `done` says so.
     pub fn append(&self, entries: Vec<LogEntry>, done: Done) {
+        let hashes: Vec<_> = entries.iter().map(|entry| chain::hash(&entry.payload)).collect();
         let mut memory = self.shared.memory();
         if let Some(fault) = memory.fault.clone() {
             drop(memory);
@@ -174,14 +187,14 @@ impl CopyLog {
         let mut done = Some(done);
         let mut part = Vec::new();
         let mut bytes = 0;
-        for entry in entries {
+        for (entry, hash) in entries.into_iter().zip(&hashes) {
             let more = batch::entry_bytes(entry.payload.len());
             if bytes + more > limit && !part.is_empty() {
                 self.shared.queue(&mut memory, Work::Append(std::mem::take(&mut part)), None);
                 bytes = 0;
             }
             bytes += more;
-            part.push(memory.append(entry));
+            part.push(memory.append(entry, hash));
         }
         let work = if part.is_empty() { Work::Sync } else { Work::Append(part) };
         self.shared.queue(&mut memory, work, done.take());
@@ -306,6 +319,13 @@ impl CopyLog {
         self.shared.memory().index.payload_bytes()
     }
 
+    /// The entries through which a purge would give up more than `gained` commands and leave `kept`. An entry
+    /// counts for one, a round for as many as it has.
+    pub fn purge_range(&self, gained: u64, kept: u64) -> Option<RangeInclusive<u64>> {
+        let index = &self.shared.memory().index;
+        Some(index.preceded_by(gained)..=index.followed_by(kept)?)
+    }
+
     /// Why the log takes nothing any more, if so.
     pub fn fault(&self) -> Option<LogFault> {
         self.shared.memory().fault.clone()
@@ -315,7 +335,8 @@ impl CopyLog {
     /// but one at least if there is one. May read the disk.
     pub fn read(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<LogEntry>, LogFault> {
         let sources = self.shared.sources(from, to, max_bytes)?;
-        read::read_all(sources).map_err(|fault| self.shared.explain(from, fault))
+        read::read_all(self.shared.body_folder(), sources)
+            .map_err(|fault| self.shared.explain(from, fault))
     }
 
     /// Whether an entry is in memory: then those behind it most likely are too, and reading them
@@ -323,6 +344,11 @@ impl CopyLog {
     pub fn in_memory(&self, index: u64) -> bool {
         self.shared.memory().waiting.contains_key(&index)
             || self.shared.cache.get(self.shared.shelf, index).is_some()
+    }
+
+    /// Drops the entries before this one from the cache, so that their memory is used again while it is warm.
+    pub fn uncache_before(&self, index: u64) {
+        self.shared.cache.forget(self.shared.shelf, 0, index);
     }
 
     /// The first entry of each term, behind the purge point.
@@ -364,6 +390,7 @@ fn new_writer(
         next: Next::Wanted,
         unsealed: None,
         in_flight: VecDeque::new(),
+        bodies: LogBodies::new(place.volume.options().bodies, place.session),
     }
 }
 
@@ -371,7 +398,7 @@ fn new_writer(
 fn write_first(writer: &mut Writer) -> Result<(), LogOpenFault> {
     let mut buffer = AlignedBuffer::new(batch::FRAME_BYTES);
     let written = writer
-        .write(Millis(0), VecDeque::new(), None, &mut buffer)
+        .write(Millis(0), VecDeque::new(), None, None, &mut buffer)
         .map_err(|fault| open_fault("write the log", fault))?;
     for file in written.files {
         file.sync().map_err(|fault| LogOpenFault::from_io("sync the log", &fault))?;
@@ -383,6 +410,7 @@ fn write_first(writer: &mut Writer) -> Result<(), LogOpenFault> {
 fn open_fault(operation: &'static str, fault: LogFault) -> LogOpenFault {
     match fault {
         LogFault::NoSpace { operation } => LogOpenFault::NoSpace { operation },
+        LogFault::BodyDamaged { detail } => LogOpenFault::BodyDamaged { detail },
         other => LogOpenFault::Disk { operation, detail: other.to_string() },
     }
 }
@@ -407,6 +435,7 @@ fn new_memory(
         jobs: VecDeque::new(),
         segments,
         fault: None,
+        consumer: None,
     }
 }
 
@@ -454,6 +483,10 @@ impl Shared {
         self.writer.lock().expect("no panic while a log's end is locked")
     }
 
+    fn body_folder(&self) -> BodyFolder<'_> {
+        BodyFolder { disk: &**self.volume.disk(), path: &self.folder }
+    }
+
     /// Puts a job behind the others. The lock is held so that the scheduler hears of jobs in their
     /// order.
     fn queue(&self, memory: &mut Memory, work: Work, done: Option<Done>) {
@@ -497,14 +530,7 @@ impl Shared {
         }
         let segment =
             memory.segments.get(&slot.segment).ok_or(LogFault::Gone { index: id.index })?;
-        Ok(Source::Disk(Stored {
-            id,
-            segment: slot.segment,
-            session: slot.session,
-            file: segment.file.clone(),
-            offset: u64::from(slot.offset),
-            bytes: slot.bytes,
-        }))
+        Ok(Source::Disk(Stored::new(id.index, slot, segment)))
     }
 
     /// A segment that was recycled while it was being read gives nonsense: that is no fault of the
@@ -534,8 +560,10 @@ impl Shared {
         buffer: &mut AlignedBuffer,
     ) -> Result<Vec<Arc<dyn DiskFile>>, LogFault> {
         let (taken, committed) = self.take(jobs)?;
+        let splits = self.volume.dag_version() >= DagVersion::BODY_FILES;
+        let consumer = self.memory().consumer.clone().filter(|_| splits);
         let mut writer = self.writer();
-        let written = writer.write(now, taken, committed, buffer)?;
+        let written = writer.write(now, taken, committed, consumer.as_deref(), buffer)?;
         self.note(&writer, &written);
         if let Some(bytes) = writer.wants() {
             let folder = self.folder.clone();
@@ -607,13 +635,19 @@ impl Shared {
     /// Gives up the segments before that of the first entry behind the purge point.
     fn retire(self: &Arc<Self>, point: Position) {
         let active = self.writer().number;
+        let body_files = self.writer().bodies.retire(point.0.index);
         let mut memory = self.memory();
         let first = memory.index.oldest_segment().unwrap_or(active);
         let kept = memory.segments.split_off(&first);
         let old: Vec<u64> = std::mem::replace(&mut memory.segments, kept).into_keys().collect();
         drop(memory);
-        if !old.is_empty() {
-            self.volume.chore(Chore::GiveUp { log: self.clone(), point, segments: old });
+        if !old.is_empty() || !body_files.is_empty() {
+            self.volume.chore(Chore::GiveUp {
+                log: self.clone(),
+                point,
+                segments: old,
+                body_files,
+            });
         }
     }
 
@@ -644,8 +678,14 @@ impl Shared {
     }
 
     /// Background: META first, then the files.
-    pub(crate) fn give_up(&self, point: Position, segments: &[u64]) -> io::Result<()> {
+    pub(crate) fn give_up(
+        &self,
+        point: Position,
+        segments: &[u64],
+        body_files: &[u64],
+    ) -> io::Result<()> {
         self.observer.before_purge(point)?;
+        body_files.iter().try_for_each(|number| self.body_folder().remove(*number))?;
         let sizes = self.volume.options().segments;
         segment::give_up(&**self.volume.disk(), &self.folder, segments, sizes)
     }

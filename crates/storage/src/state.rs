@@ -20,14 +20,19 @@
 //! and checked whenever it is read, so that a value that rotted, or came back under another key,
 //! is a [`StateError::Corrupt`] and never an answer.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dag_format::body::BodyPointer;
 use dag_types::Write;
 use thiserror::Error;
 
+use crate::body_file::BodyFile;
+
 mod applied;
+pub mod bodies;
 mod family;
 pub mod map;
 pub mod rocks;
@@ -102,6 +107,14 @@ impl StateError {
 pub trait StateRead: Send + Sync {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError>;
+    /// As much of a range as the value of a key has. Of a body in a body file the rest is not read.
+    fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
+        let part = |value: Bytes| {
+            let end = range.end.min(value.len());
+            value.slice(range.start.min(end)..end)
+        };
+        Ok(self.get(key)?.map(part))
+    }
     /// Rows with `from <= key < to` in order, at most `limit`.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError>;
     /// The same for a reader that comes by once, and reads everything: it leaves nothing in caches,
@@ -117,6 +130,9 @@ pub trait StateRead: Send + Sync {
 pub trait StateStore: StateRead + 'static {
     /// Writes all of it or nothing. Not durable before [`StateStore::flush`]. Never waits for disk.
     fn write(&self, batch: Vec<Write>) -> Result<(), StateError>;
+    /// Tells of bodies that are durable in a file of the log, by the keys that they may be written under. A state
+    /// may point there instead of writing them again; what it answers does not change. May wait for the disk.
+    fn offer_bodies(&self, _file: &Arc<BodyFile>, _bodies: Vec<(Bytes, BodyPointer)>) {}
     /// Makes everything written before this call durable; blocks, so it runs on the flusher.
     ///
     /// After an error the store takes no more writes: a flush that failed is never tried again.

@@ -16,13 +16,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use dag_types::{Millis, Mutant};
+use dag_types::{DagVersion, Millis, Mutant};
 
+use crate::body_file::BodyRules;
 use crate::disk::{AlignedBuffer, Disk, DiskFile};
 use crate::durations::Durations;
 use crate::log::scheduler::{Action, Input, LogKey, Rules, Scheduler};
@@ -43,6 +44,8 @@ pub struct VolumeOptions {
     pub sync_every_file: bool,
     /// How large segments are.
     pub segments: SegmentSizes,
+    /// When body files are written.
+    pub bodies: BodyRules,
 }
 
 impl Default for VolumeOptions {
@@ -52,6 +55,7 @@ impl Default for VolumeOptions {
             claim_after: Millis(10),
             sync_every_file: false,
             segments: SegmentSizes::default(),
+            bodies: BodyRules::default(),
         }
     }
 }
@@ -66,6 +70,7 @@ struct Inner {
     disk: Arc<dyn Disk>,
     options: VolumeOptions,
     next_key: AtomicU64,
+    dag_version: AtomicU32,
     inbox: Mutex<Inbox>,
     bell: Condvar,
     chores: Mutex<Chores>,
@@ -118,6 +123,8 @@ pub(crate) enum Chore {
         point: Position,
         /// Their numbers, oldest first.
         segments: Vec<u64>,
+        /// Body files that no entry needs any more.
+        body_files: Vec<u64>,
     },
     /// Anything else that may wait for the disk.
     Call(Box<dyn FnOnce() + Send>),
@@ -156,6 +163,7 @@ impl Volume {
             disk,
             options,
             next_key: AtomicU64::new(1),
+            dag_version: AtomicU32::new(DagVersion::FIRST.0),
             inbox: Mutex::default(),
             bell: Condvar::new(),
             chores: Mutex::default(),
@@ -193,6 +201,16 @@ impl Volume {
     /// How its logs are written.
     pub fn options(&self) -> &VolumeOptions {
         &self.inner.options
+    }
+
+    /// The version whose formats may be written.
+    pub fn dag_version(&self) -> DagVersion {
+        DagVersion(self.inner.dag_version.load(Ordering::Relaxed))
+    }
+
+    /// Allows the formats of a version that all nodes read, and that this node's root requires.
+    pub fn raise_dag_version(&self, version: DagVersion) {
+        self.inner.dag_version.fetch_max(version.0, Ordering::Relaxed);
     }
 
     /// How long its syncs took: each makes the newest entries of all logs durable. In a simulation these
@@ -271,8 +289,8 @@ impl Volume {
                 }
                 self.send(Message::Prepared(log, made.ok()));
             }
-            Chore::GiveUp { log, point, segments } => {
-                if let Err(fault) = log.give_up(point, &segments) {
+            Chore::GiveUp { log, point, segments, body_files } => {
+                if let Err(fault) = log.give_up(point, &segments, &body_files) {
                     let fault = LogFault::from_io("give up purged segments", &fault);
                     self.send(Message::Broken(log.key(), fault));
                 }

@@ -117,7 +117,7 @@ impl Scratch {
 }
 
 /// An earlier release refuses settings that it does not know.
-fn take_out_what_is_new(cluster: &LocalCluster) -> anyhow::Result<()> {
+pub fn take_out_what_is_new(cluster: &LocalCluster) -> anyhow::Result<()> {
     for node in cluster.nodes() {
         let mut settings: toml::Table = toml::from_str(&std::fs::read_to_string(&node.settings)?)?;
         settings.remove("journal_limit");

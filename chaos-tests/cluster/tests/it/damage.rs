@@ -45,7 +45,7 @@ async fn expect_mails(cluster: &ScratchCluster, count: u64) -> anyhow::Result<()
 }
 
 /// The files of DB1's log or state on a node, the largest first.
-fn files_of(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Result<Vec<PathBuf>> {
+pub fn files_of(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Result<Vec<PathBuf>> {
     let database = work::database_id(&ask::status(cluster)?, "DB1")?;
     let copies = cluster.node(node)?.folder.join("copies").join(database.to_string());
     let files = files_below(&copies)?;
@@ -115,6 +115,16 @@ async fn a_truncated_log_segment_of_a_passive_copy_fails_it_and_nothing_else() -
     expect_failed_copy(|cluster, victim| {
         let (file, at) = mail_in(cluster, victim, "log")?;
         cut(&file, at)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_body_file_of_a_passive_copy_fails_it_and_nothing_else() -> anyhow::Result<()> {
+    expect_failed_copy(|cluster, victim| {
+        let files = files_of(cluster, victim, "log")?;
+        let file = files.iter().find(|path| name(path).ends_with(".body"));
+        Ok(std::fs::remove_file(file.context("large mails lie in a body file")?)?)
     })
     .await
 }

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod bad_input;
+mod body_files;
 mod cut_off;
 mod damage;
 mod disk;

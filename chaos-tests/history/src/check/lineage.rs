@@ -104,17 +104,19 @@ fn by_the_nodes(looking: &mut Looking<'_>, history: &History) -> Step {
     Ok(())
 }
 
-/// Two different acknowledged appends never stand at one index.
+/// Two different acknowledged appends never stand at one position.
 fn by_the_clients(looking: &mut Looking<'_>, history: &History) -> Step {
-    let mut writes: BTreeMap<(u64, u32, u64), u64> = BTreeMap::new();
+    let mut writes: BTreeMap<(u64, u32, u64, u32), u64> = BTreeMap::new();
     for operation in &history.operations {
         let (Op::Append { .. }, Some(token)) = (&operation.op, operation.token()) else { continue };
         looking.one();
-        let at = (token.database, token.generation, token.index);
+        let at = (token.database, token.generation, token.index, token.part);
         if let Some(first) = writes.insert(at, operation.id) {
             looking.breach(
                 format!("two appends {at:?}"),
-                format!("two appends were acknowledged at (database, generation, index) {at:?}"),
+                format!(
+                    "two appends were acknowledged at (database, generation, index, part) {at:?}"
+                ),
                 vec![Evidence::Operation(first), Evidence::Operation(operation.id)],
             )?;
         }

@@ -34,7 +34,8 @@ struct Story {
 impl Story {
     fn add(&mut self, op: Op, answer: Option<Answer>) -> &mut Operation {
         self.index += 1;
-        let token = Token { database: 16, lineage: lineage(1), generation: 1, index: self.index };
+        let token =
+            Token { database: 16, lineage: lineage(1), generation: 1, index: self.index, part: 0 };
         let outcome = match answer {
             Some(answer) => Outcome::Ok { answer, token: Some(token) },
             None => Outcome::Unknown { reason: "the history ends before".into() },

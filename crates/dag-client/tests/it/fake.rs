@@ -73,7 +73,7 @@ impl State {
         let lineage = self.chain[end - 1].lineage.as_ref().unwrap().try_into().unwrap();
         let log_index = self.log_index;
         let generation = Generation::FIRST;
-        Token { database: DatabaseId(database), lineage, generation, log_index }.into()
+        Token { database: DatabaseId(database), lineage, generation, log_index, log_part: 0 }.into()
     }
 
     pub fn add_mailbox(&mut self, address: &str, database: u64) -> MailboxId {

@@ -13,6 +13,7 @@ use super::hex;
 use super::v001_envelope::GOLDEN as ENVELOPES;
 use super::v001_log::GOLDEN as RECORDS;
 use super::v001_meta::{GOLDEN_COPY, GOLDEN_NODE};
+use super::v002::{ROUND, SPLIT_ENTRY};
 
 fn samples(golden: &[&str]) -> Vec<Vec<u8>> {
     golden.iter().map(|text| hex(text)).collect()
@@ -39,7 +40,11 @@ fn no_bytes_pass_for_a_record_that_was_not_written_there() {
 #[test]
 fn a_log_record_is_refused_or_written_back_as_it_was() {
     let payload = |bytes: Vec<u8>| [&bytes[8..9], &bytes[record::HEADER_BYTES..]].concat();
-    let samples = samples(&RECORDS).into_iter().map(payload).collect();
+    let samples = samples(&RECORDS)
+        .into_iter()
+        .map(payload)
+        .chain([hex(&format!("09{SPLIT_ENTRY}"))])
+        .collect();
     let target = Target { name: "log record", samples, words: &[], longest: 400 };
     fuzzing::run(target, |bytes| {
         let Some((kind, payload)) = bytes.split_first() else { return 0 };
@@ -58,7 +63,7 @@ fn a_log_record_is_refused_or_written_back_as_it_was() {
 
 #[test]
 fn an_envelope_is_refused_or_written_back_as_it_was() {
-    fuzzing::run(target("envelope", &ENVELOPES), |bytes| {
+    fuzzing::run(target("envelope", &[&ENVELOPES[..], &[ROUND]].concat()), |bytes| {
         let bytes = Bytes::copy_from_slice(bytes);
         match Envelope::decode(&bytes) {
             Err(error) => answer(&error),

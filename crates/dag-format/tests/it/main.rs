@@ -6,6 +6,7 @@ mod v001_envelope;
 mod v001_log;
 mod v001_meta;
 mod v001_value;
+mod v002;
 
 use dag_types::{Chain, LogId};
 

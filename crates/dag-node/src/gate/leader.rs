@@ -69,7 +69,7 @@ impl Office {
         let (at_ms, order) = (self.node.wall().0, Some(order));
         let command = Command { at_ms, who, order, ..Command::default() }.encode_to_vec();
         let by = Instant::now() + self.patience;
-        let committed = match self.group.propose(command.into(), by).await {
+        let committed = match self.group.propose(command, by).await {
             Ok(committed) => committed,
             Err(error) => {
                 tracing::debug!(%error, peer = %holder.node, "an opening was not recorded");

@@ -46,7 +46,7 @@ impl Leader {
         let command = command.encode_to_vec();
         let _permit = self.node.admit(CONTROL, Kind::Write, command.len() as u64)?;
         let request_id = &request.request_id;
-        let answer = self.node.propose(CONTROL, request_id, command.into(), deadline).await?;
+        let answer = self.node.propose(CONTROL, request_id, command, deadline).await?;
         let created = match Response::decode(answer.reply).map(|response| response.outcome) {
             Ok(Some(Outcome::DatabaseCreated(created))) => created,
             Ok(Some(Outcome::Rejected(rejected))) => return Err(refused(rejected.reason)),

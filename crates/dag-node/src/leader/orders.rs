@@ -70,7 +70,7 @@ impl Leader {
         let command = Command { at_ms, who, from, reason, order }.encode_to_vec();
         let _permit = self.node.admit(CONTROL, Kind::Write, command.len() as u64)?;
         let by = Instant::now() + PATIENCE;
-        let answer = self.node.propose(CONTROL, "order", command.into(), by).await?;
+        let answer = self.node.propose(CONTROL, "order", command, by).await?;
         match Response::decode(answer.reply).map(|response| response.outcome) {
             Ok(Some(Outcome::Rejected(rejected))) => {
                 Err(rejected.reason.map_or_else(unreadable, |reason| status::control(&reason)))

@@ -70,7 +70,7 @@ fn a_session_gives_out_whole_messages_or_says_what_is_wrong() {
             steps.push(match session.take(frame) {
                 Step::Wait => 0,
                 Step::Failed(_, problem) => answer(&problem.reason),
-                Step::Complete(header, content) => {
+                Step::Complete(header, super::upload::Upload { content, .. }) => {
                     assert_eq!(header.size, content.len() as u64);
                     let digest = blake3::hash(&content);
                     assert!(header.blake3.is_empty() || header.blake3 == digest.as_bytes()[..]);
@@ -139,6 +139,7 @@ fn what_a_request_names_is_read_or_refused() {
         lineage: Some(api::Lineage { epoch: 1, activation_id: Bytes::from_static(&[1; 16]) }),
         generation: 1,
         log_index: 9,
+        log_part: 0,
     };
     let uids = api::UidSet::from_iter([1, 2, 3, 9, u32::MAX]);
     let at = prost_types::Timestamp { seconds: 253_402_300_799, nanos: 999_999_999 };

@@ -166,13 +166,13 @@ impl MailboxServer {
         let bytes = bytes.unwrap_or_else(|| command.encoded_len() as u64);
         let _permit = self.node.admit(database, Kind::Write, bytes)?;
         let command = command.by_rules_of(|| self.node.mailbox_commands()).traced();
-        let command = command.encode_to_bytes();
+        let command = replication::Command::of(command);
         let answer = self.node.propose(database, shown, command, deadline).await?;
         let response = mailbox::Response::decode_from(answer.reply)
             .map_err(|fault| status::fault(&ReadFault::Record(fault), database))?;
         let mut token = answer.token;
         if response.replayed {
-            token.log_index = response.log_index;
+            (token.log_index, token.log_part) = (response.log_index, response.log_part);
         }
         match response.outcome {
             Some(Outcome::Rejected(rejection)) => Err(status::mailbox(&rejection, database)),

@@ -71,9 +71,30 @@ pub enum Step<H> {
     /// More frames of this message are to come.
     Wait,
     /// A message is whole.
-    Complete(H, Bytes),
+    Complete(H, Upload),
     /// A message failed; whatever still comes of it is passed over.
     Failed(String, Problem),
+}
+
+/// A whole message, with the checksums that its way here has needed.
+#[derive(Debug, PartialEq)]
+pub struct Upload {
+    pub content: Bytes,
+    pub crc32: Option<u32>,
+    pub blake3: Option<[u8; 32]>,
+}
+
+impl From<Bytes> for Upload {
+    fn from(content: Bytes) -> Self {
+        Self { content, crc32: None, blake3: None }
+    }
+}
+
+impl Upload {
+    /// Of content that was checked against its header.
+    pub fn checked(header: &impl Header, content: Bytes, crc32: Option<u32>) -> Self {
+        Self { content, crc32, blake3: header.blake3().try_into().ok() }
+    }
 }
 
 /// Puts the frames of one session together.
@@ -121,7 +142,7 @@ impl<H: Header> Assembler<H> {
         }
     }
 
-    fn advance(&mut self, frame: Frame<H>) -> Result<Option<(H, Bytes)>, Problem> {
+    fn advance(&mut self, frame: Frame<H>) -> Result<Option<(H, Upload)>, Problem> {
         let chunk = frame.chunk.unwrap_or_default();
         if crc32fast::hash(&chunk.data) != chunk.crc32 {
             let text = "a chunk arrived damaged: its crc32 is another; send the message again";
@@ -138,7 +159,7 @@ impl<H: Header> Assembler<H> {
         id: &str,
         header: H,
         chunk: BodyChunk,
-    ) -> Result<Option<(H, Bytes)>, Problem> {
+    ) -> Result<Option<(H, Upload)>, Problem> {
         self.failed = None;
         if self.partial.is_some() {
             return Err(bad("header", "a message begins before the one before it has ended"));
@@ -153,7 +174,8 @@ impl<H: Header> Assembler<H> {
         if chunk.data.len() as u64 == header.size() {
             check_frame(chunk.data.len(), SINGLE_FRAME_BYTES_MAX)?;
             check_whole(&header, &chunk.data, || blake3::hash(&chunk.data))?;
-            return Ok(Some((header, chunk.data)));
+            let upload = Upload::checked(&header, chunk.data, Some(chunk.crc32));
+            return Ok(Some((header, upload)));
         }
         if header.blake3().len() != 32 {
             return Err(bad("header.blake3", "a message of several chunks needs its 32 bytes"));
@@ -164,7 +186,7 @@ impl<H: Header> Assembler<H> {
         self.go_on(id, chunk)
     }
 
-    fn go_on(&mut self, id: &str, chunk: BodyChunk) -> Result<Option<(H, Bytes)>, Problem> {
+    fn go_on(&mut self, id: &str, chunk: BodyChunk) -> Result<Option<(H, Upload)>, Problem> {
         let partial = self.partial.as_mut().filter(|partial| partial.header.id() == id);
         let partial = partial.ok_or_else(|| bad("header", "a chunk without its header"))?;
         check_frame(chunk.data.len(), CHUNK_BYTES_MAX)?;
@@ -185,7 +207,8 @@ impl<H: Header> Assembler<H> {
         let Partial { header, content, digest } = self.partial.take().expect("it was just there");
         let content = content.freeze();
         check_whole(&header, &content, || digest.finalize())?;
-        Ok(Some((header, content)))
+        let upload = Upload::checked(&header, content, None);
+        Ok(Some((header, upload)))
     }
 }
 

@@ -24,7 +24,7 @@ fn frame(id: &str, header: Option<DeliverHeader>, chunk: BodyChunk) -> Frame<Del
 
 fn whole(step: Step<DeliverHeader>) -> Bytes {
     match step {
-        Step::Complete(_, content) => content,
+        Step::Complete(_, upload) => upload.content,
         other => panic!("not complete: {other:?}"),
     }
 }

@@ -58,6 +58,7 @@ struct Line {
     mailbox_id: String,
     database: u64,
     log_index: u64,
+    log_part: u32,
 }
 
 /// Shows the events, oldest first.
@@ -152,6 +153,7 @@ fn line(database: DatabaseId, event: &TraceEvent) -> Line {
         mailbox_id: event.mailbox_id.clone(),
         database: database.0,
         log_index: event.log_index,
+        log_part: event.log_part,
     }
 }
 

@@ -10,7 +10,7 @@
 //! failover is told how far the other had come.
 
 use super::message::check_same_body;
-use crate::command::{Content, Operation, StageChunk};
+use crate::command::{Operation, StageChunk};
 use crate::keys::{self, BodyDigest, Due};
 use crate::limits;
 use crate::records::{BodyRecord, Marker, body_chunks, chunk_bytes};
@@ -104,7 +104,7 @@ pub(super) fn demand_staged<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     operation: &Operation,
 ) -> Result<(), Stop<V::Error>> {
-    for content in contents(operation).filter(|content| content.staged) {
+    for content in operation.contents().filter(|content| content.staged) {
         let digest = super::message::check_content(content)?;
         let body = transaction.get::<BodyRecord>(&keys::body_record(&digest))?;
         if !body.as_ref().is_some_and(BodyRecord::is_whole) {
@@ -117,15 +117,4 @@ pub(super) fn demand_staged<V: MailboxView>(
         }
     }
     Ok(())
-}
-
-fn contents(operation: &Operation) -> impl Iterator<Item = &Content> {
-    let (one, many) = match operation {
-        Operation::Deliver(deliver) => (Some(&deliver.content), &[][..]),
-        Operation::Append(append) => (Some(&append.content), &[][..]),
-        Operation::AppendMany(append) => (None, &append.messages[..]),
-        Operation::MergeEmail(old) => (old.content.as_ref(), &[][..]),
-        _ => (None, &[][..]),
-    };
-    one.into_iter().chain(many.iter().map(|item| &item.content))
 }

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use dag_types::MailboxId;
 
+use crate::command::FEWER_ROWS;
 use crate::keys::{self, IdHash};
 use crate::records::{Marker, ThreadKey};
 use crate::response::{Reason, Rejection};
@@ -55,7 +56,10 @@ pub(super) fn join<V: MailboxView>(
             }
         }
     }
-    transaction.insert(keys::thread(mailbox_id, thread, email_id), &Marker {});
+    // A thread's number says which email began it.
+    if thread != email_id || transaction.version < FEWER_ROWS {
+        transaction.insert(keys::thread(mailbox_id, thread, email_id), &Marker {});
+    }
     Ok(thread)
 }
 
@@ -79,8 +83,9 @@ pub(super) fn leave<V: MailboxView>(
             _ => transaction.update(&key, &known),
         }
     }
-    if !thread_keys.is_empty() {
-        transaction.remove_known(keys::thread(mailbox_id, thread, email_id), &Marker {});
+    let member = keys::thread(mailbox_id, thread, email_id);
+    if !thread_keys.is_empty() && transaction.get::<Marker>(&member)?.is_some() {
+        transaction.remove(&member);
     }
     Ok(())
 }

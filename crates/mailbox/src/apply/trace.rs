@@ -24,7 +24,7 @@ const HOUR_MS: u64 = 60 * 60 * 1_000;
 /// Notes what a command did, if it did something.
 pub(super) fn note<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
-    log_index: u64,
+    (log_index, log_part): (u64, u32),
     operation: &Operation,
     response: &Response,
 ) -> Result<(), Stop<V::Error>> {
@@ -38,7 +38,7 @@ pub(super) fn note<V: MailboxView>(
     if transaction.get::<Marker>(&due)?.is_none() {
         transaction.insert(due, &Marker {});
     }
-    transaction.insert(keys::trace(now_ms, log_index), &record);
+    transaction.insert(keys::trace(now_ms, log_index, log_part), &record);
     Ok(())
 }
 
@@ -48,8 +48,8 @@ pub(super) fn sweep<V: MailboxView>(
     hour: u64,
     budget: usize,
 ) -> Result<(usize, bool), Stop<V::Error>> {
-    let from = keys::trace(hour * HOUR_MS, 0);
-    let to = keys::trace((hour + 1) * HOUR_MS, 0);
+    let from = keys::trace(hour * HOUR_MS, 0, 0);
+    let to = keys::trace((hour + 1) * HOUR_MS, 0, 0);
     let rows = transaction.scan::<TraceRecord>(&from, &to, budget + 1)?;
     let finished = rows.len() <= budget;
     let mut removed = 0;

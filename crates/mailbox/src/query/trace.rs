@@ -22,6 +22,8 @@ pub struct TracePosition {
     pub stamp_ms: u64,
     /// Its place in the log.
     pub log_index: u64,
+    /// Which command of that entry it is.
+    pub log_part: u32,
 }
 
 /// What is looked for; all that is not empty must be equal, letters of ASCII in any case.
@@ -50,6 +52,8 @@ pub struct Traced {
     pub at: Millis,
     /// Its place in the log.
     pub log_index: u64,
+    /// Which command of that entry it is.
+    pub log_part: u32,
     /// What, with those places alone that match.
     pub record: TraceRecord,
 }
@@ -83,24 +87,24 @@ pub fn search_trace<V: MailboxView>(
     limit: usize,
 ) -> Result<(Vec<Traced>, Option<TracePosition>), V::Error> {
     let mut from = match after {
-        Some(at) => keys::after(&keys::trace(at.stamp_ms, at.log_index)),
-        None => keys::trace(filter.since_ms, 0),
+        Some(at) => keys::after(&keys::trace(at.stamp_ms, at.log_index, at.log_part)),
+        None => keys::trace(filter.since_ms, 0, 0),
     };
     let end = if filter.before_ms == 0 { u64::MAX } else { filter.before_ms };
-    let to = keys::trace(end, 0);
+    let to = keys::trace(end, 0, 0);
     let (mut found, mut looked_at) = (Vec::new(), 0);
     while from < to {
         let rows = view.scan(&from, &to, ROWS_PER_SCAN)?;
         let full = rows.len() == ROWS_PER_SCAN;
         for (key, value) in rows {
-            let (stamp_ms, log_index) = keys::parse_trace(&key)
+            let (stamp_ms, log_index, log_part) = keys::parse_trace(&key)
                 .ok_or_else(|| Fault::damaged(&key, "its key is not one of the trace"))?;
             looked_at += 1;
             if let Some(record) = filter.matching(decode(&key, &value)?) {
-                found.push(Traced { at: Millis(stamp_ms), log_index, record });
+                found.push(Traced { at: Millis(stamp_ms), log_index, log_part, record });
             }
             if found.len() >= limit || looked_at >= ROWS_PER_PAGE {
-                return Ok((found, Some(TracePosition { stamp_ms, log_index })));
+                return Ok((found, Some(TracePosition { stamp_ms, log_index, log_part })));
             }
             from = keys::after(&key);
         }

@@ -170,8 +170,8 @@ fn an_email_that_another_record_promises_and_is_missing_is_a_fault() {
 
 #[test]
 fn outcomes_differ_from_one_another_in_their_encoding() {
-    let swept = Response::new(1, Outcome::Swept(Default::default()));
-    let delivered = Response::new(1, Outcome::Delivered(Default::default()));
+    let swept = Response::at((1, 0), Outcome::Swept(Default::default()));
+    let delivered = Response::at((1, 0), Outcome::Delivered(Default::default()));
     assert_ne!(swept.encode_to_bytes(), delivered.encode_to_bytes());
     assert_eq!(Response::decode_from(swept.encode_to_bytes()), Ok(swept));
 }

@@ -143,7 +143,7 @@ fn run_line(world: &mut World, text: &str) -> String {
                 Some(request) => world.run_as(request, operation),
                 None => {
                     let outcome = world.run(operation);
-                    Response::new(0, outcome)
+                    Response::at((0, 0), outcome)
                 }
             };
             show(&response)

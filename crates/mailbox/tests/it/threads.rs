@@ -1,6 +1,7 @@
 //! Threads and search: RFC 8474 5.2 and 6, RFC 9051 6.4.4, RFC 8514 4.3.
 
-use mailbox::command::{Append, SettingsChange};
+use dag_types::Millis;
+use mailbox::command::{Append, Command, FEWER_ROWS, SettingsChange};
 use mailbox::keys::table;
 use mailbox::query::{self, Search};
 use mailbox::response::{Outcome, Reason};
@@ -113,4 +114,21 @@ fn a_set_of_many_messages_is_cut_into_batches_that_commands_take() {
         }
     }
     assert_eq!((sizes, world.uids(ANNA, INBOX)), (vec![1_000, 1_000, 495], vec![]));
+}
+
+#[test]
+fn the_first_delivery_of_a_thread_has_no_row_of_its_own_once_all_copies_know_that() {
+    for (known, rows) in [(FEWER_ROWS - 1, 2), (FEWER_ROWS, 1)] {
+        let mut world = anna_and_ben();
+        for name in ["question", "answer"] {
+            let mut delivery = deliver(name, &[ANNA], name);
+            delivery.content.parsed.thread_keys = vec![1; 16].into();
+            world.apply(&Command::new("", Millis(1), delivery.into()).by_rules_of(|| known));
+        }
+        assert_eq!(world.rows(table::THREAD), rows);
+        assert_eq!(found(&world, &Search { thread_id: Some(1), ..Search::default() }), [1, 2]);
+        world.run(expunge(ANNA, &[(1, 2)]));
+        assert_eq!((world.rows(table::THREAD_KEY), world.rows(table::THREAD)), (0, 0));
+        assert_eq!(query::database_digest(&world.view), query::recompute_digest(&world.view));
+    }
 }

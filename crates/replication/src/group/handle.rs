@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dag_types::{CampaignOrder, Candidacy, LogId, ReplicaId};
 use futures::future::BoxFuture;
 use openraft::AsyncRuntime;
@@ -19,6 +18,7 @@ use super::{
     Committed, Confirmed, GroupSpec, GroupStatus, InitializeError, LeaderHint, MembersError,
     NotActive, ProposeError, RaftGroup, ReadError, Serving, StartError, TransferError,
 };
+use crate::command::Command;
 use crate::event::Role;
 use crate::machine::MachineFault;
 use crate::state_machine::DigestAt;
@@ -155,10 +155,10 @@ impl Group {
     /// `Ok` means: committed, applied, and this copy still serves under what it served before.
     pub async fn propose(
         &self,
-        command: Bytes,
+        command: impl Into<Command>,
         deadline: Instant,
     ) -> Result<Committed, ProposeError> {
-        self.0.propose(command, deadline).await
+        self.0.propose(command.into(), deadline).await
     }
 
     /// Lets all copies note the digest of their content at one entry.
@@ -273,7 +273,7 @@ trait Calls: Send + Sync {
     fn step_down(&self) -> Future<'_, (), StartError>;
     fn give_way(&self) -> Future<'_, (), StartError>;
     fn role(&self) -> (Role, u64);
-    fn propose(&self, command: Bytes, by: Instant) -> Future<'_, Committed, ProposeError>;
+    fn propose(&self, command: Command, by: Instant) -> Future<'_, Committed, ProposeError>;
     fn mark_digest(&self, mark: u64, by: Instant) -> Future<'_, DigestAt, ProposeError>;
     fn confirm_read(&self, by: Instant) -> Future<'_, Confirmed, ReadError>;
     fn still_read(&self, read: &Confirmed) -> Result<(), ReadError>;
@@ -366,7 +366,7 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
         Self::role(self)
     }
 
-    fn propose(&self, command: Bytes, by: Instant) -> Future<'_, Committed, ProposeError> {
+    fn propose(&self, command: Command, by: Instant) -> Future<'_, Committed, ProposeError> {
         Box::pin(Self::propose(self, command, by))
     }
 

@@ -276,7 +276,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let patience = Duration::from_millis(inner.options.timeouts.election_max);
         let proposed = tokio::select! {
             () = inner.stop.cancelled() => return,
-            proposed = self.write(&envelope, term, Instant::now() + patience) => proposed,
+            proposed = self.write(envelope.encode(), term, Instant::now() + patience) => proposed,
         };
         match proposed {
             Ok((at, Reply::Mounted(_))) => {
@@ -342,12 +342,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     fn purge_upto(&self) -> Option<u64> {
         let (purge, bounds) = (&self.inner.options.purge, self.inner.log.bounds());
         let (flushed, last) = (self.inner.copy.flushed()?.index, bounds.last?.index);
-        let keep = match self.inner.keeps_log.load(Ordering::SeqCst) {
-            true => purge.keep_entries.max(purge.lagging_entries),
-            false => purge.keep_entries,
-        };
-        let upto = flushed.min(last.checked_sub(keep)?);
-        let worth = bounds.purged.map_or(0, |purged| purged.index + 1) + purge.batch_entries;
+        let range = self.inner.log.purge_range(purge.batch_entries, purge.keep_entries)?;
+        let (worth, mut upto) = (*range.start(), flushed.min(*range.end()));
+        if self.inner.keeps_log.load(Ordering::SeqCst) {
+            upto = upto.min(last.checked_sub(purge.lagging_entries)?);
+        }
         // A copy that nobody writes to ends here: its followers need not be looked at.
         if upto < worth {
             return None;

@@ -1,13 +1,12 @@
 //! A second set of a snapshot's files, for a copy that begins with them.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use dag_types::Millis;
-use storage::disk::{Disk, OpenMode};
+use storage::disk::{copy_file, link_or_copy};
 use storage::state::{Position, StateEngine};
 
-use super::{NOT_THERE, PIECE, Pace, Shelf, SnapshotId};
+use super::{NOT_THERE, Pace, Shelf, SnapshotId};
 use crate::fault::{SeedFault, disk as disk_fault};
 use crate::target::immutable;
 
@@ -33,40 +32,10 @@ impl Shelf {
         let folder = self.files(id);
         for file in &manifest.files {
             let (from, to) = (folder.join(&file.name), into.join(&file.name));
-            let linked = immutable(&file.name) && link(&*self.disk, &from, &to).map_err(&io)?;
-            if !linked {
-                copy(&*self.disk, &from, &to).map_err(&io)?;
-            }
+            let bring = if immutable(&file.name) { link_or_copy } else { copy_file };
+            bring(&*self.disk, &from, &to).map_err(&io)?;
         }
         self.disk.sync_dir(into).map_err(&io)?;
         Ok(manifest.position)
     }
-}
-
-/// `false` where the file system has no second names.
-fn link(disk: &dyn Disk, from: &Path, to: &Path) -> std::io::Result<bool> {
-    use ErrorKind::{CrossesDevices, PermissionDenied, TooManyLinks, Unsupported};
-    match disk.link(from, to) {
-        Err(fault)
-            if [CrossesDevices, PermissionDenied, TooManyLinks, Unsupported]
-                .contains(&fault.kind()) =>
-        {
-            Ok(false)
-        }
-        linked => linked.map(|()| true),
-    }
-}
-
-fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> std::io::Result<()> {
-    let source = disk.open(from, OpenMode::Read)?;
-    let target = disk.open(to, OpenMode::Create)?;
-    let (mut at, end) = (0, source.len()?);
-    let mut buffer = vec![0; PIECE];
-    while at < end {
-        let piece = &mut buffer[..(end - at).min(PIECE as u64) as usize];
-        source.read_at(piece, at)?;
-        target.write_at(piece, at)?;
-        at += piece.len() as u64;
-    }
-    target.sync()
 }

@@ -51,10 +51,9 @@ impl FileState {
     }
 }
 
-/// Files that the engine never changes once they are there; only those may share their bytes.
 /// Whether files of this name are written once, so that two states may share them.
 pub(crate) fn immutable(name: &str) -> bool {
-    [".sst", ".blob", ".full", ".part"].iter().any(|kind| name.ends_with(kind))
+    [".sst", ".blob", ".body", ".full", ".part"].iter().any(|kind| name.ends_with(kind))
 }
 
 impl Target {

@@ -1,4 +1,4 @@
-//! Small files that are read and replaced whole, and names that last.
+//! Files that are read, replaced and copied whole, and names that last.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -30,6 +30,38 @@ pub fn replace_whole(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<(
     drop(file);
     disk.rename(&beside, path)?;
     disk.sync_dir(folder)
+}
+
+/// Gives a file that never changes a second name, or copies it where the file system has none.
+pub fn link_or_copy(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    use ErrorKind::{CrossesDevices, PermissionDenied, TooManyLinks, Unsupported};
+    match disk.link(from, to) {
+        Err(fault)
+            if matches!(
+                fault.kind(),
+                CrossesDevices | PermissionDenied | TooManyLinks | Unsupported
+            ) =>
+        {
+            copy_file(disk, from, to)
+        }
+        linked => linked,
+    }
+}
+
+/// Copies a file; the copy is durable, but for its name.
+pub fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    const PIECE_BYTES: u64 = 1 << 20;
+    let source = disk.open(from, OpenMode::Read)?;
+    let target = disk.open(to, OpenMode::Create)?;
+    let (mut at, end) = (0, source.len()?);
+    let mut buffer = vec![0; end.min(PIECE_BYTES) as usize];
+    while at < end {
+        let piece = &mut buffer[..(end - at).min(PIECE_BYTES) as usize];
+        source.read_at(piece, at)?;
+        target.write_at(piece, at)?;
+        at += piece.len() as u64;
+    }
+    target.sync()
 }
 
 /// Makes the names in a folder durable, its own, and those of the folders above: any of them may be new.

@@ -1,13 +1,11 @@
 //! Gathers the records of one write into one aligned buffer.
 
-use dag_format::chain;
 use dag_format::log::{
     BATCH_START_BYTES, BatchStart, ENTRY_OVERHEAD_BYTES, EntryRecord, LogRecord,
 };
 use dag_format::record::Place;
 
 use super::job::{Job, Stamped, Work};
-use super::types::Position;
 use crate::disk::AlignedBuffer;
 
 /// Room that a batch needs beside its jobs: its start, a segment's start, a commit position.
@@ -16,9 +14,7 @@ pub(super) const FRAME_BYTES: usize = 1024;
 /// Bytes that a job's records take at most.
 pub(super) fn job_bytes(work: &Work) -> usize {
     match work {
-        Work::Append(entries) => {
-            entries.iter().map(|stamped| entry_bytes(stamped.entry.payload.len())).sum()
-        }
+        Work::Append(entries) => entries.iter().map(Stamped::record_bytes).sum(),
         Work::Truncate(_) | Work::Vote(_) | Work::Purge { .. } => 64,
         Work::Sync => 0,
     }
@@ -62,6 +58,14 @@ impl<'a> Batch<'a> {
             chain: stamped.chain,
             payload: &stamped.entry.payload,
         };
+        if !stamped.bodies.is_empty() {
+            let payload = &super::bodies::without(entry.payload, &stamped.bodies);
+            self.push(&LogRecord::SplitEntry(
+                EntryRecord { payload, ..entry },
+                stamped.bodies.clone(),
+            ));
+            return here.position;
+        }
         let (head, payload) = entry.encode_head(here);
         self.buffer.push(&head);
         self.buffer.push(payload);
@@ -103,10 +107,4 @@ impl<'a> Batch<'a> {
     fn here(&self) -> Place {
         Place { position: self.place.position + self.buffer.len() as u64, ..self.place }
     }
-}
-
-/// The chain after an entry.
-pub(super) fn chain_after(before: Option<Position>, entry: &super::types::LogEntry) -> Position {
-    let before = before.map_or(dag_types::Chain::START, |(_, chain)| chain);
-    (entry.id, chain::next(before, entry.id, entry.kind, &entry.payload))
 }

@@ -19,6 +19,8 @@ pub(super) struct Slot {
     pub(super) offset: u32,
     /// Bytes of its payload.
     pub(super) bytes: u32,
+    /// Bytes of its record, once it is written.
+    pub(super) record_bytes: u32,
 }
 
 /// The entries behind the purge point, without a gap.
@@ -26,13 +28,16 @@ pub(super) struct Slot {
 pub(super) struct Index {
     first: u64,
     slots: VecDeque<Slot>,
+    /// The commands before each slot, counted from anywhere, and those of all.
+    commands_before: VecDeque<u64>,
+    commands: u64,
     payload_bytes: u64,
 }
 
 impl Index {
     /// No entries; the next one is `first`.
     pub(super) fn starting_at(first: u64) -> Self {
-        Self { first, slots: VecDeque::new(), payload_bytes: 0 }
+        Self { first, ..Self::default() }
     }
 
     pub(super) fn first(&self) -> u64 {
@@ -60,6 +65,21 @@ impl Index {
         self.get(index).map(|slot| (LogId { term: slot.term, index }, slot.chain))
     }
 
+    /// The last entry that has so many commands behind it.
+    pub(super) fn followed_by(&self, commands: u64) -> Option<u64> {
+        let through = self.commands.checked_sub(commands)?;
+        let starts = self.commands_before.partition_point(|before| *before <= through) as u64;
+        (self.first + starts + u64::from(commands == 0))
+            .checked_sub(2)
+            .filter(|index| *index >= self.first)
+    }
+
+    /// The first entry that has so many commands before it, or the end.
+    pub(super) fn preceded_by(&self, commands: u64) -> u64 {
+        let wanted = self.commands_before.front().map_or(0, |first| first.saturating_add(commands));
+        self.first + self.commands_before.partition_point(|before| *before < wanted) as u64
+    }
+
     /// Where each term begins, of those whose entries are here.
     pub(super) fn terms(&self) -> Vec<LogId> {
         let mut terms: Vec<LogId> = Vec::new();
@@ -71,7 +91,9 @@ impl Index {
         terms
     }
 
-    pub(super) fn push(&mut self, slot: Slot) {
+    pub(super) fn push(&mut self, slot: Slot, commands: u32) {
+        self.commands_before.push_back(self.commands);
+        self.commands += u64::from(commands);
         self.payload_bytes += u64::from(slot.bytes);
         self.slots.push_back(slot);
     }
@@ -80,6 +102,7 @@ impl Index {
     pub(super) fn truncate(&mut self, end: u64) {
         while self.end() > end {
             let Some(slot) = self.slots.pop_back() else { break };
+            self.commands = self.commands_before.pop_back().expect("one for each slot");
             self.payload_bytes -= u64::from(slot.bytes);
         }
         if self.slots.is_empty() {
@@ -91,6 +114,7 @@ impl Index {
     pub(super) fn drop_before(&mut self, first: u64) {
         while self.first < first {
             let Some(slot) = self.slots.pop_front() else { break };
+            self.commands_before.pop_front();
             self.payload_bytes -= u64::from(slot.bytes);
             self.first += 1;
         }
@@ -102,5 +126,33 @@ impl Index {
     /// The segment of the oldest entry that is written.
     pub(super) fn oldest_segment(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.segment).filter(|segment| *segment != 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_counts_for_each_of_its_commands() {
+        let slot = Slot {
+            term: 1,
+            chain: Chain::START,
+            segment: 0,
+            session: 0,
+            offset: 0,
+            bytes: 0,
+            record_bytes: 0,
+        };
+        let mut index = Index::starting_at(9);
+        [7, 1, 1, 30, 1, 5].into_iter().for_each(|commands| index.push(slot, commands));
+        index.drop_before(10);
+        index.truncate(14);
+        let followed = [0, 1, 2, 31, 32, 33, 99].map(|commands| index.followed_by(commands));
+        assert_eq!(followed, [Some(13), Some(12), Some(11), Some(11), Some(10), None, None]);
+        assert_eq!(
+            [0, 1, 2, 3, 32, 33].map(|commands| index.preceded_by(commands)),
+            [10, 11, 12, 13, 13, 14]
+        );
     }
 }

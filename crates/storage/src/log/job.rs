@@ -1,5 +1,6 @@
 //! What was asked of a log and is not durable yet.
 
+use dag_format::log::{SplitBody, entry_record_bytes};
 use dag_types::Chain;
 
 use super::types::{Done, LogEntry, Position, VoteRecord};
@@ -9,6 +10,8 @@ use super::types::{Done, LogEntry, Position, VoteRecord};
 pub(super) struct Stamped {
     pub(super) entry: LogEntry,
     pub(super) chain: Chain,
+    /// What of its payload went to a body file.
+    pub(super) bodies: Vec<SplitBody>,
 }
 
 /// What a job writes.
@@ -32,6 +35,10 @@ pub(super) struct Job {
 }
 
 impl Stamped {
+    pub(super) fn record_bytes(&self) -> usize {
+        entry_record_bytes(self.entry.payload.len(), &self.bodies)
+    }
+
     pub(super) fn position(&self) -> Position {
         (self.entry.id, self.chain)
     }

@@ -1,9 +1,12 @@
 //! A log as its users see it: what was asked of it holds at once, durable or not.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use dag_types::LogId;
+use dag_format::{chain, envelope};
+use dag_types::{Chain, LogId};
 
+use super::bodies::BodyConsumer;
 use super::index::{Index, Slot};
 use super::job::{Job, Stamped, Work};
 use super::segment::Segment;
@@ -27,6 +30,7 @@ pub(super) struct Memory {
     /// The segments that entries are read from.
     pub(super) segments: BTreeMap<u64, Segment>,
     pub(super) fault: Option<LogFault>,
+    pub(super) consumer: Option<Arc<dyn BodyConsumer>>,
 }
 
 impl Memory {
@@ -47,24 +51,27 @@ impl Memory {
     }
 
     /// Takes an entry over: it can be read from here on.
-    pub(super) fn append(&mut self, entry: LogEntry) -> Stamped {
+    pub(super) fn append(&mut self, entry: LogEntry, hash: &[u8; 32]) -> Stamped {
         assert_eq!(entry.id.index, self.next_index(), "entries follow one another");
         assert!(
             self.last.is_none_or(|(last, _)| last.term <= entry.id.term),
             "the term of an entry is not below that of the entry before"
         );
-        let position = super::batch::chain_after(self.last, &entry);
-        self.index.push(Slot {
+        let before = self.last.map_or(Chain::START, |(_, chain)| chain);
+        let position = (entry.id, chain::next_of_hash(before, entry.id, entry.kind, hash));
+        let slot = Slot {
             term: entry.id.term,
             chain: position.1,
             segment: 0,
             session: 0,
             offset: 0,
+            record_bytes: 0,
             bytes: u32::try_from(entry.payload.len()).expect("an entry under 4 GiB"),
-        });
+        };
+        self.index.push(slot, envelope::weight(&entry.payload));
         self.waiting.insert(entry.id.index, entry.clone());
         self.last = Some(position);
-        Stamped { entry, chain: position.1 }
+        Stamped { entry, chain: position.1, bodies: Vec::new() }
     }
 
     /// Cuts everything behind `index`, which is not before the purge point.
@@ -116,6 +123,7 @@ impl Memory {
         }
         (slot.segment, slot.session) = (segment, session);
         slot.offset = u32::try_from(offset).expect("a segment under 4 GiB");
+        slot.record_bytes = stamped.record_bytes() as u32;
         self.waiting.remove(&stamped.entry.id.index)
     }
 

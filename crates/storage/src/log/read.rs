@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dag_format::FormatError;
-use dag_format::log::LogRecord;
+use dag_format::log::{EntryRecord, LogRecord, SplitBody};
 use dag_format::record::{self, Place};
 use dag_types::LogId;
 
-use super::batch::entry_bytes;
+use super::bodies;
+use super::index::Slot;
+use super::segment::Segment;
 use super::types::{LogEntry, LogFault};
+use crate::body_file::{BodyFault, BodyFolder};
 use crate::disk::{AlignedBuffer, BLOCK, DiskFile};
 
 /// How much is read at once when entries stand side by side.
@@ -24,39 +26,53 @@ pub(super) enum Source {
 /// An entry in a segment.
 #[derive(Clone)]
 pub(super) struct Stored {
-    pub(super) id: LogId,
-    pub(super) segment: u64,
-    pub(super) session: u64,
-    pub(super) file: Arc<dyn DiskFile>,
-    pub(super) offset: u64,
-    pub(super) bytes: u32,
+    id: LogId,
+    segment: u64,
+    session: u64,
+    file: Arc<dyn DiskFile>,
+    offset: u64,
+    record_bytes: u32,
 }
 
 impl Stored {
+    pub(super) fn new(index: u64, slot: &Slot, segment: &Segment) -> Self {
+        Self {
+            id: LogId { term: slot.term, index },
+            segment: slot.segment,
+            session: slot.session,
+            file: segment.file.clone(),
+            offset: u64::from(slot.offset),
+            record_bytes: slot.record_bytes,
+        }
+    }
+
     fn end(&self) -> u64 {
-        self.offset + entry_bytes(self.bytes as usize) as u64
+        self.offset + u64::from(self.record_bytes)
     }
 }
 
 /// Turns sources into entries; those that stand side by side are read in one piece.
-pub(super) fn read_all(sources: Vec<Source>) -> Result<Vec<LogEntry>, LogFault> {
+pub(super) fn read_all(
+    folder: BodyFolder<'_>,
+    sources: Vec<Source>,
+) -> Result<Vec<LogEntry>, LogFault> {
     let mut entries = Vec::with_capacity(sources.len());
     let mut run: Vec<Stored> = Vec::new();
     for source in sources {
         match source {
             Source::Memory(entry) => {
-                read_run(&mut run, &mut entries)?;
+                read_run(folder, &mut run, &mut entries)?;
                 entries.push(entry);
             }
             Source::Disk(stored) => {
                 if !run.first().is_none_or(|first| joins(first, &stored)) {
-                    read_run(&mut run, &mut entries)?;
+                    read_run(folder, &mut run, &mut entries)?;
                 }
                 run.push(stored);
             }
         }
     }
-    read_run(&mut run, &mut entries)?;
+    read_run(folder, &mut run, &mut entries)?;
     Ok(entries)
 }
 
@@ -67,7 +83,11 @@ fn joins(first: &Stored, next: &Stored) -> bool {
         && next.end() - first.offset <= READ_BYTES_MAX
 }
 
-fn read_run(run: &mut Vec<Stored>, entries: &mut Vec<LogEntry>) -> Result<(), LogFault> {
+fn read_run(
+    folder: BodyFolder<'_>,
+    run: &mut Vec<Stored>,
+    entries: &mut Vec<LogEntry>,
+) -> Result<(), LogFault> {
     let (Some(first), Some(last)) = (run.first(), run.last()) else { return Ok(()) };
     let from = first.offset - first.offset % BLOCK as u64;
     let bytes = (last.end() - from).next_multiple_of(BLOCK as u64) as usize;
@@ -76,23 +96,33 @@ fn read_run(run: &mut Vec<Stored>, entries: &mut Vec<LogEntry>) -> Result<(), Lo
         .file
         .read_at(buffer.blocks_mut(bytes), from)
         .map_err(|fault| LogFault::from_io("read the log", &fault))?;
-    for stored in run.drain(..) {
-        entries.push(decode(&stored, &buffer.filled()[(stored.offset - from) as usize..])?);
+    let record =
+        |stored: Stored| decode(&stored, &buffer.filled()[(stored.offset - from) as usize..]);
+    let records: Vec<_> = run.drain(..).map(record).collect::<Result<_, _>>()?;
+    let split = records.iter().flat_map(|(_, split)| split);
+    let pointers: Vec<_> = split.map(|body| body.pointer).collect();
+    let read = folder.read_all(&pointers).map_err(|fault| match fault {
+        BodyFault::Disk(fault) => LogFault::from_io("read a body file", &fault),
+        BodyFault::Damaged { .. } => LogFault::BodyDamaged { detail: fault.to_string() },
+    })?;
+    let mut read = read.into_iter();
+    for (EntryRecord { id, kind, payload, .. }, split) in records {
+        entries.push(LogEntry { id, kind, payload: bodies::join(payload, &split, &mut read) });
     }
     Ok(())
 }
 
 /// The index says where the entry stands, and the entry must say who it is.
-fn decode(stored: &Stored, bytes: &[u8]) -> Result<LogEntry, LogFault> {
+fn decode<'a>(
+    stored: &Stored,
+    bytes: &'a [u8],
+) -> Result<(EntryRecord<'a>, Vec<SplitBody>), LogFault> {
     let corrupt = |fault| LogFault::Corrupt { index: stored.id.index, fault };
     let place = Place { segment: stored.segment, position: stored.offset, session: stored.session };
     let record = record::read(bytes, place).map_err(corrupt)?;
     match LogRecord::decode(record).map_err(corrupt)? {
-        LogRecord::Entry(entry) if entry.id == stored.id => Ok(LogEntry {
-            id: entry.id,
-            kind: entry.kind,
-            payload: Bytes::copy_from_slice(entry.payload),
-        }),
+        LogRecord::Entry(entry) if entry.id == stored.id => Ok((entry, Vec::new())),
+        LogRecord::SplitEntry(entry, bodies) if entry.id == stored.id => Ok((entry, bodies)),
         _ => Err(corrupt(FormatError::Malformed {
             what: "an entry's record",
             why: "another record stands in its place",

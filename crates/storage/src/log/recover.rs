@@ -15,15 +15,19 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use dag_format::log::{BatchStart, EntryRecord, LogRecord, SegmentStart};
+use dag_format::log::{
+    BatchStart, EntryRecord, LogRecord, SegmentStart, SplitBody, body_bytes, entry_record_bytes,
+};
 use dag_format::record::{self, Place};
-use dag_format::{FormatError, chain};
+use dag_format::{FormatError, chain, envelope};
 use dag_types::{Chain, Mutant};
 
 use super::index::{Index, Slot};
+use super::read::{self, Source, Stored};
 use super::segment::{self, Segment};
 use super::types::{LogOpenFault, Position};
 use super::writer::Summary;
+use crate::body_file::BodyFolder;
 use crate::disk::{AlignedBuffer, BLOCK, Disk, OpenMode};
 
 /// A log that was read.
@@ -37,6 +41,8 @@ pub(super) struct Recovered {
     pub(super) batch: u64,
     /// The segment behind it that lies ready.
     pub(super) next: Option<Segment>,
+    /// The last entry that needs each body file.
+    pub(super) body_files: BTreeMap<u64, u64>,
 }
 
 /// Whether a chain is what it should be.
@@ -64,6 +70,10 @@ pub(super) fn recover(
         segments.insert(number, Segment { file, bytes });
     }
     replay.check_tail(folder)?;
+    let bodies = BodyFolder { disk, path: folder };
+    replay.check_split_entries(bodies, &segments)?;
+    let body_files = body_files(bodies, &replay.body_files)
+        .map_err(|fault| LogOpenFault::from_io("sync a body file", &fault))?;
     let next = tidy_behind_tail(disk, folder, replay.number, &mut segments)
         .map_err(|fault| LogOpenFault::from_io("remove a segment", &fault))?;
     Ok(Recovered {
@@ -74,7 +84,22 @@ pub(super) fn recover(
         position: replay.position,
         batch: replay.batch,
         next,
+        body_files,
     })
+}
+
+/// The body files that are there; one that no record names goes with the next purge.
+fn body_files(
+    folder: BodyFolder<'_>,
+    named: &BTreeMap<u64, u64>,
+) -> io::Result<BTreeMap<u64, u64>> {
+    let numbers = folder.list()?;
+    // An interrupted append may lie in a cache, and a checkpoint's files must not change with a power cut.
+    if let Some(last) = numbers.last() {
+        folder.disk.open(&folder.path_of(*last), OpenMode::Read)?.sync()?;
+    }
+    let needed = |number| (number, named.get(&number).copied().unwrap_or(0));
+    Ok(numbers.into_iter().map(needed).collect())
 }
 
 /// The numbers of all segments, which follow one another.
@@ -142,10 +167,13 @@ struct Replay {
     claimed: u64,
     /// How many more beginnings that do not hold are compared with every place of their segment.
     strays_left: usize,
+    body_files: BTreeMap<u64, u64>,
 }
 
 /// An interrupted write leaves a few beginnings that do not hold, and more say nothing new.
 const STRAYS: usize = 64;
+/// Bytes of split entries that are checked at a time.
+const CHECKED_BYTES: usize = 4 << 20;
 
 impl Replay {
     fn new(session: u64) -> Self {
@@ -161,6 +189,7 @@ impl Replay {
             ended: false,
             claimed: 0,
             strays_left: STRAYS,
+            body_files: BTreeMap::new(),
         }
     }
 
@@ -224,7 +253,10 @@ impl Replay {
         for position in positions.iter().copied() {
             match record_at(number, position, start.session, blocks)? {
                 Some(LogRecord::SegmentStart(begin)) => self.segment_start(first, begin)?,
-                Some(LogRecord::Entry(entry)) => self.entry(number, position, entry)?,
+                Some(LogRecord::Entry(entry)) => self.entry(number, position, entry, &[])?,
+                Some(LogRecord::SplitEntry(entry, bodies)) => {
+                    self.entry(number, position, entry, &bodies)?
+                }
                 Some(other) => self.small(other)?,
                 None => unreachable!("the batch was found to be whole"),
             }
@@ -255,6 +287,7 @@ impl Replay {
         segment: u64,
         position: u64,
         entry: EntryRecord<'_>,
+        bodies: &[SplitBody],
     ) -> Result<(), LogOpenFault> {
         let index = self.index.end();
         let before = self.summary.last;
@@ -262,18 +295,25 @@ impl Replay {
             && index == entry.id.index
             && before.is_none_or(|(id, _)| id.term <= entry.id.term);
         let before = before.map_or(Chain::START, |(_, chain)| chain);
-        let expected = chain::next(before, entry.id, entry.kind, entry.payload);
-        if !follows || !chain_holds(entry.chain, expected) {
+        let expected = || chain::next(before, entry.id, entry.kind, entry.payload);
+        if !follows || (bodies.is_empty() && !chain_holds(entry.chain, expected())) {
             return Err(LogOpenFault::BrokenChain { index });
         }
-        self.index.push(Slot {
+        for body in bodies {
+            let needed = self.body_files.entry(body.pointer.file).or_default();
+            *needed = index.max(*needed);
+        }
+        let bytes = entry.payload.len() + body_bytes(bodies);
+        let slot = Slot {
             term: entry.id.term,
             chain: entry.chain,
             segment,
             session: self.last_session,
             offset: u32::try_from(position).expect("a segment under 4 GiB"),
-            bytes: u32::try_from(entry.payload.len()).expect("a record under 4 GiB"),
-        });
+            bytes: u32::try_from(bytes).expect("an entry under 4 GiB"),
+            record_bytes: entry_record_bytes(bytes, bodies) as u32,
+        };
+        self.index.push(slot, envelope::weight(entry.payload));
         self.summary.last = Some((entry.id, entry.chain));
         Ok(())
     }
@@ -287,6 +327,7 @@ impl Replay {
             LogRecord::Seal { .. }
             | LogRecord::BatchStart(_)
             | LogRecord::SegmentStart(_)
+            | LogRecord::SplitEntry(..)
             | LogRecord::Entry(_) => {
                 return Err(LogOpenFault::BrokenChain { index: self.index.end() });
             }
@@ -370,6 +411,49 @@ impl Replay {
             }
             _ => Ok(0),
         }
+    }
+
+    /// Checks bodies and chain of the split entries. It comes last: purged ones have no bodies any more.
+    fn check_split_entries(
+        &self,
+        folder: BodyFolder<'_>,
+        segments: &BTreeMap<u64, Segment>,
+    ) -> Result<(), LogOpenFault> {
+        let (mut sources, mut bytes) = (Vec::new(), 0);
+        for index in self.index.first()..self.index.end() {
+            let slot = self.index.get(index).expect("the index has no gap");
+            if slot.record_bytes as usize != entry_record_bytes(slot.bytes as usize, &[]) {
+                sources.push(Source::Disk(Stored::new(index, slot, &segments[&slot.segment])));
+                bytes += slot.bytes as usize;
+            }
+            if bytes >= CHECKED_BYTES {
+                self.check_chain(folder, std::mem::take(&mut sources))?;
+                bytes = 0;
+            }
+        }
+        self.check_chain(folder, sources)
+    }
+
+    fn check_chain(
+        &self,
+        folder: BodyFolder<'_>,
+        sources: Vec<Source>,
+    ) -> Result<(), LogOpenFault> {
+        let read = read::read_all(folder, sources);
+        let chain_at = |index: Option<u64>| {
+            let position =
+                index.and_then(|index| self.index.position(index)).or(self.summary.purged);
+            position.map_or(Chain::START, |(_, chain)| chain)
+        };
+        for entry in read.map_err(|fault| super::open_fault("read the log", fault))? {
+            let index = entry.id.index;
+            let before = chain_at(index.checked_sub(1));
+            let expected = chain::next(before, entry.id, entry.kind, &entry.payload);
+            if !chain_holds(chain_at(Some(index)), expected) {
+                return Err(LogOpenFault::BrokenChain { index });
+            }
+        }
+        Ok(())
     }
 
     /// The durable tail may not lie behind the log's end.

@@ -47,7 +47,7 @@ impl Segment {
 pub struct SegmentSizes {
     /// The first segment of a log, and of one that rests; bytes, a multiple of 4 KiB.
     pub bytes_min: u64,
-    /// The largest step; bytes.
+    /// The largest step; bytes. Commits share the disk with the zeroes of a new segment.
     pub bytes_max: u64,
     /// Purged segments that a log keeps for later.
     pub recycled_max: usize,
@@ -55,7 +55,7 @@ pub struct SegmentSizes {
 
 impl Default for SegmentSizes {
     fn default() -> Self {
-        Self { bytes_min: 256 << 10, bytes_max: 64 << 20, recycled_max: 2 }
+        Self { bytes_min: 256 << 10, bytes_max: 8 << 20, recycled_max: 16 }
     }
 }
 
@@ -203,12 +203,12 @@ mod tests {
     fn sizes_grow_and_shrink_in_steps_with_the_rate() {
         let sizes = SegmentSizes::default();
         let mut bytes = sizes.bytes_min;
-        for expected in [1 << 20, 4 << 20, 16 << 20, 64 << 20, 64 << 20] {
+        for expected in [1 << 20, 4 << 20, 8 << 20, 8 << 20] {
             bytes = sizes.after(bytes, Millis(500));
             assert_eq!(bytes, expected);
         }
         assert_eq!(sizes.after(bytes, Millis(60_000)), bytes);
-        assert_eq!(sizes.after(bytes, Millis(400_000)), 16 << 20);
+        assert_eq!(sizes.after(bytes, Millis(400_000)), 2 << 20);
         assert_eq!(sizes.after(sizes.bytes_min, Millis(400_000)), sizes.bytes_min);
     }
 

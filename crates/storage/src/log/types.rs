@@ -68,6 +68,12 @@ pub enum LogFault {
         /// What is wrong.
         fault: FormatError,
     },
+    /// A body file does not hold what the log points to. The copy must be reseeded.
+    #[error("a body of the log is damaged: {detail}; reseed this copy")]
+    BodyDamaged {
+        /// The file, and what is wrong.
+        detail: String,
+    },
     /// The entry was purged, or cut, before it could be read. The log itself is well.
     #[error("entry {index} is not in the log any more")]
     Gone {
@@ -99,7 +105,11 @@ impl LogFault {
     pub fn is_harmless(&self) -> bool {
         match self {
             Self::Gone { .. } | Self::ChainUnknown { .. } => true,
-            Self::NoSpace { .. } | Self::Disk { .. } | Self::Corrupt { .. } | Self::Closed => false,
+            Self::NoSpace { .. }
+            | Self::Disk { .. }
+            | Self::Corrupt { .. }
+            | Self::BodyDamaged { .. }
+            | Self::Closed => false,
         }
     }
 }
@@ -180,6 +190,12 @@ pub enum LogOpenFault {
     BrokenChain {
         /// The entry.
         index: u64,
+    },
+    /// A body file does not hold what the log points to.
+    #[error("a body of the log is damaged: {detail}")]
+    BodyDamaged {
+        /// The file, and what is wrong.
+        detail: String,
     },
     /// Entries do not follow one another.
     #[error("the log has no entry {index}, but later ones")]

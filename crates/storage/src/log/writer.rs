@@ -5,6 +5,7 @@
 //! 2. A batch's number is that of the batch before plus one, through all segments.
 //! 3. A claim says only what a sync has said before.
 //! 4. A segment gets its seal only after the first batch of the next one is durable.
+//! 5. A record is written only after the bodies that it points to are durable.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,9 +17,11 @@ use dag_format::record::Place;
 use dag_types::{LogId, Millis};
 
 use super::batch::{Batch, FRAME_BYTES, job_bytes};
+use super::bodies::{BodyConsumer, LogBodies};
 use super::job::{Job, Work};
 use super::segment::{self, HASTY, SPARE, Segment, SegmentSizes};
 use super::types::{LogFault, Position, VoteRecord};
+use crate::body_file::BodyFolder;
 use crate::disk::{AlignedBuffer, BLOCK, Disk, DiskFile};
 
 /// What a segment's start says, kept up to date with what was written.
@@ -64,6 +67,7 @@ pub(super) struct Writer {
     /// A segment that waits for its seal until this batch is durable.
     pub(super) unsealed: Option<(u64, Segment, u64)>,
     pub(super) in_flight: VecDeque<Job>,
+    pub(super) bodies: LogBodies,
 }
 
 /// What a write did.
@@ -89,12 +93,16 @@ impl Writer {
         now: Millis,
         jobs: VecDeque<Job>,
         committed: Option<Option<LogId>>,
+        consumer: Option<&dyn BodyConsumer>,
         buffer: &mut AlignedBuffer,
     ) -> Result<Written, LogFault> {
-        let bytes = jobs.iter().map(|job| job_bytes(&job.work)).sum::<usize>();
         assert!(self.in_flight.is_empty(), "one batch of a log is under way at a time");
-        let only_waits = !jobs.is_empty() && bytes == 0;
         self.in_flight = jobs;
+        if let Some(consumer) = consumer {
+            self.write_bodies(consumer)?;
+        }
+        let bytes = self.in_flight.iter().map(|job| job_bytes(&job.work)).sum::<usize>();
+        let only_waits = !self.in_flight.is_empty() && bytes == 0;
         let mut written =
             Written { files: Vec::new(), begun: None, segment: self.number, offsets: Vec::new() };
         if only_waits {
@@ -107,6 +115,15 @@ impl Writer {
         }
         self.write_batch(room, committed, buffer, &mut written)?;
         Ok(written)
+    }
+
+    fn write_bodies(&mut self, consumer: &dyn BodyConsumer) -> Result<(), LogFault> {
+        let entries = self.in_flight.iter_mut().flat_map(|job| match &mut job.work {
+            Work::Append(entries) => entries.as_mut_slice(),
+            _ => &mut [],
+        });
+        let folder = BodyFolder { disk: &*self.disk, path: &self.folder };
+        self.bodies.split(folder, consumer, entries.collect()).map_err(fault("write a body file"))
     }
 
     fn write_batch(

@@ -126,7 +126,7 @@ impl MailboxServer {
     ) -> Result<DirectoryOutcome, Problem> {
         let command = Command { at_ms: clock::wall().0, order: Some(order) }.encode_to_vec();
         let _permit = self.node.admit(DIRECTORY, Kind::Write, command.len() as u64)?;
-        let answer = self.node.propose(DIRECTORY, request_id, command.into(), deadline).await?;
+        let answer = self.node.propose(DIRECTORY, request_id, command, deadline).await?;
         let response =
             DirectoryResponse::decode(answer.reply).map_err(|_| unexpected(DIRECTORY))?;
         match response.outcome {

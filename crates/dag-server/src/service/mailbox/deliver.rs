@@ -1,6 +1,5 @@
 //! Messages in: deliveries from outside, appends by the mailbox's user.
 
-use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason, limits};
 use dag_node::status;
@@ -19,7 +18,7 @@ use super::{
     Carried, MailboxServer, Place, check_is_mailbox_database, check_request_id, parse, unexpected,
 };
 use crate::clock;
-use crate::service::upload;
+use crate::service::upload::{self, Upload};
 
 impl MailboxServer {
     pub(super) async fn deliver_one(
@@ -30,7 +29,8 @@ impl MailboxServer {
         let header = request.header.ok_or_else(|| super::missing("header"))?;
         upload::check_single(&header, &request.content, self.message_limit())?;
         let bytes = request.content.len() as u64;
-        let delivered = self.deliver(header, request.content, bytes, deadline).await?;
+        let body = Upload::checked(&header, request.content, None);
+        let delivered = self.deliver(header, body, bytes, deadline).await?;
         Ok(api::DeliverMessageResponse { delivered: Some(delivered) })
     }
 
@@ -42,7 +42,8 @@ impl MailboxServer {
         let header = request.header.ok_or_else(|| super::missing("header"))?;
         upload::check_single(&header, &request.content, self.message_limit())?;
         let bytes = request.content.len() as u64;
-        let appended = self.append(header, request.content, bytes, deadline).await?;
+        let body = Upload::checked(&header, request.content, None);
+        let appended = self.append(header, body, bytes, deadline).await?;
         Ok(api::AppendMessageResponse { appended: Some(appended) })
     }
 
@@ -66,7 +67,7 @@ impl MailboxServer {
     pub(super) async fn deliver(
         &self,
         header: api::DeliverHeader,
-        body: Bytes,
+        body: Upload,
         admit: u64,
         deadline: Instant,
     ) -> Result<api::Delivered, Problem> {
@@ -109,7 +110,7 @@ impl MailboxServer {
     pub(super) async fn append(
         &self,
         header: api::AppendHeader,
-        body: Bytes,
+        body: Upload,
         admit: u64,
         deadline: Instant,
     ) -> Result<api::Appended, Problem> {
@@ -166,7 +167,7 @@ impl MailboxServer {
                 keywords: message.keywords,
                 internal_date_ms: millis(message.internal_date.as_ref())?,
                 uid: self.readable_uid(message.uid),
-                content: parse::content(message.content).await,
+                content: parse::content(message.content.into()).await,
             });
         }
         let append = AppendMany {

@@ -2,8 +2,8 @@
 //!
 //! The body is read once, on a thread that may wait for the disk, and its chunks are slices of it.
 //! The stored CRC-32 of the whole body is checked before the first byte leaves: what rotted on this
-//! disk is a fault of this copy, never an answer. Of a body in several rows only those rows are read
-//! that a stretch of the whole message touches; each row has a checksum of its own.
+//! disk is a fault of this copy, never an answer. Of a header, a part or a stretch only that much is read,
+//! and the store checks it by checksums of its own.
 
 use std::ops::Range;
 
@@ -17,7 +17,6 @@ use dag_node::text::{folder_id, need_folder_id, parse_email_id};
 use dag_types::DatabaseId;
 use futures::{Stream, StreamExt, stream};
 use mailbox::query::{self, BodyRow, Email};
-use mailbox::view::MailboxView;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -164,55 +163,47 @@ fn find(view: View<'_>, place: Place, wanted: &Wanted) -> Found<Fetched> {
 /// The stretch of a section.
 fn cut(view: View<'_>, place: Place, email: &Email, name: &str, wanted: &Wanted) -> Found<Cut> {
     let rows = query::body_rows(&view, email)?;
-    if name.is_empty() && rows.len() > 1 {
-        let range = stretch(email.size, wanted.offset, wanted.length);
-        if range != (0..email.size) {
-            let bytes = read_stretch(view, &rows, range)?;
-            return Ok(Ok(Cut { size: email.size, bytes, crc32: None }));
+    let whole = 0..email.size;
+    let read = |range: Range<u64>| match range == whole {
+        true => read_body(view, email, &rows),
+        false => read_stretch(view, &rows, range),
+    };
+    let mut range = whole.clone();
+    if !name.is_empty() {
+        // The stored tree tells where a section is; where it was cut short, the message itself does.
+        let stored = parse::structure(email).and_then(|tree| mail_mime::find(&tree, name));
+        let found = match stored.filter(|section| !section.truncated) {
+            None => mail_mime::find(&mail_mime::structure(&read(whole.clone())?), name),
+            found => found,
+        };
+        let Some(section) = found else { return Ok(Err(no_section(place, name))) };
+        let end = section.range.end.min(email.size);
+        range = section.range.start.min(end)..end;
+        if wanted.decoded {
+            return Ok(decode(&section.encoding, &read(range)?, wanted));
         }
     }
-    let body = read_body(view, email, &rows)?;
-    let section = match section(place, email, &body, name, wanted.decoded) {
-        Ok(section) => section,
-        Err(problem) => return Ok(Err(problem)),
-    };
-    let size = section.len() as u64;
-    let range = stretch(size, wanted.offset, wanted.length);
-    let bytes = section.slice(range.start as usize..range.end as usize);
-    // A whole message was compared with its checksum just now.
-    let crc32 = (name.is_empty() && bytes.len() == body.len()).then_some(email.crc32);
-    Ok(Ok(Cut { size, bytes, crc32 }))
+    let size = range.end - range.start;
+    let within = stretch(size, wanted.offset, wanted.length);
+    let range = range.start + within.start..range.start + within.end;
+    // A whole message is compared with its checksum as it is read.
+    let crc32 = (range == whole).then_some(email.crc32);
+    Ok(Ok(Cut { size, bytes: read(range)?, crc32 }))
 }
 
-/// The bytes that a section's name means. The stored tree tells where they are; where it was cut
-/// short, the message itself is read again.
-fn section(
-    place: Place,
-    email: &Email,
-    body: &Bytes,
-    name: &str,
-    decoded: bool,
-) -> Result<Bytes, Problem> {
-    if name.is_empty() {
-        return Ok(body.clone());
-    }
-    let stored = parse::structure(email).and_then(|tree| mail_mime::find(&tree, name));
-    let found = stored.filter(|section| !section.truncated);
-    let found = found.or_else(|| mail_mime::find(&mail_mime::structure(body), name));
-    let section = found.ok_or_else(|| {
-        let text = format!("the message has no section `{name}`; its parts stand in its full view");
-        Problem::new(Reason::SectionNotFound, text).database(place.database).check("section")
-    })?;
-    let end = section.range.end.min(body.len() as u64) as usize;
-    let bytes = body.slice((section.range.start as usize).min(end)..end);
-    if !decoded {
-        return Ok(bytes);
-    }
-    mail_mime::decode(&section.encoding, &bytes).map(Bytes::from).map_err(|_| {
-        let text =
-            format!("nobody can undo the encoding `{}`; fetch it as it is", section.encoding);
+fn decode(encoding: &str, section: &[u8], wanted: &Wanted) -> Result<Cut, Problem> {
+    let decoded = mail_mime::decode(encoding, section).map(Bytes::from).map_err(|_| {
+        let text = format!("nobody can undo the encoding `{encoding}`; fetch it as it is");
         Problem::new(Reason::InvalidRequest, text).check("decoded")
-    })
+    })?;
+    let size = decoded.len() as u64;
+    let range = stretch(size, wanted.offset, wanted.length);
+    Ok(Cut { size, bytes: decoded.slice(range.start as usize..range.end as usize), crc32: None })
+}
+
+fn no_section(place: Place, name: &str) -> Problem {
+    let text = format!("the message has no section `{name}`; its parts stand in its full view");
+    Problem::new(Reason::SectionNotFound, text).database(place.database).check("section")
 }
 
 pub(super) fn read_body(
@@ -221,7 +212,7 @@ pub(super) fn read_body(
     rows: &[BodyRow],
 ) -> Result<Bytes, ReadFault> {
     let body = match rows {
-        [row] => read_row(view, row)?,
+        [row] => read_row(view, row, 0..row.bytes)?,
         _ => read_stretch(view, rows, 0..email.size)?,
     };
     if body.len() as u64 != email.size || crc32fast::hash(&body) != email.crc32 {
@@ -237,17 +228,16 @@ fn read_stretch(view: View<'_>, rows: &[BodyRow], range: Range<u64>) -> Result<B
     for row in rows {
         let (from, to) = (range.start.max(begin), range.end.min(begin + row.bytes));
         if from < to {
-            let value = read_row(view, row)?;
-            found.extend_from_slice(&value[(from - begin) as usize..(to - begin) as usize]);
+            found.extend_from_slice(&read_row(view, row, from - begin..to - begin)?);
         }
         begin += row.bytes;
     }
     Ok(found.freeze())
 }
 
-fn read_row(view: View<'_>, row: &BodyRow) -> Result<Bytes, ReadFault> {
-    match MailboxView::get(&view, &row.key)? {
-        Some(value) if value.len() as u64 == row.bytes => Ok(value),
+fn read_row(view: View<'_>, row: &BodyRow, range: Range<u64>) -> Result<Bytes, ReadFault> {
+    match view.0.get_range(&row.key, range.start as usize..range.end as usize)? {
+        Some(value) if value.len() as u64 == range.end - range.start => Ok(value),
         Some(_) => Err(damaged("a body has another length than was stored")),
         None => Err(damaged("a body is not there")),
     }

@@ -7,20 +7,23 @@ use mailbox::command::{Content, Parsed};
 use mailbox::query::Email;
 use prost::Message as _;
 
+use crate::service::upload::Upload;
+
 /// Bytes of a message that are read where the call is; more would hold up the other calls.
 const AT_ONCE: usize = 64 << 10;
 
 /// A message as the entry carries it.
-pub(super) async fn content(body: Bytes) -> Content {
-    if body.len() <= AT_ONCE {
+pub(super) async fn content(body: Upload) -> Content {
+    if body.content.len() <= AT_ONCE {
         return read(body);
     }
     let reading = tokio::task::spawn_blocking(move || read(body));
     calls::spend(Part::Parse, reading).await.expect("reading a message does not panic")
 }
 
-fn read(body: Bytes) -> Content {
-    let crc32 = crc32fast::hash(&body);
+fn read(Upload { content: body, crc32, blake3 }: Upload) -> Content {
+    let crc32 = crc32.unwrap_or_else(|| crc32fast::hash(&body));
+    let blake3 = Bytes::copy_from_slice(&blake3.unwrap_or_else(|| blake3::hash(&body).into()));
     let parsed = mail_mime::parse(&body);
     let parsed = Parsed {
         message_id: parsed.message_id,
@@ -31,7 +34,7 @@ fn read(body: Bytes) -> Content {
         header_tokens: parsed.header_tokens.concat().into(),
         thread_key: Bytes::new(),
     };
-    Content::new(body, crc32, parsed)
+    Content { size: body.len() as u64, blake3, crc32, parsed, staged: false, body }
 }
 
 /// The envelope that was stored; none where the message came before envelopes did.
@@ -85,7 +88,7 @@ mod tests {
         let mut large = small.clone();
         large.resize(AT_ONCE + 1, b'x');
         for body in [small, large] {
-            let content = content(body.clone().into()).await;
+            let content = content(Bytes::from(body.clone()).into()).await;
             assert_eq!((content.size, &content.body[..]), (body.len() as u64, &body[..]));
             assert!(content.parsed.preview.starts_with("hello"));
             assert!(!content.parsed.header_tokens.is_empty());

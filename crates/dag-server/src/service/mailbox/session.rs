@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_node::admission::{Kind, Permit};
@@ -20,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::{Frames, MailboxServer};
-use crate::service::upload::{Assembler, Frame, Header, Step};
+use crate::service::upload::{Assembler, Frame, Header, Step, Upload};
 
 /// Messages of one session that are under way.
 const UNDER_WAY: usize = 256;
@@ -48,7 +47,7 @@ pub(super) trait Session: Send + 'static {
     fn carry_out(
         server: MailboxServer,
         header: Self::Header,
-        body: Bytes,
+        body: Upload,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Self::Done, Problem>>;
     /// The answer to a message.
@@ -152,7 +151,7 @@ impl Session for Deliveries {
     fn carry_out(
         server: MailboxServer,
         header: Self::Header,
-        body: Bytes,
+        body: Upload,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Self::Done, Problem>> {
         Box::pin(async move { server.deliver(header, body, 0, deadline).await })
@@ -186,7 +185,7 @@ impl Session for Appends {
     fn carry_out(
         server: MailboxServer,
         header: Self::Header,
-        body: Bytes,
+        body: Upload,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Self::Done, Problem>> {
         Box::pin(async move { server.append(header, body, 0, deadline).await })

@@ -20,7 +20,11 @@ struct Position(TracePosition);
 
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0.stamp_ms, self.0.log_index)
+        write!(f, "{}.{}", self.0.stamp_ms, self.0.log_index)?;
+        match self.0.log_part {
+            0 => Ok(()),
+            part => write!(f, ".{part}"),
+        }
     }
 }
 
@@ -28,8 +32,10 @@ impl FromStr for Position {
     type Err = ();
     fn from_str(text: &str) -> Result<Self, ()> {
         let (stamp, index) = text.split_once('.').ok_or(())?;
+        let (index, part) = index.split_once('.').unwrap_or((index, "0"));
+        let log_part = part.parse().map_err(|_| ())?;
         let number = |text: &str| text.parse().map_err(|_| ());
-        Ok(Self(TracePosition { stamp_ms: number(stamp)?, log_index: number(index)? }))
+        Ok(Self(TracePosition { stamp_ms: number(stamp)?, log_index: number(index)?, log_part }))
     }
 }
 
@@ -91,6 +97,7 @@ fn event(traced: &Traced, place: &TracePlace) -> api::TraceEvent {
         kind: kind(record.kind(), place).into(),
         time: Some(dag_api::convert::timestamp(traced.at)),
         log_index: traced.log_index,
+        log_part: traced.log_part,
         mailbox_id: id(mailbox),
         folder_id: folder(place.folder),
         uids: Some(uid_set(&place.uids)),

@@ -125,6 +125,7 @@ mod tests {
         lineage: Lineage { epoch: 1, activation: ActivationId([1; 16]) },
         generation: Generation(1),
         log_index: 1,
+        log_part: 0,
     };
 
     #[test]

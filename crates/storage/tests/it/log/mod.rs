@@ -1,6 +1,7 @@
 //! The log over the simulated disk, and over the real one.
 
 mod basics;
+mod bodies;
 mod damage;
 mod faults;
 mod fuzz;

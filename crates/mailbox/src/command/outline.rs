@@ -1,0 +1,93 @@
+//! Looks into an encoded command without decoding all of it, which takes a dozen allocations for a delivery.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::{Command, Operation};
+use crate::keys;
+use crate::records::Marker;
+use crate::view::Row;
+
+/// Some fields of a [`Command`].
+#[derive(Message)]
+struct Outline {
+    #[prost(message, optional, tag = "13")]
+    deliver: Option<DeliverOutline>,
+    #[prost(message, optional, tag = "14")]
+    append: Option<Marker>,
+}
+
+#[derive(Message)]
+struct DeliverOutline {
+    #[prost(message, repeated, tag = "3")]
+    recipients: Vec<Marker>,
+    #[prost(message, required, tag = "15")]
+    content: ContentOutline,
+}
+
+#[derive(Message)]
+struct ContentOutline {
+    #[prost(bytes = "bytes", tag = "2")]
+    blake3: Bytes,
+    #[prost(bytes = "bytes", tag = "15")]
+    body: Bytes,
+}
+
+/// Whether a command stores one or two messages, and so touches few rows.
+pub fn is_brief(encoded: &Bytes) -> bool {
+    Outline::decode(encoded.clone()).is_ok_and(|Outline { deliver, append }| {
+        append.is_some() || deliver.is_some_and(|deliver| deliver.recipients.len() <= 2)
+    })
+}
+
+/// The rows that a command's bodies become, unless it is refused or they are stored already.
+pub fn bodies(encoded: &Bytes) -> Vec<Row> {
+    let row = |digest: &[u8], chunk, bytes: &Bytes| {
+        Some((keys::body(digest.try_into().ok()?, chunk), bytes.clone()))
+    };
+    if let Ok(Outline { deliver: Some(it), .. }) = Outline::decode(encoded.clone()) {
+        return Vec::from_iter(row(&it.content.blake3, 0, &it.content.body));
+    }
+    match Command::decode(encoded.clone()).ok().and_then(|command| command.operation) {
+        Some(Operation::StageChunk(it)) => Vec::from_iter(row(&it.blake3, it.chunk, &it.bytes)),
+        Some(other) => other.contents().filter_map(|it| row(&it.blake3, 0, &it.body)).collect(),
+        None => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use dag_types::Millis;
+
+    use super::*;
+    use crate::command::{Append, Content, Deliver, Expunge, Parsed, Recipient};
+
+    #[test]
+    fn a_body_is_found_under_its_key_as_a_slice_of_the_command() {
+        let content = || Content::new("a mail".into(), 0, Parsed::default());
+        let deliver = Deliver { content: content(), ..Deliver::default() };
+        for operation in [deliver.into(), Append { content: content(), ..Append::default() }.into()]
+        {
+            let encoded = Command::new("r", Millis(1), operation).encode_to_bytes();
+            let found = bodies(&encoded);
+            assert_eq!(
+                found,
+                [(keys::body(blake3::hash(b"a mail").as_bytes(), 0), content().body)]
+            );
+            assert!(encoded.as_ptr_range().contains(&found[0].1.as_ptr()));
+        }
+    }
+
+    #[test]
+    fn only_appends_and_deliveries_to_few_are_brief() {
+        let brief = |it: Operation| is_brief(&Command::new("r", Millis(1), it).encode_to_bytes());
+        let to =
+            |count| Deliver { recipients: vec![Recipient::default(); count], ..Deliver::default() };
+        assert!(brief(Append::default().into()) && brief(to(2).into()));
+        assert!(!brief(to(3).into()) && !brief(Expunge::default().into()));
+    }
+}

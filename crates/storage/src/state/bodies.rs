@@ -1,0 +1,319 @@
+//! A state whose bodies may lie in [body files](crate::body_file), over any engine.
+//!
+//! To its users a body is a row of table `80`. The engine has that row, or a pointer in its place:
+//!
+//! | table | key after the byte | value |
+//! | --- | --- | --- |
+//! | `be` | that of the body | its pointer; it hides a row of table `80` |
+//! | `bf` | a file's number | bytes that the file must have |
+//!
+//! Neither table shows in a scan, so digests and deltas are the same wherever a copy keeps its bodies. A pointer is
+//! written only for what is durable under a durable name. Until then the body is a row, so that the engine may be
+//! flushed at any moment.
+//!
+//! Read on in: `ledger` (which body becomes a pointer), `view` (reading), `tidy` (getting space back).
+
+mod ledger;
+mod rows;
+mod tidy;
+mod view;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use bytes::Bytes;
+use dag_format::body::BodyPointer;
+use dag_types::{DagVersion, Write};
+
+use self::ledger::Ledger;
+use self::view::BodyView;
+use super::{Row, StateEngine, StateError, StateRead, StateStore, Tidied};
+use crate::body_file::{BodyFault, BodyFile, BodyFolder};
+use crate::disk::link_or_copy;
+use crate::volume::Volume;
+
+/// Bytes that are written and synced at a time when bodies are moved.
+const PIECE_BYTES: usize = 4 << 20;
+
+/// Opens the states of another engine with their body files.
+pub struct BodyEngine {
+    rows: Arc<dyn StateEngine>,
+    volume: Volume,
+}
+
+impl BodyEngine {
+    /// For states on this volume.
+    pub fn new(rows: Arc<dyn StateEngine>, volume: Volume) -> Self {
+        Self { rows, volume }
+    }
+
+    fn state(&self, rows: Arc<dyn StateStore>, path: &Path, ledger: Ledger) -> Arc<dyn StateStore> {
+        Arc::new(BodyState {
+            rows,
+            volume: self.volume.clone(),
+            path: path.into(),
+            next_number: AtomicU64::new(ledger.files.keys().last().map_or(1, |last| last + 1)),
+            flushing: Mutex::default(),
+            ledger: Mutex::new(ledger),
+            offers: Mutex::default(),
+            readers: Mutex::default(),
+            pointed_bytes: AtomicU64::new(0),
+            ended: AtomicBool::new(false),
+        })
+    }
+}
+
+impl StateEngine for BodyEngine {
+    fn create(&self, path: &Path) -> Result<Arc<dyn StateStore>, StateError> {
+        Ok(self.state(self.rows.create(path)?, path, Ledger::default()))
+    }
+
+    /// Refuses a state with a body file missing or cut, and removes those that it does not name.
+    fn open(&self, path: &Path) -> Result<Arc<dyn StateStore>, StateError> {
+        let rows = self.rows.open(path)?;
+        let files = rows::files(&*rows)?;
+        let folder = BodyFolder { disk: &**self.volume.disk(), path };
+        for (number, needed) in &files {
+            let found = folder.file_bytes(*number).map_err(fault("open"))?;
+            if found < *needed {
+                let detail = format!("the file has {found} of {needed} bytes");
+                return Err(fault("open")(folder.damaged(*number, detail)));
+            }
+        }
+        let io = |error| StateError::io("open", &error);
+        for number in folder.list().map_err(io)? {
+            if !files.contains_key(&number) {
+                folder.remove(number).map_err(io)?;
+            }
+        }
+        Ok(self.state(rows, path, Ledger::with_files(files)))
+    }
+
+    fn open_read_only(&self, path: &Path) -> Result<Arc<dyn StateRead>, StateError> {
+        let (rows, disk) = (self.rows.open_read_only(path)?, self.volume.disk().clone());
+        Ok(Arc::new(BodyView { rows, disk, path: path.into(), _reader: Arc::default() }))
+    }
+}
+
+/// Its locks are taken in the order of the fields.
+struct BodyState {
+    rows: Arc<dyn StateStore>,
+    volume: Volume,
+    path: Arc<Path>,
+    next_number: AtomicU64,
+    /// Held through a flush and a checkpoint.
+    flushing: Mutex<Retired>,
+    /// Held while the engine is written to.
+    ledger: Mutex<Ledger>,
+    offers: Mutex<Offers>,
+    /// Shared by all views since files were last retired.
+    readers: Mutex<Arc<()>>,
+    /// Bytes of the bodies behind unflushed pointers. They count as unflushed, which bounds what a start replays.
+    pointed_bytes: AtomicU64,
+    ended: AtomicBool,
+}
+
+/// Files that the flushed state does not name, oldest first, with the views that may still read them.
+type Retired = VecDeque<(Weak<()>, Vec<u64>)>;
+
+/// What the log thread left for the next write; it never waits for the engine.
+#[derive(Default)]
+struct Offers {
+    /// The log's newest file, and its number here; none where it could not get a second name.
+    growing: Option<(Arc<BodyFile>, Option<u64>)>,
+    bodies: Vec<(Bytes, BodyPointer)>,
+}
+
+impl BodyState {
+    fn folder(&self) -> BodyFolder<'_> {
+        BodyFolder { disk: &**self.volume.disk(), path: &self.path }
+    }
+
+    fn view(&self) -> BodyView {
+        // Counts the reader first: its rows are then no older than the files that wait for it.
+        let _reader = lock(&self.readers).clone();
+        let (disk, path) = (self.volume.disk().clone(), self.path.clone());
+        BodyView { rows: self.rows.snapshot(), disk, path, _reader }
+    }
+
+    /// The ledger, with all that was offered so far.
+    fn ledger(&self) -> Result<MutexGuard<'_, Ledger>, StateError> {
+        let mut ledger = lock(&self.ledger);
+        let offered = std::mem::take(&mut lock(&self.offers).bodies);
+        ledger.take_offers(&*self.rows, offered)?;
+        Ok(ledger)
+    }
+
+    /// Has the log go on in a new file, if its newest is one of these.
+    fn seal(&self, numbers: &[u64]) {
+        let growing = lock(&self.offers).growing.clone();
+        if let Some((file, Some(number))) = growing
+            && numbers.contains(&number)
+        {
+            file.seal();
+        }
+    }
+
+    /// Moves bodies into a new file, wherever they are now. One that is written or deleted meanwhile stays so.
+    fn relocate(&self, keys: &[Bytes]) -> Result<(), StateError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        self.ledger()?.begin_move(keys, number);
+        let written = self.write_file(keys, number);
+        let moved = written.as_deref().unwrap_or_default();
+        if !self.ledger()?.finish_move(&*self.rows, number, moved)? {
+            // The next opening removes what stays.
+            let _ = self.folder().remove(number);
+        }
+        written.map(drop)
+    }
+
+    fn write_file(
+        &self,
+        keys: &[Bytes],
+        number: u64,
+    ) -> Result<Vec<(Bytes, BodyPointer)>, StateError> {
+        let io = |error| StateError::io("move bodies of", &error);
+        let (view, file) = (self.view(), self.folder().create(number).map_err(io)?);
+        let (mut keys, mut moved) = (keys.iter(), Vec::new());
+        while keys.len() > 0 && !self.ended.load(Ordering::Relaxed) {
+            let (mut piece, mut bytes) = (Vec::new(), 0);
+            while bytes < PIECE_BYTES
+                && let Some(key) = keys.next()
+            {
+                let body = view.get(key)?;
+                bytes += body.as_ref().map_or(0, Bytes::len);
+                piece.extend(body.map(|body| (key.clone(), body)));
+            }
+            let bodies: Vec<&[u8]> = piece.iter().map(|(_, body)| &body[..]).collect();
+            let pointers = file.append(&bodies).map_err(io)?.expect("nobody else has the file");
+            moved.extend(piece.into_iter().map(|(key, _)| key).zip(pointers));
+        }
+        Ok(moved)
+    }
+
+    /// Flushes. Large bodies that came by no log, as in a delta, go to a body file instead of the engine's files.
+    fn flush_locked(&self, retired: &mut Retired) -> Result<(), StateError> {
+        let large = self.ledger()?.begin_flush(self.volume.options().bodies.batch_bytes_min);
+        if self.volume.dag_version() >= DagVersion::BODY_FILES {
+            self.relocate(&large)?;
+        }
+        let before = self.pointed_bytes.load(Ordering::Acquire);
+        self.rows.flush()?;
+        self.pointed_bytes.fetch_sub(before, Ordering::AcqRel);
+        self.remove_unread(retired)
+    }
+
+    /// What reads a range: a view where it has bodies, so that pointers and rows are of one moment.
+    fn reader(&self, from: &[u8], to: &[u8]) -> Arc<dyn StateRead> {
+        if rows::is_plain(from, to) { self.rows.clone() } else { self.snapshot() }
+    }
+}
+
+impl StateRead for BodyState {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
+        if rows::is_body(key) { self.view().get(key) } else { self.rows.get(key) }
+    }
+
+    fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
+        self.view().get_range(key, range)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        self.reader(from, to).scan(from, to, limit)
+    }
+
+    fn scan_once(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        self.reader(from, to).scan_once(from, to, limit)
+    }
+
+    fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        self.reader(from, to).scan_back(from, to, limit)
+    }
+}
+
+impl StateStore for BodyState {
+    fn write(&self, batch: Vec<Write>) -> Result<(), StateError> {
+        let pointed = self.ledger()?.write(&*self.rows, batch)?;
+        self.pointed_bytes.fetch_add(pointed, Ordering::AcqRel);
+        Ok(())
+    }
+
+    fn offer_bodies(&self, file: &Arc<BodyFile>, mut bodies: Vec<(Bytes, BodyPointer)>) {
+        let known =
+            lock(&self.offers).growing.clone().filter(|(known, _)| Arc::ptr_eq(known, file));
+        let number = known.map(|(_, number)| number).unwrap_or_else(|| {
+            let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+            let adopted = self.folder().adopt(file, number).inspect_err(|error| {
+                let state = self.path.display();
+                tracing::warn!(%state, %error, "link a body file; its bodies are written twice");
+            });
+            adopted.is_ok().then_some(number)
+        });
+        let mut offers = lock(&self.offers);
+        offers.growing = Some((file.clone(), number));
+        // A sealed file may be on its way out.
+        if let Some(number) = number.filter(|_| file.open_bytes().is_some()) {
+            bodies.iter_mut().for_each(|(_, pointer)| pointer.file = number);
+            offers.bodies.append(&mut bodies);
+        }
+    }
+
+    fn flush(&self) -> Result<(), StateError> {
+        self.flush_locked(&mut lock(&self.flushing))
+    }
+
+    fn unflushed_bytes(&self) -> u64 {
+        self.rows.unflushed_bytes() + self.pointed_bytes.load(Ordering::Acquire)
+    }
+
+    fn snapshot(&self) -> Arc<dyn StateRead> {
+        Arc::new(self.view())
+    }
+
+    fn checkpoint(&self, path: &Path) -> Result<(), StateError> {
+        let mut retired = lock(&self.flushing);
+        self.flush_locked(&mut retired)?;
+        self.rows.checkpoint(path)?;
+        let numbers: Vec<u64> = self.ledger()?.files.keys().copied().collect();
+        // The view keeps the files, and flushes need not wait for thousands of links.
+        let _view = self.view();
+        drop(retired);
+        if numbers.is_empty() {
+            return Ok(());
+        }
+        self.seal(&numbers);
+        let (from, io) = (self.folder(), |error| StateError::io("copy", &error));
+        let to = BodyFolder { path, ..from };
+        for number in numbers {
+            link_or_copy(from.disk, &from.path_of(number), &to.path_of(number)).map_err(io)?;
+        }
+        from.disk.sync_dir(path).map_err(io)
+    }
+
+    fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
+        let of_engine = self.rows.tidy_if_due()?;
+        Ok(self.tidy_files()?.or(of_engine))
+    }
+
+    fn end_work(&self) {
+        self.ended.store(true, Ordering::Relaxed);
+        self.rows.end_work();
+    }
+}
+
+fn fault(operation: &'static str) -> impl Fn(BodyFault) -> StateError {
+    move |fault| match fault {
+        BodyFault::Damaged { .. } => StateError::damaged(operation, fault),
+        BodyFault::Disk(error) => StateError::io(operation, &error),
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder of this lock panics")
+}

@@ -1,0 +1,333 @@
+//! Body files, with the log that writes them and the state that points into them.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use dag_format::body::BodyPointer;
+use dag_types::{DagVersion, Write};
+use storage::body_file::{BodyFile, BodyRules};
+use storage::disk::Disk;
+use storage::log::{BodyConsumer, LogEntry, LogExpectations, LogFault, LogOpenFault};
+use storage::state::bodies::BodyEngine;
+use storage::state::map::MapEngine;
+use storage::state::{Row, StateEngine, StateError, StateRead, StateStore};
+use storage::volume::VolumeOptions;
+
+use super::rig::{FOLDER, Rig, Rng, all, entry, flushed, small_segments};
+
+const STATE: &str = "/volume/state";
+const RULES: BodyRules =
+    BodyRules { batch_bytes_min: 2_000, file_bytes: 64 << 10, garbage_bytes_min: 1 };
+const KEYS: u64 = 40;
+
+type Model = BTreeMap<Bytes, Bytes>;
+
+fn key(number: u64) -> Bytes {
+    vec![0x80, (number % KEYS) as u8].into()
+}
+
+/// The middle of a payload is its body.
+fn body_of(entry: &LogEntry) -> Row {
+    (key(entry.id.index), entry.payload.slice(10..entry.payload.len() - 5))
+}
+
+struct Consumer(Weak<dyn StateStore>);
+
+impl BodyConsumer for Consumer {
+    fn bodies_of(&self, entry: &LogEntry) -> Vec<Row> {
+        vec![body_of(entry)]
+    }
+
+    fn offer(&self, file: &Arc<BodyFile>, bodies: Vec<(Bytes, BodyPointer)>) {
+        self.0.upgrade().unwrap().offer_bodies(file, bodies);
+    }
+}
+
+/// A log and its state.
+struct Store {
+    rig: Rig,
+    state: Arc<dyn StateStore>,
+    model: Model,
+}
+
+fn engine(rig: &Rig) -> BodyEngine {
+    BodyEngine::new(Arc::new(MapEngine::new(Arc::new(rig.disk.clone()))), rig.volume().clone())
+}
+
+impl Store {
+    fn new(seed: u64) -> Self {
+        Self::of_version(seed, DagVersion::BODY_FILES)
+    }
+
+    fn of_version(seed: u64, version: DagVersion) -> Self {
+        let rig = Rig::new(seed, VolumeOptions { bodies: RULES, ..small_segments() });
+        let state = engine(&rig).create(Path::new(STATE)).unwrap();
+        let store = Self { rig, state, model: Model::new() };
+        store.connect(version);
+        store
+    }
+
+    fn connect(&self, version: DagVersion) {
+        self.rig.volume().raise_dag_version(version);
+        self.rig.log().share_bodies(Arc::new(Consumer(Arc::downgrade(&self.state))));
+    }
+
+    fn crash_and_open(&mut self) {
+        let expected = self.rig.log().flushed().map_or_else(LogExpectations::default, flushed);
+        self.rig.crash();
+        self.rig.open(expected).unwrap();
+        self.state = engine(&self.rig).open(Path::new(STATE)).unwrap();
+        self.connect(DagVersion::BODY_FILES);
+    }
+
+    fn next(&self, bytes: usize) -> LogEntry {
+        entry(1, self.rig.log().bounds().last.map_or(0, |last| last.index + 1), bytes)
+    }
+
+    /// Appends an entry, and applies it before or after it is durable.
+    fn deliver(&mut self, bytes: usize, applies_first: bool) -> LogEntry {
+        let entry = self.next(bytes);
+        let outcome = self.rig.append(vec![entry.clone()]);
+        if !applies_first {
+            self.rig.settle();
+        }
+        self.put(body_of(&entry));
+        self.rig.settle();
+        assert!(outcome.is_ok());
+        entry
+    }
+
+    fn put(&mut self, (key, value): Row) {
+        self.model.insert(key.clone(), value.clone());
+        self.state.write(vec![Write::Put { key, value }]).unwrap();
+    }
+
+    fn delete(&mut self, key: Bytes) {
+        self.model.remove(&key);
+        self.state.write(vec![Write::Delete { key }]).unwrap();
+    }
+
+    fn flush_and_purge(&mut self) {
+        self.state.flush().unwrap();
+        let Some(last) = self.rig.log().bounds().last else { return };
+        self.rig.flush_through(last.index);
+        self.rig.log().purge(last).unwrap();
+        self.rig.rest();
+    }
+
+    fn files(&self, folder: &str) -> Vec<PathBuf> {
+        let is_wanted = |path: &PathBuf| {
+            path.starts_with(folder) && path.extension().is_some_and(|it| it == "body")
+        };
+        self.rig.disk.files().into_iter().filter(is_wanted).collect()
+    }
+
+    fn bytes_in(&self, folder: &str) -> usize {
+        self.files(folder).iter().map(|path| self.rig.disk.content(path).unwrap().len()).sum()
+    }
+
+    /// Any of the things that change a state's content.
+    fn change(&mut self, rng: &mut Rng) {
+        let bytes = 100 + rng.below(6_000) as usize;
+        match rng.below(8) {
+            0..4 => drop(self.deliver(bytes, rng.below(2) == 0)),
+            4 => self.put(body_of(&entry(2, rng.below(1_000), bytes))),
+            5 => {
+                self.put((vec![[0x7f, 0x81, 0xc0][bytes % 3], 1].into(), bytes.to_string().into()))
+            }
+            _ => self.delete(key(rng.next())),
+        }
+    }
+}
+
+fn rows(state: &dyn StateRead) -> Model {
+    state.scan(&[0], &[0xff], usize::MAX).unwrap().into_iter().collect()
+}
+
+#[test]
+fn a_body_is_on_the_disk_once_whether_it_is_applied_before_or_after_its_sync() {
+    let mut store = Store::new(1);
+    let before = store.rig.disk.used_bytes();
+    let entries = [false, true].map(|applies_first| store.deliver(500_000, applies_first));
+    store.state.flush().unwrap();
+    assert_eq!((store.files(FOLDER).len(), store.files(STATE).len()), (2, 2));
+    // The simulated engine keeps replaced rows in its files; a checkpoint has only what holds.
+    store.state.checkpoint(Path::new("/volume/checkpoint")).unwrap();
+    store.crash_and_open();
+    assert!(all(store.rig.log()) == entries && rows(&*store.state) == store.model);
+    store.rig.disk.remove_dir_all(Path::new(STATE)).unwrap();
+    assert!(store.rig.disk.used_bytes() - before < 1_100_000);
+}
+
+#[test]
+fn no_body_file_is_written_before_the_version_is_raised() {
+    let mut store = Store::of_version(1, DagVersion::FIRST);
+    store.deliver(50_000, false);
+    store.state.flush().unwrap();
+    assert!(store.files("/").is_empty());
+    store.connect(DagVersion::BODY_FILES);
+    store.deliver(50_000, false);
+    assert_eq!(store.files(STATE).len(), 1);
+    assert!(rows(&*store.state) == store.model);
+}
+
+#[test]
+fn a_part_of_a_body_is_read_and_checked_without_the_rest() {
+    let mut store = Store::new(1);
+    // It comes by no log, as in a delta.
+    let (key, body) = body_of(&entry(1, 0, 100_000));
+    store.put((key.clone(), body.clone()));
+    store.state.flush().unwrap();
+    store.rig.disk.flip_bit(&store.files(STATE)[0], 40_000, 0).unwrap();
+    let read = |range| store.state.get_range(&key, range);
+    for range in [0..700, 16_000..17_000, 60_000..body.len(), body.len()..body.len()] {
+        assert_eq!(read(range.clone()), Ok(Some(body.slice(range))));
+    }
+    assert_eq!(read(99_000..200_000), Ok(Some(body.slice(99_000..))));
+    assert!(matches!(read(35_000..35_001), Err(StateError::Damaged { .. })));
+}
+
+#[test]
+fn a_body_file_that_is_cut_flipped_or_missing_is_damage_to_log_and_state() {
+    for damage in ["cut", "flipped", "missing", "misdirected"] {
+        let mut store = Store::new(1);
+        store.deliver(5_000, false);
+        let (disk, file) = (store.rig.disk.clone(), store.files(FOLDER).remove(0));
+        if damage == "misdirected" {
+            disk.misdirect_write(&file, 0);
+        }
+        store.deliver(5_000, false);
+        store.state.flush().unwrap();
+        match damage {
+            "cut" => disk.cut_file(&file, 4_000).unwrap(),
+            "flipped" => disk.flip_bit(&file, 4_000, 3).unwrap(),
+            "missing" => store.files("/").iter().for_each(|file| disk.remove_file(file).unwrap()),
+            _ => {}
+        }
+        assert!(matches!(store.state.get(&key(0)), Err(StateError::Damaged { .. })), "{damage}");
+        assert_eq!(
+            engine(&store.rig).open(Path::new(STATE)).is_ok(),
+            damage == "flipped",
+            "{damage}"
+        );
+        store.rig.kill();
+        let opened = store.rig.open(LogExpectations::default());
+        assert!(matches!(opened, Err(LogOpenFault::BodyDamaged { .. })), "{damage}: {opened:?}");
+    }
+}
+
+#[test]
+fn a_full_disk_before_or_behind_a_body_loses_nothing_and_its_space_comes_back() {
+    for file in [".body", ".seg"] {
+        let mut store = Store::new(1);
+        let kept = store.deliver(RULES.file_bytes as usize, false);
+        store.state.flush().unwrap();
+        let before = store.bytes_in(STATE);
+        store.rig.disk.fail_write(file, 0, ErrorKind::StorageFull);
+        let outcome = store.rig.append(vec![store.next(50_000)]);
+        store.rig.settle();
+        assert!(matches!(outcome.get(), Some(Err(LogFault::NoSpace { .. }))));
+        store.crash_and_open();
+        assert!(all(store.rig.log()) == [kept] && rows(&*store.state) == store.model);
+        store.flush_and_purge();
+        assert_eq!(store.bytes_in("/"), before);
+    }
+}
+
+#[test]
+fn a_power_cut_in_a_round_leaves_no_pointer_without_its_body() {
+    for seed in 0..200 {
+        let mut store = Store::new(seed);
+        let mut entries = vec![store.deliver(3_000, false), store.next(30_000)];
+        match seed % 8 {
+            0 => store.rig.disk.fail_sync(".body", 0, ErrorKind::Other),
+            1 => store.rig.disk.fail_write(".seg", 0, ErrorKind::Other),
+            _ => {}
+        }
+        let outcome = store.rig.append(entries[1..].to_vec());
+        (0..seed % 5).for_each(|_| _ = store.rig.pump());
+        store.rig.disk.disarm();
+        store.put(body_of(&entries[1]));
+        store.state.flush().unwrap();
+        store.crash_and_open();
+        let found = all(store.rig.log());
+        entries.truncate(found.len().max(1 + usize::from(outcome.is_ok())));
+        assert!(found == entries && rows(&*store.state) == store.model, "seed {seed}");
+    }
+}
+
+#[test]
+fn deleted_bodies_stay_for_views_and_checkpoints_and_then_their_space_comes_back() {
+    let mut store = Store::new(1);
+    (0..KEYS).for_each(|_| drop(store.deliver(16_000, false)));
+    store.flush_and_purge();
+    let (view, whole, checkpoint) =
+        (store.state.snapshot(), store.model.clone(), Path::new("/checkpoint"));
+    store.state.checkpoint(checkpoint).unwrap();
+    (0..KEYS).filter(|number| number % 8 != 0).for_each(|number| store.delete(key(number)));
+    assert!(store.state.tidy_if_due().unwrap().is_some());
+    assert!(rows(&*view) == whole);
+    drop(view);
+    assert_eq!(store.state.tidy_if_due(), Ok(None));
+    assert!(store.bytes_in("/volume") <= 5 * (16 << 10));
+    store.crash_and_open();
+    assert!(rows(&*store.state) == store.model);
+    assert!(rows(&*engine(&store.rig).open_read_only(checkpoint).unwrap()) == whole);
+}
+
+#[test]
+fn random_changes_passes_and_crashes_meet_a_plain_map() {
+    for seed in 0..20 {
+        let (mut store, mut rng) = (Store::new(seed), Rng(seed));
+        let mut since_flush = vec![Model::new()];
+        for _ in 0..400 {
+            match rng.below(30) {
+                0 => {
+                    store.flush_and_purge();
+                    since_flush.clear();
+                }
+                1 | 2 => drop(store.state.tidy_if_due().unwrap()),
+                3 => {
+                    store.crash_and_open();
+                    store.model = rows(&*store.state);
+                    assert!(since_flush.contains(&store.model), "seed {seed}");
+                }
+                _ => store.change(&mut rng),
+            }
+            since_flush.push(store.model.clone());
+            let (from, limit) = (key(rng.next()), rng.below(8) as usize);
+            let row = |(key, value): (&Bytes, &Bytes)| (key.clone(), value.clone());
+            let forth = store.model.range(from.clone()..).take(limit).map(row);
+            assert!(forth.eq(store.state.scan(&from, &[0xff], limit).unwrap()), "seed {seed}");
+            let back = store.model.range(..from.clone()).rev().take(limit).map(row);
+            assert!(back.eq(store.state.scan_back(&[0], &from, limit).unwrap()), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn passes_and_flushes_on_other_threads_bring_back_nothing_that_was_changed_meanwhile() {
+    let (mut store, mut rng) = (Store::new(1), Rng(1));
+    let (state, stopped) = (store.state.clone(), AtomicBool::new(false));
+    let going = || {
+        std::iter::repeat_with(std::thread::yield_now)
+            .take_while(|()| !stopped.load(Ordering::Relaxed))
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| going().for_each(|()| _ = state.tidy_if_due().unwrap()));
+        scope.spawn(|| going().for_each(|()| state.flush().unwrap()));
+        let changes = scope.spawn(|| {
+            for _ in 0..2_000 {
+                store.change(&mut rng);
+                assert!(rows(&*state) == store.model);
+            }
+        });
+        let ended = changes.join();
+        stopped.store(true, Ordering::Relaxed);
+        ended.unwrap();
+    });
+}
