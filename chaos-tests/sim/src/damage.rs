@@ -120,6 +120,9 @@ impl Atlas {
     }
 }
 
+/// The bit of a draw that chooses a segment instead of a body file.
+pub const SPARES_BODY_FILES: u64 = 1 << 7;
+
 /// How far from its end a log may lose a block.
 const LOST_BLOCKS: usize = 16;
 
@@ -144,7 +147,7 @@ fn body_file(disk: &SimDisk, draw: u64) -> Option<PathBuf> {
     });
     files.reverse();
     files.dedup_by(|one, next| one.parent() == next.parent());
-    chosen(&files, draw).filter(|_| draw & (1 << 7) == 0).cloned()
+    chosen(&files, draw).filter(|_| draw & SPARES_BODY_FILES == 0).cloned()
 }
 
 /// One write to a body file is lost or torn, or the file ends there.

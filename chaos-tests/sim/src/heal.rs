@@ -95,10 +95,11 @@ pub fn databases(world: &World) -> impl Iterator<Item = DatabaseId> + use<> {
 }
 
 /// A full disk has room again, and a process whose copy Failed is started anew: what its disk still
-/// holds shows at open.
+/// holds shows at open. Not for a damaged body, which a start does not read once its entry is purged.
 fn restart_harmed(world: &mut World) {
     for id in 1..=NODES {
-        let fails = world.failed.keys().any(|(node, _)| *node == id);
+        let fails =
+            world.failed.iter().any(|((node, _), why)| *node == id && !why.contains(".body:"));
         let not_started = world.nodes[&id].running().is_none();
         if (fails || not_started) && world.harmed.contains(&id) {
             world.stop(id, false);

@@ -15,6 +15,7 @@
 //! | [`operator`], [`seeds`], [`snapshots`] | what is asked of the DAG while faults come and go, and what must be true of it |
 //! | [`gates`] | what no gate may ever do |
 //! | [`faults`], [`damage`], [`heal`], [`run`] | faults, healing, the phases of a run and its verdict |
+//! | [`body_files`] | short schedules that aim at body files |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`minimise`] | a failing schedule made small |
@@ -22,6 +23,7 @@
 //! Why it has an executor of its own: `docs/design.md`.
 
 pub mod away;
+pub mod body_files;
 pub mod calls;
 pub mod damage;
 pub mod dice;

@@ -47,6 +47,9 @@ enum Command {
         /// Leaves failing schedules as they are, which is quicker.
         #[arg(long)]
         whole: bool,
+        /// Short schedules, each of which damages body files.
+        #[arg(long)]
+        body_files: bool,
         /// With this fault planted, by its name in `docs/testing.md`.
         #[arg(long)]
         plant: Option<String>,
@@ -144,15 +147,28 @@ fn main() -> ExitCode {
 
 fn carry_out(command: Command) -> anyhow::Result<bool> {
     match command {
-        Command::Run { seed, count, jobs, keep_going, out, whole, plant } => {
+        Command::Run { seed, count, jobs, keep_going, out, whole, body_files, plant } => {
+            let draw = if body_files { sim::body_files::draw } else { Schedule::draw };
             let planted = planted(plant.as_deref())?;
-            let seeds = Seeds { first: seed, count, until: None, keep_going, whole, planted };
+            let seeds = Seeds { draw, first: seed, count, until: None, keep_going, whole, planted };
             search(&seeds, jobs, &out)
         }
         Command::Soak { minutes, seed, jobs, out } => {
             let until = Some(Instant::now() + Duration::from_secs(minutes * 60));
             let (count, keep_going, whole, planted) = (u64::MAX, true, false, None);
-            search(&Seeds { first: seed, count, until, keep_going, whole, planted }, jobs, &out)
+            search(
+                &Seeds {
+                    draw: Schedule::draw,
+                    first: seed,
+                    count,
+                    until,
+                    keep_going,
+                    whole,
+                    planted,
+                },
+                jobs,
+                &out,
+            )
         }
         Command::Replay { file, trace, history, plant } => {
             planted(plant.as_deref())?;

@@ -13,7 +13,7 @@ use dag_types::Mutant;
 use crate::run::run;
 use crate::schedule::Schedule;
 use crate::upgrade;
-use crate::{flip, leases};
+use crate::{body_files, flip, leases};
 
 /// Those of the gate that one lineage is enough for. What only an activation can break, and a word of
 /// a peer, which no shell hands to the gate, are hunted by `chaos-tests/model`.
@@ -84,7 +84,11 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         }
         _ => {}
     }
-    let outcome = run(&Schedule::draw(seed), false);
+    let schedule = match mutant {
+        Mutant::PointerBeforeBody | Mutant::BodyFreedUnderSnapshot => body_files::draw(seed),
+        _ => Schedule::draw(seed),
+    };
+    let outcome = run(&schedule, false);
     if outcome.proves_too_little() { Vec::new() } else { outcome.words() }
 }
 

@@ -359,7 +359,7 @@ async fn flush(flusher: Arc<Flusher>, clock: impl Fn() -> Millis) {
 
 /// Rewrites body files; the node's own task does so too seldom for a run.
 async fn tidy(node: Arc<DagNode>) {
-    while node.pause(Duration::from_secs(13)).await {
+    while node.pause(Duration::from_secs(7)).await {
         node.store.copies().values().for_each(|copy| drop(copy.tidy_if_due()));
     }
 }

@@ -93,7 +93,7 @@ impl Schedule {
         asked.extend(operator::give_up(&mut dice.fork("given up"), &faults, &weather));
         let lossy = harmed.or(operator::replaced(&asked));
         let only = lossy.filter(|node| *node != WITNESS);
-        let (wished, aimed) = seeds::draw(&mut dice.fork("seeds"), faults_ms, only);
+        let (wished, aimed) = seeds::draw(&mut dice.fork("seeds"), faults_ms, only, weather.raised);
         faults.extend(aimed);
         asked.extend(wished);
         // Neither of two copies can be spared while it is built anew.

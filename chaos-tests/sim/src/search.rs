@@ -22,6 +22,8 @@ const PROGRESS: u64 = 500;
 
 /// Which seeds are run, and how.
 pub struct Seeds {
+    /// What makes a schedule of each.
+    pub draw: fn(u64) -> Schedule,
     /// The first.
     pub first: u64,
     /// How many, at most.
@@ -133,7 +135,7 @@ pub fn search(seeds: &Seeds, jobs: usize, out: &Path) -> anyhow::Result<bool> {
 }
 
 fn is_good(seed: u64, seeds: &Seeds, totals: &Mutex<Totals>, out: &Path) -> anyhow::Result<bool> {
-    let schedule = Schedule::draw(seed);
+    let schedule = (seeds.draw)(seed);
     let outcome = run(&schedule, false);
     if outcome.proves_too_little() {
         lock(totals).short += 1;

@@ -67,11 +67,11 @@ fn read_call(mut call: pb::AppendCall, mend: bool) -> u64 {
     match wire::append_from_wire::<TokioRuntime>(call) {
         Err(error) => answer(&error),
         Ok(request) => {
-            let again = wire::append_from_wire::<TokioRuntime>(wire::append_to_wire(
-                &request,
-                &wire::Checksums::default(),
-            ));
-            assert_eq!(again.expect("what was written").entries, request.entries);
+            // One by one: unlike a log, an input may have two entries with one id.
+            for entry in &request.entries {
+                let written = wire::entry_to_wire(entry, &wire::Checksums::default());
+                assert_eq!(wire::entry_from_wire(written).as_ref(), Ok(entry));
+            }
             request.entries.len().min(4) as u64
         }
     }
