@@ -34,8 +34,8 @@ const FEW: u64 = 1_000;
 const AT_ONCE: u64 = 1_000;
 /// Changes of a page of the feed: what changed at one mod-sequence is never on two pages.
 const PAGE: u32 = AT_ONCE as u32;
-/// Messages that are fetched, and their size.
-const FETCHED: u64 = 1_000;
+/// Messages that are fetched, and their size: so many that most were flushed, as in a store of any age.
+const FETCHED: u64 = 5_000;
 /// How long one append is repeated.
 const PATIENCE: Duration = Duration::from_secs(30);
 const FETCHED_BYTES: usize = 50 << 10;
