@@ -186,7 +186,9 @@ impl Cells<'_> {
 
     async fn arena(&self, databases: usize) -> anyhow::Result<Arena> {
         let settings = self.settings.clone();
-        Arena::up_with(self.folder, "three-node", self.timeouts, databases, MAILBOXES, settings)
+        // Making thousands of mailboxes would take longer than the cells.
+        let mailboxes = (4 * MAILBOXES / databases.max(1)).clamp(1, MAILBOXES);
+        Arena::up_with(self.folder, "three-node", self.timeouts, databases, mailboxes, settings)
             .await
     }
 
