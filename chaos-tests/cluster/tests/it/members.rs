@@ -56,9 +56,12 @@ async fn gone_for_good(cluster: &mut ScratchCluster, node: &str) -> anyhow::Resu
     let again = cluster.try_dagctl(["node", "remove", node])?;
     let words = String::from_utf8_lossy(&again.stderr).into_owned();
     ensure!(again.status.code() == Some(2) && words.contains("There is no node"), "{words}");
+    // One that lives may never hear of its removal: then its last lease runs out.
+    let mut last_lease =
+        cluster.is_running(node)?.then(|| Instant::now() + Duration::from_secs(30));
     cluster.restart(&[node.to_owned()]).await?;
     let admin = cluster.node(node)?.admin.to_string();
-    let end = Instant::now() + Duration::from_secs(4);
+    let mut end = Instant::now() + Duration::from_secs(4);
     while Instant::now() < end {
         let own =
             cluster.try_dagctl(["gate", "explain", "--nodes", admin.as_str(), "-o", "json"])?;
@@ -66,7 +69,12 @@ async fn gone_for_good(cluster: &mut ScratchCluster, node: &str) -> anyhow::Resu
         let known: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
         let own = known["gates"].as_array().into_iter().flatten();
         let own = own.filter(|gate| gate["node"] == node).map(|gate| &gate["state"]);
-        ensure!(own.clone().all(|state| state != "open"), "{node} opened its gate: {known:#}");
+        if own.clone().any(|state| state == "open") {
+            ensure!(last_lease > Some(Instant::now()), "{node} has an open gate: {known:#}");
+            end = Instant::now() + Duration::from_secs(4);
+        } else {
+            last_lease = None;
+        }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     ask::wait_for(cluster, "still without it", Duration::from_secs(30), without)?;
