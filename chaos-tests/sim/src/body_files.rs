@@ -6,7 +6,7 @@ use crate::dice::Dice;
 use crate::nemesis::{DiskCall, Fault, Planned};
 use crate::operator::{Asked, What};
 use crate::schedule::{Schedule, Weather};
-use crate::shape::{DATA_NODES, FIRST_DATABASE, LAST_DATABASE};
+use crate::shape::{DATA_NODES, FIRST_DATABASE, LAST_DATABASE, WITNESS};
 
 const BEFORE_MS: u64 = 4_000;
 const FAULTS_MS: u64 = 14_000;
@@ -44,6 +44,17 @@ pub fn draw(seed: u64) -> Schedule {
         faults,
         asked: asked.into(),
     }
+}
+
+/// No faults, and snapshots until the first body files are rewritten.
+pub fn snapshots(seed: u64) -> Schedule {
+    let mut schedule =
+        Schedule { before_ms: 1_000, faults_ms: 7_000, faults: Vec::new(), ..draw(seed) };
+    schedule.weather.victim = WITNESS;
+    let what = What::Snapshot { database: FIRST_DATABASE, node: 1 };
+    schedule.asked =
+        (0..7).map(|second| Asked { at_ms: second * 1_000, what: what.clone() }).collect();
+    schedule
 }
 
 fn damage(dice: &mut Dice, node: u64) -> Fault {

@@ -85,7 +85,8 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         _ => {}
     }
     let schedule = match mutant {
-        Mutant::PointerBeforeBody | Mutant::BodyFreedUnderSnapshot => body_files::draw(seed),
+        Mutant::PointerBeforeBody => body_files::draw(seed),
+        Mutant::BodyFreedUnderSnapshot => body_files::snapshots(seed),
         _ => Schedule::draw(seed),
     };
     let outcome = run(&schedule, false);
