@@ -268,8 +268,10 @@ pub async fn replay(folder: &Path, mib: u64, report: &mut Report) -> anyhow::Res
     fill(&arena, mib).await?;
     let names = arena.cluster.names();
     for name in &names {
-        let flushed = size_of(&state_folder(&arena, name)?)?;
-        ensure!(flushed < mib << 19, "{name} has flushed {flushed} bytes: nothing is replayed");
+        let files = fs::read_dir(state_folder(&arena, name)?)?.flatten();
+        let tables = files.filter(|file| file.path().extension().is_some_and(|kind| kind == "sst"));
+        let flushed: u64 = tables.filter_map(|file| file.metadata().ok()).map(|it| it.len()).sum();
+        ensure!(flushed < mib << 10, "{name} has flushed {flushed} bytes: nothing is replayed");
     }
     arena.cluster.kill_all(&names)?;
     let begin = Instant::now();

@@ -40,6 +40,7 @@ pub fn draw(seed: u64) -> Schedule {
         seed,
         weather,
         before_ms: BEFORE_MS,
+        losses: Vec::new(),
         faults_ms: FAULTS_MS,
         faults,
         asked: asked.into(),

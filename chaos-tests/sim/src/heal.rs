@@ -11,7 +11,7 @@ use dag_types::{DatabaseId, NodeId, ReplicaId};
 
 use crate::operator::running;
 use crate::seeds::Wished;
-use crate::shape::{NODES, SPARE, mailbox_databases};
+use crate::shape::{NODES, SPARE, WITNESS, mailbox_databases};
 use crate::world::World;
 
 /// How long it may take until every database serves, in milliseconds.
@@ -130,7 +130,8 @@ fn reseed(world: &mut World) -> bool {
             return true;
         }
         hand_over(world, &seeding);
-        broken.retain(|copy| !seeding.contains(copy));
+        // The witness begins a new log by itself.
+        broken.retain(|copy| !seeding.contains(copy) && copy.0 != WITNESS);
         for (at, (node, database)) in broken.into_iter().enumerate() {
             let whole = at % 2 == 1;
             drop(world.ask_for_seed(Wished { database, node, whole, limit: 0 }));
@@ -161,16 +162,16 @@ fn is_held(world: &World) -> bool {
     let Some(state) = world.control() else { return false };
     mailbox_databases().all(|database| {
         let Some(record) = state.database(database) else { return false };
-        let named: BTreeSet<ReplicaId> = record.replicas.iter().map(ReplicaRecord::id).collect();
+        let named: BTreeSet<ReplicaId> = record.members().map(ReplicaRecord::id).collect();
         let Some(leader) = world.serving(database) else { return false };
         let members = world.nodes[&leader].group(database).map(|group| group.status().members);
         let members = members.unwrap_or_default();
         let voters = members.iter().filter(|member| member.voter);
-        let voting = record.replicas.iter().filter(|copy| copy.voter);
+        let voting = record.voters();
         members.iter().map(|member| member.replica).collect::<BTreeSet<_>>() == named
             && voters.map(|member| member.replica).collect::<BTreeSet<_>>()
                 == voting.map(ReplicaRecord::id).collect()
-            && record.replicas.iter().all(|copy| {
+            && record.members().all(|copy| {
                 let group = world.nodes[&copy.node().0].group(database);
                 group.is_some_and(|group| group.replica() == copy.id())
             })

@@ -16,6 +16,7 @@
 //! | [`gates`] | what no gate may ever do |
 //! | [`faults`], [`damage`], [`heal`], [`run`] | faults, healing, the phases of a run and its verdict |
 //! | [`body_files`] | short schedules that aim at body files |
+//! | [`witness`], [`witness_rules`] | schedules in which the witness votes in databases, and what it may never do |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`minimise`] | a failing schedule made small |
@@ -56,6 +57,8 @@ pub mod stray;
 pub mod trace;
 pub mod turned_back;
 pub mod upgrade;
+pub mod witness;
+pub mod witness_rules;
 pub mod work;
 pub mod world;
 

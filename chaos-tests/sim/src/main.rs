@@ -50,6 +50,9 @@ enum Command {
         /// Short schedules, each of which damages body files.
         #[arg(long)]
         body_files: bool,
+        /// Schedules in which the witness votes in every database.
+        #[arg(long, conflicts_with = "body_files")]
+        witness: bool,
         /// With this fault planted, by its name in `docs/testing.md`.
         #[arg(long)]
         plant: Option<String>,
@@ -147,8 +150,12 @@ fn main() -> ExitCode {
 
 fn carry_out(command: Command) -> anyhow::Result<bool> {
     match command {
-        Command::Run { seed, count, jobs, keep_going, out, whole, body_files, plant } => {
-            let draw = if body_files { sim::body_files::draw } else { Schedule::draw };
+        Command::Run { seed, count, jobs, keep_going, out, whole, body_files, witness, plant } => {
+            let draw = match (body_files, witness) {
+                (true, _) => sim::body_files::draw,
+                (_, true) => sim::witness::draw,
+                _ => Schedule::draw,
+            };
             let planted = planted(plant.as_deref())?;
             let seeds = Seeds { draw, first: seed, count, until: None, keep_going, whole, planted };
             search(&seeds, jobs, &out)

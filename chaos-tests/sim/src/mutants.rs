@@ -13,7 +13,7 @@ use dag_types::Mutant;
 use crate::run::run;
 use crate::schedule::Schedule;
 use crate::upgrade;
-use crate::{body_files, flip, leases};
+use crate::{body_files, flip, leases, witness};
 
 /// Those of the gate that one lineage is enough for. What only an activation can break, and a word of
 /// a peer, which no shell hands to the gate, are hunted by `chaos-tests/model`.
@@ -28,7 +28,7 @@ pub const GATE: [Mutant; 6] = [
 
 /// All that are hunted here.
 fn hunted() -> impl Iterator<Item = Mutant> {
-    Mutant::ALL.into_iter().chain(GATE).chain(Mutant::SEEDS)
+    Mutant::ALL.into_iter().chain(GATE).chain(Mutant::SEEDS).chain(Mutant::WITNESS)
 }
 
 /// How a mutant fared.
@@ -87,6 +87,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
     let schedule = match mutant {
         Mutant::PointerBeforeBody => body_files::draw(seed),
         Mutant::BodyFreedUnderSnapshot => body_files::snapshots(seed),
+        _ if Mutant::WITNESS.contains(&mutant) => witness::draw(seed),
         _ => Schedule::draw(seed),
     };
     let outcome = run(&schedule, false);

@@ -23,7 +23,6 @@ use tokio::time::Instant;
 
 use crate::calls::AdminClient;
 use crate::faults::UnderWay;
-use crate::gates;
 use crate::heal::{databases, heal, is_level, repeat, standing};
 use crate::nemesis::{FAULTS_MIN, Planned};
 use crate::operator::{self, MOVE_BLOCK_MS};
@@ -31,9 +30,10 @@ use crate::panics;
 use crate::schedule::{Schedule, TICK_MS};
 use crate::seeds::Counts;
 use crate::server::Request;
-use crate::shape::{DATA_NODES, NODES, copies_of, mailbox_databases, name_of};
+use crate::shape::{DATA_NODES, LAST_DATABASE, NODES, copies_of, mailbox_databases, name_of};
 use crate::work::{Client, address, mailbox_id};
 use crate::world::{World, lock};
+use crate::{gates, witness};
 
 /// How long something may take that a run needs before its first fault.
 const MAKE: Duration = Duration::from_secs(50);
@@ -159,6 +159,9 @@ fn phases(world: &mut World, record: &mut Record) -> bool {
     record.phases.push((world.now_ns(), Phase::Before));
     world.advance(world.schedule.before_ms);
     record.phases.push((world.now_ns(), Phase::Faults));
+    if !witness::play(world, &mut record.under_way) {
+        return false;
+    }
     faults(world, record);
     record.under_way.end(world);
     if !heal(world) || !operator::all_over(world) {
@@ -215,6 +218,11 @@ fn make_databases(world: &mut World) -> bool {
         let mut all = calls.at_leader(MAKE, ask).await.is_ok();
         for database in mailbox_databases() {
             let create = api::CreateDatabaseRequest {
+                survive: if weather.witness_votes && database.0 != LAST_DATABASE {
+                    api::Survive::Site.into()
+                } else {
+                    0
+                },
                 name: name_of(database),
                 copy_nodes: copies_of(database, &weather),
                 request_id: format!("create-{database}"),
@@ -258,13 +266,13 @@ fn make_mailboxes(world: &mut World) -> bool {
 }
 
 /// Whether a task among the clients has ended, and how.
-struct Waiting {
+pub(crate) struct Waiting {
     done: oneshot::Receiver<bool>,
     result: Option<bool>,
 }
 
 impl Waiting {
-    fn try_is_done(&mut self) -> bool {
+    pub(crate) fn try_is_done(&mut self) -> bool {
         if self.result.is_none() {
             self.result = self.done.try_recv().ok();
         }
@@ -272,7 +280,7 @@ impl Waiting {
     }
 }
 
-fn insist(world: &World, request: Request) -> Waiting {
+pub(crate) fn insist(world: &World, request: Request) -> Waiting {
     let (done, waiting) = oneshot::channel();
     let work = world.work.clone();
     world.spawn_client(async move {
@@ -372,7 +380,7 @@ fn compare_copies(world: &mut World, record: &mut Record, mark: u64) -> bool {
 fn collect_digests(world: &mut World, record: &mut Record, database: DatabaseId, mark: u64) {
     let groups: Vec<(u64, Group)> =
         world.nodes.values().filter_map(|node| Some((node.id, node.group(database)?))).collect();
-    for (node, group) in groups {
+    for (node, group) in groups.into_iter().filter(|(_, group)| !group.spec().log_only) {
         check_digest(world, node, &group);
         let marks = group.digest_marks().unwrap_or_default();
         record.digests.extend(marks.into_iter().filter(|at| at.mark == mark).map(|at| {

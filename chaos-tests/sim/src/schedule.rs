@@ -14,6 +14,7 @@ use crate::nemesis::{self, Fault, Planned};
 use crate::operator::{self, Asked, What};
 use crate::seeds;
 use crate::shape::{LAST_DATABASE, WITNESS, copies_of};
+use crate::witness::Loss;
 
 /// The grain of the world's time. What nodes and clients wait for is longer.
 pub const TICK_MS: u64 = 10;
@@ -27,6 +28,9 @@ pub struct Schedule {
     pub weather: Weather,
     /// How long the clients work before the first fault.
     pub before_ms: u64,
+    /// What is lost before the faults, one thing after the other.
+    #[serde(default)]
+    pub losses: Vec<Loss>,
     /// How long faults come and go.
     pub faults_ms: u64,
     /// What happens when, counted from the first fault's phase.
@@ -75,6 +79,9 @@ pub struct Weather {
     /// How long commands wait for others, also in an idle group: so few clients would hardly share a round.
     #[serde(default)]
     pub gather_ms: Option<u64>,
+    /// The witness votes in every database.
+    #[serde(default)]
+    pub witness_votes: bool,
 }
 
 impl Schedule {
@@ -100,7 +107,7 @@ impl Schedule {
         asked.retain(|asked| !(weather.pair && asked.what.rebuilds(LAST_DATABASE)));
         faults.sort_by_key(|planned| planned.at_ms);
         asked.sort_by_key(|asked| asked.at_ms);
-        Self { seed, weather, before_ms, faults_ms, faults, asked }
+        Self { seed, weather, before_ms, losses: Vec::new(), faults_ms, faults, asked }
     }
 
     /// Whether some fault lasts so long that a gate closes by itself.
@@ -144,6 +151,7 @@ impl Weather {
             raised: dice.chance(900),
             body_bytes_min: Some(*dice.pick(&[1, 1, 250])),
             gather_ms: dice.chance(400).then_some(200),
+            witness_votes: false,
         };
         weather.between_sites_ms = weather.between_sites_ms.min(weather.distance_max());
         weather

@@ -411,7 +411,7 @@ impl World {
         let Some(state) = self.control() else { return };
         for database in mailbox_databases() {
             let record = state.database(database).into_iter();
-            let voters = record.flat_map(|record| &record.replicas).filter(|copy| copy.voter);
+            let voters = record.flat_map(|record| record.voters());
             let (now, all) = (voters.count(), copies_of(database, &self.schedule.weather).len());
             let wanted = all.min(VOTERS);
             if now < wanted {

@@ -14,7 +14,7 @@ use crate::schedule::Weather;
 pub const NODES: u64 = 5;
 /// Nodes 1 to 4 hold mailbox databases: 1 and 2 in site 0, 3 and 4 in site 1.
 pub const DATA_NODES: u64 = 4;
-/// Node 5 holds a voter of the control group and nothing else.
+/// Node 5 is the witness.
 pub const WITNESS: u64 = 5;
 /// Node 6 belongs to no DAG at the beginning, and may join site 1.
 pub const SPARE: u64 = 6;
@@ -56,8 +56,10 @@ pub fn name_of(database: DatabaseId) -> String {
 pub fn copies_of(database: DatabaseId, weather: &Weather) -> Vec<u64> {
     let mut nodes: Vec<u64> = (1..=DATA_NODES).collect();
     nodes.sort_by_key(|node| site(*node) != database.0 % 2);
-    if weather.pair && database.0 == LAST_DATABASE {
+    if (weather.pair || weather.witness_votes) && database.0 == LAST_DATABASE {
         nodes.truncate(2);
+    } else if weather.witness_votes && database.0 != FIRST_DATABASE {
+        nodes = if weather.pair { vec![3, 1] } else { vec![3, 4, 1] };
     }
     nodes
 }

@@ -72,8 +72,8 @@ pub fn start(world: &mut World, database: DatabaseId) {
     let record = state.as_ref().and_then(|state| state.database(database));
     let voters = record.into_iter().flat_map(|record| &record.replicas).filter(|copy| copy.voter);
     let mut members: BTreeMap<ReplicaId, Member> =
-        voters.skip(1).map(|copy| (copy.id(), Member { node: copy.node() })).collect();
-    members.insert(REPLICA, Member { node: NodeId(WITNESS) });
+        voters.skip(1).map(|copy| (copy.id(), Member::copy(copy.node()))).collect();
+    members.insert(REPLICA, Member::copy(NodeId(WITNESS)));
     let boot = world.boot(WITNESS);
     let options = Options {
         timeouts: world.schedule.weather.timeouts(),
@@ -132,6 +132,7 @@ async fn start_copy(
         replica: REPLICA,
         candidacy: Candidacy::Freely,
         may_mount: true,
+        log_only: false,
     };
     let group = registry.start(spec, copy, machine(database, &Arc::default())).await;
     let group = group.expect("a new copy starts");

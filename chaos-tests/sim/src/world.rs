@@ -26,10 +26,11 @@ use crate::panics;
 use crate::promise::Promise;
 use crate::schedule::{Schedule, TICK_MS};
 use crate::seeds::Seeds;
-use crate::shape::{LINEAGE, NODES, SPARE};
+use crate::shape::{LINEAGE, NODES, SPARE, WITNESS};
 use crate::snapshots::Taken;
 use crate::stray::Stray;
 use crate::trace::Trace;
+use crate::witness_rules::LogEnds;
 use crate::work::Work;
 
 /// Everything of one run.
@@ -80,6 +81,8 @@ pub struct World {
     pub seeds: Seeds,
     /// Snapshots that were taken.
     pub snapshots: Taken,
+    /// What the rules of the witness need to know.
+    pub log_ends: LogEnds,
     /// The last start of each node.
     boots: BTreeMap<u64, Boot>,
     /// The ways to all nodes.
@@ -124,6 +127,7 @@ impl World {
             operations: Operations::default(),
             seeds: Seeds::default(),
             snapshots: Taken::default(),
+            log_ends: LogEnds::default(),
             boots: BTreeMap::new(),
             calls,
             clients: runtime(&mut dice.fork("clients")),
@@ -150,6 +154,9 @@ impl World {
         self.stray.iter_mut().for_each(Stray::tick);
         let tick = Duration::from_millis(TICK_MS);
         self.clients.block_on(async { tokio::time::sleep(tick).await });
+        if self.schedule.weather.witness_votes {
+            self.watch_witness();
+        }
         self.gather();
         self.watch_gates();
         self.watch_operations();
@@ -339,6 +346,13 @@ impl World {
                     self.note_vote(node, database, replica);
                 }
                 self.spring(node, database, committed);
+            }
+            Event::HandsOver { .. }
+                if node == WITNESS
+                    && database >= DatabaseId::FIRST_MAILBOX_DATABASE
+                    && self.schedule.weather.witness_votes =>
+            {
+                self.note_hand_over(database, &event)
             }
             Event::Role { term, .. } => self.check_term(node, database, generation, term),
             _ => {}

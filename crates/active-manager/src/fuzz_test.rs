@@ -59,6 +59,7 @@ fn orders() -> Vec<Order> {
         preferred_active: Some(2),
     };
     let create = CreateDatabase {
+        survive: 0,
         request_id: "c1".into(),
         name: "DB1".into(),
         nodes: vec![],

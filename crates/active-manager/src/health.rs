@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 use dag_types::{CopyStatus, DatabaseId, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord};
-use crate::maintenance;
 use crate::report::{CopyReport, GateReport, NodeReport, Reports};
 use crate::tolerance;
+use crate::{maintenance, witness};
 
 /// A copy that is so far behind the active one does not follow it any more.
 const STANDS_STILL_MS: u64 = 15_000;
@@ -51,6 +51,9 @@ pub enum Code {
     DatabaseOneCopy,
     SiteGivenUp,
     Forked,
+    WitnessLogFailed,
+    WitnessNotVoting,
+    WitnessFilling,
 }
 
 impl Code {
@@ -80,12 +83,13 @@ impl Code {
                 | Self::MailToRestore
                 | Self::DatabaseOneCopy
                 | Self::SiteGivenUp
+                | Self::WitnessFilling
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 30] = [
+pub const CODES: [(Code, &str, &str); 33] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -197,6 +201,21 @@ pub const CODES: [(Code, &str, &str); 30] = [
         "FORKED",
         "choose the site that shall serve, and the other's mail is merged: `dagctl site activate SITE --plan`",
     ),
+    (
+        Code::WitnessLogFailed,
+        "WITNESS_LOG_FAILED",
+        "nothing: it begins a new one when its disk has room and the servers are level; after a restore from an image: `dagctl node replace NODE`",
+    ),
+    (
+        Code::WitnessNotVoting,
+        "WITNESS_NOT_VOTING",
+        "bring the other server back, and free space on the witness: it votes again by itself; `dagctl events` says why",
+    ),
+    (
+        Code::WitnessFilling,
+        "WITNESS_FILLING",
+        "bring the other server back, or give the witness more disk: when it is full, new mail lies on one disk",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -264,7 +283,9 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     }
     for database in state.databases.iter().filter(|db| db.id() != DatabaseId::CONTROL) {
         of_database(state, reports, database, &mut found);
+        found.extend(of_witness_log(state, reports, database));
     }
+    found.extend(of_witness_disk(state, reports));
     for forgotten in maintenance::forgotten(state, reports.at_ms) {
         found.push(Finding {
             code: Code::ForgottenByPeople,
@@ -325,7 +346,7 @@ fn of_node(
         return match witness {
             true => say(
                 Code::WitnessUnreachable,
-                format!("witness {name} was last heard {heard} ago: no site can be taken over"),
+                format!("witness {name} was last heard {heard} ago: its votes are missing"),
             ),
             false => say(Code::NodeUnreachable, format!("{name} was last heard {heard} ago")),
         };
@@ -395,6 +416,47 @@ fn of_database(
             of_copy(state, report, name, found);
         }
     }
+}
+
+fn of_witness_log(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+) -> Option<Finding> {
+    let (name, active) = (&database.name, reports.active(database.id()));
+    let log = witness::wanted(state, database, active).witness?;
+    let finding = |code, message| Finding {
+        code,
+        node: Some(log.node()),
+        database: Some(database.id()),
+        message,
+    };
+    if let Some(failed) = reports.witness(database).filter(|it| !it.failure.is_empty()) {
+        return Some(finding(
+            Code::WitnessLogFailed,
+            format!("the witness's log of {name}: {}", failed.failure),
+        ));
+    }
+    let voting = &reports.copy(database.id(), active?)?.group.voters;
+    let copies = database.replicas.iter().filter(|copy| voting.contains(&copy.id()));
+    let copies = crate::reform::names(state, &copies.map(|copy| copy.node()).collect::<Vec<_>>());
+    let message = format!("{name} goes on with {copies} alone, without the witness");
+    (!voting.contains(&log.id())).then(|| finding(Code::WitnessNotVoting, message))
+}
+
+/// Warns when the mail that the witness holds has taken four fifths of its room.
+fn of_witness_disk(state: &ControlState, reports: &Reports) -> Option<Finding> {
+    let node = witness::layout::witness_node(&state.nodes)?;
+    let logs = reports.witness_logs.iter().filter(|log| log.running);
+    let (held, room) = (
+        logs.clone().map(|log| log.held_bytes).sum::<u64>() >> 20,
+        logs.map(|log| log.room_bytes).min()? >> 20,
+    );
+    let message = format!(
+        "witness {} holds {held} MiB for a server, and has room for {room} MiB more",
+        node.name
+    );
+    (held > 4 * room).then(|| about_node(Code::WitnessFilling, node.id(), message))
 }
 
 /// What is preferred to where a database is active: first in the same site, where it goes by itself.

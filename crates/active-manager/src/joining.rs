@@ -17,7 +17,7 @@ use crate::control::{ControlState, FailedCheck, NodeRecord, address_taken, name_
 use crate::placement::{self, Node};
 use crate::removal::nothing_runs;
 use crate::report::Reports;
-use crate::seed;
+use crate::{seed, witness};
 
 /// How a node comes to belong to the DAG.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub fn plan_joining(
     match kind {
         Kind::New => checks.extend(new(state, reports, node)),
         Kind::Store => checks.extend(lost(state, reports, candidate, wait)),
-        Kind::Witness(_) => {}
+        Kind::Witness(_) => checks.push(witness::is_spare(state, reports)),
     }
     let after = voters.clone().unwrap_or_else(|| voters_of(state));
     checks.extend(control(state, reports, kind, node, &after));
@@ -102,7 +102,7 @@ fn voters_after(state: &ControlState, kind: Kind, node: &NodeDefinition) -> Opti
     let leaves = |id: NodeId| state.node(id).is_some_and(NodeRecord::is_leaving);
     let gone = |id: NodeId| kind == Kind::Witness(id) || leaves(id) || id == NodeId(node.node);
     dag.nodes.retain(|other| !gone(other.id));
-    if state.is_started(&node.site) {
+    if state.is_started(&node.site) || state.keeps_lost_votes() {
         let (site, witness) = (node.site.clone(), node.witness);
         dag.nodes.push(Node { id: NodeId(node.node), site, witness, preferred: 0, copies: 0 });
     }

@@ -26,6 +26,7 @@
 //! | [`snapshot`] | which copy's snapshots are taken by schedule, when, and which go |
 //! | [`balance`] | back to the preferred copies, at most once per block time |
 //! | [`maintenance`] | draining a node, and what was forgotten |
+//! | [`witness`] | in which databases the witness votes, and when that changes |
 //! | [`tolerance`] | what one more loss would stop |
 //! | [`health`] | everything that is wrong, with stable codes |
 //! | [`lint`] | what is wrong with layout and settings while everything still works |
@@ -78,5 +79,6 @@ pub mod takeover;
 #[cfg(test)]
 mod test_state;
 pub mod tolerance;
+pub mod witness;
 
 pub use change::{Applied, CommandFault, Digest, Fault, read_command};

@@ -222,7 +222,10 @@ fn choose(
             let places: Vec<String> =
                 database.replicas.iter().map(|copy| copy.node().to_string()).collect();
             let limit = format!("a copy; there are some on nodes {}", places.join(", "));
-            checks.push(Check::new("copy-exists", has, value, limit));
+            checks.push(
+                Check::new("copy-exists", has, value, limit)
+                    .advice("`dagctl copies DB` shows them; a witness has none"),
+            );
             (has.then_some(*node), None)
         }
         Target::Best => {
@@ -433,8 +436,13 @@ pub(crate) fn block_time(
 fn redundancy(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> Check {
     let tolerance = tolerance::of_database(state, reports, database);
     let without = tolerance.without(reports.active(database.id()));
-    let value = format!("{without} sound copies without the drained node");
-    Check::new("redundancy", without >= 2, value, "at least 2 sound copies")
+    let witness =
+        database.voting_witness().is_some_and(|log| tolerance.live_voters.contains(&log.node()));
+    let value = format!(
+        "{without} sound copies{} without the drained node",
+        if witness { " and the witness" } else { "" }
+    );
+    Check::new("redundancy", without + usize::from(witness) >= 2, value, "at least 2 sound copies")
 }
 
 fn plan(

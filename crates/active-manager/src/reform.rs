@@ -24,7 +24,7 @@ use prost::Message as _;
 
 use crate::check::Check;
 use crate::control::{ActivationPolicy, ControlState, DatabaseRecord, ReplicaRecord};
-use crate::report::{CopyReport, GateReport, Reports};
+use crate::report::{CopyReport, GateReport, Reports, WitnessReport};
 use crate::seed;
 
 /// How long the missing nodes are silent, beyond the takeover wait, before a database is formed anew
@@ -153,7 +153,7 @@ pub fn plan_reform(
     }
     let mut checks = alloc::vec![seed::control_majority(reports)];
     checks.push(not_mounted(state, reports, database));
-    checks.push(majority_lost(database, left));
+    checks.push(majority_lost(reports, database, left));
     checks.push(survivor(state, best.as_ref()));
     checks.extend(best.as_ref().map(|best| may_serve(state, database, best.node)));
     checks.push(gates_closed(state, reports, &missing));
@@ -249,7 +249,7 @@ pub(crate) fn names(state: &ControlState, nodes: &[NodeId]) -> String {
 }
 
 fn voters(database: &DatabaseRecord) -> Vec<&ReplicaRecord> {
-    database.replicas.iter().filter(|copy| copy.voter).collect()
+    database.voters().collect()
 }
 
 pub(crate) fn not_mounted(
@@ -265,18 +265,24 @@ pub(crate) fn not_mounted(
 
 /// How many voters are left, of how many. While a database moves, its copies know other voters than the record:
 /// the count that is worse off decides.
-fn votes_left(database: &DatabaseRecord, left: &[Survivor]) -> (usize, usize) {
+fn votes_left(reports: &Reports, database: &DatabaseRecord, left: &[Survivor]) -> (usize, usize) {
     let recorded: Vec<ReplicaId> = voters(database).iter().map(|copy| copy.id()).collect();
+    // The witness's vote is of use only to a copy that it can bring up.
+    let helps = |log: &&WitnessReport| {
+        log.running && best(left).is_some_and(|best| best.last.index >= log.released)
+    };
+    let witness = reports.witness(database).filter(helps).map(|log| log.replica);
     let count = |voters: &[ReplicaId]| {
-        (left.iter().filter(|copy| voters.contains(&copy.replica)).count(), voters.len())
+        let live = left.iter().map(|copy| copy.replica).chain(witness);
+        (live.filter(|member| voters.contains(member)).count(), voters.len())
     };
     let known = best(left).filter(|best| !best.voters.is_empty()).map(|best| count(&best.voters));
     known.filter(|(live, all)| 2 * live <= *all).unwrap_or_else(|| count(&recorded))
 }
 
 /// Whether the copies that are left can elect one of them.
-pub fn has_majority(database: &DatabaseRecord, left: &[Survivor]) -> bool {
-    !majority_lost(database, left).passed
+pub fn has_majority(reports: &Reports, database: &DatabaseRecord, left: &[Survivor]) -> bool {
+    !majority_lost(reports, database, left).passed
 }
 
 /// The copies to go on from: those of sites that were given up only where there is no other.
@@ -288,8 +294,8 @@ pub fn in_started_sites(state: &ControlState, mut left: Vec<Survivor>) -> Vec<Su
     left
 }
 
-fn majority_lost(database: &DatabaseRecord, left: &[Survivor]) -> Check {
-    let (live, all) = votes_left(database, left);
+fn majority_lost(reports: &Reports, database: &DatabaseRecord, left: &[Survivor]) -> Check {
+    let (live, all) = votes_left(reports, database, left);
     let needed = all / 2 + 1;
     let value = format!("{live} of {all} voters are left");
     Check::new("majority-lost", live < needed, value, format!("fewer than {needed}"))

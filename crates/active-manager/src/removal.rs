@@ -13,9 +13,9 @@ use dag_types::{DatabaseId, NodeId};
 
 use crate::check::Check;
 use crate::control::{ControlState, NodeRecord};
-use crate::placement;
 use crate::report::Reports;
 use crate::seed;
+use crate::{placement, witness};
 
 /// What the departure of a node takes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +30,7 @@ pub struct Removal {
 pub fn plan_removal(state: &ControlState, reports: &Reports, node: &NodeRecord) -> Removal {
     let voters = voters_after(state, node.id());
     let mut checks = alloc::vec![seed::control_majority(reports), data_node(node)];
+    checks.extend(witness::mail_is_passed_on(state, reports, &state.databases, node.id()));
     checks.push(holds_nothing(state, node.id()));
     checks.push(not_control_leader(reports, node));
     checks.extend(site(state, reports, node));

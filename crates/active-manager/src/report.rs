@@ -1,6 +1,7 @@
 //! How nodes and copies stand right now, as one node heard it. Decisions are made from the applied
 //! control state and from these.
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -8,6 +9,8 @@ use dag_types::{
     CopyStatus, DatabaseId, Generation, Kinship, Lineage, LogId, Millis, NodeId, ReadableVersions,
     ReplicaId,
 };
+
+use crate::control::DatabaseRecord;
 
 /// One copy of one database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -97,6 +100,25 @@ impl CopyReport {
     }
 }
 
+/// The witness's log of one database.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WitnessReport {
+    /// Which log.
+    pub replica: ReplicaId,
+    /// Its node answers, and has it open.
+    pub running: bool,
+    /// Why it is of no use any more; empty: it has not failed.
+    pub failure: String,
+    /// The index of its last entry.
+    pub last: u64,
+    /// It cannot help a copy that lacks this entry.
+    pub released: u64,
+    /// Bytes behind that entry.
+    pub held_bytes: u64,
+    /// What its disk can still take.
+    pub room_bytes: u64,
+}
+
 /// A node's gate, as the node said.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GateReport {
@@ -139,6 +161,8 @@ pub struct NodeReport {
     pub insecure: bool,
     /// Databases of which it keeps a snapshot with mail that no copy has.
     pub mail_to_restore: Vec<DatabaseId>,
+    /// Microseconds of its quickest recent call to each other node.
+    pub round_trips_us: BTreeMap<NodeId, u64>,
 }
 
 /// The control group, as the reporter sees it.
@@ -161,6 +185,8 @@ pub struct Reports {
     pub nodes: Vec<NodeReport>,
     /// Of all databases; the control group's copies are not among them.
     pub copies: Vec<CopyReport>,
+    /// What the witness keeps of databases.
+    pub witness_logs: Vec<WitnessReport>,
 }
 
 impl Reports {
@@ -189,6 +215,12 @@ impl Reports {
     /// What was heard of a copy.
     pub fn copy(&self, database: DatabaseId, node: NodeId) -> Option<&CopyReport> {
         self.copies.iter().find(|report| report.database == database && report.node == node)
+    }
+
+    /// What was heard of the witness's log of a database.
+    pub fn witness(&self, database: &DatabaseRecord) -> Option<&WitnessReport> {
+        let replica = database.witness.as_ref()?.id();
+        self.witness_logs.iter().find(|log| log.replica == replica)
     }
 
     /// Where a database is mounted.

@@ -13,7 +13,7 @@ use crate::control::{
     Command, ControlState, CreateDag, CreateDatabase, DatabaseRecord, Order, Outcome, RegisterBoot,
     Rejection, apply,
 };
-use crate::report::{ControlReport, CopyReport, GateReport, NodeReport, Reports};
+use crate::report::{ControlReport, CopyReport, GateReport, NodeReport, Reports, WitnessReport};
 use crate::test_state::State;
 
 pub(crate) const NOW: u64 = 1_700_000_000_000;
@@ -35,13 +35,17 @@ pub(crate) fn store(node: u64) -> Bytes {
 impl Scene {
     /// A DAG of this shape with these databases, all healthy, each active on its first copy.
     pub(crate) fn new(shape: &str, names: &[&str]) -> Self {
+        Self::of_version(0, shape, names)
+    }
+
+    pub(crate) fn of_version(version: u32, shape: &str, names: &[&str]) -> Self {
         let definition = example(shape);
         let founder = |node: u64| Founder { node, store: store(node) };
         let creation = CreateDag {
             dag: vec![7; 16].into(),
             founders: definition.nodes.iter().map(|node| founder(node.node)).collect(),
             activation: vec![8; 16].into(),
-            version: 0,
+            version,
             definition: Some(definition.clone()),
         };
         let mut state = State::default();
@@ -109,7 +113,7 @@ impl Scene {
         self.control.database_named(name).unwrap().clone()
     }
 
-    fn hear_everything(&mut self) {
+    pub(crate) fn hear_everything(&mut self) {
         let lineage = self.control.last_lineage();
         let node = |node: &crate::control::NodeRecord| NodeReport {
             node: node.id(),
@@ -129,6 +133,7 @@ impl Scene {
             running: Millis(1000),
             insecure: false,
             mail_to_restore: vec![],
+            round_trips_us: Default::default(),
         };
         let databases = self.control.databases.iter().filter(|db| db.id() != DatabaseId::CONTROL);
         let copies = databases.flat_map(|database| {
@@ -141,11 +146,19 @@ impl Scene {
                 ..CopyReport::default()
             })
         });
+        let logs = self.control.databases.iter().flat_map(|database| &database.witness);
         self.reports = Reports {
             at_ms: self.now,
             control: ControlReport { leader: Some(NodeId(1)), term: self.term },
             nodes: self.control.nodes.iter().map(node).collect(),
             copies: copies.collect(),
+            witness_logs: logs
+                .map(|log| WitnessReport {
+                    replica: log.id(),
+                    running: true,
+                    ..WitnessReport::default()
+                })
+                .collect(),
         };
     }
 

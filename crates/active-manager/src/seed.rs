@@ -15,9 +15,9 @@ use crate::check::{Check, refusal};
 use crate::control::{
     ControlState, DatabaseRecord, OperationKind, OperationState, SeedPhase, SeedRecord,
 };
-use crate::movement;
 use crate::report::Reports;
 use crate::tolerance;
+use crate::{movement, witness};
 
 /// How long a copy is Failed before it is built anew by itself.
 pub const DELAY_MS: u64 = 10_000;
@@ -132,6 +132,7 @@ pub fn check_removal(
     let mut checks = alloc::vec![control_majority(reports)];
     checks.push(target_copy(state, database, node, SeedKind::Reseed));
     checks.push(not_active(state, reports, database, node));
+    checks.extend(witness::mail_is_passed_on(state, reports, [database], node));
     let tolerance = tolerance::of_database(state, reports, database);
     let others = tolerance.without(Some(node));
     let value = format!("{others} sound copies without it");
@@ -301,8 +302,10 @@ fn source(
     let places = database.replicas.iter();
     let places: Vec<String> = places.map(|copy| state.name_of(copy.node())).collect();
     let limit = format!("a copy on one of {}", places.join(", "));
-    let mut checks =
-        alloc::vec![Check::new("source-exists", copy.is_some(), state.name_of(from), limit)];
+    let mut checks = alloc::vec![
+        Check::new("source-exists", copy.is_some(), state.name_of(from), limit)
+            .advice("leave `--from` out; `dagctl copies DB` shows the copies")
+    ];
     let lineage = reports.node(from).map(|report| report.lineage).unwrap_or_default();
     let newest = state.last_lineage();
     let same = lineage == newest;

@@ -19,17 +19,20 @@ use alloc::vec::Vec;
 use dag_types::{DagVersion, DatabaseId, Millis, NodeId};
 
 use crate::check::Check;
-use crate::control::{ControlState, DatabaseRecord, LossRecord, NodeRecord};
+use crate::control::{ControlState, DatabaseRecord, LossRecord, NodeRecord, Survive};
 use crate::movement::is_settled;
 use crate::placement;
 use crate::reform::{Verdict, has_majority, names, plan_reform, survivors, whole_until};
 use crate::report::{GateReport, NodeReport, Reports};
 use crate::seed;
+use crate::witness::layout;
 
 /// What operations about sites are about: one of them at a time.
 pub const SITES: &str = "the sites";
 /// The most mail that may be missing where nobody is asked.
 const FAILOVER_LOSS: Millis = Millis(5_000);
+/// How long a site is silent before it is given up where every database has gone on without it.
+const OUTLASTED: Millis = Millis(20_000);
 
 /// What becomes of a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,7 +149,7 @@ fn silent_sites(state: &ControlState, reports: &Reports, site: &str) -> Vec<Stri
 pub fn serving(reports: &Reports, database: &DatabaseRecord) -> Option<NodeId> {
     let node = reports.active(database.id())?;
     let voters = &reports.copy(database.id(), node)?.group.voters;
-    let silent = database.replicas.iter().filter(|copy| !reports.reaches(copy.node()));
+    let silent = database.members().filter(|copy| !reports.reaches(copy.node()));
     let silent = silent.filter(|copy| voters.contains(&copy.id())).count();
     (silent == 0 || 2 * silent < voters.len()).then_some(node)
 }
@@ -171,7 +174,9 @@ pub(crate) fn fate(
         Some(best) if !fenced => {
             Fate::GoesOn(best.node, Verdict::Unknown, whole_until(&left, &best))
         }
-        Some(best) if has_majority(database, &left) => Fate::GoesOn(best.node, Verdict::Zero, None),
+        Some(best) if has_majority(reports, database, &left) => {
+            Fate::GoesOn(best.node, Verdict::Zero, None)
+        }
         Some(best) => Fate::GoesOn(best.node, found.verdict, found.missing_after),
     }
 }
@@ -179,7 +184,7 @@ pub(crate) fn fate(
 /// Who votes in the control group, of the started sites and without some nodes.
 pub fn control_voters(state: &ControlState, without: &[NodeId]) -> Vec<NodeId> {
     let mut dag = state.electorate();
-    dag.nodes.retain(|node| !without.contains(&node.id));
+    dag.nodes.retain(|node| !without.contains(&node.id) || state.keeps_lost_votes());
     placement::control_voters(&dag).voters
 }
 
@@ -305,11 +310,14 @@ pub struct Failover {
     pub silent: Vec<NodeId>,
     /// Of the plan.
     pub token: String,
+    /// For how long they have to be silent.
+    pub silence: Millis,
+    /// Every database serves without them already: only their votes and gates go.
+    pub is_outlasted: bool,
 }
 
 fn third_witness(state: &ControlState) -> Option<NodeId> {
-    let is_third = |node: &&NodeRecord| state.data_nodes(&node.site).next().is_none();
-    state.nodes.iter().find(is_third).map(NodeRecord::id)
+    layout::third_witness(&state.nodes).map(NodeRecord::id)
 }
 
 /// Two sites alone cannot tell a lost site from a lost line.
@@ -323,7 +331,18 @@ pub fn third_place(state: &ControlState) -> Check {
 /// None where a person has to decide: more than five seconds of mail may be missing, a database has no copy left,
 /// or no gate stayed open.
 pub fn failover(state: &ControlState, reports: &Reports) -> Option<Failover> {
-    let after = Some(Millis(state.settings.site_failover_ms)).filter(|after| after.0 > 0)?;
+    let is_chosen = state.databases.iter().any(|it| it.survive() == Survive::Site);
+    let outlasted = is_chosen.then(|| failover_after(state, reports, OUTLASTED, true)).flatten();
+    let after = Some(Millis(state.settings.site_failover_ms)).filter(|after| after.0 > 0);
+    outlasted.or_else(|| failover_after(state, reports, after?, false))
+}
+
+fn failover_after(
+    state: &ControlState,
+    reports: &Reports,
+    after: Millis,
+    is_outlasted: bool,
+) -> Option<Failover> {
     let witness = third_witness(state).filter(|witness| reports.reaches(*witness))?;
     let mut sites =
         [&state.dag.primary_site].into_iter().chain(state.sites.iter().map(|it| &it.name));
@@ -336,6 +355,7 @@ pub fn failover(state: &ControlState, reports: &Reports) -> Option<Failover> {
     let contact = Millis(reports.at_ms).saturating_sub(silence);
     let found = plan_activation(state, (reports, after), site, &[]);
     let is_small = |planned: &Planned| match planned.fate {
+        Fate::GoesOn(..) if is_outlasted => false,
         Fate::GoesOn(_, Verdict::Unknown, whole) => {
             whole.is_some_and(|whole| whole + FAILOVER_LOSS >= contact)
         }
@@ -343,7 +363,14 @@ pub fn failover(state: &ControlState, reports: &Reports) -> Option<Failover> {
         _ => true,
     };
     let due = found.checks.iter().all(|check| check.passed) && found.databases.iter().all(is_small);
-    due.then(|| Failover { site: site.clone(), witness, silent, token: found.token })
+    due.then(|| Failover {
+        site: site.clone(),
+        witness,
+        silent,
+        token: found.token,
+        silence: after,
+        is_outlasted,
+    })
 }
 
 /// The sites that were given up, of which more than half of the data nodes answer, and every copy on those that

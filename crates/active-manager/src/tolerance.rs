@@ -1,7 +1,7 @@
 //! What one more loss would stop: "lose node 3 as well and DB7 stops".
 //!
 //! A group lives while a majority of its voters is sound and reachable. Counting is by voter, not
-//! by copy: a learner is redundancy and never a vote.
+//! by copy: a learner is redundancy and never a vote, the witness a vote and never a copy.
 
 use alloc::format;
 use alloc::string::String;
@@ -63,6 +63,10 @@ pub fn of_database(
     database: &DatabaseRecord,
 ) -> Tolerance {
     let sound = |node: NodeId| {
+        if database.replica_on(node).is_none() {
+            return reports.reaches(node)
+                && reports.witness(database).is_some_and(|log| log.running);
+        }
         let copy = reports.copy(database.id(), node);
         let suspended = state.copy_policy(database.id(), node).suspended;
         reports.reaches(node) && !suspended && copy.is_some_and(|copy| copy.is_sound())
@@ -93,10 +97,10 @@ fn of_group(
     database: &DatabaseRecord,
     sound: impl Fn(NodeId) -> bool,
 ) -> Tolerance {
-    let voters = database.replicas.iter().filter(|copy| copy.voter).count();
+    let voters = database.voters().count();
     let live = database.replicas.iter().filter(|copy| sound(copy.node()));
     let live_voters: Vec<NodeId> =
-        live.clone().filter(|copy| copy.voter).map(|copy| copy.node()).collect();
+        database.voters().map(|voter| voter.node()).filter(|node| sound(*node)).collect();
     let majority = voters / 2 + 1;
     Tolerance {
         database: database.id(),

@@ -4,6 +4,7 @@
 //! type u8 | version u8 | epoch u64 | activation id 16 bytes | body
 //! round: count u32 | length u32 of each command | the commands
 //! mount: node u64 | term u64, and in version 2 the links behind the lineage
+//! seal key: 32 bytes
 //! ```
 //! An entry of an unknown type or version fails the copy that meets it: a copy that passed over an
 //! entry would be another database than its siblings without anybody noticing.
@@ -30,6 +31,7 @@ const COMMAND: u8 = 1;
 const MOUNT: u8 = 2;
 const DIGEST_MARK: u8 = 3;
 const ROUND: u8 = 4;
+const SEAL_KEY: u8 = 5;
 
 /// An entry's payload, taken apart.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +64,8 @@ pub enum Body {
         /// Which comparison it belongs to.
         mark: u64,
     },
+    /// The key that seals what a witness holds of this group. The first one counts.
+    SealKey([u8; 32]),
 }
 
 impl Body {
@@ -70,7 +74,7 @@ impl Body {
         match self {
             Self::Command(command) => core::slice::from_ref(command),
             Self::Round(commands) => commands,
-            Self::Mount { .. } | Self::DigestMark { .. } => &[],
+            Self::Mount { .. } | Self::DigestMark { .. } | Self::SealKey(_) => &[],
         }
     }
 }
@@ -94,6 +98,11 @@ impl Envelope {
                 out.extend_from_slice(links);
                 out
             }
+            Body::SealKey(key) => {
+                let mut out = head([SEAL_KEY, VERSION], self.lineage, key.len());
+                out.extend_from_slice(key);
+                out
+            }
             Body::DigestMark { mark } => {
                 let mut out = head([DIGEST_MARK, VERSION], self.lineage, 8);
                 out.extend_from_slice(&mark.to_le_bytes());
@@ -107,7 +116,7 @@ impl Envelope {
     pub fn decode(payload: &Bytes) -> Result<Self, FormatError> {
         let mut cursor = Cursor::new(WHAT, payload);
         let (kind, version) = (cursor.u8()?, cursor.u8()?);
-        if !(COMMAND..=ROUND).contains(&kind) {
+        if !(COMMAND..=SEAL_KEY).contains(&kind) {
             return unknown(kind);
         }
         check_version(WHAT, version, if kind == MOUNT { MOUNT_WITH_LINKS } else { VERSION })?;
@@ -122,6 +131,11 @@ impl Envelope {
                     cursor.end()?;
                 }
                 Body::Mount { node, term, links }
+            }
+            SEAL_KEY => {
+                let body = Body::SealKey(cursor.array()?);
+                cursor.end()?;
+                body
             }
             _ => {
                 let body = Body::DigestMark { mark: cursor.u64()? };

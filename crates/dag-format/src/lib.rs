@@ -31,6 +31,7 @@ pub mod log;
 pub mod meta;
 pub mod record;
 pub mod value;
+pub mod witness;
 
 use thiserror::Error;
 

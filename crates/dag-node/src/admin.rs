@@ -151,6 +151,14 @@ impl DagAdminService for AdminService {
         respond(self.leader.remove_database(request.into_inner(), caller, deadline).await)
     }
 
+    async fn set_survive(
+        &self,
+        request: Request<api::SetSurviveRequest>,
+    ) -> Result<Response<api::SetSurviveResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.leader.set_survive(request.into_inner(), caller, deadline).await)
+    }
+
     async fn list_databases(
         &self,
         _: Request<api::ListDatabasesRequest>,

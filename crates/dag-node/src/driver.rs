@@ -155,11 +155,13 @@ struct CopyPlace {
     path: String,
     /// What it is made of, where it is the first of its generation.
     from: Option<Origin>,
+    /// It is the witness's log.
+    log_only: bool,
 }
 
 /// Opens a copy on a thread that may wait for the disk; nothing where the runtime is ending.
 async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFault>> {
-    let CopyPlace { database, generation, replica, seeded, path, from } = place;
+    let CopyPlace { database, generation, replica, seeded, path, from, log_only } = place;
     let machine = machine(database, &node.watchers);
     let (host, random) = (node.clone(), node.random() as u32);
     let opening = move || match (from, seeded) {
@@ -177,6 +179,9 @@ async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFa
         }
         (Some(Origin::Takeover), _) => node.open_control(generation, replica),
         (None, true) => node.store.open_seeded(database, generation, replica, &path),
+        (None, false) if log_only => {
+            Ok(node.store.open_witness_log(database, generation, replica)?)
+        }
         (None, false) => Ok(node.store.open_copy(database, generation, replica)?),
     };
     host.blocking(opening).await
@@ -317,7 +322,8 @@ impl Driver {
             Action::Start { database, generation, replica, seeded, path, from }
                 if due(&database) =>
             {
-                Some(CopyPlace { database, generation, replica, seeded, path, from })
+                let log_only = database != DatabaseId::CONTROL && self.node.is_witness();
+                Some(CopyPlace { database, generation, replica, seeded, path, from, log_only })
             }
             _ => None,
         });
@@ -381,7 +387,14 @@ impl Driver {
         // The gate says more once the group is there.
         let may_mount = database == DatabaseId::CONTROL;
         let candidacy = if may_mount { Candidacy::Freely } else { Candidacy::Never };
-        let spec = GroupSpec { database, generation, replica, candidacy, may_mount };
+        let spec = GroupSpec {
+            database,
+            generation,
+            replica,
+            candidacy,
+            may_mount,
+            log_only: place.log_only,
+        };
         self.node.store.acknowledged.recall(database, opened.copy.log());
         match member.registry.start(spec, opened.copy, machine(database, &self.node.watchers)).await
         {
@@ -432,7 +445,13 @@ impl Driver {
 
     fn add_learners(&self, member: &Member, database: DatabaseId, learners: Vec<Place>) {
         let Some(group) = member.registry.get(database) else { return };
+        let key = learners.iter().any(|learner| learner.log_only).then(|| seal_key(&self.node));
         self.once(Step::Members(database), async move {
+            if let Some(key) = key
+                && let Err(error) = group.ensure_seal_key(key, Instant::now() + STEP).await
+            {
+                return tracing::debug!(db = %database, %error, "no seal key yet");
+            }
             let added = group.add_learners(&members(&learners), Instant::now() + STEP).await;
             match added {
                 Ok(()) => tracing::info!(db = %database, ?learners, "learners added"),
@@ -510,6 +529,13 @@ impl Driver {
     }
 }
 
+fn seal_key(node: &Node) -> [u8; 32] {
+    blake3::derive_key(
+        "holdfast seal key",
+        [(); 3].map(|()| node.random().to_le_bytes()).as_flattened(),
+    )
+}
+
 fn heartbeat(formation: &Formation) -> Duration {
     let timeouts = formation.definition().database_timeouts.unwrap_or_default();
     Duration::from_millis(timeouts.heartbeat_ms.into())
@@ -539,7 +565,9 @@ async fn initialize(member: &Member, database: DatabaseId, voters: &[Place]) {
 }
 
 fn members(places: &[Place]) -> BTreeMap<ReplicaId, replication::Member> {
-    let member = |place: &Place| (place.replica, replication::Member { node: place.node });
+    let member = |place: &Place| {
+        (place.replica, replication::Member { node: place.node, log_only: place.log_only })
+    };
     places.iter().map(member).collect()
 }
 

@@ -66,7 +66,7 @@ pub trait Host: Send + Sync {
     /// machine sleeps. None where the process was interrupted between the two readings.
     fn both_clocks(&self) -> Option<(u64, Millis)>;
 
-    /// A number that nobody has drawn before.
+    /// A number that nobody has drawn before, or can guess: keys are made of it.
     fn random(&self) -> u128;
 
     /// Runs a task beside others.

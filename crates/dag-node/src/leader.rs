@@ -33,6 +33,7 @@ mod site_failover;
 mod site_return;
 mod switchover;
 mod takeover;
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -143,6 +144,7 @@ impl Duties {
         seed::look(&look, &mut self.seeds);
         reform::look(&look, &mut self.lost);
         raise_version::look(&look);
+        witness::look(&look);
         site_failover::look(&look);
         site_return::look(&look, &mut self.whole);
         balance::look(&look, &mut self.balance).await;

@@ -93,7 +93,9 @@ pub async fn collect(node: Arc<Node>) {
     while node.pause(INTERVAL).await {
         let Ok(member) = node.member() else { continue };
         let groups = member.registry.groups();
-        let mail = groups.iter().filter(|group| group.spec().database != DatabaseId::CONTROL);
+        let mail = groups
+            .iter()
+            .filter(|group| group.spec().database != DatabaseId::CONTROL && !group.spec().log_only);
         let leaders = mail.filter_map(|group| group.leader()).map(|leader| leader.node);
         let others: BTreeSet<NodeId> = leaders.filter(|leader| *leader != node.id()).collect();
         let asking = others.into_iter().map(|leader| {

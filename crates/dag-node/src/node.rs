@@ -207,6 +207,11 @@ impl Node {
         self.settings.node
     }
 
+    /// Whether it is the witness, by the control log.
+    pub fn is_witness(&self) -> bool {
+        self.control().is_some_and(|state| state.node(self.id()).is_some_and(|own| own.witness))
+    }
+
     /// Its store.
     pub fn store_id(&self) -> StoreId {
         self.store.root.identity().store
@@ -346,15 +351,21 @@ impl Node {
         self.generations.lock().expect(UNPOISONED).insert(database, generation);
     }
 
-    /// The copy of a database on this node, or where to go instead.
+    /// The copy of a database on this node, or where to go instead. A witness's log is no copy.
     pub fn group(&self, database: DatabaseId) -> Result<Group, Problem> {
         if self.stopping.is_cancelled() {
             return Err(status::shutting_down());
         }
-        if let Some(group) = self.member()?.registry.get(database) {
+        if let Some(group) = self.member()?.registry.get(database)
+            && !group.spec().log_only
+        {
             return Ok(group);
         }
-        match self.failed.of(database) {
+        match self
+            .failed
+            .of(database)
+            .filter(|_| database == DatabaseId::CONTROL || !self.is_witness())
+        {
             None => Err(status::not_active(database, self.hint(database))),
             Some(reason) => {
                 let error = replication::ProposeError::Failed { reason };
@@ -390,7 +401,11 @@ impl Node {
     pub fn hint(&self, database: DatabaseId) -> Option<Hint> {
         let member = self.member.get()?;
         let led = member.registry.get(database).and_then(|group| group.leader());
-        let led = led.map(|leader| leader.node).filter(|node| *node != self.id());
+        let serves = |node: NodeId| {
+            database == DatabaseId::CONTROL
+                || member.peers.member(node).is_none_or(|peer| !peer.witness)
+        };
+        let led = led.map(|leader| leader.node).filter(|node| *node != self.id() && serves(*node));
         let node = led.or_else(|| self.reports.active(database).filter(|n| *n != self.id()))?;
         self.endpoint(node, database).map(|endpoint| Hint { node, endpoint })
     }
@@ -419,6 +434,9 @@ impl Node {
     /// Lets a request in.
     pub fn admit(&self, database: DatabaseId, kind: Kind, bytes: u64) -> Result<Permit, Problem> {
         calls::about(database);
+        // A witness whose disk fills must still be able to give its vote up.
+        let kind =
+            if database == DatabaseId::CONTROL && self.is_witness() { Kind::Read } else { kind };
         let stops = kind == Kind::Write && self.store.pressure(database) == Pressure::Stop;
         let refusal = match stops {
             true => crate::admission::Refusal::Flushing,
@@ -559,6 +577,7 @@ fn matters(database: DatabaseId, event: &replication::Event) -> bool {
         | E::Cut { .. }
         | E::Voted { .. }
         | E::LongerLog { .. }
+        | E::HandsOver { .. }
         | E::TookOver { .. } => false,
         E::Role { .. }
         | E::Mounted(_)
@@ -592,6 +611,7 @@ fn tell(journal: &dyn Journal, copy: CopyOf, event: &replication::Event) {
         E::Failed { reason } => journal.write(&Event::ReplicaFailed { copy, why: reason }),
         E::Voted { committed: true, .. }
         | E::LongerLog { .. }
+        | E::HandsOver { .. }
         | E::TookOver { .. }
         | E::Durable { .. }
         | E::Cut { .. }

@@ -11,6 +11,7 @@ use dag_api::{Problem, Reason};
 use dag_format::links;
 use dag_types::{DatabaseId, Lineage, Millis, NodeId};
 use replication::peer::PeerRegistry as _;
+use tokio::time::Instant;
 
 use crate::host::Connection;
 use crate::node::Node;
@@ -52,8 +53,10 @@ impl Node {
         let dag = self.member().ok()?.formation.dag();
         let dag_id = dag.0.to_vec().into();
         let request = api::ListCopiesRequest { node_id: node.0, dag_id, ..request };
+        let began = Instant::now();
         let asking = Word::of(self, client.list_copies(request));
         let mut word = tokio::time::timeout(patience, asking).await.ok()??;
+        self.reports.took(node, began.elapsed());
         self.compare_lineage(node, &mut word);
         Some(word)
     }
@@ -72,6 +75,7 @@ impl Node {
         })?;
         if member.peers.apart(&chain).is_some() {
             answer.copies.clear();
+            answer.witness_logs.clear();
             answer.acknowledged.clear();
         }
         word.chain = Some(chain);

@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`cluster`] | how everything stands, for decisions |
 //! | [`copies`], [`seeds`], `queues` | each copy, for people |
+//! | `witness` | the witness's logs |
 //! | [`gates`] | each node's gate |
 //! | [`sites`] | each site, what is missing and what came back |
 //! | [`show`] | a whole status |
@@ -19,13 +20,14 @@ mod queues;
 pub mod seeds;
 pub mod show;
 pub mod sites;
+mod witness;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use active_manager::control::command::EndMerge;
-use dag_api::admin::v1::{CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse};
+use dag_api::admin::v1::{CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, WitnessLog};
 use dag_types::{DagVersion, DatabaseId, LineageChain, Millis, NodeId, ReadableVersions};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -45,6 +47,8 @@ pub const PATIENCE: Duration = Duration::from_millis(900);
 #[derive(Debug, Default)]
 pub struct PeerReports {
     by_node: Mutex<BTreeMap<NodeId, Arc<Report>>>,
+    /// How long the last calls to each took.
+    calls: Mutex<BTreeMap<NodeId, VecDeque<Duration>>>,
 }
 
 /// What a node said of its own copies.
@@ -62,6 +66,8 @@ pub struct Report {
     pub chain: Option<LineageChain>,
     /// It has merged its old copies, and waits for that to be noted.
     pub merged: Option<EndMerge>,
+    /// What it keeps as a witness.
+    pub witness_logs: Vec<WitnessLog>,
 }
 
 /// What a node said of itself.
@@ -83,6 +89,8 @@ pub struct Facts {
     pub running: Millis,
     /// Databases of which it keeps a snapshot with mail that no copy has.
     pub mail_to_restore: Vec<DatabaseId>,
+    /// See [`PeerReports::round_trips_us`].
+    pub round_trips_us: BTreeMap<NodeId, u64>,
 }
 
 /// What a node answered, and when it was asked: the answer was made some time in between.
@@ -119,6 +127,11 @@ impl Word {
             clock_skew: surely_off(said.time_ms, self.asked.0, self.heard.0),
             reads: readable(said.oldest_dag_version, said.newest_dag_version),
             running: Millis(said.running_ms),
+            round_trips_us: said
+                .round_trips_us
+                .iter()
+                .map(|(node, us)| (NodeId(*node), *us))
+                .collect(),
             mail_to_restore: said.mail_to_restore.iter().copied().map(DatabaseId).collect(),
         })
     }
@@ -153,11 +166,37 @@ impl PeerReports {
         let merged = word.answer.facts.as_ref().map(|facts| facts.merged.clone());
         let merged = merged.and_then(|order| EndMerge::decode(order).ok());
         let merged = merged.filter(|order| order.node == node.0);
-        let ListCopiesResponse { mut copies, gate, .. } = word.answer;
+        let ListCopiesResponse { mut copies, gate, witness_logs, .. } = word.answer;
         copies.retain(|copy| copy.node_id == node.0);
         let gate = gate.filter(|gate| gate.node_id == node.0);
-        let report = Report { at: Instant::now(), copies, gate, facts, chain: word.chain, merged };
+        let report = Report {
+            at: Instant::now(),
+            copies,
+            gate,
+            facts,
+            chain: word.chain,
+            merged,
+            witness_logs,
+        };
         self.by_node.lock().expect(UNPOISONED).insert(node, Arc::new(report));
+    }
+
+    /// Notes how long a call to a node took.
+    pub fn took(&self, node: NodeId, took: Duration) {
+        const KEPT: usize = 16;
+        let mut calls = self.calls.lock().expect(UNPOISONED);
+        let last = calls.entry(node).or_default();
+        last.push_front(took);
+        last.truncate(KEPT);
+    }
+
+    /// Microseconds of the quickest recent call to each node.
+    pub fn round_trips_us(&self) -> BTreeMap<NodeId, u64> {
+        let calls = self.calls.lock().expect(UNPOISONED);
+        calls
+            .iter()
+            .filter_map(|(node, last)| Some((*node, last.iter().min()?.as_micros() as u64)))
+            .collect()
     }
 
     /// A node's last word. It is asked for once for every copy, so it is not copied.

@@ -112,7 +112,7 @@ struct Pass {
 impl Pass {
     /// None where the copy is not in service.
     fn of(node: &Node, database: DatabaseId) -> Option<Self> {
-        let group = node.group(database).ok()?;
+        let group = node.member().ok()?.registry.get(database)?;
         let log = node.store.path_of(database)?.join(storage::copy_directory::LOG);
         Some(Self { database, replica: group.replica(), log })
     }
@@ -151,7 +151,12 @@ impl Pass {
 
     /// The copy, while it is the same one and the node is not being stopped.
     fn still(&self, node: &Node) -> Option<Arc<OpenCopy>> {
-        let same = node.group(self.database).is_ok_and(|group| group.replica() == self.replica);
+        let same = node
+            .member()
+            .ok()?
+            .registry
+            .get(self.database)
+            .is_some_and(|group| group.replica() == self.replica);
         (same && !node.stopping.is_cancelled()).then(|| node.store.copy(self.database))?
     }
 

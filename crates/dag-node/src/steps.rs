@@ -187,7 +187,9 @@ impl Node {
         self.until_known(operation, by).await?;
         let members = group.status().members.into_iter();
         let members = members
-            .map(|known| (known.replica, replication::Member { node: known.node }))
+            .map(|known| {
+                (known.replica, replication::Member { node: known.node, log_only: known.log_only })
+            })
             .collect();
         let voters = step.replicas.iter().copied().map(ReplicaId).collect();
         let changed = group.change_members(&members, &voters, by).await;

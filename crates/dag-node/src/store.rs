@@ -34,6 +34,7 @@ use storage::flusher::{Attached, Flusher, Pressure};
 use storage::identity::{CopyIdentity, NodeRoot, RootFault};
 use storage::log::{CopyLog, EntryCache};
 use storage::state::bodies::BodyEngine;
+use storage::state::map::MapEngine;
 use storage::state::{Position, StateEngine, StateStore};
 use storage::volume::Volume;
 use thiserror::Error;
@@ -155,13 +156,33 @@ impl Store {
         generation: Generation,
         replica: ReplicaId,
     ) -> Result<Opened, OpenFault> {
+        self.open_with(&*self.engine, database, generation, replica)
+    }
+
+    /// The same for a witness's log, whose state has two rows.
+    pub fn open_witness_log(
+        &self,
+        database: DatabaseId,
+        generation: Generation,
+        replica: ReplicaId,
+    ) -> Result<Opened, OpenFault> {
+        self.open_with(&MapEngine::new(self.disk.clone()), database, generation, replica)
+    }
+
+    fn open_with(
+        &self,
+        engine: &dyn StateEngine,
+        database: DatabaseId,
+        generation: Generation,
+        replica: ReplicaId,
+    ) -> Result<Opened, OpenFault> {
         let place = self.place(database, "");
         let identity = self.root.copy_identity(database, generation, replica);
         let born = self.root.remembered(database, replica).is_none();
         let directory = if born {
-            CopyDirectory::create(&place, identity, CopyStart::Empty, &*self.engine)?
+            CopyDirectory::create(&place, identity, CopyStart::Empty, engine)?
         } else {
-            CopyDirectory::open(&place, identity, &*self.engine)?
+            CopyDirectory::open(&place, identity, engine)?
         };
         Ok(self.keep(directory, born.then_some("create")))
     }

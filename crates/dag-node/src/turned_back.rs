@@ -93,7 +93,10 @@ fn lacks(node: &Node, database: DatabaseId, status: &GroupStatus, entry: LogId) 
 /// protected snapshot, out of which `dagctl mail restore` brings it back.
 pub fn keep_mail(node: &Arc<Node>, status: &GroupStatus) {
     let database = status.database;
-    if status.holds_more.is_none() || database < DatabaseId::FIRST_MAILBOX_DATABASE {
+    if status.holds_more.is_none()
+        || database < DatabaseId::FIRST_MAILBOX_DATABASE
+        || node.is_witness()
+    {
         return;
     }
     if !node.store.acknowledged.begin_keeping(status.replica) {

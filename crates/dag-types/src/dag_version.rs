@@ -7,7 +7,7 @@
 //! | version | what came with it |
 //! | --- | --- |
 //! | 1 | the release 0.1 |
-//! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged |
+//! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases |
 
 use core::fmt;
 
@@ -28,6 +28,9 @@ impl DagVersion {
     pub const BODY_FILES: Self = Self(2);
     /// From this one on an entry may hold a round of commands.
     pub const ROUNDS: Self = Self(2);
+
+    /// From this one on the witness may vote in databases.
+    pub const WITNESS_VOTES: Self = Self(2);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

@@ -33,6 +33,7 @@ mod registry;
 mod series;
 mod time;
 mod view;
+pub mod witness;
 mod write;
 
 pub use campaign_order::{CampaignOrder, Standby};

@@ -76,6 +76,16 @@ pub enum Mutant {
     BodyFreedUnderSnapshot,
     /// All commands of a round have one position.
     RoundSharesPosition,
+    /// The witness is sent no bodies although a server is away.
+    BodyReleasedEarly,
+    /// A witness gives its empty state to a copy that is behind its log.
+    EmptyStateSent,
+    /// A witness serves while it leads.
+    WitnessServes,
+    /// Voters change before the new ones have what the witness lacks.
+    VoteBeforeLevel,
+    /// A witness hands over to the copy with the shortest log, at once.
+    HandOverToShorter,
 }
 
 impl Mutant {
@@ -110,6 +120,15 @@ impl Mutant {
         Self::LineageByNumber,
         Self::OlderLineageApplied,
         Self::StaleStepAccepted,
+    ];
+
+    /// Those of a witness that votes in databases.
+    pub const WITNESS: [Self; 5] = [
+        Self::BodyReleasedEarly,
+        Self::EmptyStateSent,
+        Self::WitnessServes,
+        Self::VoteBeforeLevel,
+        Self::HandOverToShorter,
     ];
 
     /// Those of copies that are built from others: what a simulation with seeds hunts.

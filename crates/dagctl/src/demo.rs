@@ -135,7 +135,7 @@ impl Story<'_> {
         times.dag_created_seconds = begin.elapsed().as_secs_f64();
         let begin = Instant::now();
         for name in DATABASES {
-            db::create_one(name, &[], admin).await?;
+            db::create_one(name, &[], None, admin).await?;
         }
         times.databases_created_seconds = begin.elapsed().as_secs_f64();
         db::await_mounted(&DATABASES, admin).await?;

@@ -120,6 +120,7 @@ impl Node {
         let copy = OpenCopy::new(directory, self.engine.clone(), self.volume.clone());
         self.attached.push(self.flusher.attach(copy.clone()));
         let spec = GroupSpec {
+            log_only: false,
             database,
             generation: Generation::FIRST,
             replica,
@@ -184,7 +185,7 @@ async fn run(groups: u64, sizes: &[usize], time: Duration, proposers: usize) {
         nodes.push(node(id, &folder.path().join(format!("node-{id}")), &addresses).await);
     }
     let members: BTreeMap<ReplicaId, Member> =
-        (1..=3).map(|id| (ReplicaId(id), Member { node: NodeId(id) })).collect();
+        (1..=3).map(|id| (ReplicaId(id), Member::copy(NodeId(id)))).collect();
     let mut leaders = Vec::new();
     for number in 0..groups {
         let mut first = None;

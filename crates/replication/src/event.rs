@@ -64,6 +64,13 @@ pub enum Event {
         /// How long that one was not heard; none where it never was since this copy started.
         silence: Option<Duration>,
     },
+    /// It hands its leadership to another copy.
+    HandsOver {
+        /// To which.
+        to: ReplicaId,
+        /// The end of its own log.
+        last: Option<LogId>,
+    },
     /// It serves no longer.
     Dismounted {
         /// What took the mount from it, as it stood when this was noticed.

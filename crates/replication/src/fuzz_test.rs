@@ -19,7 +19,7 @@ use crate::wire;
 fn memberships() -> Vec<RaftMembership> {
     let set = |replicas: &[u64]| replicas.iter().copied().collect::<BTreeSet<u64>>();
     let members: BTreeMap<u64, Member> =
-        (1..=4).map(|replica| (replica, Member { node: NodeId(replica) })).collect();
+        (1..=4).map(|replica| (replica, Member::copy(NodeId(replica)))).collect();
     let one = RaftMembership::new(vec![set(&[1, 2, 3])], members.clone()).expect("sound");
     let two = RaftMembership::new(vec![set(&[1, 2, 3]), set(&[2, 3, 4])], members).expect("sound");
     vec![one, two]
@@ -124,7 +124,7 @@ fn votes_beats_and_answers_are_read_or_refused() {
     let vote = Some(pb::Vote { term: 3, replica: 1, committed: true });
     let at = Some(pb::LogId { term: 2, index: 6 });
     let call = pb::VoteCall { vote, last: at, leadership_transfer: true };
-    let beat = pb::Heartbeat { vote, prev: at, leader_commit: at };
+    let beat = pb::Heartbeat { vote, prev: at, leader_commit: at, released: Some(3) };
     let transfer = pb::TransferCall { from_leader: vote, to_replica: 2, last: at };
     let samples = vec![call.encode_to_vec(), beat.encode_to_vec(), transfer.encode_to_vec()];
     let target = Target { name: "call", samples, words: &[], longest: 400 };

@@ -21,9 +21,9 @@ mod rounds;
 mod status;
 mod transfer;
 mod upkeep;
+mod witness;
 
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
@@ -64,12 +64,14 @@ use crate::standing::Standing;
 use crate::state_machine::{CopyState, DigestAt, Mounted, StateMachine};
 use crate::types::{CommittedLeaderId, Member, Payload, RaftMembership, Reply, Types, log_id};
 use crate::wire::{Checksums, KIND_MEMBERSHIP};
+use crate::witness::Metrics;
 
 pub use handle::Group;
 pub use members::MembersError;
 pub use reads::{Confirmed, ReadError};
 pub use status::{FollowerStatus, GroupStatus, MemberStatus};
 pub use transfer::TransferError;
+pub use witness::WitnessStatus;
 
 type Raft<R> = openraft::Raft<Types<R>, StateMachine<R>>;
 
@@ -86,6 +88,8 @@ pub struct GroupSpec {
     pub candidacy: Candidacy,
     /// Whether it mounts when it leads, until [`Group::allow_mount`].
     pub may_mount: bool,
+    /// It is a witness: it applies nothing, has no gate and never mounts.
+    pub log_only: bool,
 }
 
 /// A copy's group on one runtime; others hold it as a [`Group`]. Clones are the same group.
@@ -120,6 +124,8 @@ struct Inner<R: AsyncRuntime> {
     /// See [`Group::owe`].
     owes: Mutex<Option<LogId>>,
     instance: RwLock<Option<Arc<Instance<R>>>>,
+    /// Shared by writes on their way to Raft; held alone while voters change beside a witness.
+    writing: tokio::sync::RwLock<()>,
     /// One replacement of the instance at a time.
     replacing: tokio::sync::Mutex<()>,
     snapshot_turn: Arc<tokio::sync::Mutex<()>>,
@@ -341,7 +347,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let fault = CopyFault::new(Journal { database, replica, sink }, wake.clone());
         let fault = Arc::new(fault);
         let needs_mount = machine.needs_mount();
-        let gate = around.gate.clone().filter(|_| needs_mount);
+        let gate = around.gate.clone().filter(|_| needs_mount && !spec.log_only);
         let (offload, log) = (options.offload, copy.log().clone());
         let (noted, flushed) = (fault.clone(), copy.clone());
         flushed.on_fault(Box::new(move |reason| noted.note(reason)));
@@ -350,7 +356,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             copy: Arc::downgrade(&copy),
         }));
         let (rounds, proposals) = machine.takes_rounds().then(mpsc::unbounded_channel).unzip();
-        let state = CopyState::open(machine, copy, fault.clone(), offload)?;
+        let state =
+            CopyState::open((!spec.log_only).then_some(machine), copy, fault.clone(), offload)?;
         let seen = state.clone();
         let applied = Arc::new(move || seen.applied());
         let link = Arc::new(GroupLink {
@@ -366,6 +373,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             gate: gate.clone(),
             reads_waiting: 0.into(),
             checksums: Checksums::default(),
+            copy: state.clone(),
+            released: Mutex::default(),
         });
         let (reads, waiting) = mpsc::unbounded_channel();
         let group = Self {
@@ -385,6 +394,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 keeps_log: AtomicBool::new(false),
                 owes: Mutex::default(),
                 instance: RwLock::new(None),
+                writing: tokio::sync::RwLock::default(),
                 replacing: tokio::sync::Mutex::new(()),
                 snapshot_turn: Arc::default(),
                 node_room: around.node_room.clone(),
@@ -410,7 +420,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let name = format!("database {}", inner.spec.database);
         let timeouts = inner.options.timeouts;
         let config = timeouts.config(&name, self.spec().database, self.campaigns());
-        let network = Network { link: inner.link.clone(), runtime: PhantomData };
+        let metrics = Metrics::<R>::default();
+        let network = Network { link: inner.link.clone(), metrics: metrics.clone() };
         let machine = inner.copy.next_instance().await;
         let replica = inner.spec.replica.0;
         let raft = Raft::new(replica, config, network, inner.log_store.clone(), machine)
@@ -419,6 +430,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 inner.fault.note(&fatal.to_string());
                 StartError::Copy(MachineFault::new(fatal.to_string()))
             })?;
+        metrics.get_or_init(|| raft.metrics());
         *inner.instance.write().expect("no panic while held") =
             Some(Arc::new(Instance { raft, quarantine, ended: CancellationToken::new() }));
         inner.wake.notify_one();
@@ -509,6 +521,10 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     pub(crate) fn store(&self) -> Arc<OpenCopy> {
         self.inner.copy.store().clone()
+    }
+
+    pub(crate) fn copy(&self) -> Arc<CopyState> {
+        self.inner.copy.clone()
     }
 
     pub(crate) fn offload(&self) -> Offload {
@@ -620,6 +636,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.tell(Event::LongerLog { candidate, last });
         self.inner.link.standing().refused_shorter(Instant::now());
         self.settle_elections();
+        if self.spec().log_only {
+            self.wake();
+        }
     }
 
     pub fn keep_log(&self, keep: bool) {
@@ -694,7 +713,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     fn mounted_in(&self, term: u64) -> Option<Serving> {
         let inner = &*self.inner;
         let lineage = inner.registry.local().lineage;
-        if !inner.needs_mount {
+        if !inner.needs_mount || (inner.spec.log_only && Mutant::WitnessServes.planted()) {
             return Some(Serving { term, lineage });
         }
         let mounted: Mounted = inner.copy.mounted()?;
@@ -781,7 +800,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             .write(Payload(payload))
             .with_leader(CommittedLeaderId::new(term))
             .responder(responder);
-        match tokio::time::timeout_at(deadline, write.into_future()).await {
+        let submit = async {
+            let _turn = self.inner.writing.read().await;
+            write.await
+        };
+        match tokio::time::timeout_at(deadline, submit).await {
             Err(_) => return Err(ProposeError::Overloaded),
             Ok(Err(_)) => return Err(self.ensure_well().err().unwrap_or(ProposeError::NotRunning)),
             Ok(Ok(())) => {}

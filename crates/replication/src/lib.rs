@@ -24,6 +24,7 @@
 //! | [`reform`] | a copy becomes the first of a new generation, offline |
 //! | [`seeds`](SeedServer) | streams on which a copy's files are given to another node |
 //! | `standing` | who campaigns freely and in which turn, who only to bring the others up |
+//! | `witness`, `group/witness` | a voter that keeps only the log: what it is sent, and what it does |
 //! | `network`, `mux`, [`link`], [`peer`] | from openraft's calls to frames, and who may send them |
 //! | [`timeouts`](Timeouts), [`options`](Options) | settings |
 //!
@@ -86,6 +87,7 @@ mod storage_suite;
 mod timeouts;
 mod types;
 mod wire;
+mod witness;
 
 pub use command::Command;
 pub use copy_store::OpenCopy;
@@ -94,7 +96,7 @@ pub use gate::{BootClock, Leave, LockedGate, ServingGate};
 pub use group::{
     Committed, Confirmed, FollowerStatus, Group, GroupSpec, GroupStatus, InitializeError,
     LeaderHint, MemberStatus, MembersError, NotActive, ProposeError, ReadError, Serving,
-    StartError, TransferError,
+    StartError, TransferError, WitnessStatus,
 };
 pub use machine::{Effect, Machine, MachineFault};
 pub use offload::Offload;

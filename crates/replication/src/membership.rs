@@ -14,13 +14,17 @@ use thiserror::Error;
 use crate::types::{Member, RaftMembership, StoredMembership, log_id, raft_log_id};
 
 const VERSION: u32 = 1;
+/// Of a record with a witness, which an older program would take for a copy.
+const WITH_WITNESS: u32 = 2;
 
 /// A membership record that cannot be read; the copy that meets it fails.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum MembershipError {
     #[error("read a membership record: {0}")]
     Malformed(String),
-    #[error("a membership record has version {found}, known is {VERSION}; use a newer Holdfast")]
+    #[error(
+        "a membership record has version {found}, known is {WITH_WITNESS}; use a newer Holdfast"
+    )]
     UnknownVersion { found: u32 },
 }
 
@@ -49,6 +53,8 @@ struct MemberRecord {
     replica: u64,
     #[prost(uint64, tag = "2")]
     node: u64,
+    #[prost(bool, tag = "3")]
+    log_only: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -82,9 +88,17 @@ pub(crate) fn decode_stored(bytes: &[u8]) -> Result<StoredMembership, Membership
     Ok(StoredMembership::new(at.map(raft_log_id), membership(&record)?))
 }
 
+pub(crate) fn has_witness(membership: &RaftMembership) -> bool {
+    membership.nodes().any(|(_, member)| member.log_only)
+}
+
+pub(crate) fn is_witness(membership: &RaftMembership, replica: u64) -> bool {
+    membership.get_node(&replica).is_some_and(|member| member.log_only)
+}
+
 fn read(bytes: &[u8]) -> Result<Record, MembershipError> {
     let record = Record::decode(bytes).map_err(|e| MembershipError::Malformed(e.to_string()))?;
-    if record.version != VERSION {
+    if !(VERSION..=WITH_WITNESS).contains(&record.version) {
         return Err(MembershipError::UnknownVersion { found: record.version });
     }
     Ok(record)
@@ -98,17 +112,25 @@ fn record(membership: &RaftMembership, at: Option<LogId>) -> Record {
         .collect();
     let members = membership
         .nodes()
-        .map(|(replica, member)| MemberRecord { replica: *replica, node: member.node.0 })
+        .map(|(replica, member)| MemberRecord {
+            replica: *replica,
+            node: member.node.0,
+            log_only: member.log_only,
+        })
         .collect();
     let at = at.map(|at| Position { term: at.term, index: at.index });
-    Record { version: VERSION, voter_sets, members, at }
+    let version = if has_witness(membership) { WITH_WITNESS } else { VERSION };
+    Record { version, voter_sets, members, at }
 }
 
 fn membership(record: &Record) -> Result<RaftMembership, MembershipError> {
     let sets: Vec<BTreeSet<u64>> =
         record.voter_sets.iter().map(|set| set.replicas.iter().copied().collect()).collect();
-    let members: BTreeMap<u64, Member> =
-        record.members.iter().map(|m| (m.replica, Member { node: NodeId(m.node) })).collect();
+    let members: BTreeMap<u64, Member> = record
+        .members
+        .iter()
+        .map(|m| (m.replica, Member { node: NodeId(m.node), log_only: m.log_only }))
+        .collect();
     if sets.is_empty() && members.is_empty() {
         return Ok(RaftMembership::default());
     }
@@ -120,7 +142,8 @@ mod tests {
     use super::*;
 
     fn joint() -> RaftMembership {
-        let members = [1, 2, 3, 4].map(|id| (id, Member { node: NodeId(10 + id) }));
+        let members =
+            [1, 2, 3, 4].map(|id| (id, Member { node: NodeId(10 + id), log_only: id == 3 }));
         RaftMembership::new(
             vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3])],
             BTreeMap::from(members),
@@ -144,8 +167,8 @@ mod tests {
 
     #[test]
     fn a_record_of_another_version_or_shape_is_an_error() {
-        let newer = Record { version: 2, ..record(&joint(), None) }.encode_to_vec();
-        assert_eq!(decode(&newer), Err(MembershipError::UnknownVersion { found: 2 }));
+        let newer = Record { version: 3, ..record(&joint(), None) }.encode_to_vec();
+        assert_eq!(decode(&newer), Err(MembershipError::UnknownVersion { found: 3 }));
         assert!(matches!(decode(&[0xff, 0xff]), Err(MembershipError::Malformed(_))));
         let stranger = Record {
             version: VERSION,

@@ -33,6 +33,7 @@ use std::sync::{Arc, Mutex};
 
 use dag_types::NodeId;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use append::AppendClient;
 use control::ControlClient;
@@ -44,6 +45,8 @@ pub(crate) struct Peers {
     peers: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
     /// Snapshots that may be sent at a time, to all nodes together.
     bulk: Arc<Semaphore>,
+    /// When the first group could send.
+    pub epoch: Instant,
 }
 
 /// The clients of one other node.
@@ -55,7 +58,7 @@ pub(crate) struct Peer {
 impl Peers {
     pub fn new(dialer: Arc<Dialer>, bulk_at_a_time: usize) -> Self {
         let bulk = Arc::new(Semaphore::new(bulk_at_a_time));
-        Self { dialer, peers: Mutex::default(), bulk }
+        Self { dialer, peers: Mutex::default(), bulk, epoch: Instant::now() }
     }
 
     /// The clients of a node; made at first use.

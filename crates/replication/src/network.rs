@@ -4,7 +4,6 @@
 //! everything: `enable_elect` stops neither a transfer nor a triggered election. A copy that may
 //! not campaign asks nobody for a vote, and (in `mux::serve`) one that is no candidate accepts no transfer.
 
-use std::marker::PhantomData;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,6 +11,7 @@ use std::time::Duration;
 use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::control_answer::Answer;
 use dag_api::peer::v1::control_call::Call;
+use dag_format::witness::STUB;
 use dag_types::{Candidacy, DatabaseId, Generation, NodeId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -36,9 +36,11 @@ use crate::peer::Refusal;
 use crate::requests::{self, Requests};
 use crate::snapshot::{self, Shipment, Snapshot, SnapshotContent};
 use crate::standing::Standing;
+use crate::state_machine::CopyState;
 use crate::timeouts::Timeouts;
 use crate::types::{Member, RaftVote, Types};
 use crate::wire;
+use crate::witness::{Metrics, WitnessSender};
 
 /// What all connections of one copy share.
 pub(crate) struct GroupLink {
@@ -57,6 +59,9 @@ pub(crate) struct GroupLink {
     /// Reads that wait for a round of heartbeats, so that these are not held back.
     pub reads_waiting: AtomicUsize,
     pub checksums: wire::Checksums,
+    pub copy: Arc<CopyState>,
+    /// On a witness: the last index whose body it is known not to owe anybody.
+    pub released: Mutex<Option<u64>>,
 }
 
 impl GroupLink {
@@ -87,6 +92,13 @@ impl GroupLink {
         self.standing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Raises [`Self::released`], and gives it.
+    pub fn release(&self, index: Option<u64>) -> Option<u64> {
+        let mut released = self.released.lock().unwrap_or_else(PoisonError::into_inner);
+        *released = index.max(*released);
+        *released
+    }
+
     fn pace(&self) -> Pace {
         if self.reads_waiting.load(Ordering::Relaxed) > 0 {
             Pace::AtOnce
@@ -97,20 +109,23 @@ impl GroupLink {
 }
 
 /// Makes the connections of one Raft instance.
-pub(crate) struct Network<R> {
+pub(crate) struct Network<R: AsyncRuntime> {
     pub link: Arc<GroupLink>,
-    pub runtime: PhantomData<fn() -> R>,
+    pub metrics: Metrics<R>,
 }
 
 impl<R: AsyncRuntime> Network<R> {
     fn connection(&self, replica: u64, member: &Member, beats: bool) -> Connection<R> {
-        Connection {
-            link: self.link.clone(),
-            replica,
-            node: member.node,
-            beats,
-            runtime: PhantomData,
-        }
+        let link = self.link.clone();
+        let to_witness = (member.log_only && !link.copy.is_log_only()).then(|| WitnessSender {
+            witness: replica,
+            copy: link.copy.clone(),
+            metrics: self.metrics.clone(),
+            timeouts: link.timeouts,
+            epoch: link.peers.epoch,
+            lag: Mutex::default(),
+        });
+        Connection { link, replica, node: member.node, beats, to_witness }
     }
 }
 
@@ -127,13 +142,13 @@ impl<R: AsyncRuntime> RaftNetworkFactory<Types<R>> for Network<R> {
 }
 
 /// From this copy to one other.
-pub(crate) struct Connection<R> {
+pub(crate) struct Connection<R: AsyncRuntime> {
     link: Arc<GroupLink>,
     replica: u64,
     node: NodeId,
     /// Heartbeats go over the control stream, never behind mail.
     beats: bool,
-    runtime: PhantomData<fn() -> R>,
+    to_witness: Option<WitnessSender<R>>,
 }
 
 type RpcError<R> = RPCError<Types<R>>;
@@ -184,12 +199,38 @@ impl<R: AsyncRuntime> Connection<R> {
         }
     }
 
+    /// Requests as they go over the wire.
+    fn calls<'s>(
+        &'s self,
+        requests: impl Stream<Item = AppendEntriesRequest<Types<R>>> + Send + 's,
+    ) -> BoxStream<'s, pb::AppendCall> {
+        let link = &self.link;
+        if let Some(sender) = &self.to_witness {
+            let abridged = requests.then(|request| sender.abridge(request));
+            return abridged
+                .map(|request| wire::append_to_wire(&request, &wire::Checksums::default()))
+                .boxed();
+        }
+        let calls = requests.map(|request| wire::append_to_wire(&request, &link.checksums));
+        if !link.copy.is_log_only() {
+            return calls.boxed();
+        }
+        // After a start a witness learns only so which bodies it lacks.
+        let note_stubs = |call: &pb::AppendCall| {
+            link.release(
+                call.entries.iter().rfind(|entry| entry.payload == STUB).map(|stub| stub.index),
+            );
+        };
+        calls.inspect(note_stubs).boxed()
+    }
+
     async fn beat(
         &self,
         request: &AppendEntriesRequest<Types<R>>,
         option: &RPCOption,
     ) -> Result<StreamAppendResult<Types<R>>, RpcError<R>> {
-        let call = Call::Heartbeat(wire::heartbeat_to_wire(request));
+        let released = self.to_witness.as_ref().and_then(WitnessSender::released);
+        let call = Call::Heartbeat(pb::Heartbeat { released, ..wire::heartbeat_to_wire(request) });
         match self.call(call, self.link.pace(), option).await.map_err(rpc_error)? {
             Answer::Heartbeat(result) => {
                 wire::result_from_wire(result).map_err(|refusal| rpc_error(refusal.into()))
@@ -244,9 +285,12 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             let (link, header) = (&self.link, self.link.header(self.replica));
             let deadline = Instant::now() + link.timeouts.call();
             let peer = self.peer();
-            let session = peer.append.open(header, link.credit, deadline).await;
+            // A witness may be behind a slow link, where heartbeats wait for what is under way.
+            let share = if self.to_witness.is_some() { 8 } else { 1 };
+            let credit = Credit { bytes: link.credit.bytes.div_ceil(share), ..link.credit };
+            let session = peer.append.open(header, credit, deadline).await;
             let session = session.map_err(rpc_error)?;
-            let calls = input.map(|request| wire::append_to_wire(&request, &link.checksums));
+            let calls = self.calls(input);
             let log = link.log.clone();
             let last = move || log.bounds().last.map_or(0, |last| last.index);
             let patience = match link.database {
@@ -294,12 +338,14 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             group: self.link.header(self.replica),
             vote,
             meta: snapshot.meta,
-            view,
+            view: self.to_witness.is_none().then_some(view),
             offload: self.link.offload,
         };
         let peers = &self.link.peers;
         let sent = async {
-            let _turn = peers.bulk().acquire().await;
+            // Mail may wait for a witness, so its position does not wait for whole states.
+            let _turn =
+                if shipment.view.is_some() { Some(peers.bulk().acquire().await) } else { None };
             snapshot::send(peers.dialer(), shipment).await
         };
         tokio::select! {

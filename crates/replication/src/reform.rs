@@ -93,7 +93,7 @@ fn sole_member(
 ) -> Result<Position, MachineFault> {
     let position = state::applied(state)?
         .ok_or_else(|| MachineFault::new("the copy holds nothing: nothing can be made of it"))?;
-    let members = BTreeMap::from([(replica.0, Member { node })]);
+    let members = BTreeMap::from([(replica.0, Member::copy(node))]);
     let members = RaftMembership::from(members);
     let stored = StoredMembership::new(Some(raft_log_id(position.0)), members);
     state.write(vec![rows::membership_write(&stored)])?;

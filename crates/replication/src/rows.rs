@@ -5,6 +5,7 @@
 //! | `01` | the membership that was applied last |
 //! | `02` | the mount that was applied last |
 //! | `03`, mark (u64, highest byte first) | the position and the digest of a digest mark |
+//! | `04` | the key that seals what a witness holds |
 //!
 //! They are part of the state: written in the batch of the entry that made them, and carried by
 //! snapshots.
@@ -20,11 +21,13 @@ use crate::machine::MachineFault;
 use crate::membership;
 use crate::state_machine::{DigestAt, Mounted};
 use crate::types::StoredMembership;
+use crate::witness::SealKey;
 
 /// The row in which a state keeps its group's members.
 pub const MEMBERSHIP_KEY: &[u8] = &[0x01];
 const MOUNTED_KEY: &[u8] = &[0x02];
 const MARKS: u8 = 0x03;
+const SEAL_KEY: &[u8] = &[0x04];
 /// How many digest marks a copy remembers.
 pub(crate) const MARKS_KEPT: usize = 16;
 
@@ -99,6 +102,15 @@ pub(crate) fn mounted_write(mounted: &Mounted, chain: &LineageChain) -> Write {
         links: links::beside(chain),
     };
     Write::Put { key: Bytes::from_static(MOUNTED_KEY), value: row.encode_to_vec().into() }
+}
+
+pub(crate) fn seal_key(state: &dyn StateRead) -> Result<Option<SealKey>, MachineFault> {
+    let read = |row: Bytes| row[..].try_into().map(SealKey).map_err(|_| malformed("seal key"));
+    state.get(SEAL_KEY)?.map(read).transpose()
+}
+
+pub(crate) fn seal_key_write(key: &SealKey) -> Write {
+    Write::Put { key: Bytes::from_static(SEAL_KEY), value: Bytes::copy_from_slice(&key.0) }
 }
 
 fn mark_key(mark: u64) -> Bytes {

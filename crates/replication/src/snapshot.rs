@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::peer::v1 as pb;
-use dag_types::{LogId, NodeId, Write};
+use dag_types::{LogId, Mutant, NodeId, Write};
 use futures::StreamExt;
 use openraft::AsyncRuntime;
 use openraft::raft::SnapshotResponse;
@@ -52,7 +52,7 @@ pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, Member, Sn
 
 /// What a snapshot holds.
 pub(crate) enum SnapshotContent {
-    /// Nothing: it only reports which position is on disk.
+    /// No rows: it reports which position is on disk, or is that of a witness.
     PositionOnly,
     /// The rows of a state at one moment, to be sent.
     View(Arc<dyn StateRead>),
@@ -160,7 +160,8 @@ pub(crate) struct Shipment {
     pub group: pb::Group,
     pub vote: RaftVote,
     pub meta: SnapshotMeta,
-    pub view: Arc<dyn StateRead>,
+    /// None: a witness is sent the position alone.
+    pub view: Option<Arc<dyn StateRead>>,
     pub offload: Offload,
 }
 
@@ -195,9 +196,10 @@ async fn send_rows(sender: &mpsc::Sender<pb::Frame>, shipment: &Shipment) -> Res
         vote: Some(vote_to_wire(&shipment.vote)),
         applied: shipment.meta.last_log_id.as_ref().map(crate::wire::id_to_wire),
         membership: membership::encode_stored(&shipment.meta.last_membership),
+        position_only: shipment.view.is_none(),
     };
     send_frame(sender, pb::frame::Frame::SnapshotBegin(begin)).await?;
-    let mut rows = Rows::new(shipment.view.clone());
+    let Some(mut rows) = shipment.view.clone().map(Rows::new) else { return Ok(()) };
     let mut tally = Tally::default();
     loop {
         let read = move || {
@@ -292,11 +294,24 @@ impl Arriving<'_> {
             last_membership: membership::decode_stored(&begin.membership)
                 .map_err(|error| Refusal::BadFrame { detail: error.to_string() })?,
         };
+        let sender = begin.group.unwrap_or_default().from_replica;
+        let is_empty = membership::is_witness(meta.last_membership.membership(), sender)
+            && !Mutant::EmptyStateSent.planted();
+        if is_empty || begin.position_only != group.spec().log_only {
+            return Err(Refusal::BadFrame {
+                detail: "a witness neither gives nor takes a state".to_owned(),
+            });
+        }
         // One state at a time for a copy: a second arrival would remove the first one's folder.
         let _turn = group.snapshot_turn().await;
-        let state = self.fill(&group).await?;
-        check_position(&*state, &meta)?;
-        let snapshot = Snapshot { meta, snapshot: SnapshotContent::Received(state) };
+        let snapshot = if begin.position_only {
+            SnapshotContent::PositionOnly
+        } else {
+            let state = self.fill(&group).await?;
+            check_position(&*state, &meta)?;
+            SnapshotContent::Received(state)
+        };
+        let snapshot = Snapshot { meta, snapshot };
         let instance = group.running()?;
         let installing = instance.raft.install_full_snapshot(vote, snapshot);
         let installed = instance.unless_ended(installing).await.and_then(Result::ok);

@@ -48,6 +48,8 @@ use crate::types::{
     Payload, RaftEntry, RaftLogId, Reply, SnapshotMeta, StoredMembership, Types, log_id,
     raft_log_id,
 };
+use crate::wire::KIND_NORMAL;
+use crate::witness::SealKey;
 
 /// Entries of one batch.
 const BATCH_ENTRIES: usize = 256;
@@ -98,7 +100,8 @@ pub struct DigestAt {
 
 /// The state of one copy, for one Raft instance after the other.
 pub(crate) struct CopyState {
-    machine: Arc<dyn Machine>,
+    /// None on a witness, which notes only its position and the members.
+    machine: Option<Arc<dyn Machine>>,
     store: Arc<OpenCopy>,
     fault: Arc<CopyFault>,
     offload: Offload,
@@ -128,12 +131,13 @@ pub(crate) struct Seen {
     /// The last mount with its chain: what later mounts and entries are judged by.
     pub mount: Option<Mount>,
     pub membership: StoredMembership,
+    pub seal_key: Option<SealKey>,
 }
 
 impl CopyState {
     /// Reads what was applied so far.
     pub fn open(
-        machine: Arc<dyn Machine>,
+        machine: Option<Arc<dyn Machine>>,
         store: Arc<OpenCopy>,
         fault: Arc<CopyFault>,
         offload: Offload,
@@ -143,6 +147,25 @@ impl CopyState {
         let instance = Arc::default();
         let kept = Mutex::default();
         Ok(Arc::new(Self { machine, store, fault, offload, seen, kept, instance }))
+    }
+
+    pub fn is_log_only(&self) -> bool {
+        self.machine.is_none()
+    }
+
+    /// The group's key. A copy may need it before it knows that its entry is committed.
+    pub fn seal_key(&self) -> Option<SealKey> {
+        let Seen { seal_key, applied, .. } = *self.seen.borrow();
+        let next = applied.map_or(0, |applied| applied.index + 1);
+        let unapplied =
+            (next..).map_while(|index| self.store.log().read(index, index + 1, 0).ok()?.pop());
+        let mut normal = unapplied.filter(|entry| entry.kind == KIND_NORMAL);
+        seal_key.or_else(|| {
+            normal.find_map(|entry| match Envelope::decode(&entry.payload).ok()?.body {
+                Body::SealKey(key) => Some(SealKey(key)),
+                _ => None,
+            })
+        })
     }
 
     pub fn mounted(&self) -> Option<Mounted> {
@@ -232,7 +255,7 @@ impl CopyState {
         let expected = before.applied.map_or(0, |applied| applied.index + 1);
         assert_eq!(first.log_id.index, expected, "entries are applied in order, without a gap");
         let mut batch = Batch {
-            machine: &*self.machine,
+            machine: self.machine.as_deref(),
             view: Overlay::new(&*store, entries.iter().map(commands).sum()),
             seen: before,
         };
@@ -260,8 +283,8 @@ impl CopyState {
 
     fn is_brief_entry(&self, entry: &RaftEntry) -> bool {
         let EntryPayload::Normal(Payload(payload)) = &entry.payload else { return true };
-        let is_brief =
-            |command: &Bytes| command.len() <= BRIEF_BYTES && self.machine.is_brief(command);
+        let Some(machine) = &self.machine else { return true };
+        let is_brief = |command: &Bytes| command.len() <= BRIEF_BYTES && machine.is_brief(command);
         match Envelope::decode(payload).map(|envelope| envelope.body) {
             Ok(Body::DigestMark { .. }) | Err(_) => false,
             Ok(body) => body.commands().iter().all(is_brief),
@@ -276,6 +299,27 @@ impl CopyState {
     fn failed(&self, fault: impl std::fmt::Display) -> io::Error {
         self.fault.note(&fault.to_string());
         io::Error::other(fault.to_string())
+    }
+
+    /// Lets a witness go on behind entries that were committed without it. The caller holds the fence.
+    fn skip_to(&self, meta: SnapshotMeta) -> Result<LogId, MachineFault> {
+        let at = meta
+            .last_log_id
+            .as_ref()
+            .map(log_id)
+            .ok_or_else(|| MachineFault::new("no position arrived"))?;
+        let (log, store) = (self.store.log(), self.store.state());
+        // Its chain is its own, since it stores other bytes than the copies.
+        let known = log.chain_at(at.index).filter(|_| log.id_at(at.index) == Some(at));
+        let chain = known.unwrap_or(Chain::START);
+        store.write(vec![
+            state::applied_write(at, chain),
+            rows::membership_write(&meta.last_membership),
+        ])?;
+        store.flush()?;
+        log.set_flushed((at, chain));
+        self.seen.send_replace(Seen::read(&*store)?);
+        Ok(at)
     }
 
     /// Puts a received state in place of this one. The caller holds the fence.
@@ -297,6 +341,7 @@ impl Seen {
             mounted_before: None,
             mount,
             membership: rows::membership(state)?,
+            seal_key: rows::seal_key(state)?,
         })
     }
 }
@@ -309,8 +354,11 @@ pub(crate) fn apply_offline(
     (at, chain): (LogId, Chain),
 ) -> Result<(), MachineFault> {
     let seen = Seen::read(store)?;
-    let mut batch =
-        Batch { machine, view: Overlay::new(store, entries.iter().map(commands).sum()), seen };
+    let mut batch = Batch {
+        machine: Some(machine),
+        view: Overlay::new(store, entries.iter().map(commands).sum()),
+        seen,
+    };
     for entry in entries {
         batch.apply(entry)?;
     }
@@ -321,7 +369,7 @@ pub(crate) fn apply_offline(
 
 /// A batch while it is applied.
 struct Batch<'a> {
-    machine: &'a dyn Machine,
+    machine: Option<&'a dyn Machine>,
     view: Overlay<'a>,
     seen: Seen,
 }
@@ -338,25 +386,33 @@ impl Batch<'_> {
                 Ok(Reply::Nothing)
             }
             EntryPayload::Normal(Payload(payload)) => {
+                let Some(machine) = self.machine else { return Ok(Reply::Nothing) };
                 let envelope = Envelope::decode(payload)
                     .map_err(|error| MachineFault::new(format!("entry {at}: {error}")))?;
-                self.apply_envelope(at, envelope)
+                self.apply_envelope(machine, at, envelope)
             }
         }
     }
 
-    fn apply_envelope(&mut self, at: LogId, envelope: Envelope) -> Result<Reply, MachineFault> {
+    fn apply_envelope(
+        &mut self,
+        machine: &dyn Machine,
+        at: LogId,
+        envelope: Envelope,
+    ) -> Result<Reply, MachineFault> {
         match envelope.body {
-            Body::Command(_) | Body::Round(_) if !self.holds(at, envelope.lineage) => {
+            Body::Command(_) | Body::Round(_)
+                if machine.needs_mount() && !self.holds(at, envelope.lineage) =>
+            {
                 Ok(Reply::StaleMount { mounted: self.seen.mounted })
             }
             Body::Command(command) => {
-                let effect = self.machine.apply(&self.view, at, &command);
+                let effect = machine.apply(&self.view, at, &command);
                 Ok(Reply::Commands(vec![self.take(at, effect)?]))
             }
             Body::Round(commands) => {
                 let apply = |(part, command)| {
-                    let effect = self.machine.apply_part(&self.view, at, part, &command);
+                    let effect = machine.apply_part(&self.view, at, part, &command);
                     self.take(at, effect)
                 };
                 parts().zip(commands).map(apply).collect::<Result<_, _>>().map(Reply::Commands)
@@ -366,8 +422,13 @@ impl Batch<'_> {
                     .map_err(|error| MachineFault::new(format!("entry {at}: {error}")))?;
                 Ok(self.mount(at, Mount { chain, node, term }))
             }
+            Body::SealKey(key) => {
+                self.view
+                    .write(rows::seal_key_write(self.seen.seal_key.get_or_insert(SealKey(key))));
+                Ok(Reply::Nothing)
+            }
             Body::DigestMark { mark } => {
-                let digest = self.machine.digest(&self.view)?;
+                let digest = machine.digest(&self.view)?;
                 let writes = rows::mark_writes(&self.view, &DigestAt { mark, at, digest })?;
                 writes.into_iter().for_each(|write| self.view.write(write));
                 Ok(Reply::Digest(digest))
@@ -389,8 +450,7 @@ impl Batch<'_> {
 
     /// Whether a command proposed in this lineage and term counts.
     fn holds(&self, at: LogId, lineage: Lineage) -> bool {
-        !self.machine.needs_mount()
-            || admit_entry(self.seen.mount.as_ref(), lineage, at.term).is_ok()
+        admit_entry(self.seen.mount.as_ref(), lineage, at.term).is_ok()
     }
 
     /// A mount of an older lineage, of a fork of this one, or of another term than the entry's
@@ -517,13 +577,19 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for StateMachine<R> {
         meta: &SnapshotMeta,
         snapshot: SnapshotContent,
     ) -> Result<(), io::Error> {
-        let SnapshotContent::Received(fresh) = snapshot else {
-            return Err(io::Error::other("only a received snapshot can be installed"));
-        };
         let fence = self.fence().await?;
-        self.end_uses().await?;
-        let copy = self.copy.clone();
-        let adopted = self.copy.offload.run_caught(move || copy.adopt(fresh)).await;
+        let (copy, offload) = (self.copy.clone(), self.copy.offload);
+        let adopted = match snapshot {
+            SnapshotContent::Received(fresh) => {
+                self.end_uses().await?;
+                offload.run_caught(move || copy.adopt(fresh)).await
+            }
+            SnapshotContent::PositionOnly if copy.is_log_only() => {
+                let meta = meta.clone();
+                offload.run_caught(move || copy.skip_to(meta)).await
+            }
+            _ => return Err(io::Error::other("only a received snapshot can be installed")),
+        };
         drop(fence);
         let applied = self.well(adopted)?;
         assert_eq!(
@@ -546,7 +612,10 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for StateMachine<R> {
                 last_log_id: Some(raft_log_id(applied)),
                 last_membership: seen.membership,
             },
-            snapshot: SnapshotContent::View(view),
+            snapshot: match self.copy.is_log_only() && !Mutant::EmptyStateSent.planted() {
+                true => SnapshotContent::PositionOnly,
+                false => SnapshotContent::View(view),
+            },
         }))
     }
 }

@@ -116,7 +116,8 @@ impl StoreBuilder<Config, SuiteLog, SuiteMachine, Made> for Ground {
             LogStore::new(log.log().clone(), Arc::new(|| None), fault.clone(), Offload::InPlace);
         let machine: Arc<dyn Machine> = Arc::new(Nothing);
         let behind = state.log().clone();
-        let copy_state = CopyState::open(machine, state, fault.clone(), Offload::InPlace).unwrap();
+        let copy_state =
+            CopyState::open(Some(machine), state, fault.clone(), Offload::InPlace).unwrap();
         let inner = copy_state.next_instance().await;
         let log = SuiteLog { store, log: log.log().clone(), _copy: log };
         Ok((Made { volume, fault }, log, SuiteMachine { inner, copy: copy_state, log: behind }))

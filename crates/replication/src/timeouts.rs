@@ -72,6 +72,11 @@ impl Timeouts {
         Duration::from_millis(self.heartbeat) / 8
     }
 
+    /// How long entries gather for a witness that is not needed.
+    pub(crate) fn witness_batch(&self) -> Duration {
+        Duration::from_millis(self.heartbeat) / 3
+    }
+
     /// How long a call on the control stream may take.
     pub fn call(&self) -> Duration {
         Duration::from_millis(self.election_min)

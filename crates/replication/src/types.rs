@@ -114,6 +114,15 @@ pub enum Reply {
 pub struct Member {
     /// The DAG member that holds the copy. Its address is the business of `PeerLink`.
     pub node: NodeId,
+    /// It is a witness: it keeps the log, and no mail that it could read. The same for ever.
+    pub log_only: bool,
+}
+
+impl Member {
+    /// A full copy on a node.
+    pub const fn copy(node: NodeId) -> Self {
+        Self { node, log_only: false }
+    }
 }
 
 pub(crate) type CommittedLeaderId = <LeaderId<u64, u64> as RaftLeaderId>::Committed;

@@ -163,6 +163,7 @@ pub(crate) fn heartbeat_to_wire<R: AsyncRuntime>(
     request: &AppendEntriesRequest<Types<R>>,
 ) -> pb::Heartbeat {
     pb::Heartbeat {
+        released: None,
         vote: Some(vote_to_wire(&request.vote)),
         prev: ids_to_wire(request.prev_log_id.as_ref()),
         leader_commit: ids_to_wire(request.leader_commit.as_ref()),

@@ -319,6 +319,13 @@ impl CopyLog {
         self.shared.memory().index.payload_bytes()
     }
 
+    /// Bytes of the payloads that a purge through this entry would leave.
+    pub fn payload_bytes_after(&self, last: Option<u64>) -> u64 {
+        let index = &self.shared.memory().index;
+        let gone = (index.first()..last.map_or(0, |last| last + 1)).map_while(|at| index.get(at));
+        index.payload_bytes() - gone.map(|slot| u64::from(slot.bytes)).sum::<u64>()
+    }
+
     /// The entries through which a purge would give up more than `gained` commands and leave `kept`. An entry
     /// counts for one, a round for as many as it has.
     pub fn purge_range(&self, gained: u64, kept: u64) -> Option<RangeInclusive<u64>> {

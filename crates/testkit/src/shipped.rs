@@ -15,10 +15,11 @@ macro_rules! shapes {
     };
 }
 
-const SHAPES: [(&str, &[File]); 5] = shapes! {
+const SHAPES: [(&str, &[File]); 6] = shapes! {
     "many-databases": "dag" "n1" "n2" "n3";
     "single-node": "dag" "n1";
     "three-node": "dag" "n1" "n2" "n3";
+    "two-servers": "dag" "n1" "n2" "w";
     "two-site": "dag" "a1" "a2" "b1" "b2";
     "two-site-witness": "dag" "a1" "a2" "b1" "b2" "w";
 };

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::{Boot, DatabaseId, Generation, LogId, NodeId, StateView, StoreId};
+use dag_types::{Boot, DagVersion, DatabaseId, Generation, LogId, NodeId, StateView, StoreId};
 use prost::Message;
 
 use super::command::{
@@ -16,7 +16,7 @@ use super::definition::{Definition, NodeDefinition, is_name, name_problem};
 use super::record::{
     AUDIT, AuditRow, COUNTERS, Counters, DAG, DATABASES, DagRecord, DatabaseRecord, LINEAGE,
     LineageLink, LinkKind, NAMES, NODES, NamedDatabase, NodeRecord, ReplicaRecord, SITES,
-    SiteRecord, number_key, text_key,
+    SiteRecord, Survive, number_key, text_key,
 };
 use super::response::{
     BootRegistered, BootTurnedBack, Changed, DagCreated, DagExists, DatabaseCreated, FailedCheck,
@@ -27,11 +27,13 @@ use super::state::ControlState;
 use super::{
     apply_activation as activation, apply_joining as joining, apply_members as members,
     apply_operation as operation, apply_reform as reform, apply_removal, apply_seed as seed,
-    apply_site as site, apply_version, merge,
+    apply_site as site, apply_version, apply_witness, merge,
 };
 use crate::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
+use crate::check::refusal;
 use crate::placement::{self, PlacedCopy, Placement, Wish};
 use crate::request::{self, Seen};
+use crate::witness::layout;
 
 /// Audit rows that are kept; the oldest goes when one more comes.
 const AUDIT_ROWS_MAX: u64 = 10_000;
@@ -73,6 +75,8 @@ pub fn apply<V: StateView>(
         Order::SettleVoters(order) => site::settle_voters(&mut change, at, order)?,
         Order::ConfirmLink(order) => site::confirm_link(&mut change, at, order)?,
         Order::EndMerge(order) => merge::end(&mut change, order)?,
+        Order::SetSurvive(order) => apply_witness::set_survive(&mut change, order)?,
+        Order::PlaceWitness(order) => apply_witness::place(&mut change, command, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };
     let response = match verdict {
@@ -144,7 +148,7 @@ fn create_dag<V: StateView>(
     for node in &nodes {
         change.put(number_key(NODES, node.node), node);
     }
-    put_first_databases(change, command, &definition, &nodes);
+    put_first_databases(change, command, &definition, &nodes, DagVersion::of(order.version));
     Ok(Verdict::Done(Outcome::DagCreated(DagCreated { replayed: false })))
 }
 
@@ -224,6 +228,7 @@ fn put_first_databases<V: StateView>(
     command: &Command,
     definition: &Definition,
     nodes: &[NodeRecord],
+    version: DagVersion,
 ) {
     let founding = definition.founding_replicas();
     let mut counters = Counters {
@@ -251,13 +256,13 @@ fn put_first_databases<V: StateView>(
         replicas: copies,
         created_at_ms: command.at_ms,
         reasons: placement::control_voters(&definition.dag()).findings,
-        reforming: 0,
+        ..DatabaseRecord::default()
     };
     put_database(change, &control);
     let everywhere = Wish { everywhere: true, ..Wish::default() };
     let placed = placement::place(&definition.dag(), &everywhere)
         .expect("a definition without problems has a data node");
-    let directory = database_record(
+    let mut directory = database_record(
         DatabaseId::DIRECTORY,
         "directory",
         command.at_ms,
@@ -265,6 +270,9 @@ fn put_first_databases<V: StateView>(
         nodes,
         &mut counters,
     );
+    if version >= DagVersion::WITNESS_VOTES {
+        apply_witness::equip(&mut directory, Survive::Unspecified, nodes, &mut counters);
+    }
     put_database(change, &directory);
     change.put(COUNTERS, &counters);
 }
@@ -301,7 +309,7 @@ fn database_record(
         replicas: placed.copies.iter().enumerate().map(number).collect(),
         created_at_ms: at_ms,
         reasons: placed.reasons,
-        reforming: 0,
+        ..DatabaseRecord::default()
     }
 }
 
@@ -379,8 +387,15 @@ fn create_database<V: StateView>(
         read(change.before(), COUNTERS, "the counters")?.expect("written with the DAG");
     let id = DatabaseId(counters.next_database);
     counters.next_database += 1;
-    let database =
+    let mut database =
         database_record(id, &order.name, command.at_ms, placed, &state.nodes, &mut counters);
+    if state.dag.version() >= DagVersion::WITNESS_VOTES {
+        apply_witness::equip(&mut database, order.survive(), &state.nodes, &mut counters);
+        if let Some(check) = refusal(&layout::checks(&state, &database), &order.name) {
+            return Ok(Verdict::failed(check));
+        }
+        apply_witness::raise_directory(change, &state, database.survive());
+    }
     put_database(change, &database);
     change.put(COUNTERS, &counters);
     let created = DatabaseCreated { database: Some(database), replayed: false };
@@ -547,6 +562,13 @@ fn audited(order: &Order) -> (&'static str, String) {
         }
         Order::RaiseVersion(order) => ("raise version", format!("DAG version {}", order.version)),
         Order::ActivateSite(order) => ("activate site", format!("site {}", order.site)),
+        Order::SetSurvive(order) => {
+            ("set survive", format!("databases {:?}: {:?}", order.databases, order.survive()))
+        }
+        Order::PlaceWitness(order) => (
+            "place voters",
+            format!("database {} on nodes {:?}", order.before.database, order.voters),
+        ),
         Order::ConfirmLink(_) => ("confirm link", "lineage".into()),
         Order::EndMerge(order) => ("merge old copies", format!("node {}", order.node)),
         Order::StartSite(order) => ("start site", format!("site {}", order.site)),

@@ -220,7 +220,7 @@ fn others_vote(
     record: &DatabaseRecord,
     node: NodeId,
 ) -> core::result::Result<(), Rejection> {
-    let voters = record.replicas.iter().filter(|copy| copy.voter);
+    let voters = record.voters();
     let rests = |copy: &&ReplicaRecord| state.copy_policy(record.id(), copy.node()).suspended;
     let left = voters.clone().filter(|copy| copy.node() != node && !rests(copy)).count();
     let voters = voters.count();

@@ -83,6 +83,7 @@ fn begin<V: StateView>(
     let mut anew = database.clone();
     anew.generation = state.next_generation(database).0;
     anew.reforming = order.operation;
+    anew.witness = None;
     for copy in &mut anew.replicas {
         *copy = next_copy(copy, (order, origin), counters.next_replica, anew.generation);
         counters.next_replica += 1;

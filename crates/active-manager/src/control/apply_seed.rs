@@ -23,6 +23,7 @@ use super::state::ControlState;
 use crate::change::{Change, Fault};
 use crate::placement::{self, Wish};
 use crate::request;
+use crate::witness::layout;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
@@ -362,7 +363,7 @@ fn votes_suffice(
     voting: &[u64],
     node: u64,
 ) -> core::result::Result<(), FailedCheck> {
-    let copies = database.replicas.iter();
+    let copies = database.members();
     let named: Vec<u64> =
         copies.clone().filter(|copy| copy.voter).map(|copy| copy.replica).collect();
     for voters in [voting, &named] {
@@ -433,6 +434,14 @@ fn judge(state: &ControlState, database: &mut DatabaseRecord, seed: &SeedRecord,
 
 /// Lets those vote whom placement wants, of the copies that there are.
 pub(crate) fn place_voters(state: &ControlState, database: &mut DatabaseRecord) {
+    if let Some(witness) = &mut database.witness {
+        witness.voter = false;
+        if let Some(voters) =
+            layout::voters(&state.nodes, database, |site| state.is_started(site), None)
+        {
+            return layout::vote_with_witness(database, &voters);
+        }
+    }
     // A site that is given up has no vote, unless it has all copies.
     let fit = |copy: &&ReplicaRecord| copy.unfit.is_empty();
     let is_started = |copy: &ReplicaRecord| state.is_started(state.site_of(copy.node()));

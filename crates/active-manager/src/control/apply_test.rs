@@ -85,7 +85,13 @@ fn boot(node: u64, counter: u64, id: u64) -> Order {
 
 fn database(request: &str, name: &str) -> Order {
     let (request_id, name) = (request.into(), name.into());
-    Order::CreateDatabase(CreateDatabase { request_id, name, nodes: vec![], site: String::new() })
+    Order::CreateDatabase(CreateDatabase {
+        request_id,
+        name,
+        nodes: vec![],
+        site: String::new(),
+        survive: 0,
+    })
 }
 
 #[test]
@@ -241,6 +247,7 @@ fn a_name_is_taken_in_any_case_and_must_be_one() {
 fn a_placement_that_cannot_be_is_refused_with_reasons() {
     let mut group = Group::with("A1 A2 B3 B4 C5w");
     let order = CreateDatabase {
+        survive: 0,
         request_id: "r".into(),
         name: "DB1".into(),
         nodes: vec![5, 6],

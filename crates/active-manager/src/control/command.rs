@@ -10,6 +10,7 @@ use super::activation::{ActivationPolicy, MoveCause, Settings};
 use super::definition::{Definition, NodeDefinition};
 use super::merge::MergeResult;
 use super::operation::OperationKind;
+use super::record::{DatabaseRecord, Survive};
 
 /// One entry of the control log.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -30,7 +31,7 @@ pub struct Command {
     #[prost(
         oneof = "Order",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
-                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 70, 71, 72, 73, 74"
+                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 70, 71, 72, 73, 74, 80, 81"
     )]
     pub order: Option<Order>,
 }
@@ -155,6 +156,12 @@ pub enum Order {
     /// A node has merged its old copies.
     #[prost(message, tag = "74")]
     EndMerge(EndMerge),
+    /// Says which loss databases shall outlast.
+    #[prost(message, tag = "80")]
+    SetSurvive(SetSurvive),
+    /// Gives a database other voters, with the witness or without.
+    #[prost(message, tag = "81")]
+    PlaceWitness(PlaceWitness),
 }
 
 /// See [`Order::ActivateSite`].
@@ -822,4 +829,38 @@ pub struct CreateDatabase {
     /// The site where it is active; empty: the primary site.
     #[prost(string, tag = "4")]
     pub site: String,
+    /// Unspecified: the default.
+    #[prost(enumeration = "Survive", tag = "5")]
+    pub survive: i32,
+}
+
+/// See [`Order::SetSurvive`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetSurvive {
+    /// Their numbers. The directory outlasts at least what any of them does.
+    #[prost(uint64, repeated, tag = "1")]
+    pub databases: Vec<u64>,
+    /// Which loss.
+    #[prost(enumeration = "Survive", tag = "2")]
+    pub survive: i32,
+}
+
+/// See [`Order::PlaceWitness`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PlaceWitness {
+    /// The record that this was decided on; where it has changed since, the order is refused.
+    #[prost(message, required, tag = "1")]
+    pub before: DatabaseRecord,
+    /// The nodes that vote, also the witness.
+    #[prost(uint64, repeated, tag = "2")]
+    pub voters: Vec<u64>,
+    /// As [`DatabaseRecord::active_site`].
+    #[prost(string, tag = "3")]
+    pub active_site: String,
+    /// The witness that keeps a log; 0: none.
+    #[prost(uint64, tag = "4")]
+    pub witness: u64,
+    /// It begins a new log, under a new id.
+    #[prost(bool, tag = "5")]
+    pub renews: bool,
 }

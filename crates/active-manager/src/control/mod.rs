@@ -26,6 +26,7 @@ mod apply_seed;
 mod apply_site;
 mod apply_takeover;
 mod apply_version;
+mod apply_witness;
 pub mod command;
 pub mod definition;
 pub mod merge;
@@ -43,8 +44,8 @@ pub use apply::{apply, digest};
 pub(crate) use apply_joining::{address_taken, name_taken};
 pub(crate) use apply_members::unsettled;
 pub use apply_reform::{LEFT_BEHIND, last_opening, openings_of};
-pub(crate) use apply_seed::without;
 pub use apply_seed::{copy_object, move_object};
+pub(crate) use apply_seed::{place_voters, without};
 pub use apply_site::{settled_voters, voters};
 pub use apply_takeover::{FormControl, form_control};
 pub use command::{Command, CreateDag, CreateDatabase, Order, RegisterBoot};
@@ -53,7 +54,7 @@ pub use merge::{Conflicts, LossRecord, MergeRecord, MergeResult};
 pub use operation::{Operation, OperationKind, OperationState, StepRecord};
 pub use record::{
     AuditRow, DagRecord, DatabaseRecord, LineageLink, LinkKind, NodeRecord, ReplicaRecord,
-    SiteRecord, Timeouts,
+    SiteRecord, Survive, Timeouts,
 };
 pub use response::{FailedCheck, Outcome, Rejection, Response};
 pub use seed::{SeedPhase, SeedRecord};

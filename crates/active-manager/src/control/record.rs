@@ -233,7 +233,7 @@ pub struct NodeRecord {
     /// Where it stands.
     #[prost(string, tag = "3")]
     pub site: String,
-    /// Votes in the control group and holds no mail.
+    /// Votes, and holds no copy of a database.
     #[prost(bool, tag = "4")]
     pub witness: bool,
     /// host:port for the other nodes.
@@ -357,6 +357,18 @@ impl ReplicaRecord {
     }
 }
 
+/// Which loss a database shall outlast without a person.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Survive {
+    /// It is older than this choice: no witness votes in it.
+    Unspecified = 0,
+    /// Any one node.
+    Node = 1,
+    /// Any one place.
+    Site = 2,
+}
+
 /// A replicated log and its copies: a mailbox database, the directory, the control group.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DatabaseRecord {
@@ -385,6 +397,12 @@ pub struct DatabaseRecord {
     /// they are meanwhile. 0: none.
     #[prost(uint64, tag = "8")]
     pub reforming: u64,
+    /// Which loss it shall outlast.
+    #[prost(enumeration = "Survive", tag = "9")]
+    pub survive: i32,
+    /// The log that the witness keeps of it. It is none of `replicas`, so nothing takes it for a copy.
+    #[prost(message, optional, tag = "10")]
+    pub witness: Option<ReplicaRecord>,
 }
 
 impl DatabaseRecord {
@@ -406,6 +424,31 @@ impl DatabaseRecord {
     /// The copy on a node.
     pub fn replica_on(&self, node: NodeId) -> Option<&ReplicaRecord> {
         self.replicas.iter().find(|replica| replica.node() == node)
+    }
+
+    /// Its copies, and the witness's log.
+    pub fn members(&self) -> impl Iterator<Item = &ReplicaRecord> + Clone {
+        self.replicas.iter().chain(&self.witness)
+    }
+
+    /// The copy or the witness's log on a node.
+    pub fn member_on(&self, node: NodeId) -> Option<&ReplicaRecord> {
+        self.members().find(|member| member.node() == node)
+    }
+
+    /// The members that vote.
+    pub fn voters(&self) -> impl Iterator<Item = &ReplicaRecord> + Clone {
+        self.members().filter(|member| member.voter)
+    }
+
+    /// The witness's log, where it votes.
+    pub fn voting_witness(&self) -> Option<&ReplicaRecord> {
+        self.witness.as_ref().filter(|witness| witness.voter)
+    }
+
+    /// Whether a member is the witness's log.
+    pub fn is_witness(&self, replica: ReplicaId) -> bool {
+        self.witness.as_ref().is_some_and(|witness| witness.id() == replica)
     }
 }
 

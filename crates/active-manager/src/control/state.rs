@@ -256,8 +256,16 @@ impl ControlState {
     /// The nodes that may vote in the control group: those of sites that were not given up.
     pub fn electorate(&self) -> Dag {
         let mut dag = self.placement();
-        dag.nodes.retain(|node| self.is_started(&node.site));
+        dag.nodes.retain(|node| self.is_started(&node.site) || self.keeps_lost_votes());
         dag
+    }
+
+    /// Whether sites that were given up vote all the same: one server is left beside a voting witness. As the only
+    /// voter it would be the only one to have what it acknowledges.
+    pub fn keeps_lost_votes(&self) -> bool {
+        let left = self.nodes.iter().filter(|node| !node.witness && self.is_started(&node.site));
+        let directory = self.database(DatabaseId::DIRECTORY);
+        left.count() == 1 && directory.is_some_and(|it| it.witness.is_some())
     }
 
     /// What placement needs to know: nodes, and the load that the databases put on them.

@@ -42,9 +42,12 @@ impl Lint<'_> {
             self.of_database(Code::CopiesInOneSite, database, found, advice);
         }
         let voters = voters(Some(database));
-        if voters.len() > 1 && voters.len().is_multiple_of(2) {
+        if voters.len() > 1 && database.voters().count().is_multiple_of(2) {
             let found = format!("{} voters: {}", voters.len(), self.names(voters.iter().copied()));
-            let advice = format!("{another}: three copies of a site survive the loss of one");
+            let advice = match self.state.nodes.iter().any(|node| node.witness) {
+                true => format!("`dagctl db set {name} --survive node` lets the witness vote"),
+                false => format!("{another}: three copies of a site survive the loss of one"),
+            };
             self.of_database(Code::EvenVoters, database, found, advice);
         }
     }

@@ -65,6 +65,8 @@ pub struct Place {
     pub replica: ReplicaId,
     /// Its node.
     pub node: NodeId,
+    /// It is the witness's log.
+    pub log_only: bool,
 }
 
 /// What has to be done. Each may be repeated without harm.
@@ -241,6 +243,7 @@ fn founding(situation: &Situation<'_>, actions: &mut Vec<Action>) {
                 let place = |copy: &active_manager::control::FoundingReplica| Place {
                     replica: copy.replica,
                     node: copy.node,
+                    log_only: false,
                 };
                 actions.push(Action::Initialize { database, voters: voters.map(place).collect() });
             }
@@ -262,7 +265,7 @@ fn for_database(
     let running = situation.running.get(&database);
     // A copy lives and dies with the store that it was made on: a wiped node has another store,
     // and never makes the copies anew that its old one had.
-    let own = record.replica_on(situation.node).filter(|own| own.store() == situation.store);
+    let own = record.member_on(situation.node).filter(|own| own.store() == situation.store);
     let own = match (own, running) {
         (Some(own), Some(running))
             if running.replica == own.id() && !situation.held.contains(&database) =>
@@ -294,7 +297,9 @@ fn for_database(
     let first = record.replicas.first().is_some_and(|first| first.id() == own.id());
     let never_formed = record.generation() == Generation::FIRST && running.blank;
     if never_formed && first && database != DatabaseId::CONTROL {
-        let voters = places(record, |copy| copy.voter);
+        // A witness joins once the group has a seal key, and the others get their votes together with it.
+        let voters =
+            places(record, |copy| if record.witness.is_some() { copy == own } else { copy.voter });
         actions.push(Action::Initialize { database, voters });
     } else if running.leads {
         // A new leader of the control group may not have applied what its own log holds of its
@@ -316,8 +321,14 @@ fn is_gone(state: &ControlState, own: Option<&ReplicaRecord>, running: &Running)
 }
 
 fn places(record: &DatabaseRecord, wanted: impl Fn(&ReplicaRecord) -> bool) -> Vec<Place> {
-    let wanted = record.replicas.iter().filter(|copy| wanted(copy));
-    wanted.map(|copy| Place { replica: copy.id(), node: copy.node() }).collect()
+    let wanted = record.members().filter(|copy| wanted(copy));
+    wanted
+        .map(|copy| Place {
+            replica: copy.id(),
+            node: copy.node(),
+            log_only: record.is_witness(copy.id()),
+        })
+        .collect()
 }
 
 /// What the leader of a group has to change about its members, one thing at a time: copies join as
@@ -342,9 +353,9 @@ fn members(state: &ControlState, record: &DatabaseRecord, running: &Running) -> 
     if state.joining(database).next().is_some() {
         return None;
     }
-    let named: BTreeSet<ReplicaId> = record.replicas.iter().map(ReplicaRecord::id).collect();
+    let named: BTreeSet<ReplicaId> = record.members().map(ReplicaRecord::id).collect();
     let left: BTreeSet<ReplicaId> = running.members.difference(&named).copied().collect();
-    let voting = record.replicas.iter().filter(|copy| copy.voter);
+    let voting = record.voters();
     let voters: BTreeSet<ReplicaId> = voting.clone().map(ReplicaRecord::id).collect();
     let admitted = voting.clone().any(|copy| copy.seeded && !running.voters.contains(&copy.id()));
     // A move to another site changes the voters of its database before the record says so.
@@ -355,7 +366,9 @@ fn members(state: &ControlState, record: &DatabaseRecord, running: &Running) -> 
     let differ = voters != running.voters || running.joint;
     // A move may have ended with the site that it led to; its new voters would never agree.
     let is_lost = |copy: &ReplicaRecord| !state.is_started(state.site_of(copy.node()));
-    if voting.clone().any(|copy| is_lost(copy) && !running.voters.contains(&copy.id())) {
+    if record.witness.is_none()
+        && voting.clone().any(|copy| is_lost(copy) && !running.voters.contains(&copy.id()))
+    {
         return None;
     }
     if differ && (!moves || voters != running.voters && (admitted || !left.is_empty())) {

@@ -285,7 +285,7 @@ fn the_leader_lets_missing_copies_receive_the_log() {
         running.leads = true;
         running.members.remove(&learner.id());
     });
-    let place = Place { replica: learner.id(), node: learner.node() };
+    let place = Place { replica: learner.id(), node: learner.node(), log_only: false };
     let add = [Action::AddLearners { database: DB1, learners: vec![place] }];
     assert_eq!(case.decide(), add);
     case.running.get_mut(&DB1).unwrap().joint = true;
@@ -321,7 +321,7 @@ fn replaced(voter: bool) -> (Case, ReplicaId) {
 #[test]
 fn a_copy_that_was_replaced_keeps_its_vote_until_the_new_one_is_admitted() {
     let (mut case, old) = replaced(false);
-    let place = Place { replica: ReplicaId(90), node: NodeId(2) };
+    let place = Place { replica: ReplicaId(90), node: NodeId(2), log_only: false };
     assert_eq!(case.decide(), [Action::AddLearners { database: DB1, learners: vec![place] }]);
     case.running.get_mut(&DB1).unwrap().members.insert(ReplicaId(90));
     let (database, node, phase) = (DB1.0, 2, SeedPhase::Joining.into());
@@ -467,7 +467,7 @@ fn a_lost_stores_vote_is_handed_to_the_new_one_in_one_step() {
     let copy = copies.iter_mut().find(|copy| copy.node == 4).unwrap();
     (copy.replica, copy.voter) = (next, false);
     let database = DatabaseId::CONTROL;
-    let learners = vec![Place { replica: ReplicaId(next), node: NodeId(4) }];
+    let learners = vec![Place { replica: ReplicaId(next), node: NodeId(4), log_only: false }];
     assert_eq!(control_actions(&case), [Action::AddLearners { database, learners }]);
     case.running.get_mut(&database).unwrap().members.insert(ReplicaId(next));
     assert_eq!(control_actions(&case), [], "the old copy keeps its vote");

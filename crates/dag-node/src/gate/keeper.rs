@@ -239,7 +239,7 @@ impl Keeper {
         for group in self.member().registry.groups() {
             settle(&self.node, &group);
             // Another node may serve what this one may not, but not while this one leads.
-            if !open && group.spec().database != DatabaseId::CONTROL {
+            if !open && group.spec().database != DatabaseId::CONTROL && !group.spec().log_only {
                 self.node.spawn(async move { log_fault(&group, group.step_down().await) });
             }
         }
@@ -293,6 +293,9 @@ pub fn settle(node: &Node, group: &Group) {
     let Ok(member) = node.member() else { return };
     if database == DatabaseId::CONTROL {
         return;
+    }
+    if group.spec().log_only {
+        return group.stand(Candidacy::ForOthers);
     }
     // One at a time, so that the last one goes by the newest state of the gate.
     let _turn = member.gate.settling.lock().expect(UNPOISONED);

@@ -14,6 +14,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::orders::unreadable;
+use super::witness::check_choice;
 use super::{CONTROL, Caller, Leader};
 use crate::admission::Kind;
 use crate::anywhere::Anywhere;
@@ -30,7 +31,11 @@ impl Leader {
         caller: Caller,
         deadline: Instant,
     ) -> Result<api::CreateDatabaseResponse, Problem> {
+        if request.survive != 0 {
+            check_choice(&self.confirm(deadline).await?.state, request.survive())?;
+        }
         let order = CreateDatabase {
+            survive: request.survive,
             request_id: request.request_id.clone(),
             name: request.name,
             nodes: request.copy_nodes,

@@ -65,6 +65,7 @@ fn a_store_that_was_given_up_says_nothing_for_the_one_in_its_place() {
 fn nobody_votes_for_certain_while_a_change_is_under_way() {
     use replication::MemberStatus;
     let member = |node: u64, voter| MemberStatus {
+        log_only: false,
         replica: dag_types::ReplicaId(node + 10),
         node: NodeId(node),
         voter,

@@ -18,7 +18,7 @@ use active_manager::course::{Next, Row};
 use active_manager::reform::{self, Verdict, in_started_sites, survivors};
 use active_manager::report::Reports;
 use active_manager::site::{
-    Activation, Fate, Planned, SITES, control_voters, plan_activation, serving,
+    Activation, Failover, Fate, Planned, SITES, control_voters, failover, plan_activation, serving,
 };
 use active_manager::takeover::{absent, is_confirmed};
 use dag_api::admin::v1 as api;
@@ -253,6 +253,30 @@ impl Leader {
             }
         };
         Ok(api::ActivateSiteResponse { operation, ..response })
+    }
+
+    /// Gives up a site without which every database serves. None is formed anew for it, whatever happens meanwhile.
+    pub(super) async fn give_up_outlasted(
+        &self,
+        due: &Failover,
+        caller: &Caller,
+    ) -> Result<(), Problem> {
+        let lead = self.confirm(Instant::now() + self.node.settings.attempt).await?;
+        if failover(&lead.state, &self.node.ask_all(STALE).await).as_ref() != Some(due) {
+            return Ok(());
+        }
+        let mut lost: Vec<String> =
+            due.silent.iter().map(|node| lead.state.site_of(*node).to_owned()).collect();
+        lost.dedup();
+        let (request, site) = (self.node.new_id(), due.site.clone());
+        let plan = Activate {
+            request,
+            site,
+            lost,
+            steps: vec![ActivateStep::Votes],
+            databases: Vec::new(),
+        };
+        self.give_up(&lead, &plan, caller).await.map(drop)
     }
 
     /// Appends the link. Gives the operation that began with it.

@@ -1,4 +1,5 @@
-//! A site that is activated without a command: `dagctl dag set --site-failover`. `active_manager::site` says when.
+//! A site that is activated without a command: by `dagctl dag set --site-failover`, or because all databases have
+//! outlasted the other one. `active_manager::site` says when.
 
 use active_manager::site::{Failover, failover};
 use dag_api::Problem;
@@ -13,9 +14,9 @@ pub(super) fn look(look: &Look<'_>) {
     let Some(due) = failover(look.state, look.reports).filter(|_| !look.reports.is_forked()) else {
         return;
     };
-    let (leader, silence_ms) = (look.leader.clone(), look.state.settings.site_failover_ms);
+    let leader = look.leader.clone();
     look.under_way.once(&look.leader.node, "site failover".into(), async move {
-        if let Err(problem) = leader.fail_over(due, silence_ms).await {
+        if let Err(problem) = leader.fail_over(due).await {
             tracing::debug!(problem = problem.message, "no site was activated");
         }
     });
@@ -23,7 +24,8 @@ pub(super) fn look(look: &Look<'_>) {
 
 impl Leader {
     /// Where the witness still hears the silent site, only the line between the two sites is lost.
-    async fn fail_over(&self, due: Failover, silence_ms: u64) -> Result<(), Problem> {
+    async fn fail_over(&self, due: Failover) -> Result<(), Problem> {
+        let silence_ms = due.silence.0;
         let is_heard = |known: &api::NodeStatus| {
             let id = NodeId(known.node.as_ref().map_or(0, |node| node.node_id));
             due.silent.contains(&id) && known.last_heard_ms < silence_ms
@@ -33,6 +35,9 @@ impl Leader {
         }
         let reason =
             format!("site-failover: silent for {} s, to the witness too", silence_ms / 1000);
+        if due.is_outlasted {
+            return self.give_up_outlasted(&due, &Caller::node(&self.node, reason)).await;
+        }
         let request = api::ActivateSiteRequest {
             site: due.site,
             token: due.token,

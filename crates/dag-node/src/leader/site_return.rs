@@ -152,7 +152,12 @@ fn restore_votes(look: &Look<'_>) {
 fn is_misplaced(look: &Look<'_>, database: &DatabaseRecord) -> bool {
     let (state, id) = (look.state, database.id());
     let is_built = state.seeds.iter().any(|seed| seed.database() == id);
-    if id == DatabaseId::CONTROL || is_built || look.reports.settled_voters(id).is_none() {
+    // Where the witness has a log, `super::witness` places the voters.
+    if id == DatabaseId::CONTROL
+        || database.witness.is_some()
+        || is_built
+        || look.reports.settled_voters(id).is_none()
+    {
         return false;
     }
     let about = [reform::object(id.0), active_manager::control::move_object(id.0)];

@@ -55,6 +55,7 @@ impl Node {
                 term: control.map_or(0, |status| status.term),
             },
             nodes: gates.iter().map(report).collect(),
+            witness_logs: self.witness_reports(),
             copies: copies
                 .iter()
                 .filter(|copy| copy.database_id != DatabaseId::CONTROL.0)
@@ -75,6 +76,7 @@ impl Node {
             clock_skew: Millis(0),
             reads: ReadableVersions::OURS,
             running: self.running(),
+            round_trips_us: self.reports.round_trips_us(),
             mail_to_restore: self.snapshots.to_restore(),
         }
     }
@@ -110,6 +112,7 @@ impl Node {
                 .as_ref()
                 .map(|it| it.mail_to_restore.clone())
                 .unwrap_or_default(),
+            round_trips_us: facts.as_ref().map(|it| it.round_trips_us.clone()).unwrap_or_default(),
             reads: facts.as_ref().map(|facts| facts.reads).unwrap_or_default(),
             running: facts.as_ref().map_or(Millis(0), |facts| facts.running),
             version: facts.map(|facts| facts.version).unwrap_or_default(),

@@ -291,6 +291,7 @@ mod tests {
         let led = GroupStatus { leader: Some(leader), ..status(Role::Learner) };
         assert_eq!(word(&led), CopyStatus::Healthy);
         let voter = |replica| replication::MemberStatus {
+            log_only: false,
             replica: dag_types::ReplicaId(replica),
             node: NodeId(replica),
             voter: true,

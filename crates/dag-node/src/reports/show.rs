@@ -172,15 +172,15 @@ impl Node {
         };
         let active = self.active_node(record.id()).filter(lives);
         let endpoint = active.and_then(|active| self.endpoint(active, record.id()));
-        let voters = record.replicas.iter().filter(|copy| copy.voter);
         api::Database {
+            survive: record.survive,
             database_id: record.database,
             name: record.name.clone(),
             generation: record.generation,
             active_node: active.map_or(0, |node| node.0),
             active_endpoint: endpoint.unwrap_or_default(),
             copy_nodes: record.replicas.iter().map(|copy| copy.node).collect(),
-            voters: voters.map(|copy| copy.node).collect(),
+            voters: record.voters().map(|voter| voter.node).collect(),
             mailboxes: self.mailboxes_in(record.id()),
         }
     }
@@ -222,6 +222,12 @@ impl Node {
             oldest_dag_version: ReadableVersions::OURS.oldest.0,
             newest_dag_version: ReadableVersions::OURS.newest.0,
             running_ms: self.running().0,
+            round_trips_us: self
+                .reports
+                .round_trips_us()
+                .into_iter()
+                .map(|(node, us)| (node.0, us))
+                .collect(),
             links: peers.map(|peers| links::beside(&peers.chain())).unwrap_or_default(),
             merged: self.merges.ended().map(|end| end.encode_to_vec().into()).unwrap_or_default(),
             commit: self.settings.commit.to_owned(),
@@ -236,6 +242,7 @@ impl Node {
             facts: Some(facts),
             acknowledged,
             addresses: self.store.addresses.all(),
+            witness_logs: if self.is_witness() { self.witness_logs() } else { Vec::new() },
             marks,
         })
     }
@@ -280,6 +287,7 @@ impl Node {
         let nodes = members.iter().map(|(id, peer)| self.node_status(*id, peer, &response.copies));
         response.nodes = nodes.collect();
         response.gates = self.gates(member);
+        response.witness_logs = self.explained_witness_logs(member, &response);
         response.warnings = self.warnings(member, &response.copies, &response.gates);
         response
     }

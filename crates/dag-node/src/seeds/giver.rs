@@ -198,7 +198,9 @@ pub fn unfit(node: &Node, database: DatabaseId) -> Option<&'static str> {
     if node.failed.of(database).is_some() {
         return Some("its copy has failed");
     }
-    let Some(group) = member.registry.get(database) else { return Some("it has no copy") };
+    let Some(group) = member.registry.get(database).filter(|it| !it.spec().log_only) else {
+        return Some("it has no copy");
+    };
     if group.role().0 == Role::Stopped {
         return Some("its copy does not run");
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::{ControlState, SeedPhase};
-use dag_types::{DatabaseId, ReplicaId};
+use dag_types::{DatabaseId, Millis, ReplicaId};
 use seeding::source::Source;
 use seeding::{SeedFault, install, relocate, trash};
 
@@ -41,7 +41,7 @@ fn seen(node: &Node, state: &ControlState) -> Seen {
     let copies = state
         .databases
         .iter()
-        .filter_map(|record| record.replica_on(node.id()).map(|copy| (record.id(), copy.id())));
+        .filter_map(|record| record.member_on(node.id()).map(|copy| (record.id(), copy.id())));
     let seeds = state.seeds.iter().filter(|seed| seed.node() == node.id());
     (
         copies.collect(),
@@ -61,7 +61,7 @@ fn round(node: &Node, slow: bool, before: Option<&Seen>) -> Option<Seen> {
     let mut clean = true;
     for (database, folder) in folders.into_iter().filter(|(id, _)| *id != DatabaseId::CONTROL) {
         let mut tidied = discard_strays(node, &state, database, &folder);
-        if slow && tidied.is_ok() {
+        if (slow || node.is_witness()) && tidied.is_ok() {
             tidied = expire(node, database, &folder);
         }
         if let Err(fault) = tidied {
@@ -146,7 +146,9 @@ fn expire(node: &Node, database: DatabaseId, folder: &Path) -> Result<(), SeedFa
         }
     }
     let disk = &*node.store.disk;
-    for name in trash::empty(disk, folder, node.wall(), trash::KEEP, 0)? {
+    // Nobody can read an old log of the witness, and its disk is small.
+    let keep = if node.is_witness() { Millis(0) } else { trash::KEEP };
+    for name in trash::empty(disk, folder, node.wall(), keep, 0)? {
         tracing::info!(db = %database, name = %name.display(), "removed from the trash");
     }
     Ok(())

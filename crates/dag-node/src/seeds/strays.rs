@@ -38,7 +38,7 @@ pub fn is_stray(
     if record.reforming != 0 {
         return false;
     }
-    let own = record.replica_on(node).map(|copy| copy.id());
+    let own = record.member_on(node).map(|copy| copy.id());
     let seed = state.seed(database, node);
     let kept = seed.is_some_and(|seed| {
         seed.replica() == replica

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::command::seed::SeedLine;
+use crate::command::witness_logs;
 use crate::failure::Result;
 use crate::names::{self, Names};
 use crate::output::{Form, span, table};
@@ -78,13 +79,15 @@ pub async fn run(
         }
         named => named,
     };
-    let wanted = |copy: &&DatabaseCopy| {
-        database.as_ref().is_none_or(|name| *name == copy.database_name)
-            && node.is_none_or(|node| node == copy.node_id)
+    let wanted = |of: &str, on: u64| {
+        database.as_ref().is_none_or(|name| name == of) && node.is_none_or(|node| node == on)
     };
-    let lines: Vec<_> =
-        status.copies.iter().filter(wanted).map(|copy| line(copy, &names)).collect();
-    form.print(&lines, |lines| format!("{}\n\n{}", show(lines), folders(lines)))
+    let copies = status.copies.iter().filter(|copy| wanted(&copy.database_name, copy.node_id));
+    let lines: Vec<_> = copies.map(|copy| line(copy, &names)).collect();
+    let logs = status.witness_logs.iter().filter(|log| wanted(&log.database_name, log.node_id));
+    let logs =
+        witness_logs::show(&logs.map(|log| witness_logs::line(log, &names)).collect::<Vec<_>>());
+    form.print(&lines, |lines| format!("{}{logs}\n\n{}", show(lines), folders(lines)))
 }
 
 /// A copy as people see it.

@@ -18,6 +18,7 @@ use crate::command::moves::{self, MoveArgs};
 use crate::command::paths::{self, MovePathArgs};
 use crate::command::reform::{self, ReformArgs};
 use crate::command::restore_db::{self, RestoreArgs};
+use crate::command::survive::{self, SetArgs, Survive};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{self, Names};
@@ -35,10 +36,15 @@ pub enum Db {
         /// Nodes that get a copy, by preference; or how many there shall be [default: the placement rule]
         #[arg(long, value_delimiter = ',')]
         copies: Vec<String>,
+        /// The loss that takes no mail and no command [default: site where the active one has one server; else node]
+        #[arg(long, value_enum, ignore_case = true)]
+        survive: Option<Survive>,
         /// Only show what would be done; nothing is changed
         #[arg(long)]
         plan: bool,
     },
+    /// Choose whether databases survive the loss of a node or of a site
+    Set(SetArgs),
     /// All databases, and where they are active
     List,
     /// Remove empty databases; their copies lie in the trash for a while (Exchange: Remove-MailboxDatabase)
@@ -88,10 +94,12 @@ pub struct DatabaseLine {
     pub active: Option<String>,
     /// Nodes with a copy, by preference.
     pub copies: Vec<String>,
-    /// Those whose copy votes.
+    /// Those whose copy votes, and the witness where it does.
     pub voters: Vec<String>,
     /// Which incarnation of its group.
     pub generation: u32,
+    /// The loss that it shall outlast: node or site; null: it is older than this choice.
+    pub survive: Option<String>,
 }
 
 /// One copy's line of `db verify`.
@@ -157,7 +165,10 @@ async fn remove(wanted: &[String], how: ChangeArgs, admin: &Admin, form: Form) -
 /// Carries a command out.
 pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
     match db {
-        Db::Create { names, copies, plan } => create(&names, &copies, plan, admin, form).await,
+        Db::Create { names, copies, survive, plan } => {
+            create(&names, &copies, survive, plan, admin, form).await
+        }
+        Db::Set(args) => survive::run(args, admin, form).await,
         Db::List => list(admin, form).await,
         Db::Remove { names, how } => remove(&names, how, admin, form).await,
         Db::Move(args) => moves::run(args, admin, form).await,
@@ -173,13 +184,15 @@ pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
 async fn create(
     names: &[String],
     copies: &[String],
+    survive: Option<Survive>,
     plan: bool,
     admin: &Admin,
     form: Form,
 ) -> Result {
     if plan {
         let status = admin.get_status().await?;
-        let verb = match Names::of(&status).list(&places(copies, &status)?).join(", ").as_str() {
+        let mut verb = match Names::of(&status).list(&places(copies, &status)?).join(", ").as_str()
+        {
             "" => "be made, with copies where the placement rule puts them".to_owned(),
             nodes => format!("be made, with copies on {nodes}"),
         };
@@ -187,13 +200,18 @@ async fn create(
             let is_free = names::database(&status, name).is_err();
             CheckLine::new("name-free", name, "a new name", is_free)
         };
-        let checks: Vec<CheckLine> = names.iter().map(check).collect();
+        let mut checks: Vec<CheckLine> = names.iter().map(check).collect();
+        if survive == Some(Survive::Site) {
+            let (more, cost) = survive::plan_new(admin).await?;
+            checks.extend(more);
+            verb.push_str(&format!("; a request would wait {cost} for the other site"));
+        }
         return show_plan(&names.join(", "), &verb, &checks, form);
     }
     for name in names {
         // Each copy that is made counts for where the next one goes.
         let copies = places(copies, &admin.get_status().await?)?;
-        create_one(name, &copies, admin).await?;
+        create_one(name, &copies, survive, admin).await?;
     }
     let lines = await_mounted(names, admin).await?;
     form.print(&lines, |lines| show(lines))?;
@@ -237,7 +255,15 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<V
         let is_wanted = |db: &&Database| names.iter().any(|name| name.as_ref() == db.name);
         let found = status.databases.iter().filter(is_wanted);
         let lines: Vec<_> = found.map(|database| line(database, &known)).collect();
-        if lines.len() == names.len() && lines.iter().all(|line| line.active.is_some()) {
+        // Until the witness votes, the first copy does so alone; with a node away that lasts.
+        let logs = status
+            .witness_logs
+            .iter()
+            .filter(|log| lines.iter().any(|line| line.database_id == log.database_id));
+        let votes = logs.clone().all(|log| log.voter)
+            || status.nodes.iter().any(|node| !node.reachable)
+            || Instant::now() >= end;
+        if votes && lines.len() == names.len() && lines.iter().all(|line| line.active.is_some()) {
             return Ok(lines);
         }
         if Instant::now() >= end {
@@ -249,10 +275,16 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<V
 }
 
 /// Makes one database; the default placement when no nodes are named.
-pub async fn create_one(name: &str, copies: &[u64], admin: &Admin) -> Result<Database> {
+pub async fn create_one(
+    name: &str,
+    copies: &[u64],
+    survive: Option<Survive>,
+    admin: &Admin,
+) -> Result<Database> {
     let request = CreateDatabaseRequest {
         name: name.to_owned(),
         copy_nodes: copies.to_vec(),
+        survive: survive.map_or(0, Into::into),
         request_id: uuid::Uuid::new_v4().to_string(),
     };
     let what = format!("Cannot create database {name}.");
@@ -282,6 +314,8 @@ pub fn line(database: &Database, names: &Names) -> DatabaseLine {
         copies: names.list(&database.copy_nodes),
         voters: names.list(&database.voters),
         generation: database.generation,
+        survive: (database.survive != 0)
+            .then(|| state_name(database.survive().as_str_name(), "SURVIVE_").to_lowercase()),
     }
 }
 
@@ -294,9 +328,10 @@ pub fn show(lines: &[DatabaseLine]) -> String {
             line.active.clone().unwrap_or_else(|| "-".to_owned()),
             line.copies.join(" "),
             line.voters.join(" "),
+            line.survive.clone().unwrap_or_else(|| "-".to_owned()),
         ]
     });
-    table(["DATABASE", "ID", "ACTIVE", "COPIES", "VOTERS"], rows)
+    table(["DATABASE", "ID", "ACTIVE", "COPIES", "VOTERS", "SURVIVE"], rows)
 }
 
 async fn verify(

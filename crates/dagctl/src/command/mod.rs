@@ -32,5 +32,7 @@ mod site_loss;
 mod site_status;
 pub mod snapshot;
 pub mod status;
+pub mod survive;
 pub mod trace;
 pub mod version;
+pub mod witness_logs;

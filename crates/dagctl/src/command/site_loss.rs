@@ -25,14 +25,32 @@ pub struct Loss {
 }
 
 impl Loss {
-    /// None: nothing is active in the site.
+    /// None: nothing is active in the site, or all of it goes on elsewhere by itself.
     pub fn of(status: &GetStatusResponse, site: &str, to: &str) -> Option<Self> {
         let is_in = |copy: &DatabaseCopy, wanted: &str| {
             let mut known = status.nodes.iter().filter_map(|node| node.node.as_ref());
             known.any(|node| node.node_id == copy.node_id && node.site == wanted)
         };
+        let survives =
+            |database: u64| {
+                let mut voters =
+                    status.copies.iter().filter(|copy| copy.database_id == database && copy.voter);
+                let is_elsewhere = |id| {
+                    status
+                        .nodes
+                        .iter()
+                        .flat_map(|it| &it.node)
+                        .any(|it| it.node_id == id && it.site != site)
+                };
+                status.witness_logs.iter().any(|log| {
+                    log.database_id == database && log.voter && is_elsewhere(log.node_id)
+                }) && voters.any(|copy| is_in(copy, to))
+            };
         let active = |copy: &&DatabaseCopy| {
-            copy.status() == CopyStatus::Mounted && copy.database_id != 0 && is_in(copy, site)
+            copy.status() == CopyStatus::Mounted
+                && copy.database_id != 0
+                && is_in(copy, site)
+                && !survives(copy.database_id)
         };
         let (mut missing, mut unknown) = (Vec::new(), Vec::new());
         for active in status.copies.iter().filter(active) {

@@ -11,13 +11,15 @@ use crate::command::copies::{self, CopyLine};
 use crate::command::db::{self, DatabaseLine};
 use crate::command::gate;
 use crate::command::local::node_state;
+use crate::command::witness_logs::{self, WitnessLine};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::{Form, hex, span, table};
 
 /// Errors that pass by themselves when all nodes have started.
-const OF_A_START: [&str; 8] = [
+const OF_A_START: [&str; 9] = [
+    "WITNESS_NOT_VOTING",
     "GATE_CLOSED",
     "NO_CONTROL_LEADER",
     "CONTROL_MAJORITY_AT_RISK",
@@ -101,6 +103,7 @@ pub struct Shown {
     nodes: Vec<NodeLine>,
     databases: Vec<DatabaseLine>,
     copies: Vec<CopyLine>,
+    witness_logs: Vec<WitnessLine>,
     warnings: Vec<WarningLine>,
     message: String,
 }
@@ -208,6 +211,11 @@ pub fn shown(status: &GetStatusResponse) -> Shown {
         nodes: node_lines(status),
         databases: status.databases.iter().map(|database| db::line(database, &names)).collect(),
         copies: status.copies.iter().map(|copy| copies::line(copy, &names)).collect(),
+        witness_logs: status
+            .witness_logs
+            .iter()
+            .map(|log| witness_logs::line(log, &names))
+            .collect(),
         warnings: warning_lines(status, &names),
         message: status.message.clone(),
     };
@@ -216,6 +224,7 @@ pub fn shown(status: &GetStatusResponse) -> Shown {
         && shown.nodes.iter().all(|node| node.reachable)
         && shown.databases.iter().all(|database| database.active.is_some())
         && shown.copies.iter().all(|copy| is_well(&copy.status))
+        && status.witness_logs.iter().all(|log| log.running && log.voter)
         && shown.warnings.iter().all(|warning| warning.severity != "ERROR");
     let errors = shown.warnings.iter().filter(|warning| warning.severity == "ERROR");
     shown.starting = !shown.healthy
@@ -233,7 +242,11 @@ fn failure_tolerance(status: &GetStatusResponse) -> Option<u64> {
             copy.database_id == database.database_id && copy.voter && serves
         });
         let needed = database.voters.len() / 2 + 1;
-        well.count().saturating_sub(needed) as u64
+        let witness = status
+            .witness_logs
+            .iter()
+            .filter(|log| log.database_id == database.database_id && log.running && log.voter);
+        (well.count() + witness.count()).saturating_sub(needed) as u64
     };
     status.databases.iter().map(spare).min()
 }
@@ -295,6 +308,7 @@ pub fn show(shown: &Shown) -> String {
     if !shown.copies.is_empty() {
         text.push_str(&format!("\n\n{}", copies::show(&shown.copies)));
     }
+    text.push_str(&witness_logs::show(&shown.witness_logs));
     // The state of a node that starts says it.
     let is_start = |warning: &&WarningLine| {
         let node = shown.nodes.iter().find(|node| Some(&node.name) == warning.node.as_ref());

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::{
     Committed, Confirmed, GroupSpec, GroupStatus, InitializeError, LeaderHint, MembersError,
     NotActive, ProposeError, RaftGroup, ReadError, Serving, StartError, TransferError,
+    WitnessStatus,
 };
 use crate::command::Command;
 use crate::event::Role;
@@ -195,6 +196,20 @@ impl Group {
         self.0.initialize(voters).await
     }
 
+    /// Gives the group this key to seal entries with, unless it has one. No witness can be added before.
+    pub async fn ensure_seal_key(
+        &self,
+        key: [u8; 32],
+        deadline: Instant,
+    ) -> Result<(), ProposeError> {
+        self.0.ensure_seal_key(key, deadline).await
+    }
+
+    /// What a witness holds for the servers.
+    pub fn witness_status(&self) -> WitnessStatus {
+        self.0.witness_status()
+    }
+
     /// Adds copies that receive the log and do not vote.
     pub async fn add_learners(
         &self,
@@ -205,6 +220,8 @@ impl Group {
     }
 
     /// Makes exactly these members the voters, in one joint change; former voters stay learners.
+    ///
+    /// In a group with a witness it is refused unless a majority of them, without the witness, has the whole log.
     pub async fn change_voters(
         &self,
         voters: &Replicas,
@@ -286,6 +303,8 @@ trait Calls: Send + Sync {
         by: Instant,
     ) -> Future<'a, (), MembersError>;
     fn transfer(&self, to: ReplicaId, by: Instant) -> Future<'_, (), TransferError>;
+    fn ensure_seal_key(&self, key: [u8; 32], by: Instant) -> Future<'_, (), ProposeError>;
+    fn witness_status(&self) -> WitnessStatus;
 }
 
 /// Each call goes to the method of the same name; a future is boxed once per call.
@@ -404,5 +423,13 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn transfer(&self, to: ReplicaId, by: Instant) -> Future<'_, (), TransferError> {
         Box::pin(Self::transfer(self, to, by))
+    }
+
+    fn ensure_seal_key(&self, key: [u8; 32], by: Instant) -> Future<'_, (), ProposeError> {
+        Box::pin(Self::ensure_seal_key(self, key, by))
+    }
+
+    fn witness_status(&self) -> WitnessStatus {
+        Self::witness_status(self)
     }
 }

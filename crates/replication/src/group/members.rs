@@ -5,15 +5,21 @@
 //! once for ever, so a copy that left never comes back under the same id.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use dag_types::ReplicaId;
+use dag_format::envelope::{Body, Envelope};
+use dag_types::{Mutant, ReplicaId};
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{AsyncRuntime, ChangeMembers};
 use thiserror::Error;
+use tokio::sync::RwLockWriteGuard;
 use tokio::time::Instant;
 
-use super::{NotActive, RaftGroup};
+use super::{NotActive, ProposeError, Raft, RaftGroup};
+use crate::membership::has_witness;
 use crate::types::{Member, Types};
+use crate::witness::held_by_servers;
 
 /// Why a change of members was not made, or not known to be made.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -48,6 +54,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         learners: &BTreeMap<ReplicaId, Member>,
         deadline: Instant,
     ) -> Result<(), MembersError> {
+        if learners.values().any(|member| member.log_only) && !self.has_seal_key() {
+            return Err(MembersError::Refused { detail: "a witness needs a seal key".to_owned() });
+        }
         let nodes = learners.iter().map(|(replica, member)| (replica.0, *member)).collect();
         self.change(ChangeMembers::AddNodes(nodes), true, deadline).await
     }
@@ -58,6 +67,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         deadline: Instant,
     ) -> Result<(), MembersError> {
         let voters: BTreeSet<u64> = voters.iter().map(|replica| replica.0).collect();
+        let _no_writes = self.level(&voters).await?;
         self.change(ChangeMembers::ReplaceAllVoters(voters), true, deadline).await
     }
 
@@ -68,6 +78,44 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     ) -> Result<(), MembersError> {
         let learners: BTreeSet<u64> = learners.iter().map(|replica| replica.0).collect();
         self.change(ChangeMembers::RemoveNodes(learners), true, deadline).await
+    }
+
+    pub async fn ensure_seal_key(
+        &self,
+        key: [u8; 32],
+        deadline: Instant,
+    ) -> Result<(), ProposeError> {
+        if self.has_seal_key() {
+            return Ok(());
+        }
+        let term = self.leading().ok_or_else(|| self.not_active())?;
+        let envelope =
+            Envelope { lineage: self.inner.registry.local().lineage, body: Body::SealKey(key) };
+        self.write(envelope.encode(), term, deadline).await.map(drop)
+    }
+
+    fn has_seal_key(&self) -> bool {
+        self.inner.copy.watch().borrow().seal_key.is_some()
+    }
+
+    /// Stops writes once the servers among new voters have everything: a witness may lack the body of any entry that
+    /// the old ones commit.
+    async fn level(
+        &self,
+        voters: &BTreeSet<u64>,
+    ) -> Result<Option<RwLockWriteGuard<'_, ()>>, MembersError> {
+        let raft = &self.instance().ok_or_else(|| self.not_active())?.raft;
+        let members = raft.metrics().borrow_watched().membership_config.clone();
+        let is_new = !members.membership().get_joint_config().contains(voters);
+        if !is_new || !has_witness(members.membership()) || Mutant::VoteBeforeLevel.planted() {
+            return Ok(None);
+        }
+        // First while writes go on: they do not wait for a server that is away or far behind.
+        let patience = self.inner.options.timeouts.call();
+        await_level(raft, voters, patience).await?;
+        let no_writes = self.inner.writing.write().await;
+        await_level(raft, voters, patience).await?;
+        Ok(Some(no_writes))
     }
 
     async fn change(
@@ -104,4 +152,23 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             },
         }
     }
+}
+
+/// Waits until the servers among these voters have all that was submitted so far.
+async fn await_level<R: AsyncRuntime>(
+    raft: &Raft<R>,
+    voters: &BTreeSet<u64>,
+    patience: Duration,
+) -> Result<(), MembersError> {
+    let level = async {
+        let last =
+            raft.with_raft_state(|state| state.log_ids.last().map(|at| at.index)).await.ok()?;
+        let mut metrics = raft.metrics();
+        while held_by_servers(&metrics.borrow_watched(), voters) < last {
+            metrics.changed().await.ok()?;
+        }
+        Some(())
+    };
+    let behind = || MembersError::Refused { detail: "the new voters lack entries".to_owned() };
+    tokio::time::timeout(patience, level).await.ok().flatten().ok_or_else(behind)
 }

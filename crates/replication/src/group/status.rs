@@ -106,6 +106,8 @@ pub struct MemberStatus {
     pub node: NodeId,
     /// Whether it votes, in any set of a joint membership.
     pub voter: bool,
+    /// Whether it is a witness.
+    pub log_only: bool,
 }
 
 impl GroupStatus {
@@ -227,6 +229,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             .map(|(replica, member)| MemberStatus {
                 replica: ReplicaId(*replica),
                 node: member.node,
+                log_only: member.log_only,
                 voter: membership.get_joint_config().iter().any(|voters| voters.contains(replica)),
             })
             .collect();

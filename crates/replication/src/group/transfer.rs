@@ -14,7 +14,7 @@ use std::time::Duration;
 use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::control_answer::Answer;
 use dag_api::peer::v1::control_call::Call;
-use dag_types::{NodeId, ReplicaId};
+use dag_types::{Mutant, NodeId, ReplicaId};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::atomic::Ordering;
@@ -22,6 +22,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use super::{LeaderHint, NotActive, RaftGroup};
+use crate::event::Event;
 use crate::link::LinkError;
 use crate::mux::control::Pace;
 
@@ -75,7 +76,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     fn other_voter(&self, to: ReplicaId) -> Result<NodeId, TransferError> {
         let members = self.status().members;
-        let target = members.iter().find(|member| member.replica == to && member.voter);
+        let target =
+            members.iter().find(|member| member.replica == to && member.voter && !member.log_only);
         target
             .filter(|_| to != self.replica())
             .map(|member| member.node)
@@ -106,7 +108,10 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         term: u64,
         deadline: Instant,
     ) -> Result<(), TransferError> {
-        self.wait_level(to, term, deadline).await?;
+        if !(self.spec().log_only && Mutant::HandOverToShorter.planted()) {
+            self.wait_level(to, term, deadline).await?;
+        }
+        self.tell(Event::HandsOver { to, last: self.last() });
         let instance = self.instance().ok_or_else(|| self.not_active())?;
         let begun = instance.raft.trigger().transfer_leader(to.0).await;
         begun.map_err(|_| self.not_active())?;

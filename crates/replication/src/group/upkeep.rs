@@ -22,9 +22,9 @@ use crate::types::{Reply, Types, log_id};
 const MOUNT_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a hand-over that was not possible is not tried again.
-const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
 /// How long another copy may take to get what it lacks before the next one is asked.
-const LEVEL: Duration = Duration::from_secs(1);
+pub(super) const LEVEL: Duration = Duration::from_secs(1);
 
 /// What was told last.
 struct Told {
@@ -139,6 +139,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
         self.tell_role(told);
         self.tell_serving(told);
+        if self.spec().log_only {
+            return self.pass_on().await;
+        }
         let Some(term) = self.mount_due() else { return };
         let stays = self.was_mounted_in(term)
             || match self.inner.link.is_candidate() {
@@ -308,7 +311,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
     }
 
-    fn wake_after(&self, pause: Duration) {
+    pub(super) fn wake_after(&self, pause: Duration) {
         let wake = self.inner.wake.clone();
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
@@ -322,7 +325,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     /// (a "snapshot"), then up to where to purge.
     async fn let_purge(&self) {
         let Some(instance) = self.instance() else { return };
-        let Some(upto) = self.purge_upto() else { return };
+        let upto =
+            if self.spec().log_only { self.flush_released().await } else { self.purge_upto() };
+        let Some(upto) = upto else { return };
         let metrics = instance.raft.metrics().borrow_watched().clone();
         let index = |at: &Option<_>| at.as_ref().map(|at| log_id(at).index);
         if index(&metrics.purged) >= Some(upto) {

@@ -24,7 +24,7 @@ use crate::link::{Pipe, StreamKind};
 use crate::peer::{PeerIdentity, Refusal};
 use crate::registry::GroupTable;
 use crate::snapshot;
-use crate::wire;
+use crate::{wire, witness};
 
 /// Calls of one control stream that may be under way.
 const CALLS: usize = 4096;
@@ -174,6 +174,7 @@ async fn heartbeat<R: AsyncRuntime>(
     let result = match answer {
         AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
             group.heard_leader(from);
+            group.release(beat.released);
             Wire::Matched(pb::Matched { last: beat.prev })
         }
         // Only a position can conflict.
@@ -339,15 +340,16 @@ impl SessionTask {
         let (bad, mut malformed) = mpsc::channel(1);
         // A damaged request ends the input; what came before it is still answered. So does one that this copy
         // must not follow.
-        let following = group.clone();
-        let requests = ReceiverStream::new(calls).map(wire::append_from_wire).scan(
-            bad,
-            move |bad, request| {
-                let request = request.map_err(|error| bad.try_send(error)).ok();
-                let request = request.filter(|request| !following.is_contradicted(request));
-                std::future::ready(request)
-            },
-        );
+        let (following, copy) = (group.clone(), group.copy());
+        let read = move |call: pb::AppendCall| {
+            let is_first = call.seq == 0;
+            witness::admit(&copy, wire::append_from_wire(call)?, is_first)
+        };
+        let requests = ReceiverStream::new(calls).map(read).scan(bad, move |bad, request| {
+            let request = request.map_err(|error| bad.try_send(error)).ok();
+            let request = request.filter(|request| !following.is_contradicted(request));
+            std::future::ready(request)
+        });
         let mut results = std::pin::pin!(instance.raft.stream_append(requests));
         loop {
             let result = instance.unless_ended(results.next()).await;

@@ -248,7 +248,7 @@ impl Cluster {
         for id in 1..=copies {
             self.node(id).create_copy(database).await;
         }
-        let members = (1..=voters).map(|id| (replica(id), Member { node: NodeId(id) })).collect();
+        let members = (1..=voters).map(|id| (replica(id), Member::copy(NodeId(id)))).collect();
         self.group(1, database).initialize(&members).await.expect("initialise");
     }
 
@@ -406,6 +406,7 @@ fn spec(id: u64, database: DatabaseId) -> GroupSpec {
         replica: replica(id),
         candidacy: Candidacy::Freely,
         may_mount: true,
+        log_only: false,
     }
 }
 

@@ -146,10 +146,10 @@ async fn a_group_is_initialised_once() {
     let cluster = Cluster::with_database(3, 3, Ground::Simulated).await;
     cluster.put("key", b"value").await;
     until("node 2 has a log", || cluster.status(2).last.is_some()).await;
-    let alone = BTreeMap::from([(replica(2), Member { node: NodeId(2) })]);
+    let alone = BTreeMap::from([(replica(2), Member::copy(NodeId(2)))]);
     let again = cluster.group(2, DB).initialize(&alone).await;
     assert_eq!(again, Err(InitializeError::Already));
-    let others = BTreeMap::from([(replica(1), Member { node: NodeId(1) })]);
+    let others = BTreeMap::from([(replica(1), Member::copy(NodeId(1)))]);
     let strange = cluster.group(2, DB).initialize(&others).await;
     assert_eq!(strange, Err(InitializeError::NotAMember));
     cluster.stop().await;

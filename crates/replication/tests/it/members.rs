@@ -19,7 +19,7 @@ async fn a_database_moves_to_the_other_site_by_a_joint_change_and_a_transfer() {
     cluster.create_database(DB, 4, 3).await;
     cluster.put("key", b"1").await;
     let active = cluster.active(DB).await;
-    let learner = BTreeMap::from([(replica(4), Member { node: NodeId(4) })]);
+    let learner = BTreeMap::from([(replica(4), Member::copy(NodeId(4)))]);
     cluster.group(active, DB).add_learners(&learner, patience()).await.expect("B2 learns");
     cluster.has(4, "key", b"1").await;
     until("B2 knows its place", || voters(&cluster, 4) == [1, 2, 3]).await;
@@ -52,7 +52,7 @@ async fn a_learner_does_not_count_for_a_majority() {
     cluster.create_database(DB, 3, 2).await;
     cluster.put("key", b"1").await;
     let active = cluster.active(DB).await;
-    let learner = BTreeMap::from([(replica(3), Member { node: NodeId(3) })]);
+    let learner = BTreeMap::from([(replica(3), Member::copy(NodeId(3)))]);
     cluster.group(active, DB).add_learners(&learner, patience()).await.expect("learns");
     cluster.has(3, "key", b"1").await;
     let voter = if active == 1 { 2 } else { 1 };

@@ -1,4 +1,4 @@
-//! The state of a simulated copy: an ordered map in memory, whose flushes are files.
+//! The state of a witness or of a simulated copy: an ordered map in memory, whose flushes are files.
 //!
 //! It keeps the promises of the real state and loses what that loses, but all it does to a disk
 //! goes through [`Disk`]: on a simulated disk a crash, a torn write, a full volume and rot are the
@@ -33,7 +33,7 @@ const PARTS_MAX: usize = 16;
 /// Rows in the order in which they were changed; `None` is a deletion.
 type Changes = Vec<(Bytes, Option<Bytes>)>;
 
-/// A simulated copy's state.
+/// A state that fits into memory.
 pub struct MapState {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
@@ -264,7 +264,7 @@ fn unframe_all(rows: Vec<Row>) -> Result<Vec<Row>, StateError> {
     rows.into_iter().map(unframed).collect()
 }
 
-/// The states of a simulated node's copies.
+/// Opens such states.
 pub struct MapEngine {
     disk: Arc<dyn Disk>,
 }

@@ -1,0 +1,140 @@
+//! `dagctl db set --survive`: which loss databases outlast, and what that costs.
+
+use std::time::{Duration, Instant};
+
+use dag_api::admin::v1::{self as api, SetSurviveRequest};
+use serde::Serialize;
+
+use crate::admin::{Admin, Client};
+use crate::change::{ChangeArgs, plan_result, typed_command};
+use crate::command::checks::{CheckLine, check};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::names::Names;
+use crate::output::{Form, table};
+
+const ATTEMPT: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_millis(100);
+
+/// A loss that takes no mail and no command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Survive {
+    /// Any one machine; with two copies the witness votes
+    Node,
+    /// Any one place; needs a witness in a third one, and each request waits for another place
+    Site,
+}
+
+impl From<Survive> for i32 {
+    fn from(survive: Survive) -> Self {
+        match survive {
+            Survive::Node => api::Survive::Node.into(),
+            Survive::Site => api::Survive::Site.into(),
+        }
+    }
+}
+
+/// What is changed.
+#[derive(Debug, clap::Args)]
+pub struct SetArgs {
+    /// Their names
+    #[arg(required_unless_present = "all")]
+    names: Vec<String>,
+    /// Every database
+    #[arg(long, conflicts_with = "names")]
+    all: bool,
+    /// The loss that takes no mail and no command
+    #[arg(long, value_enum, ignore_case = true)]
+    survive: Survive,
+    #[command(flatten)]
+    how: ChangeArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct PlanLine {
+    database: String,
+    voters: Vec<String>,
+    /// What a change waits for the network; null: not measured.
+    round_trip_ms_before: Option<f64>,
+    round_trip_ms: Option<f64>,
+    done: bool,
+    checks: Vec<CheckLine>,
+}
+
+/// Plans the change, or makes it and waits for the voters.
+pub async fn run(args: SetArgs, admin: &Admin, form: Form) -> Result {
+    let SetArgs { names, survive, how, .. } = args;
+    let mut request = SetSurviveRequest {
+        database_names: names,
+        survive: survive.into(),
+        plan_only: how.plan,
+        reason: how.reason,
+    };
+    let mut lines = ask(&request, admin).await?;
+    let end = Instant::now() + admin.patience();
+    request.plan_only = true;
+    while !how.plan && lines.iter().any(|line| !line.done) && Instant::now() < end {
+        tokio::time::sleep(LOOK).await;
+        for (line, now) in lines.iter_mut().zip(ask(&request, admin).await?) {
+            *line = PlanLine { round_trip_ms_before: line.round_trip_ms_before, ..now };
+        }
+    }
+    form.print(&lines, |lines| show(lines))?;
+    if lines.iter().all(|line| line.done) {
+        return Ok(());
+    }
+    if how.plan {
+        let checks: Vec<CheckLine> = lines.into_iter().rev().flat_map(|line| line.checks).collect();
+        return Err(plan_result(&checks, "The databases", "change", &typed_command()));
+    }
+    Err(Failure::new(Exit::Unknown, "The choice is noted, and not all voters have changed yet.")
+        .why("they do by themselves, once the witness answers and the copies are level")
+        .next("dagctl status"))
+}
+
+/// What `--survive site` needs and costs for a new database, judged by the directory, which every server has.
+pub async fn plan_new(admin: &Admin) -> Result<(Vec<CheckLine>, String)> {
+    let request = SetSurviveRequest {
+        database_names: vec!["directory".into()],
+        survive: Survive::Site.into(),
+        plan_only: true,
+        ..Default::default()
+    };
+    let line = ask(&request, admin).await?.pop();
+    Ok(line.map(|it| (it.checks, milliseconds(it.round_trip_ms))).unwrap_or_default())
+}
+
+async fn ask(request: &SetSurviveRequest, admin: &Admin) -> Result<Vec<PlanLine>> {
+    let names = Names::of(&admin.get_status().await?);
+    let answer = admin
+        .change("Cannot set what databases survive.", ATTEMPT, request, Client::set_survive)
+        .await?;
+    let ms = |us: u64| us as f64 / 1000.0;
+    let line = |plan: api::SurvivePlan| PlanLine {
+        database: plan.database_name,
+        voters: names.list(&plan.voters),
+        round_trip_ms_before: plan.round_trip_us_before.map(ms),
+        round_trip_ms: plan.round_trip_us.map(ms),
+        done: plan.done,
+        checks: plan.checks.iter().map(check).collect(),
+    };
+    Ok(answer.databases.into_iter().map(line).collect())
+}
+
+fn milliseconds(ms: Option<f64>) -> String {
+    ms.map_or("? ms".to_owned(), |ms| format!("{ms:.1} ms"))
+}
+
+fn show(lines: &[PlanLine]) -> String {
+    let rows = lines.iter().map(|line| {
+        let [after, before] = [line.round_trip_ms, line.round_trip_ms_before].map(milliseconds);
+        [
+            line.database.clone(),
+            line.voters.join(" "),
+            after,
+            before,
+            if line.done { "done" } else { "" }.to_owned(),
+        ]
+    });
+    table(["DATABASE", "VOTERS", "NETWORK PER REQUEST", "BEFORE", ""], rows)
+}
