@@ -77,7 +77,8 @@ pub async fn run(
     }))
 }
 
-async fn one(
+/// Kills a node, and gives the time until a write is acknowledged.
+pub async fn one(
     arena: &mut Arena,
     database: u64,
     mailbox: &Recipient,

@@ -19,6 +19,7 @@
 //! | [`seeds`] | a large copy built beside `cp`, clients meanwhile, path moves, a long log replayed |
 //! | [`site_loss`] | the active site killed, the other one activated, and the way back |
 //! | [`watching`] | from a change to its notification; memory with many watchers |
+//! | [`witness`], [`slow_link`] | two servers and a witness: pauses after kills, and what it costs |
 
 mod arena;
 mod cells;
@@ -34,8 +35,10 @@ mod outages;
 mod report;
 mod seeds;
 mod site_loss;
+mod slow_link;
 mod traffic;
 mod watching;
+mod witness;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -176,6 +179,15 @@ enum What {
     },
     /// From a change to its notification, and memory meanwhile
     Watch(watching::Wanted),
+    /// Two servers and a witness, in a network namespace; no part of `all`
+    Witness {
+        /// What of it
+        #[arg(value_enum, default_values = ["kills", "slow-kills", "bytes", "memory", "site", "rate"])]
+        parts: Vec<witness::Part>,
+        /// Kills of each kind
+        #[arg(long, default_value_t = 30)]
+        trials: u32,
+    },
     /// One JSON array and the tables from the results of several runs; later ones count
     Merge {
         /// Files of results
@@ -256,6 +268,9 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         What::Mailbox { messages } => mailboxes::sizes(folder, messages, seconds, report).await,
         What::Fetch { clients } => mailboxes::fetches(folder, clients, seconds, report).await,
         What::Watch(wanted) => watching::run(folder, wanted, seconds, report).await,
+        What::Witness { parts, trials } => {
+            witness::run(folder, &parts, trials, seconds, report).await
+        }
         What::Flat { rate, size } => flat::run(folder, size, rate, seconds, report).await,
         What::All { trials } => everything(folder, seconds, trials, report).await,
         What::Merge { .. } => unreachable!("merging measures nothing"),

@@ -112,7 +112,7 @@ fn draw_loss(dice: &mut Dice) -> Loss {
         3 => Loss::Single(Fault::Isolate { node, clients: dice.chance(500) }),
         4 => Loss::Single(Fault::DiskSlow {
             node,
-            extra_ms: if node == WITNESS { 2_000 } else { 50 },
+            extra_ms: if node == WITNESS { 2_000 } else { 10 },
         }),
         5 => Loss::Single(Fault::DiskFull { node: WITNESS }),
         6 | 7 => Loss::Wiped(node),
@@ -242,7 +242,8 @@ impl Player<'_> {
                 let request = request.clone();
                 async move { leader.set_survive(request).await }
             };
-            drop(calls.at_leader(Duration::from_millis(SETTLE_MS), ask).await);
+            // A leader that was just cut off does not know what became of it.
+            while calls.at_leader(Duration::from_millis(GAP_MS), &ask).await.is_err() {}
         });
         self.wait("the choice is not noted", |state| {
             state.database(FOUR).is_some_and(|it| it.survive == survive as i32)

@@ -1,1 +1,84 @@
+use super::*;
+use crate::control::Order;
+use crate::control::command::SetSurvive;
+use crate::scene::Scene;
 
+fn scene(shape: &str) -> Scene {
+    Scene::of_version(2, shape, &["DB1"])
+}
+
+fn voting(scene: &Scene) -> Vec<u64> {
+    let mut nodes: Vec<u64> = scene.database("DB1").voters().map(|voter| voter.node).collect();
+    nodes.sort_unstable();
+    nodes
+}
+
+fn set(scene: &mut Scene, survive: Survive) {
+    let databases = alloc::vec![scene.database("DB1").database];
+    scene.done(Order::SetSurvive(SetSurvive { databases, survive: survive.into() }));
+}
+
+/// Carries out what is due, and gives the voters afterwards.
+fn step(scene: &mut Scene) -> Vec<u64> {
+    if let Some((order, _)) = due(&scene.control, &scene.reports, &scene.database("DB1")) {
+        scene.done(Order::PlaceWitness(order.clone()));
+        assert_eq!(scene.refused(Order::PlaceWitness(order)), "same-record");
+    }
+    voting(scene)
+}
+
+#[test]
+fn each_shape_has_its_voters() {
+    for (shape, survive, voters) in [
+        ("A1 A2 C3w", Survive::Node, &[1, 2, 3][..]),
+        ("A1 A2 A3 C4w", Survive::Node, &[1, 2, 3]),
+        ("A1 B2 C3w", Survive::Site, &[1, 2, 3]),
+    ] {
+        let mut scene = scene(shape);
+        assert_eq!(
+            (scene.database("DB1").survive(), &step(&mut scene)[..]),
+            (survive, voters),
+            "{shape}"
+        );
+    }
+    for (shape, count) in [("A1 A2 B3 B4 C5w", 5), ("A1 A2 B3 C5w", 3)] {
+        let mut scene = scene(shape);
+        assert!(!step(&mut scene).contains(&5));
+        set(&mut scene, Survive::Site);
+        let voters = step(&mut scene);
+        assert!(voters.len() == count && voters.contains(&3) && voters.contains(&5), "{voters:?}");
+    }
+}
+
+#[test]
+fn a_database_of_before_keeps_its_voters() {
+    assert_eq!(step(&mut Scene::new("A1 A2 C3w", &["DB1"])), [1, 2]);
+}
+
+#[test]
+fn a_full_witness_loses_its_vote_only_while_a_server_is_away() {
+    let mut scene = scene("A1 A2 C3w");
+    scene.mount("DB1", 1);
+    scene.node(3).disk_low = true;
+    assert_eq!(step(&mut scene), [1, 2, 3]);
+    scene.lose(2);
+    assert_eq!(step(&mut scene), [1]);
+    scene.node(3).disk_low = false;
+    assert_eq!(step(&mut scene), [1], "it lacks what was taken meanwhile");
+    scene.hear_everything();
+    assert_eq!(step(&mut scene), [1, 2, 3]);
+}
+
+#[test]
+fn a_server_stays_while_only_the_witness_has_its_mail() {
+    let mut scene = scene("A1 A2 C3w");
+    scene.mount("DB1", 2);
+    scene.lose(2);
+    scene.reports.witness_logs.iter_mut().for_each(|log| log.last = 7);
+    let check = |scene: &Scene| {
+        mail_is_passed_on(&scene.control, &scene.reports, [&scene.database("DB1")], NodeId(2))
+    };
+    assert!(check(&scene).is_some_and(|check| !check.passed));
+    scene.copy("DB1", 1).last.index = 7;
+    assert!(check(&scene).is_none());
+}

@@ -34,7 +34,9 @@ mod sites_apart;
 mod snapshots;
 mod sources;
 mod storm;
+mod survive_site;
 mod turned_back;
+mod two_servers;
 mod upgrade;
 mod wiped;
 

@@ -213,7 +213,7 @@ async fn the_page_of_metrics_pleases_promtool() -> anyhow::Result<()> {
 }
 
 /// A hook that writes down what it is told.
-fn pager(folder: &Path) -> anyhow::Result<PathBuf> {
+pub fn pager(folder: &Path) -> anyhow::Result<PathBuf> {
     let (hook, told) = (folder.join("page-me"), folder.join("told"));
     fs::write(&hook, format!("#!/bin/sh\ncat >> {}\n", told.display()))?;
     fs::set_permissions(&hook, fs::Permissions::from_mode(0o755))?;

@@ -24,7 +24,7 @@ async fn cluster(scratch: Scratch) -> anyhow::Result<ScratchCluster> {
     expect_whole(&cluster).map(|()| cluster)
 }
 
-fn wipe(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
+pub fn wipe(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
     let folder = &cluster.node(node)?.folder;
     std::fs::remove_dir_all(folder)?;
     Ok(std::fs::create_dir(folder)?)

@@ -261,7 +261,7 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<V
             .iter()
             .filter(|log| lines.iter().any(|line| line.database_id == log.database_id));
         let votes = logs.clone().all(|log| log.voter)
-            || status.nodes.iter().any(|node| !node.reachable)
+            || status.nodes.iter().any(|node| !node.reachable && node.last_heard_ms > 3_000)
             || Instant::now() >= end;
         if votes && lines.len() == names.len() && lines.iter().all(|line| line.active.is_some()) {
             return Ok(lines);

@@ -22,7 +22,7 @@ use crate::way::Way;
 /// What can be done with a local cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Local {
-    /// Start the nodes of a shape: single-node, three-node, two-site, two-site-witness,
+    /// Start the nodes of a shape: single-node, two-servers, three-node, two-site, two-site-witness,
     /// many-databases, or a folder
     Up(UpArgs),
     /// End all nodes and give their addresses back

@@ -25,7 +25,7 @@ pub struct JoinArgs {
     /// The site it stands in; a witness may stand in a place of its own
     #[arg(long, required_unless_present = "from")]
     site: Option<String>,
-    /// It votes in the control group and holds no mail
+    /// It votes, and holds no copy of a database
     #[arg(long)]
     witness: bool,
     /// Number, addresses and site as a dag.toml has them for this node

@@ -1,0 +1,88 @@
+//! Databases that survive a site: `docs/runbooks/site-outlasted.md`.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::ensure;
+use cluster::ask;
+use cluster::trial::{Trial, now};
+use cluster::work::Work;
+use serde_json::Value;
+use testkit::scratch::{Scratch, shapes};
+
+const CALM: Duration = Duration::from_secs(120);
+
+/// Kills a site, restarts all that is left once it is given up, and lets it return.
+async fn lose(mut trial: Trial, work: Work, lost: &[String]) -> anyhow::Result<()> {
+    let (from, cluster) = (now(), &mut trial.cluster);
+    let is_given_up = |status: &Value| status["warnings"].to_string().contains("SITE_GIVEN_UP");
+    cluster.kill_all(lost)?;
+    work.progress(100, CALM).await?;
+    work.rest().await;
+    ask::wait_for(cluster, "given up", CALM, is_given_up)?;
+    ask::wait_for(cluster, "its votes go", CALM, |it| {
+        it["databases"][0]["voters"].as_array().is_some_and(|it| it.len() == 3)
+    })?;
+    work.go_on();
+    let left: Vec<String> =
+        cluster.names().into_iter().filter(|name| !lost.contains(name)).collect();
+    cluster.kill_all(&left)?;
+    cluster.restart(&left).await?;
+    work.progress(100, CALM).await?;
+    cluster.restart(lost).await?;
+    let all = cluster.names().len();
+    let all_vote =
+        |it: &Value| it["databases"][0]["voters"].as_array().is_some_and(|it| it.len() == all);
+    let status = ask::wait_for(cluster, "it is back", CALM, |it| {
+        it["healthy"] == true && !is_given_up(it) && all_vote(it)
+    })?;
+    ensure!(status["databases"][0]["generation"] == 1, "{:#}", status["databases"]);
+    trial.fault("killed", lost, from, Some(now()))?;
+    trial.end(work).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn site_outlasted() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let (trial, work) =
+        Trial::under_load("two-site-witness", &["DB1", "DB2"], "site_outlasted", "killed").await?;
+    let set = "db set --all --survive site";
+    let is_priced = |_: &Value| {
+        ask::plan(&trial.cluster, set).is_ok_and(|plan| plan[1]["round_trip_ms"].is_number())
+    };
+    ask::wait_for(&trial.cluster, "the plan has milliseconds", CALM, is_priced)?;
+    ask::json(&trial.cluster, set)?;
+    lose(trial, work, &["a1".into(), "a2".into()]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_one_server_in_each_site_it_is_the_default() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let shape = tempfile::tempdir()?;
+    for file in ["dag.toml", "n1.toml", "n2.toml", "w.toml"] {
+        let text = fs::read_to_string(shapes().join("two-servers").join(file))?;
+        let text = text.replace("\"n2\"\nsite = \"main\"", "\"n2\"\nsite = \"far\"");
+        fs::write(
+            shape.path().join(file),
+            text.replace("name = \"main\"", "name = \"main\"\n[[sites]]\nname = \"far\""),
+        )?;
+    }
+    let (trial, work) = Trial::under_load(
+        &shape.path().to_string_lossy(),
+        &["DB1"],
+        "one_server_in_each",
+        "killed",
+    )
+    .await?;
+    ensure!(ask::status(&trial.cluster)?["databases"][0]["survive"] == "site");
+    lose(trial, work, &["n1".into()]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_needs_a_third_place() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("two-site").formed().await?;
+    ask::refused_by_check(&cluster, "db create DB1 --survive site", "third-place")?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    ask::refused_by_check(&cluster, "db set DB1 --survive site", "third-place")
+}
