@@ -215,6 +215,12 @@ impl Player<'_> {
         self.activate_in_first_site()?;
         self.set_survive(api::Survive::Node)?;
         self.settle()?;
+        // A new control leader would know that they are away.
+        if self.world.serving(DatabaseId::CONTROL).is_some_and(|leader| away.contains(&leader)) {
+            away.iter().for_each(|&node| self.begin(Fault::Kill { node }));
+            self.world.until(GAP_MS, |world| world.serving(DatabaseId::CONTROL).is_some());
+            self.settle()?;
+        }
         away.iter().for_each(|&node| self.begin(Fault::Isolate { node, clients: false }));
         self.acknowledge([FOUR])?;
         self.set_survive(api::Survive::Site)?;

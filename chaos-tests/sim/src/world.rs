@@ -26,7 +26,7 @@ use crate::panics;
 use crate::promise::Promise;
 use crate::schedule::{Schedule, TICK_MS};
 use crate::seeds::Seeds;
-use crate::shape::{LINEAGE, NODES, SPARE, WITNESS};
+use crate::shape::{NODES, SPARE, WITNESS};
 use crate::snapshots::Taken;
 use crate::stray::Stray;
 use crate::trace::Trace;
@@ -458,7 +458,7 @@ impl World {
             clock: Some(clock),
             node,
             boot: BootOf { counter: boot.counter, id: boot.id },
-            lineage: Some(lineage.unwrap_or(LineageText(LINEAGE))),
+            lineage,
             event,
         });
     }

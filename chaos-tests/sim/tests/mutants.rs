@@ -4,13 +4,18 @@
 //! One test, because a fault is planted for the whole process.
 
 use dag_types::Mutant;
+use sim::witness::{Loss, of_losses};
 use sim::{flip, leases, mixed, panics, stale, stray, turned_back, upgrade};
+
+fn lose(seed: u64, loss: Loss) -> Vec<String> {
+    sim::run::run(&of_losses(seed, vec![loss]), false).words()
+}
 
 #[test]
 fn every_planted_fault_breaks_its_scene() {
     panics::keep();
     type Scene = fn(u64) -> Vec<String>;
-    let scenes: [(Mutant, Scene, &str); 9] = [
+    let scenes: [(Mutant, Scene, &str); 14] = [
         (Mutant::LeaseRead, stale::run, "R1"),
         (Mutant::UnknownEntrySkipped, upgrade::run, "U1"),
         (Mutant::WrongGenerationAccepted, stray::run, "G1"),
@@ -20,6 +25,11 @@ fn every_planted_fault_breaks_its_scene() {
         (Mutant::SeedUnchecked, flip::run, "F1"),
         (Mutant::TurnedBackDiskVotes, turned_back::run, "A1"),
         (Mutant::VersionNotAsked, mixed::run, "V1"),
+        (Mutant::BodyReleasedEarly, |seed| lose(seed, Loss::InTurn(1)), "W1"),
+        (Mutant::WitnessServes, |seed| lose(seed, Loss::InTurn(1)), "W2"),
+        (Mutant::HandOverToShorter, |seed| lose(seed, Loss::SitesInTurn), "W3"),
+        (Mutant::EmptyStateSent, |seed| lose(seed, Loss::SitesInTurn), "M"),
+        (Mutant::VoteBeforeLevel, |seed| lose(seed, Loss::VotersChange(vec![3, 4])), "W"),
     ];
     for (mutant, scene, rule) in scenes {
         for seed in 1..=3 {

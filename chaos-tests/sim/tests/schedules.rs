@@ -237,3 +237,13 @@ fn a_site_that_was_activated_over_comes_back_and_nothing_is_missing() {
         assert!(played.iter().any(|run| run.seen.contains(what)), "{what}");
     }
 }
+
+#[test]
+fn with_a_witness_that_votes_no_single_loss_stops_mail() {
+    panics::keep();
+    for seed in 1..=8 {
+        let found = run(&sim::witness::draw(seed), false).words();
+        println!("sim run --witness --seed {seed}: {found:?}");
+        assert!(found.is_empty());
+    }
+}

@@ -57,7 +57,7 @@ groups:
           runbook: docs/runbooks/witness-lost.md
 
       - alert: HoldfastRedundancyLost
-        expr: max by (code) (holdfast_health{code=~"DATABASE_REDUNDANCY|DATABASE_ONE_FROM_STOPPING|CONTROL_MAJORITY_AT_RISK"}) > 0
+        expr: max by (code) (holdfast_health{code=~"DATABASE_REDUNDANCY|DATABASE_ONE_FROM_STOPPING|CONTROL_MAJORITY_AT_RISK|WITNESS_LOG_FAILED|WITNESS_NOT_VOTING|WITNESS_FILLING"}) > 0
         for: 15m
         labels:
           severity: warning
