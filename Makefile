@@ -31,7 +31,7 @@ build: prepare ## The daemon and the admin CLI for daily work: target/debug/hold
 
 .PHONY: dist
 dist: prepare ## The daemon and the admin CLI as they are shipped, optimised as a whole: target/dist
-	$(BUILD) build --locked --profile dist -p dag-server -p dagctl --bins 9>&2
+	$(BUILD) build --locked --profile dist -p dag-server -p dagctl -p mail-front --bins 9>&2
 	@! grep -l "$(MARKER)" target/dist/holdfastd target/dist/dagctl || \
 		{ echo "built with planted faults: do not ship"; exit 1; }
 
@@ -48,7 +48,7 @@ deb-test: deb ## The package installed, used, upgraded and removed in a fresh De
 	tools/deb-test
 
 .PHONY: demo
-demo: PROGRAMS := --bin holdfastd --bin dagctl
+demo: PROGRAMS := --bin holdfastd --bin dagctl --bin holdfast-front
 demo: build ## A two-site DAG: mails in, its active node killed, every mail back (MAIL=folder)
 	$(BIN)/dagctl demo $(if $(MAIL),--mail "$(MAIL)")
 
@@ -68,7 +68,7 @@ examples: build ## The example front ends against a local cluster; the Python on
 
 .PHONY: faults
 faults: build ## Real processes under a dozen kinds of real faults, in a few minutes
-	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- faults:: failover:: sources:: inverse:: released:: --nocapture
+	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- faults:: failover:: front_imap:: front_lmtp:: sources:: inverse:: released:: --nocapture
 
 .PHONY: faults-built
 faults-built: build
@@ -77,6 +77,11 @@ faults-built: build
 .PHONY: chaos
 chaos: build ## Everything with real processes under real faults: an hour (ONLY=part of a test's name)
 	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- --test-threads 1 $(ONLY)
+
+.PHONY: clients
+clients: build ## Other people's mail programs against the gateway; as root (ONLY=part of a test's name)
+	HOLDFAST_BIN=$(BIN) unshare --net --pid --kill-child --mount-proc \
+		sh -c 'python3 -B -m unittest discover -v -s chaos-tests/clients -k "*$(ONLY)*"; exit'
 
 .PHONY: sample
 sample: build ## A small store of this version, for the test that every later version opens it
@@ -112,5 +117,5 @@ mutants: prepare ## Plants each fault in the simulator (docs/testing.md); a tabl
 
 .PHONY: bench
 bench: prepare ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell
-	$(BUILD) build --locked --release -p dag-server -p dagctl -p bench --bins 9>&2
+	$(BUILD) build --locked --release -p dag-server -p dagctl -p mail-front -p bench --bins 9>&2
 	HOLDFAST_BIN=$(CURDIR)/target/release target/release/bench all --seconds $(SECS)

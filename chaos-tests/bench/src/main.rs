@@ -20,11 +20,14 @@
 //! | [`site_loss`] | the active site killed, the other one activated, and the way back |
 //! | [`watching`] | from a change to its notification; memory with many watchers |
 //! | [`witness`], [`slow_link`] | two servers and a witness: pauses after kills, and what it costs |
+//! | [`front`], [`front_client`] | LMTP and IMAP, beside other servers |
 
 mod arena;
 mod cells;
 mod compare;
 mod flat;
+mod front;
+mod front_client;
 mod gap;
 mod hundred;
 mod limits;
@@ -34,6 +37,7 @@ mod moves;
 mod outages;
 mod report;
 mod seeds;
+mod series;
 mod site_loss;
 mod slow_link;
 mod traffic;
@@ -179,6 +183,8 @@ enum What {
     },
     /// From a change to its notification, and memory meanwhile
     Watch(watching::Wanted),
+    /// LMTP and IMAP through the gateway; no part of `all`
+    Front(front::Options),
     /// Two servers and a witness, in a network namespace; no part of `all`
     Witness {
         /// What of it
@@ -271,6 +277,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         What::Witness { parts, trials } => {
             witness::run(folder, &parts, trials, seconds, report).await
         }
+        What::Front(options) => front::run(folder, &options, seconds, report).await,
         What::Flat { rate, size } => flat::run(folder, size, rate, seconds, report).await,
         What::All { trials } => everything(folder, seconds, trials, report).await,
         What::Merge { .. } => unreachable!("merging measures nothing"),

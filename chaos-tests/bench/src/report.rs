@@ -22,9 +22,9 @@ use crate::mailboxes::{Fetches, Sizes};
 use crate::moves::{Drain, Switchovers};
 use crate::outages::{Power, Silence, Steady};
 use crate::seeds::{PathMove, Replay, Seeded, Sourcing};
+use crate::series::Series;
 use crate::site_loss::SiteLoss;
 use crate::watching::Watchers;
-use crate::witness::Series;
 
 /// A result of another system under the same load, for the table of comparison.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -91,8 +91,8 @@ pub enum Line {
     PathMove(PathMove),
     /// A log that no flush has written.
     Replay(Replay),
-    /// A witness that votes for mail.
-    Witness(Series),
+    /// Of the witness, or of the gateway.
+    Series(Series),
     /// Another system.
     Peer(Peer),
 }
@@ -121,7 +121,7 @@ impl Line {
             Self::Sourcing(_) => "sourcing".to_owned(),
             Self::PathMove(_) => "path-move".to_owned(),
             Self::Replay(_) => "replay".to_owned(),
-            Self::Witness(series) => series.name.clone(),
+            Self::Series(series) => series.name.clone(),
             Self::Peer(peer) => format!("{}-{}-{}", peer.name, peer.size, peer.clients),
         }
     }
@@ -349,7 +349,7 @@ fn sentence(line: &Line) -> Option<String> {
         Line::Seeded(seeded) => Some(seeded.sentence()),
         Line::Sourcing(sourcing) => Some(sourcing.sentence()),
         Line::PathMove(moved) => Some(moved.sentence()),
-        Line::Witness(series) => Some(series.sentence()),
+        Line::Series(series) => Some(series.sentence()),
         Line::Replay(replay) => Some(replay.sentence()),
         Line::Limits(_) | Line::Cell(_) | Line::Comparison(_) | Line::Peer(_) => None,
     }

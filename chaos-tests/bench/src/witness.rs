@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use serde::{Deserialize, Serialize};
 use testkit::Lifetime;
 use testkit::figures::Figures;
 use testkit::shape::Timeouts;
@@ -12,6 +11,7 @@ use testkit::shape::Timeouts;
 use crate::arena::Arena;
 use crate::load::{self, Supply, Way, Window};
 use crate::report::{Line, Report};
+use crate::series::Series;
 use crate::slow_link::OwnNetwork;
 use crate::traffic::Traffic;
 use crate::{gap, hundred};
@@ -36,32 +36,6 @@ pub enum Part {
     Rate,
 }
 
-/// The values of one figure.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Series {
-    /// With its unit.
-    pub name: String,
-    /// In the order in which they were taken.
-    pub values: Vec<f64>,
-}
-
-impl Series {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        let mut sorted = self.values.clone();
-        sorted.sort_by(f64::total_cmp);
-        match sorted[..] {
-            [least, .., most] => format!(
-                "Witness, {}: median {:.2} of {}, {least:.2} to {most:.2}.",
-                self.name,
-                sorted[sorted.len() / 2],
-                sorted.len()
-            ),
-            _ => format!("Witness, {}: {:.2}.", self.name, sorted.iter().sum::<f64>()),
-        }
-    }
-}
-
 /// Measures these parts.
 pub async fn run(
     folder: &Path,
@@ -80,7 +54,9 @@ pub async fn run(
             Part::Site => site(folder).await,
             Part::Rate => rate(folder, seconds).await,
         };
-        measured?.into_iter().try_for_each(|series| report.add(Line::Witness(series)))?;
+        measured?.into_iter().try_for_each(|series| {
+            report.add(Line::Series(Series { name: format!("Witness, {}", series.name), ..series }))
+        })?;
     }
     Ok(())
 }
@@ -191,7 +167,7 @@ async fn memory(folder: &Path, seconds: Duration) -> anyhow::Result<Vec<Series>>
 
 async fn site(folder: &Path) -> anyhow::Result<Vec<Series>> {
     let mut values = Vec::new();
-    for round in 0..ROUNDS {
+    for round in 1..=ROUNDS {
         let mut arena = Arena::up(folder, "two-site-witness", Timeouts::Default, 20, 1).await?;
         arena.dagctl(&["db", "set", "--all", "--survive", "site"])?;
         let _traffic = Traffic::begin(&arena, Duration::from_millis(10), round).await?;
@@ -209,7 +185,7 @@ async fn rate(folder: &Path, seconds: Duration) -> anyhow::Result<Vec<Series>> {
         name: format!("4 KB deliveries a second {word} it"),
         values: Vec::new(),
     });
-    for round in 0..ROUNDS {
+    for round in 1..=ROUNDS {
         for (shape, series) in [SHAPE, "three-node"].into_iter().zip(&mut both) {
             let arena =
                 Arena::up_on(folder, shape, Timeouts::Default, 1, 64, Some("n1,n2")).await?;

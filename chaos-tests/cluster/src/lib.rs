@@ -11,6 +11,7 @@
 //! | [`ask`] | what `dagctl` says of the cluster |
 //! | [`damage`] | flips bits and cuts files of a node that is down |
 //! | [`dovecot`] | another mail server, whose mail comes here |
+//! | [`front`] | `holdfast-front`, and clients of its protocols |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
 //! | [`volume`] | disks of copies that can be filled |
 
@@ -18,6 +19,7 @@ pub mod ask;
 pub mod cuts;
 pub mod damage;
 pub mod dovecot;
+pub mod front;
 pub mod prometheus;
 pub mod sites;
 pub mod trial;

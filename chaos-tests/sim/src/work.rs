@@ -309,6 +309,8 @@ impl Client {
         };
         let recipients = mailboxes.iter().map(|id| Recipient::new(address(*id), *id)).collect();
         let deliver = Deliver {
+            folder: 0,
+            system_flags: 0,
             delivery_id: key.clone(),
             sender: "sender@example.org".to_owned(),
             recipients,

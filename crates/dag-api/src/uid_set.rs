@@ -1,7 +1,7 @@
 //! Sets of UIDs as ranges.
 
 use crate::convert::BadMessage;
-use crate::mailbox::v1::{UidRange, UidSet};
+use crate::mailbox::v1::{UidRange, UidRuns, UidSet};
 
 impl UidSet {
     /// The set of one range; both ends belong to it.
@@ -30,6 +30,25 @@ impl UidSet {
     /// The UIDs, range after range. There may be billions of them: look at [`span`](Self::span).
     pub fn iter(&self) -> impl Iterator<Item = u32> + '_ {
         self.ranges.iter().flat_map(UidRange::ascending)
+    }
+}
+
+impl UidRuns {
+    /// Of ascending ranges that do not overlap.
+    pub fn of(ranges: impl IntoIterator<Item = (u32, u32)>) -> Self {
+        let mut end = 0;
+        let lengths =
+            |(first, last)| [first - std::mem::replace(&mut end, last) - 1, last - first + 1];
+        Self { lengths: ranges.into_iter().flat_map(lengths).collect() }
+    }
+
+    /// The first and last UID of each run.
+    pub fn ranges(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
+        self.lengths.chunks_exact(2).scan(0_u32, |end, run| {
+            let first = end.checked_add(run[0])?.checked_add(1)?;
+            *end = first.checked_add(run[1].checked_sub(1)?)?;
+            Some((first, *end))
+        })
     }
 }
 

@@ -4,14 +4,14 @@ use std::future::Future;
 use std::sync::Arc;
 
 use dag_api::mailbox::v1::{
-    CreateFolderRequest, CreateMailboxRequest, Folder, ListFoldersRequest, LocateMailboxRequest,
-    LocateMailboxResponse, Mailbox, SpecialUse,
+    CreateFolderRequest, CreateMailboxRequest, Filing, Folder, ListFoldersRequest,
+    LocateMailboxRequest, LocateMailboxResponse, Mailbox, MailboxRef, SpecialUse,
 };
 use dag_api::{Problem, Reason, convert};
 use dag_types::DatabaseId;
 
 use crate::ask::{Answer, Attempt, Question, Shared};
-use crate::deliver::{Delivery, DeliveryReport};
+use crate::deliver::{Delivery, DeliveryReport, Way};
 use crate::error::{Error, Stop};
 use crate::lineage::LineageMemory;
 use crate::nodes::{Nodes, Whom};
@@ -65,6 +65,7 @@ pub struct NewMailbox {
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
+    actor: Arc<[String]>,
 }
 
 impl Client {
@@ -77,7 +78,21 @@ impl Client {
     {
         let nodes = Nodes::new(endpoints.into_iter().map(Into::into), &options)?;
         let (places, lineage) = (Places::default(), LineageMemory::default());
-        Ok(Self { shared: Arc::new(Shared { options, nodes, places, lineage }) })
+        Ok(Self {
+            shared: Arc::new(Shared { options, nodes, places, lineage }),
+            actor: Arc::default(),
+        })
+    }
+
+    /// A clone whose calls are made for a user and its groups, with their rights (RFC 4314).
+    pub fn acting_as(&self, actor: impl IntoIterator<Item = String>) -> Self {
+        Self { shared: self.shared.clone(), actor: actor.into_iter().collect() }
+    }
+
+    /// Where the mailbox is, for whom the request or this client names.
+    pub(crate) fn reference(&self, given: Option<&MailboxRef>, place: Place) -> Option<MailboxRef> {
+        let given = given.map(|given| &given.actor[..]).filter(|actor| !actor.is_empty());
+        Some(MailboxRef { actor: given.unwrap_or(&self.actor).to_vec(), ..place.to_ref() })
     }
 
     /// Makes a mailbox for an address, in a database of the directory's choice.
@@ -122,12 +137,26 @@ impl Client {
         self.shared.locate(&name.into(), true, &mut trial).await
     }
 
+    /// Where a mailbox was when this client heard of it last; asks any node where it never has.
+    pub async fn locate_cached(&self, name: impl Into<MailboxName>) -> Result<Place, Error> {
+        self.shared.locate(&name.into(), false, &mut Trial::new(&self.shared.options)).await
+    }
+
+    /// Where a mailbox is by any node's copy of the directory, for when none is active.
+    pub async fn locate_anywhere(&self, name: impl Into<MailboxName>) -> Result<Place, Error> {
+        let name = name.into();
+        self.shared.places.forget(&name);
+        self.locate_cached(name).await
+    }
+
     /// What the store knows of a mailbox as a whole.
     pub async fn mailbox(&self, name: impl Into<MailboxName>) -> Result<Mailbox, Error> {
         let call = |attempt: Attempt, place: Place| {
             let read = None;
-            let message =
-                dag_api::mailbox::v1::GetMailboxRequest { mailbox: Some(place.to_ref()), read };
+            let message = dag_api::mailbox::v1::GetMailboxRequest {
+                mailbox: self.reference(None, place),
+                read,
+            };
             let request = attempt.request(message);
             let mut service = attempt.service;
             async move {
@@ -146,7 +175,7 @@ impl Client {
         loop {
             let call = |attempt: Attempt, place: Place| {
                 let message = ListFoldersRequest {
-                    mailbox: Some(place.to_ref()),
+                    mailbox: self.reference(None, place),
                     page_token: page_token.clone(),
                     ..ListFoldersRequest::default()
                 };
@@ -191,7 +220,7 @@ impl Client {
         let request_id = new_id();
         let call = |attempt: Attempt, place: Place| {
             let message = CreateFolderRequest {
-                mailbox: Some(place.to_ref()),
+                mailbox: self.reference(None, place),
                 parent_id: parent_id.to_owned(),
                 display_name: display_name.to_owned(),
                 request_id: request_id.clone(),
@@ -209,7 +238,16 @@ impl Client {
 
     /// Delivers one message; each recipient has its own result.
     pub async fn deliver(&self, delivery: Delivery) -> Result<DeliveryReport, Error> {
-        crate::deliver::deliver(&self.shared, delivery, crate::deliver::Way::Calls).await
+        crate::deliver::deliver(&self.shared, delivery, None, Way::Calls).await
+    }
+
+    /// The same into a folder, with flags, or behind a prefix.
+    pub async fn deliver_filed(
+        &self,
+        delivery: Delivery,
+        filing: Filing,
+    ) -> Result<DeliveryReport, Error> {
+        crate::deliver::deliver(&self.shared, delivery, Some(filing), Way::Calls).await
     }
 
     /// A session for many deliveries at once.

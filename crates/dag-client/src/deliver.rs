@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dag_api::mailbox::v1::deliver_messages_response::Outcome as Answered;
 use dag_api::mailbox::v1::{
     CommitToken, DeliverCode, DeliverHeader, DeliverMessageRequest, DeliverMessagesRequest,
-    DeliverMessagesResponse, DeliverResult, Delivered, Recipient,
+    DeliverMessagesResponse, DeliverResult, Delivered, Filing, Recipient,
 };
 use dag_api::{Problem, Reason, limits};
 use dag_types::{DatabaseId, MailboxId};
@@ -130,6 +130,7 @@ struct Share {
 pub(crate) async fn deliver(
     shared: &Shared,
     delivery: Delivery,
+    filing: Option<Filing>,
     way: Way<'_>,
 ) -> Result<DeliveryReport, Error> {
     delivery.check()?;
@@ -140,7 +141,7 @@ pub(crate) async fn deliver(
     };
     let trial = Trial::new(&shared.options);
     let results = delivery.recipients.iter().map(|_| None).collect();
-    let mut work = Work { shared, delivery, blake3, way, trial, results };
+    let mut work = Work { shared, delivery, filing, blake3, way, trial, results };
     work.run().await;
     let addresses = work.delivery.recipients.into_iter();
     let reports = addresses.zip(work.results).map(|(address, result)| RecipientReport {
@@ -153,6 +154,7 @@ pub(crate) async fn deliver(
 struct Work<'a> {
     shared: &'a Shared,
     delivery: Delivery,
+    filing: Option<Filing>,
     blake3: Bytes,
     way: Way<'a>,
     trial: Trial,
@@ -244,6 +246,7 @@ impl Work<'_> {
             size: self.delivery.content.len() as u64,
             blake3: self.blake3.clone(),
             receive_time: self.delivery.receive_time,
+            filing: self.filing.clone(),
             attempt_ms: self.shared.options.attempt.as_millis() as u32,
         }
     }

@@ -25,6 +25,8 @@
 //! | `requests.rs` | the rest of the API: requests as they are, with place and id filled in |
 //! | `lifecycle.rs` | mailboxes deleted, brought back, moved, readdressed |
 //! | `watch.rs` | what changes, over failovers |
+//! | `notifications.rs` | which of many mailboxes changed, on one stream per database |
+//! | `spool.rs` | a large message on its way in, kept out of memory |
 //! | `deliver.rs` | one message to many recipients, grouped by database |
 //! | `session.rs`, `stream.rs` | many deliveries in flight on one stream per database |
 //! | `ask.rs` | the series of attempts |
@@ -40,10 +42,12 @@ mod lifecycle;
 mod lineage;
 mod message;
 mod nodes;
+mod notifications;
 mod options;
 mod places;
 mod requests;
 mod session;
+mod spool;
 mod stream;
 pub mod tls;
 mod trial;
@@ -55,9 +59,11 @@ pub use dag_api::{Problem, Reason};
 pub use deliver::{Delivery, DeliveryReport, RecipientReport, Stored};
 pub use error::{Error, Outcome};
 pub use message::{Append, Expunge, Fetched, FlagChange, Page, SystemFlags};
+pub use notifications::{Notifications, Subscription};
 pub use options::{Jitter, Options};
 pub use places::{MailboxName, Place};
 pub use prost_types::{FieldMask, Timestamp};
 pub use session::Session;
+pub use spool::Spool;
 pub use tls::Tls;
 pub use watch::{Watch, WatchEvent};

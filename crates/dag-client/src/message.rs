@@ -21,7 +21,6 @@ use crate::client::{Client, new_id};
 use crate::deliver::check_size;
 use crate::error::Error;
 use crate::places::{MailboxName, Place};
-use crate::requests::reference;
 
 /// A sum of `SystemFlag` values.
 pub type SystemFlags = u32;
@@ -118,7 +117,7 @@ impl Client {
         let request_id = append.request_id.clone().unwrap_or_else(new_id);
         let call = |attempt: Attempt, place: Place| {
             let header = AppendHeader {
-                mailbox: Some(place.to_ref()),
+                mailbox: self.reference(None, place),
                 folder_id: append.folder_id.clone(),
                 expected_uid_validity: append.expected_uid_validity,
                 request_id: request_id.clone(),
@@ -145,7 +144,7 @@ impl Client {
     ) -> Result<Page, Error> {
         let call = |attempt: Attempt, place: Place| {
             let message = ListMessagesRequest {
-                mailbox: Some(place.to_ref()),
+                mailbox: self.reference(None, place),
                 folder_id: folder_id.to_owned(),
                 uids: uids.clone(),
                 page_size: limits::PAGE_MAX,
@@ -195,7 +194,7 @@ impl Client {
         let extra = self.shared.options.patience;
         let call = |attempt: Attempt, place: Place| {
             let message = FetchMessageRequest {
-                mailbox: Some(place.to_ref()),
+                mailbox: self.reference(None, place),
                 folder_id: folder_id.to_owned(),
                 uid,
                 content: true,
@@ -217,7 +216,7 @@ impl Client {
         let extra = self.shared.options.patience;
         let call = |attempt: Attempt, place: Place| {
             let mut message = request.clone();
-            message.mailbox = reference(request.mailbox.as_ref(), place);
+            message.mailbox = self.reference(request.mailbox.as_ref(), place);
             message.content = true;
             fetch_section_once(attempt, message, silence)
         };
@@ -233,7 +232,7 @@ impl Client {
         let request_id = change.request_id.clone().unwrap_or_else(new_id);
         let call = |attempt: Attempt, place: Place| {
             let message = StoreFlagsRequest {
-                mailbox: Some(place.to_ref()),
+                mailbox: self.reference(None, place),
                 folder_id: change.folder_id.clone(),
                 expected_uid_validity: change.expected_uid_validity,
                 uids: Some(change.uids.clone()),
@@ -241,6 +240,7 @@ impl Client {
                 system_flags: change.system_flags,
                 keywords: change.keywords.clone(),
                 unchanged_since: change.unchanged_since,
+                with_flags: false,
                 request_id: request_id.clone(),
             };
             let request = attempt.request(message);
@@ -263,7 +263,7 @@ impl Client {
         let request_id = expunge.request_id.clone().unwrap_or_else(new_id);
         let call = |attempt: Attempt, place: Place| {
             let message = ExpungeMessagesRequest {
-                mailbox: Some(place.to_ref()),
+                mailbox: self.reference(None, place),
                 folder_id: expunge.folder_id.clone(),
                 expected_uid_validity: expunge.expected_uid_validity,
                 uids: Some(expunge.uids.clone()),

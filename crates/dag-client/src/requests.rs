@@ -6,18 +6,19 @@
 use dag_api::mailbox::v1::{
     AppendBatchRequest, AppendBatchResponse, CopyMessagesRequest, CopyMessagesResponse,
     CreateFolderRequest, CreateFolderResponse, DeleteFolderRequest, DeleteFolderResponse,
-    GetChangesRequest, GetChangesResponse, GetFolderChangesRequest, GetFolderChangesResponse,
-    GetFolderRightsRequest, GetFolderRightsResponse, GetMailboxRequest, GetMailboxResponse,
-    GetQuotaRequest, GetQuotaResponse, ListFoldersRequest, ListFoldersResponse,
-    ListMessagesRequest, ListMessagesResponse, ListRecoverableItemsRequest,
-    ListRecoverableItemsResponse, ListSubscriptionsRequest, ListSubscriptionsResponse, MailboxRef,
-    MoveMessagesRequest, MoveMessagesResponse, PurgeRecoverableItemsRequest,
-    PurgeRecoverableItemsResponse, RenameInboxRequest, RenameInboxResponse,
-    RestoreRecoverableItemsRequest, RestoreRecoverableItemsResponse, SearchMessageTraceRequest,
-    SearchMessageTraceResponse, SearchMessagesRequest, SearchMessagesResponse,
-    SetFolderRightsRequest, SetFolderRightsResponse, SetSubscriptionRequest,
-    SetSubscriptionResponse, UpdateFolderRequest, UpdateFolderResponse, UpdateMailboxRequest,
-    UpdateMailboxResponse,
+    FetchMessagesRequest, FetchMessagesResponse, GetChangesRequest, GetChangesResponse,
+    GetFolderChangesRequest, GetFolderChangesResponse, GetFolderRightsRequest,
+    GetFolderRightsResponse, GetMailboxRequest, GetMailboxResponse, GetQuotaRequest,
+    GetQuotaResponse, ListFoldersRequest, ListFoldersResponse, ListMessagesRequest,
+    ListMessagesResponse, ListRecoverableItemsRequest, ListRecoverableItemsResponse,
+    ListSubscriptionsRequest, ListSubscriptionsResponse, MoveMessagesRequest, MoveMessagesResponse,
+    PurgeRecoverableItemsRequest, PurgeRecoverableItemsResponse, QueryMessagesRequest,
+    QueryMessagesResponse, RenameInboxRequest, RenameInboxResponse, RestoreRecoverableItemsRequest,
+    RestoreRecoverableItemsResponse, SearchMessageTraceRequest, SearchMessageTraceResponse,
+    SearchMessagesRequest, SearchMessagesResponse, SetFolderRightsRequest, SetFolderRightsResponse,
+    SetSubscriptionRequest, SetSubscriptionResponse, StoreFlagsRequest, StoreFlagsResponse,
+    SyncFolderRequest, SyncFolderResponse, UpdateFolderRequest, UpdateFolderResponse,
+    UpdateMailboxRequest, UpdateMailboxResponse,
 };
 
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
@@ -30,17 +31,11 @@ use crate::nodes::Whom;
 use crate::places::{MailboxName, Place};
 use crate::trial::Trial;
 
-/// Where the mailbox is, for whom the request names.
-pub(crate) fn reference(given: Option<&MailboxRef>, place: Place) -> Option<MailboxRef> {
-    let actor = given.map(|given| given.actor.clone()).unwrap_or_default();
-    Some(MailboxRef { actor, ..place.to_ref() })
-}
-
 macro_rules! ask {
     ($client:expr, $name:expr, $method:ident, $request:expr) => {{
         let call = |attempt: Attempt, place: Place| {
             let mut message = $request.clone();
-            message.mailbox = reference($request.mailbox.as_ref(), place);
+            message.mailbox = $client.reference($request.mailbox.as_ref(), place);
             let request = attempt.request(message);
             let mut service = attempt.service;
             async move {
@@ -101,6 +96,12 @@ reads! {
     list_messages => list_messages(ListMessagesRequest) -> ListMessagesResponse;
     /// A page of messages that match.
     search => search_messages(SearchMessagesRequest) -> SearchMessagesResponse;
+    /// All UIDs of a folder, or what changed in it.
+    sync_folder => sync_folder(SyncFolderRequest) -> SyncFolderResponse;
+    /// A page of messages with header fields and sections.
+    fetch_messages => fetch_messages(FetchMessagesRequest) -> FetchMessagesResponse;
+    /// A page of UIDs whose messages meet a condition.
+    query => query_messages(QueryMessagesRequest) -> QueryMessagesResponse;
     /// A page of what is different since a MODSEQ.
     changes => get_changes(GetChangesRequest) -> GetChangesResponse;
     /// A page of folders that are different since a MODSEQ.
@@ -127,6 +128,8 @@ changes! {
     set_folder_rights => set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse;
     /// Puts several messages into a folder, all or none.
     append_batch => append_batch(AppendBatchRequest) -> AppendBatchResponse;
+    /// Changes flags; [`Client::store_flags`] with all its fields.
+    change_flags => store_flags(StoreFlagsRequest) -> StoreFlagsResponse;
     /// Copies messages, all or none.
     copy => copy_messages(CopyMessagesRequest) -> CopyMessagesResponse;
     /// Moves messages, all or none.

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use dag_api::mailbox::v1::{DeliverHeader, Delivered};
+use dag_api::mailbox::v1::{DeliverHeader, Delivered, Filing};
 use dag_types::DatabaseId;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout_at;
@@ -44,10 +44,27 @@ impl Session {
     /// Delivers one message among others; waits for room first, then for the answer. Run many of
     /// these futures at the same time to have many messages in flight.
     pub async fn deliver(&self, delivery: Delivery) -> Result<DeliveryReport, Error> {
+        self.deliver_as(delivery, None).await
+    }
+
+    /// The same into a folder, with flags, or behind a prefix.
+    pub async fn deliver_filed(
+        &self,
+        delivery: Delivery,
+        filing: Filing,
+    ) -> Result<DeliveryReport, Error> {
+        self.deliver_as(delivery, Some(filing)).await
+    }
+
+    async fn deliver_as(
+        &self,
+        delivery: Delivery,
+        filing: Option<Filing>,
+    ) -> Result<DeliveryReport, Error> {
         let weight = delivery.content.len().max(WEIGHT_MIN).div_ceil(WEIGHT_UNIT) as u32;
         let room = self.room.acquire_many(weight.min(self.units)).await;
         let _room = room.expect("the room is never closed");
-        deliver(&self.shared, delivery, Way::Session(self)).await
+        deliver(&self.shared, delivery, filing, Way::Session(self)).await
     }
 
     pub(crate) async fn submit(

@@ -111,8 +111,10 @@ impl Watch {
     /// A stream whose first sign of life came from a node that counts.
     async fn open(&self) -> Result<(Streaming<WatchMailboxesResponse>, Option<Event>), Error> {
         let call = |mut attempt: Attempt, place: Place| {
-            let mailbox =
-                WatchedMailbox { mailbox: Some(place.to_ref()), since_modseq: self.known };
+            let mailbox = WatchedMailbox {
+                mailbox: self.client.reference(None, place),
+                since_modseq: self.known,
+            };
             let message = WatchMailboxesRequest {
                 mailboxes: vec![mailbox],
                 heartbeat_ms: HEARTBEAT.as_millis() as u32,

@@ -43,7 +43,7 @@ pub struct Bell {
 pub struct Watch {
     watchers: Arc<Watchers>,
     database: DatabaseId,
-    mailboxes: Vec<MailboxId>,
+    mailboxes: BTreeSet<MailboxId>,
     bell: Arc<Bell>,
 }
 
@@ -54,18 +54,13 @@ impl Watchers {
         database: DatabaseId,
         mailboxes: Vec<MailboxId>,
     ) -> Result<Watch, usize> {
-        let before = self.watched.fetch_add(mailboxes.len(), Ordering::SeqCst);
-        let bell = Arc::new(Bell::default());
-        let (watchers, count) = (self.clone(), before + mailboxes.len());
-        let watch = Watch { watchers, database, mailboxes, bell };
-        if count > WATCHED_MAX {
-            return Err(count);
-        }
-        let mut bells = self.bells.lock().expect(UNPOISONED);
-        let bells = bells.entry(database).or_default();
-        for mailbox in &watch.mailboxes {
-            bells.by_mailbox.entry(*mailbox).or_default().push(Arc::downgrade(&watch.bell));
-        }
+        let mut watch = Watch {
+            watchers: self.clone(),
+            database,
+            mailboxes: BTreeSet::new(),
+            bell: Arc::default(),
+        };
+        watch.join(mailboxes)?;
         Ok(watch)
     }
 
@@ -108,11 +103,11 @@ impl Watchers {
         }
     }
 
-    fn end(&self, watch: &Watch) {
-        self.watched.fetch_sub(watch.mailboxes.len(), Ordering::SeqCst);
+    fn end(&self, watch: &Watch, mailboxes: &BTreeSet<MailboxId>) {
+        self.watched.fetch_sub(mailboxes.len(), Ordering::SeqCst);
         let mut bells = self.bells.lock().expect(UNPOISONED);
         let Some(of_database) = bells.get_mut(&watch.database) else { return };
-        for mailbox in &watch.mailboxes {
+        for mailbox in mailboxes {
             let Some(waiting) = of_database.by_mailbox.get_mut(mailbox) else { continue };
             waiting.retain(|bell| bell.as_ptr() != Arc::as_ptr(&watch.bell));
             if waiting.is_empty() {
@@ -139,6 +134,32 @@ impl Bell {
 }
 
 impl Watch {
+    /// Adds mailboxes. The error is how many would be watched.
+    pub fn join(&mut self, mailboxes: Vec<MailboxId>) -> Result<(), usize> {
+        let mut bells = self.watchers.bells.lock().expect(UNPOISONED);
+        let count = self.watchers.watched.load(Ordering::SeqCst) + mailboxes.len();
+        if count > WATCHED_MAX {
+            return Err(count);
+        }
+        for mailbox in mailboxes.into_iter().filter(|mailbox| self.mailboxes.insert(*mailbox)) {
+            self.watchers.watched.fetch_add(1, Ordering::SeqCst);
+            bells
+                .entry(self.database)
+                .or_default()
+                .by_mailbox
+                .entry(mailbox)
+                .or_default()
+                .push(Arc::downgrade(&self.bell));
+        }
+        Ok(())
+    }
+
+    /// Takes mailboxes out.
+    pub fn leave(&mut self, mailboxes: Vec<MailboxId>) {
+        let left = mailboxes.into_iter().filter(|mailbox| self.mailboxes.remove(mailbox)).collect();
+        self.watchers.end(self, &left);
+    }
+
     /// Waits until something changed, or there is a reason to look.
     pub async fn rung(&self) {
         self.bell.notify.notified().await;
@@ -152,7 +173,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.watchers.clone().end(self);
+        self.watchers.end(self, &self.mailboxes);
     }
 }
 

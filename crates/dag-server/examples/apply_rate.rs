@@ -90,6 +90,8 @@ fn deliver(pool: &Pool, number: u64) -> Bytes {
     };
     let to = number % MAILBOXES as u64;
     let operation = Operation::from(Deliver {
+        folder: 0,
+        system_flags: 0,
         delivery_id: format!("1-16-{to}-{number}"),
         sender: "sender@example.net".into(),
         recipients: vec![Recipient::new(format!("u{to}@example.org"), mailbox(to))],

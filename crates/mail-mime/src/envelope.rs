@@ -23,12 +23,12 @@ pub(crate) fn of_header(header: &Header<'_>) -> Envelope {
     Envelope {
         date: cut(header.text(Field::Date).trim(), TEXT_BYTES),
         subject: cut(header.text(Field::Subject), TEXT_BYTES),
-        from: addresses(list(Field::From)),
-        sender: addresses(list(Field::Sender)),
-        reply_to: addresses(list(Field::ReplyTo)),
-        to: addresses(list(Field::To)),
-        cc: addresses(list(Field::Cc)),
-        bcc: addresses(list(Field::Bcc)),
+        from: addresses(ADDRESSES, list(Field::From)),
+        sender: addresses(ADDRESSES, list(Field::Sender)),
+        reply_to: addresses(ADDRESSES, list(Field::ReplyTo)),
+        to: addresses(ADDRESSES, list(Field::To)),
+        cc: addresses(ADDRESSES, list(Field::Cc)),
+        bcc: addresses(ADDRESSES, list(Field::Bcc)),
         message_id: cut(header.text(Field::MessageId), TEXT_BYTES),
         in_reply_to: ids(header.value(Field::InReplyTo)),
         references: ids(header.value(Field::References)),
@@ -79,17 +79,17 @@ fn ids(value: &HeaderValue<'_>) -> Vec<String> {
     kept.map(|(_, id)| cut(id, TEXT_BYTES)).collect()
 }
 
-fn addresses(field: Option<&Address<'_>>) -> Vec<EmailAddress> {
+pub(crate) fn addresses(most: usize, field: Option<&Address<'_>>) -> Vec<EmailAddress> {
     let mut found = Vec::new();
     match field {
         None => {}
         Some(Address::List(list)) => {
-            found.extend(list.iter().take(ADDRESSES).map(|one| address(one, "")));
+            found.extend(list.iter().take(most).map(|one| address(one, "")));
         }
         Some(Address::Group(groups)) => {
-            for group in groups.iter().take(ADDRESSES) {
+            for group in groups.iter().take(most) {
                 let name = group.name.as_deref().unwrap_or_default();
-                let members = group.addresses.iter().take(ADDRESSES - found.len().min(ADDRESSES));
+                let members = group.addresses.iter().take(most.saturating_sub(found.len()));
                 let before = found.len();
                 found.extend(members.map(|one| address(one, name)));
                 if found.len() == before && !name.is_empty() {

@@ -13,6 +13,7 @@
 //! | --- | --- |
 //! | `lines.rs` | from line to line |
 //! | `header.rs` | the fields of a header that matter |
+//! | `fields.rs`, `text.rs` | any field as it stands; the text that a search reads |
 //! | `structure.rs` | the tree of parts with the place of each one's bytes |
 //! | `section.rs` | `2.1.MIME`: from a name to bytes, by the tree |
 //! | `envelope.rs` | the header fields that front ends show |
@@ -23,11 +24,13 @@
 #![forbid(unsafe_code)]
 
 mod envelope;
+pub mod fields;
 mod header;
 mod lines;
 mod preview;
 mod section;
 mod structure;
+mod text;
 mod thread;
 mod transfer;
 mod words;
@@ -35,8 +38,10 @@ mod words;
 use dag_api::mailbox::v1::{BodyPart, Envelope};
 use prost::Message as _;
 
+pub use lines::{bare_line_feeds, to_crlf};
 pub use section::{Section, find};
 pub use structure::structure;
+pub use text::{body_text, header_text};
 pub use transfer::{UnknownEncoding, decode};
 pub use words::{FIELDS, tokens_of};
 

@@ -15,6 +15,26 @@ pub(crate) fn count(bytes: &[u8]) -> usize {
         + usize::from(bytes.last().is_some_and(|byte| *byte != b'\n'))
 }
 
+fn bare(bytes: &[u8]) -> impl Iterator<Item = usize> {
+    memchr::memchr_iter(b'\n', bytes).filter(|at| !bytes[..*at].ends_with(b"\r"))
+}
+
+/// How many lines end in LF without CR.
+pub fn bare_line_feeds(bytes: &[u8]) -> usize {
+    bare(bytes).count()
+}
+
+/// The same lines, each ending in CRLF.
+pub fn to_crlf(bytes: &[u8]) -> Vec<u8> {
+    let (mut mended, mut begin) = (Vec::with_capacity(bytes.len() + bytes.len() / 32), 0);
+    for at in bare(bytes) {
+        mended.extend_from_slice(&bytes[std::mem::replace(&mut begin, at)..at]);
+        mended.push(b'\r');
+    }
+    mended.extend_from_slice(&bytes[begin..]);
+    mended
+}
+
 /// Whether a line is words of visible ASCII with one space between them.
 pub(crate) fn is_plain(line: &str) -> bool {
     let bytes = line.as_bytes();

@@ -31,7 +31,7 @@ pub(crate) fn of(message: &[u8], body: &BodyPart) -> String {
     shortened(&if part.subtype == "html" { html_to_text(&text) } else { text })
 }
 
-fn decoded(part: &BodyPart, bytes: &[u8]) -> String {
+pub(crate) fn decoded(part: &BodyPart, bytes: &[u8]) -> String {
     in_unicode(part, transfer::decode(&part.encoding, bytes).unwrap_or_default())
 }
 

@@ -41,7 +41,7 @@ pub use removal::{ChangeAddresses, CloseDatabase, PurgeMailbox, UndeleteMailbox}
 pub use settings::{SettingsChange, UpdateMailbox};
 
 /// The newest version of the commands that this crate can read.
-pub const COMMAND_VERSION: u32 = 9;
+pub const COMMAND_VERSION: u32 = 10;
 /// From this version on a new folder's UIDVALIDITY is the second of its creation, or more.
 pub(crate) const UID_VALIDITY_BY_TIME: u32 = 5;
 /// From this version on mailboxes can be removed, moved to another database, and get other addresses.
@@ -54,6 +54,8 @@ pub const NUMBERS_TAKEN_OVER: u32 = 7;
 pub(crate) const OLD_COPIES_MERGE: u32 = 8;
 /// From this version on a delivery writes fewer rows.
 pub const FEWER_ROWS: u32 = 9;
+/// From this version on a delivery may have a folder, flags, and an id that is bound to its content.
+pub const DELIVERIES_ARE_FILED: u32 = 10;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -214,6 +216,10 @@ impl Operation {
 
     /// The version that is needed to read it; 0 where version 1 will do.
     fn version(&self) -> u32 {
+        if matches!(self, Self::Deliver(it) if it.folder != 0 || it.system_flags != 0 || crate::delivery_id::is_bound(&it.delivery_id))
+        {
+            return DELIVERIES_ARE_FILED;
+        }
         if self.merges() || matches!(self, Self::Sweep(sweep) if sweep.keeps_delivery_ids) {
             return OLD_COPIES_MERGE;
         }
@@ -387,6 +393,12 @@ pub struct Deliver {
     /// When it was received, milliseconds since 1970; 0 means `proposed_at_ms`.
     #[prost(uint64, tag = "4")]
     pub received_ms: u64,
+    /// Of each recipient; where there is none of this number, the INBOX.
+    #[prost(uint32, tag = "5")]
+    pub folder: u32,
+    /// Bits of [`crate::flags`].
+    #[prost(uint32, tag = "6")]
+    pub system_flags: u32,
     /// What is stored.
     #[prost(message, required, tag = "15")]
     pub content: Content,

@@ -56,6 +56,7 @@ extern crate std;
 
 mod apply;
 pub mod command;
+pub mod delivery_id;
 pub mod digest;
 pub mod flags;
 pub mod keys;

@@ -31,7 +31,7 @@ pub use items::{Item, get_item, list_items};
 pub use merge::{MergeCount, OldMailbox, history};
 pub use messages::{
     BodyRow, Email, Message, MessageFilter, body_rows, find_delivery, get_email, get_message,
-    list_messages,
+    list_keywords, list_messages, uid_ranges,
 };
 pub use relocation::{ChangedRows, Shipment, changed_rows};
 pub use search::{Search, search_messages};

@@ -13,7 +13,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use crate::layers;
 
 /// Crates whose decisions must be the same on every copy, for ever.
-const PURE: [&str; 4] = ["dag-types", "mailbox", "active-manager", "dac"];
+const PURE: [&str; 5] = ["dag-types", "mailbox", "active-manager", "dac", "imap-state"];
 
 /// All that a pure crate may use from outside.
 const PURE_MAY_USE: [&str; 5] = ["blake3", "bytes", "prost", "thiserror", "xxhash-rust"];
@@ -22,13 +22,26 @@ const PURE_MAY_USE: [&str; 5] = ["blake3", "bytes", "prost", "thiserror", "xxhas
 const OWNERS: [(&str, &[&str]); 4] = [
     ("rocksdb", &["storage"]),
     ("openraft", &["replication", "sim"]),
-    ("clap", &["dag-server", "dagctl", "xtask", "sim", "cluster", "history", "bench", "model"]),
+    (
+        "clap",
+        &[
+            "dag-server",
+            "dagctl",
+            "mail-front",
+            "xtask",
+            "sim",
+            "cluster",
+            "history",
+            "bench",
+            "model",
+        ],
+    ),
     ("stateright", &["model"]),
 ];
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 17] = [
+const EDGES: [(&str, &[&str]); 19] = [
     ("dag-types", &[]),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
@@ -38,6 +51,8 @@ const EDGES: [(&str, &[&str]); 17] = [
     ("mail-files", &[]),
     ("mail-imap", &["mail-files"]),
     ("mail-mime", &["dag-api"]),
+    ("imap-state", &[]),
+    ("mail-front", &["dag-api", "dag-client", "imap-state", "mail-files", "mail-mime"]),
     ("storage", &["dag-format", "dag-types"]),
     ("seeding", &["dag-format", "dag-types", "storage"]),
     ("replication", &["dac", "dag-api", "dag-format", "dag-types", "storage"]),

@@ -189,6 +189,7 @@ async fn the_witness_is_no_copy() -> anyhow::Result<()> {
     for (command, check) in [
         ("copy add DB1@w", "data-node"),
         ("db move DB1 --to w", "copy-exists"),
+        ("db move-path DB1 --to /srv/db1 --node w", "copy-exists"),
         ("copy reseed DB1@n2 --from w", "source-exists"),
         ("db set DB1 --survive SITE", "two-sites"),
         ("db create DB2 --survive site", "two-sites"),

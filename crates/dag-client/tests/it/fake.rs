@@ -649,6 +649,32 @@ impl MailboxService for FakeNode {
     // What this fake does not know.
 
     type WatchMailboxesStream = Stream_<WatchMailboxesResponse>;
+    type NotifyMailboxesStream = Stream_<NotifyMailboxesResponse>;
+
+    async fn notify_mailboxes(
+        &self,
+        _: Request<tonic::Streaming<NotifyMailboxesRequest>>,
+    ) -> Answer<Self::NotifyMailboxesStream> {
+        Err(unknown())
+    }
+
+    async fn sync_folder(&self, _: Request<SyncFolderRequest>) -> Answer<SyncFolderResponse> {
+        Err(unknown())
+    }
+
+    async fn fetch_messages(
+        &self,
+        _: Request<FetchMessagesRequest>,
+    ) -> Answer<FetchMessagesResponse> {
+        Err(unknown())
+    }
+
+    async fn query_messages(
+        &self,
+        _: Request<QueryMessagesRequest>,
+    ) -> Answer<QueryMessagesResponse> {
+        Err(unknown())
+    }
 
     async fn watch_mailboxes(
         &self,

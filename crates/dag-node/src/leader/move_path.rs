@@ -359,7 +359,10 @@ fn concerned(
 ) -> Result<Vec<NodeId>, Problem> {
     for node in &request.node_ids {
         if database.replica_on(NodeId(*node)).is_none() {
-            let text = format!("{} has no copy on node {node}", database.name);
+            let text = format!(
+                "copy-exists: {0} has no copy on node {node}; `dagctl copies {0}` shows where it has",
+                database.name
+            );
             return Err(Problem::new(Reason::CheckFailed, text).check("copy-exists"));
         }
     }

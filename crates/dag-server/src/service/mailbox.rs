@@ -4,15 +4,19 @@
 //! read barrier, a snapshot, and the snapshot is read on a thread that may wait for the disk.
 
 mod changes;
+mod content;
 mod create;
 mod deliver;
 mod fetch;
+mod fetch_many;
 mod flags;
 mod folder;
 mod lifecycle;
 mod list;
 mod locate;
+mod matching;
 mod meta;
+mod notify;
 mod parse;
 mod recoverable;
 mod rights;
@@ -21,6 +25,7 @@ mod session;
 mod settings;
 mod stage;
 pub(crate) mod stored;
+mod sync;
 mod trace;
 mod transfer;
 mod watch;
@@ -300,6 +305,7 @@ impl MailboxService for MailboxServer {
     type AppendMessagesStream = Frames<api::AppendMessagesResponse>;
     type FetchMessageStream = Frames<api::FetchMessageResponse>;
     type WatchMailboxesStream = Frames<api::WatchMailboxesResponse>;
+    type NotifyMailboxesStream = Frames<api::NotifyMailboxesResponse>;
 
     async fn locate_mailbox(
         &self,
@@ -601,6 +607,37 @@ impl MailboxService for MailboxServer {
     ) -> Result<Response<Self::WatchMailboxesStream>, Status> {
         let deadline = self.deadline(&request);
         respond(self.watch(request.into_inner(), deadline).await)
+    }
+
+    async fn sync_folder(
+        &self,
+        request: Request<api::SyncFolderRequest>,
+    ) -> Result<Response<api::SyncFolderResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.sync(request.into_inner(), deadline).await)
+    }
+
+    async fn fetch_messages(
+        &self,
+        request: Request<api::FetchMessagesRequest>,
+    ) -> Result<Response<api::FetchMessagesResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.fetch_many(request.into_inner(), deadline).await)
+    }
+
+    async fn query_messages(
+        &self,
+        request: Request<api::QueryMessagesRequest>,
+    ) -> Result<Response<api::QueryMessagesResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.matches(request.into_inner(), deadline).await)
+    }
+
+    async fn notify_mailboxes(
+        &self,
+        request: Request<Streaming<api::NotifyMailboxesRequest>>,
+    ) -> Result<Response<Self::NotifyMailboxesStream>, Status> {
+        Ok(Response::new(self.notify(request.into_inner()).await?))
     }
 }
 

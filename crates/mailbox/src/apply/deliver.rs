@@ -1,4 +1,4 @@
-//! Delivery: one message into the INBOX of each recipient, exactly once per delivery id.
+//! Delivery: one message into a folder of each recipient, exactly once per delivery id.
 //!
 //! A mailbox is one recipient, however many of its addresses the transport names: it stores a
 //! delivery id once, and further addresses get the first result as a duplicate.
@@ -13,11 +13,11 @@ use super::message::{self, NewMessage, Target};
 use super::{known_mailbox, live_folder, parse_mailbox_id, refuse_deleted};
 use crate::command::{Deliver, Recipient};
 use crate::keys::{self, BodyDigest, IdHash};
-use crate::limits;
 use crate::records::{DeliveryRecord, Marker};
 use crate::response::{DeliverCode, Delivered, Reason, RecipientResult, Rejection, StoredAt};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
+use crate::{delivery_id, flags, limits};
 
 pub(super) fn deliver<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
@@ -57,6 +57,7 @@ fn check(command: &Deliver) -> Result<BodyDigest, Rejection> {
     limits::DELIVERY_ID_BYTES.check(command.delivery_id.len())?;
     limits::RECIPIENTS_PER_DELIVERY.check(command.recipients.len())?;
     limits::ADDRESS_BYTES.check(command.sender.len())?;
+    flags::check(command.system_flags)?;
     message::check_content(&command.content)
 }
 
@@ -88,7 +89,7 @@ fn deliver_to<V: MailboxView>(
     check_address(transaction, recipient, mailbox_id)?;
     let delivery_key = keys::delivery(mailbox_id, &id);
     if let Some(seen) = transaction.remembered::<DeliveryRecord>(&delivery_key)? {
-        if seen.digest != digest[..16] {
+        if seen.digest != digest[..16] && !delivery_id::is_bound(&command.delivery_id) {
             return Err(Rejection::new(Reason::DeliveryIdReused)
                 .about(&command.delivery_id)
                 .into());
@@ -96,12 +97,16 @@ fn deliver_to<V: MailboxView>(
         return Ok((DeliverCode::Duplicate, stored_at(&seen)));
     }
     refuse_deleted(mailbox_id, &mailbox)?;
-    let folder = live_folder(transaction, mailbox_id, INBOX, 0)?;
-    let mut target = Target { mailbox_id, mailbox, folder_id: INBOX, folder, wished_uid: None };
+    let wished = if command.folder == 0 { INBOX } else { command.folder };
+    let (folder_id, folder) = match live_folder(transaction, mailbox_id, wished, 0) {
+        Err(Stop::Rejected(_)) => (INBOX, live_folder(transaction, mailbox_id, INBOX, 0)?),
+        found => (wished, found?),
+    };
+    let mut target = Target { mailbox_id, mailbox, folder_id, folder, wished_uid: None };
     let new = NewMessage {
         content: &command.content,
         internal_date_ms: command.received_ms,
-        flags: 0,
+        flags: command.system_flags,
         keywords: 0,
         sender: &command.sender,
         delivery_id: &command.delivery_id,

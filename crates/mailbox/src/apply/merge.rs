@@ -151,7 +151,8 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             return Ok(known(old.email, old.common.modseq));
         }
         if let Some(seen) = self.transaction.get::<DeliveryRecord>(&self.delivery_key(old))?
-            && old.blake3.starts_with(&seen.digest)
+            && (old.blake3.starts_with(&seen.digest)
+                || crate::delivery_id::is_bound(&old.delivery_id))
         {
             return Ok(known(seen.email, seen.modseq));
         }

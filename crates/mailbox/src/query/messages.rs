@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{MailboxId, Millis};
 
-use super::{Page, read};
+use super::{Folder, Page, read};
 use crate::apply::stored_at;
 use crate::command::UidRange;
 use crate::keys::{self, BodyDigest};
@@ -172,6 +172,45 @@ pub fn list_messages<V: MailboxView>(
         }
     }
     Ok(Page { items, next: None })
+}
+
+/// All UIDs of a folder as ascending ranges. The counters tell where the rest has no gap.
+pub fn uid_ranges<V: MailboxView>(
+    view: &V,
+    mailbox: MailboxId,
+    folder: &Folder,
+) -> Result<Vec<(u32, u32)>, V::Error> {
+    let key = |uid| keys::message(mailbox, folder.id, uid);
+    let (mut ranges, mut next, mut left) = (Vec::<(u32, u32)>::new(), 1, folder.exists);
+    let mut add = |first, last| match ranges.last_mut() {
+        Some((_, end)) if *end + 1 == first => *end = last,
+        _ => ranges.push((first, last)),
+    };
+    while left > 0 {
+        if folder.uid_next - next == left {
+            add(next, folder.uid_next - 1);
+            break;
+        }
+        let rows =
+            view.scan(&key(next), &key(folder.uid_next), (left as usize).min(4 * ROWS_PER_SCAN))?;
+        if rows.is_empty() {
+            break;
+        }
+        for uid in rows.iter().map(|(key, _)| keys::last_u32(key)) {
+            add(uid, uid);
+            (next, left) = (uid + 1, left - 1);
+        }
+    }
+    Ok(ranges)
+}
+
+/// The keywords that were ever set in a folder.
+pub fn list_keywords<V: MailboxView>(
+    view: &V,
+    mailbox: MailboxId,
+    folder: u32,
+) -> Result<Vec<String>, V::Error> {
+    Ok(keyword_table(view, mailbox, folder)?.names)
 }
 
 /// One message.

@@ -63,7 +63,8 @@ impl TraceFilter {
     fn matching(&self, mut record: TraceRecord) -> Option<TraceRecord> {
         let equal = |wanted: &str, has: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(has);
         let is_it = equal(&self.message_id, &record.message_id)
-            && (self.delivery_id.is_empty() || self.delivery_id == record.delivery_id)
+            && (self.delivery_id.is_empty()
+                || self.delivery_id == crate::delivery_id::as_given(&record.delivery_id))
             && equal(&self.sender, &record.sender);
         if !is_it {
             return None;

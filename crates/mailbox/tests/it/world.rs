@@ -56,6 +56,8 @@ fn blake3_of(body: &[u8]) -> [u8; 32] {
 
 pub fn deliver(delivery_id: &str, to: &[&str], body: &str) -> Deliver {
     Deliver {
+        folder: 0,
+        system_flags: 0,
         delivery_id: delivery_id.into(),
         sender: "sender@example.net".into(),
         recipients: to

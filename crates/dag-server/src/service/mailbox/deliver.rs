@@ -4,9 +4,10 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason, limits};
 use dag_node::status;
 use dag_node::text::{email_id, folder_id, need_folder_id};
-use dag_types::DatabaseId;
+use dag_types::{DagVersion, DatabaseId};
 use mailbox::command::{
-    Append, AppendItem, AppendMany, Content, Deliver, NUMBERS_TAKEN_OVER, Recipient,
+    Append, AppendItem, AppendMany, Content, DELIVERIES_ARE_FILED, Deliver, NUMBERS_TAKEN_OVER,
+    Recipient,
 };
 use mailbox::response::{DeliverCode, RecipientResult, StoredAt};
 use mailbox::{Command, Operation, Outcome};
@@ -77,12 +78,24 @@ impl MailboxServer {
             let mailbox = dag_api::convert::mailbox_id(&recipient.mailbox_id)?;
             self.check_home(Place { database, mailbox })?;
         }
+        if header.filing.is_some() && self.node.mailbox_commands() < DELIVERIES_ARE_FILED {
+            return Err(status::older_nodes(self.node.dag_version(), DagVersion::MAILBOXES_CHANGE));
+        }
+        let bound_id = bound_id(&header, &body.content).await?;
         let mut content = parse::content(body).await;
         let deadline = self.stage(database, &mut content, deadline).await?;
-        let operation = match header.recipients.iter().all(|it| it.address.is_ascii()) {
+        // A domain beyond ASCII has a second form, with `xn--`.
+        let mut operation = match header
+            .recipients
+            .iter()
+            .all(|it| it.address.is_ascii() && !it.address.contains("--"))
+        {
             true => delivery(&header, content)?,
             false => delivery(&self.as_stored(header.clone()), content)?,
         };
+        if let (Operation::Deliver(deliver), Some(id)) = (&mut operation, bound_id) {
+            deliver.delivery_id = id;
+        }
         let carried = self.carry_out(database, "", operation, admit, deadline).await?;
         let Outcome::Delivered(delivered) = carried.outcome else {
             return Err(unexpected(database));
@@ -200,6 +213,25 @@ impl MailboxServer {
     }
 }
 
+/// The id under which a message with a prefix is remembered.
+async fn bound_id(
+    header: &api::DeliverHeader,
+    content: &bytes::Bytes,
+) -> Result<Option<String>, BadMessage> {
+    let Some(prefix) = header.filing.as_ref().and_then(|it| it.prefix_bytes) else {
+        return Ok(None);
+    };
+    if prefix as usize > content.len() {
+        return Err(BadMessage { field: "filing.prefix_bytes", wanted: "within the content" });
+    }
+    let (id, rest) = (header.delivery_id.clone(), content.slice(prefix as usize..));
+    let bind = move || mailbox::delivery_id::bind(&id, &rest);
+    Ok(Some(match content.len() <= limits::SINGLE_FRAME_BYTES_MAX {
+        true => bind(),
+        false => tokio::task::spawn_blocking(bind).await.expect("hashing does not panic"),
+    }))
+}
+
 fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, Problem> {
     if !limits::is_delivery_id(&header.delivery_id) {
         let wanted = "1 to 512 visible ASCII characters";
@@ -220,7 +252,19 @@ fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, 
     };
     let recipients: Result<Vec<Recipient>, BadMessage> =
         header.recipients.iter().map(recipient).collect();
+    let filing = header.filing.clone().unwrap_or_default();
+    let folder = match (filing.folder_id.as_str(), value) {
+        ("", _) => 0,
+        (id, 1) => need_folder_id(id)?,
+        _ => {
+            return Err(
+                BadMessage { field: "filing.folder_id", wanted: "for one recipient" }.into()
+            );
+        }
+    };
     Ok(Deliver {
+        folder,
+        system_flags: filing.system_flags,
         delivery_id: header.delivery_id.clone(),
         sender: header.envelope_from.clone(),
         recipients: recipients?,

@@ -222,7 +222,11 @@ pub(super) fn read_body(
 }
 
 /// Some of a body, out of those rows alone that have it.
-fn read_stretch(view: View<'_>, rows: &[BodyRow], range: Range<u64>) -> Result<Bytes, ReadFault> {
+pub(super) fn read_stretch(
+    view: View<'_>,
+    rows: &[BodyRow],
+    range: Range<u64>,
+) -> Result<Bytes, ReadFault> {
     let mut found = BytesMut::with_capacity((range.end - range.start) as usize);
     let mut begin = 0;
     for row in rows {

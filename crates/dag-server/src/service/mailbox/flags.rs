@@ -1,13 +1,14 @@
 //! Flags, keywords, and removal.
 
 use dag_api::mailbox::v1 as api;
-use dag_api::{BadMessage, Problem};
+use dag_api::{BadMessage, Problem, Reason};
 use dag_node::text::need_folder_id;
 use mailbox::Outcome;
 use mailbox::command::{Expunge, FlagAction, StoreFlags, id_bytes};
 use tokio::time::Instant;
 
 use super::list::{ranges, uid_set};
+use super::meta::{flags_of, readable};
 use super::{Carried, MailboxServer, unexpected};
 
 impl MailboxServer {
@@ -34,7 +35,32 @@ impl MailboxServer {
         let Outcome::FlagsStored(stored) = outcome else {
             return Err(unexpected(place.database));
         };
+        let mut messages = Vec::new();
+        if request.with_flags {
+            let uids =
+                uid_set(&[&stored.changed[..], &stored.unchanged, &stored.modified].concat());
+            let (folder, actor) =
+                (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
+            // This copy has applied the change.
+            let here = api::ReadOptions {
+                consistency: api::ReadConsistency::Stale.into(),
+                min_token: None,
+            };
+            let read =
+                self.read(place.database, Some(&here), deadline, move |view| {
+                    match readable(view, place, folder, &actor, 0)? {
+                        Ok(_) => flags_of(view, place, folder, uids.iter()).map(Ok),
+                        Err(_) => Ok(Ok(Vec::new())),
+                    }
+                });
+            // No refusal may follow a change.
+            messages = read
+                .await
+                .map_err(|problem| Problem::new(Reason::OutcomeUnknown, problem.message))?
+                .value;
+        }
         Ok(api::StoreFlagsResponse {
+            messages,
             changed: Some(uid_set(&stored.changed)),
             unchanged: Some(uid_set(&stored.unchanged)),
             modified: Some(uid_set(&stored.modified)),

@@ -30,6 +30,18 @@ pub(super) fn describe(
     messages.into_iter().map(describe).collect()
 }
 
+/// The flags of those of these messages that are there.
+pub(super) fn flags_of(
+    view: View<'_>,
+    place: Place,
+    folder: u32,
+    uids: impl Iterator<Item = u32>,
+) -> Result<Vec<api::MessageMeta>, ReadFault> {
+    let found =
+        uids.filter_map(|uid| query::get_message(&view, place.mailbox, folder, uid).transpose());
+    found.map(|message| Ok(api_message(place, (message?, None), api::MessageView::Flags))).collect()
+}
+
 /// The folder, where it is the expected one and the actor may read it.
 pub(super) fn readable(
     view: View<'_>,
@@ -112,7 +124,7 @@ pub(super) fn api_message(
     meta.thread_id = thread_id(place.mailbox, email.thread_id);
     meta.internal_date = Some(dag_api::convert::timestamp(email.internal_date));
     meta.blake3 = email.digest.to_vec().into();
-    meta.delivery_id = email.delivery_id;
+    meta.delivery_id = mailbox::delivery_id::as_given(&email.delivery_id).to_owned();
     meta.envelope_from = email.sender;
     meta
 }

@@ -12,6 +12,18 @@ use crate::service::upload::Upload;
 /// Bytes of a message that are read where the call is; more would hold up the other calls.
 const AT_ONCE: usize = 64 << 10;
 
+/// Stored behind the tree of parts, under a number that `BodyPart` reserves.
+#[derive(prost::Message)]
+struct LineEnds {
+    #[prost(uint64, optional, tag = "31")]
+    bare: Option<u64>,
+}
+
+/// How many lines end in LF without CR; not known of messages that the first release took.
+pub(super) fn bare_line_feeds(email: &Email) -> Option<u64> {
+    LineEnds::decode(&email.body_structure[..]).ok()?.bare
+}
+
 /// A message as the entry carries it.
 pub(super) async fn content(body: Upload) -> Content {
     if body.content.len() <= AT_ONCE {
@@ -25,10 +37,12 @@ fn read(Upload { content: body, crc32, blake3 }: Upload) -> Content {
     let crc32 = crc32.unwrap_or_else(|| crc32fast::hash(&body));
     let blake3 = Bytes::copy_from_slice(&blake3.unwrap_or_else(|| blake3::hash(&body).into()));
     let parsed = mail_mime::parse(&body);
+    let line_ends = LineEnds { bare: Some(mail_mime::bare_line_feeds(&body) as u64) };
+    let structure = [parsed.body.encode_to_vec(), line_ends.encode_to_vec()].concat();
     let parsed = Parsed {
         message_id: parsed.message_id,
         envelope: parsed.envelope.encode_to_vec().into(),
-        body_structure: parsed.body.encode_to_vec().into(),
+        body_structure: structure.into(),
         preview: parsed.preview,
         thread_keys: parsed.thread_keys.concat().into(),
         header_tokens: parsed.header_tokens.concat().into(),

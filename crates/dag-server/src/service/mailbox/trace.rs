@@ -103,7 +103,7 @@ fn event(traced: &Traced, place: &TracePlace) -> api::TraceEvent {
         uids: Some(uid_set(&place.uids)),
         email_id: email.map(|mailbox| email_id(mailbox, place.email)).unwrap_or_default(),
         message_id: record.message_id.clone(),
-        delivery_id: record.delivery_id.clone(),
+        delivery_id: mailbox::delivery_id::as_given(&record.delivery_id).to_owned(),
         envelope_from: record.sender.clone(),
         recipient: place.address.clone(),
         size: record.size,

@@ -61,12 +61,7 @@ impl MailboxServer {
         let mailboxes: Vec<MailboxId> = wanted.keys().copied().collect();
         // First the bell, then the look: what happens between them rings.
         let watch = self.node.watchers.watch(database, mailboxes.clone());
-        let watch = watch.map_err(|count| {
-            let text = "this node has as many watches as it bears; try again later";
-            let limit = dag_node::watchers::WATCHED_MAX as u64;
-            let problem = Problem::new(Reason::Overloaded, text).check("watched_mailboxes");
-            problem.limit(count as u64, limit).retry_after(Duration::from_secs(1))
-        })?;
+        let watch = watch.map_err(too_many)?;
         let known = self.known(database, wanted, deadline).await?;
         let next_heartbeat = Instant::now();
         let (node, ready) = (self.node.clone(), VecDeque::new());
@@ -129,6 +124,13 @@ impl MailboxServer {
         });
         Ok(read.await?.value)
     }
+}
+
+pub(super) fn too_many(count: usize) -> Problem {
+    let text = "this node has as many watches as it bears; try again later";
+    let limit = dag_node::watchers::WATCHED_MAX as u64;
+    let problem = Problem::new(Reason::Overloaded, text).check("watched_mailboxes");
+    problem.limit(count as u64, limit).retry_after(Duration::from_secs(1))
 }
 
 fn heartbeat(millis: u32) -> Result<Duration, Problem> {

@@ -1,0 +1,76 @@
+//! Clients of LMTP and IMAP that do little themselves.
+
+use std::net::SocketAddr;
+
+use anyhow::ensure;
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
+};
+use tokio::net::TcpStream;
+
+/// Every user's.
+pub const PASSWORD: &str = "pw";
+
+/// A user's address.
+pub fn user(number: usize) -> String {
+    format!("user{number}@example.org")
+}
+
+/// Without Nagle's delay.
+pub async fn dial(address: SocketAddr) -> anyhow::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// A connection of either protocol.
+pub struct Wire<S = TcpStream>(BufReader<S>);
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
+    /// Behind LHLO.
+    pub async fn lmtp(stream: S) -> anyhow::Result<Self> {
+        let mut wire = Self(BufReader::new(stream));
+        wire.ask(b"", "220 ").await?;
+        wire.ask(b"LHLO bench.example.org\r\n", "250 ").await.map(|_| wire)
+    }
+
+    /// With a user's INBOX selected.
+    pub async fn imap(stream: S, number: usize) -> anyhow::Result<Self> {
+        let mut wire = Self(BufReader::with_capacity(64 << 10, stream));
+        wire.command(&format!("LOGIN {} {PASSWORD}", user(number))).await?;
+        wire.command("SELECT INBOX").await.map(|_| wire)
+    }
+
+    /// A mail in which no line begins with a dot.
+    pub async fn deliver(&mut self, number: usize, mail: &[u8]) -> anyhow::Result<()> {
+        self.ask(
+            format!("MAIL FROM:<z@example.net>\r\nRCPT TO:<{}>\r\nDATA\r\n", user(number))
+                .as_bytes(),
+            "354",
+        )
+        .await?;
+        self.ask(&[mail, b"\r\n.\r\n"].concat(), "250").await.map(drop)
+    }
+
+    /// Gives how many literals came.
+    pub async fn command(&mut self, command: &str) -> anyhow::Result<u64> {
+        self.ask(format!("t {command}\r\n").as_bytes(), "t OK").await
+    }
+
+    /// Sends, and reads up to a line that begins so.
+    pub async fn ask(&mut self, bytes: &[u8], last: &str) -> anyhow::Result<u64> {
+        self.0.write_all(bytes).await?;
+        let (mut line, mut literals) = (String::new(), 0);
+        while !line.starts_with(last) {
+            ensure!(!line.starts_with(['t', '4', '5']), "{line}");
+            line.clear();
+            ensure!(self.0.read_line(&mut line).await? > 0, "the connection is closed");
+            if let Some((_, size)) = line.strip_suffix("}\r\n").and_then(|it| it.rsplit_once('{')) {
+                tokio::io::copy_buf(&mut (&mut self.0).take(size.parse()?), &mut tokio::io::sink())
+                    .await?;
+                literals += 1;
+            }
+        }
+        Ok(literals)
+    }
+}

@@ -1,0 +1,100 @@
+"""Mail programs read and file."""
+
+import imaplib
+import os
+import re
+import signal
+import socket
+import unittest
+from pathlib import Path
+
+from stage import ANN, Stage, needs
+
+
+class Programs(Stage):
+    @needs("gsasl")
+    def test_logins(self):
+        with imaplib.IMAP4("localhost") as plain:
+            self.assertRaisesRegex(plain.error, "PRIVACYREQUIRED", plain.login, ANN, "secret")
+        gsasl = "gsasl --imap --no-cb --x509-ca-file cert.pem -m SCRAM-SHA-256 localhost 143"
+        self.sh(f"{gsasl} -a {ANN} -p secret && ! {gsasl} -a {ANN} -p wrong && ! {gsasl} -a nobody -p secret")
+        before = self.login()
+        self.certify()
+        self.front.send_signal(signal.SIGHUP)
+        self.until(lambda: "a new certificate" in self.log())
+        self.assertEqual([it.noop()[0] for it in (before, self.login())], ["OK", "OK"])
+
+    def test_an_auth_socket_that_hangs(self):
+        self.restart_front('dovecot_socket = "silent"')
+        with socket.create_server(str(self.folder / "silent"), family=socket.AF_UNIX):
+            self.assertRaisesRegex(imaplib.IMAP4.error, "UNAVAILABLE", self.login)
+
+    @needs("mutt")
+    @needs("tmux")
+    def test_mutt(self):
+        self.append("apples", "pears", "plums")
+        settings = f"""
+            set folder=imaps://localhost spoolfile=+INBOX postponed=+Drafts trash=+Trash imap_user={ANN}
+            set imap_pass=secret ssl_ca_certificates_file=cert.pem header_cache=cache editor=true sort=mailbox-order
+            set imap_idle imap_condstore imap_qresync timeout=1 mail_check=1 sleep_time=0 hostname=example.org
+            set delete=yes noconfirmappend abort_unmodified=no noresolve
+        """
+        self.write("muttrc", settings)
+        self.sh("tmux -S tmux new -d 'mutt -n -F muttrc'")
+        self.addCleanup(self.sh, "tmux -S tmux kill-server")
+
+        def press(keys, shown):
+            self.sh(f"tmux -S tmux send-keys {keys}")
+            self.until(lambda: re.search(shown, self.sh("tmux -S tmux capture-pane -p | tee -a log")), 20)
+
+        press("''", "plums")
+        press("l '=b pears' Enter Enter", "About pears")
+        press("q s C-u =Sent Enter l C-u all Enter 1 Enter d '$'", "Msgs:1")
+        press("m z@example.net Enter draft Enter", "Compose")
+        press("P", "postponed")
+        self.fail_over()
+        self.append("cherries")
+        press("''", "cherries")
+        self.assertEqual([self.count(it) for it in ("INBOX", "Sent", "Trash", "Drafts")], [2, 1, 1, 1])
+
+    @needs("offlineimap")
+    def test_offlineimap(self):
+        self.append("apples", "pears", "plums")
+        settings = f"""
+            [general]
+            accounts = ann
+            metadata = meta
+            [Account ann]
+            localrepository = here
+            remoterepository = there
+            [Repository here]
+            type = Maildir
+            localfolders = mail
+            [Repository there]
+            type = IMAP
+            remotehost = localhost
+            remoteuser = {ANN}
+            remotepass = secret
+            sslcacertfile = cert.pem
+        """
+        self.write("rc", settings)
+        self.sh("offlineimap -c rc && cd mail && mkdir -p A/cur A/new A/tmp && cp -r A A.B")
+        self.sh("cd mail/INBOX/new && set -- * && rm $1 && mv $2 ../../A.B/new && mv $3 ../cur/${3}S")
+        self.sh("offlineimap -c rc")
+        self.assertEqual([self.count(), self.count(search="SEEN"), self.count("A/B")], [1, 1, 1])
+
+    @unittest.skipUnless("MAIL_CORPUS" in os.environ, "MAIL_CORPUS names no folder of mails")
+    def test_corpus(self):
+        mails = [path.read_bytes() for path in sorted(Path(os.environ["MAIL_CORPUS"]).rglob("*")) if path.is_file()]
+        with socket.create_connection(("127.0.0.1", 24)) as lmtp, lmtp.makefile("rb") as replies:
+            for number, mail in enumerate(mails):
+                commands = f"LHLO x\r\nXFORWARD IDENT={number}\r\nMAIL FROM:<>\r\nRCPT TO:<{ANN}>\r\n"
+                lmtp.sendall(f"{commands}BDAT {len(mail)} LAST\r\n".encode() + mail)
+                self.assertIn(b"stored", next(it for it in replies if b"stored" in it or it[:1] != b"2"))
+        imap, found = self.login(), []
+        for folder in ("INBOX", "Junk"):
+            imap.select(folder)
+            for head, mail in filter(None, imap.uid("FETCH", "1:*", "(RFC822.SIZE BODY.PEEK[])")[1][::2]):
+                self.assertIn(b"SIZE %d " % len(mail), head)
+                found.append(mail.split(b"\r\n", 4)[4])
+        self.assertTrue(sorted(found) == sorted(re.sub(rb"\r?\n", b"\r\n", it) for it in mails))

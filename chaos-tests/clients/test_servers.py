@@ -1,0 +1,133 @@
+"""Mail servers deliver while nodes and the gateway die. HOLDFAST_MAILS makes it longer."""
+
+import imaplib
+import os
+import shutil
+import socket
+
+from stage import ANN, Stage, documented, listens, needs
+
+MAILS = int(os.environ.get("HOLDFAST_MAILS", 1000))
+
+
+class Servers(Stage):
+    def postfix(self, port):
+        services = "cleanup qmgr rewrite:trivial-rewrite bounce defer:bounce trace:bounce lmtp error retry:error"
+        lines = ["25 inet n - n - - smtpd", "postlog unix-dgram n - n - 1 postlogd"]
+        for name, _, program in (it.partition(":") for it in f"{services} scache proxymap flush showq".split()):
+            private = "n" if name in ("cleanup", "qmgr", "flush", "showq") else "-"
+            lines.append(f"{name} unix {private} - n {'1 1' if name == 'qmgr' else '- 0'} {program or name}")
+        self.write("postfix/master.cf", "\n".join(lines))
+        settings = f"""
+compatibility_level = 3.6
+myhostname = mx.example.net
+inet_protocols = ipv4
+smtpd_peername_lookup = no
+alias_maps =
+queue_directory = {self.folder}/queue
+data_directory = {self.folder}/postfix-data
+maillog_file_prefixes = {self.folder}
+maillog_file = {self.folder}/log
+queue_run_delay = 1s
+minimal_backoff_time = 1s
+maximal_backoff_time = 2s
+"""
+        self.write("postfix/main.cf", settings + documented("postfix").replace(":24", f":{port}"))
+        self.sh("mkdir queue && postfix -c $PWD/postfix start")
+        self.addCleanup(self.sh, "postfix -c $PWD/postfix stop")
+
+    def dovecot(self, user=""):
+        self.write("dovecot-users", f"{ANN}:{{PLAIN}}secret::::::{user}")
+        self.write("filter.sieve", 'require "fileinto"; fileinto "Trash";')
+        settings = f"""
+base_dir = {self.folder}/run
+state_dir = {self.folder}/state
+log_path = {self.folder}/log
+protocols = imap lmtp
+ssl_cert = <{self.folder}/cert.pem
+ssl_key = <{self.folder}/key.pem
+disable_plaintext_auth = no
+ssl_client_ca_file = {self.folder}/cert.pem
+ssl_ca = <{self.folder}/cert.pem
+ssl_require_crl = no
+auth_mechanisms = plain cram-md5 scram-sha-256
+passdb {{\n driver = passwd-file\n args = {self.folder}/dovecot-users\n}}
+userdb {{\n driver = static\n args = uid=nobody gid=nogroup home={self.folder}/home\n}}
+service imap-login {{\n inet_listener imap {{\n port = 1143\n }}\n inet_listener imaps {{\n port = 0\n }}\n}}
+service lmtp {{\n inet_listener lmtp {{\n port = 1024\n }}\n}}
+plugin {{\n sieve_before = {self.folder}/filter.sieve\n}}
+"""
+        self.write("dovecot.conf", settings + documented("dovecot"))
+        self.start("dovecot -F -c $PWD/dovecot.conf")
+        self.until(lambda: listens(1143))
+
+    def send_through_faults(self, folder, mails):
+        source = self.start(f"smtp-source -d -s 4 -m {mails} -l 4000 -f z@example.net -t {ANN} 127.0.0.1:25")
+        faults = 0
+        while source.poll() is None or self.sh("find queue/active queue/deferred queue/incoming -type f || echo busy"):
+            self.fail_over()
+            self.sh("sleep 0.3")
+            self.restart_front()
+            self.sh("sleep 5")
+            faults += 1
+            self.assertLess(faults, 10 + mails / 100, self.log()[-3000:])
+        with self.login() as imap:
+            self.assertEqual(int(imap.select(folder)[1][0]), mails, self.log()[-3000:])
+            ids = imap.fetch("1:*", "BODY.PEEK[HEADER.FIELDS (Message-ID)]")[1][::2]
+        self.assertEqual(len({field for _, field in ids}), mails)
+        print(f"{mails} mails, {faults} kills of each, {self.log().count('status=deferred')} deferrals")
+
+    @needs("postfix")
+    def test_postfix(self):
+        self.postfix(24)
+        self.send_through_faults("INBOX", MAILS)
+
+    @needs("exim4")
+    def test_exim(self):
+        self.login()
+        settings = f"""
+primary_hostname = mx.example.net
+exim_path = {shutil.which("exim4")}
+exim_user = nobody
+exim_group = nogroup
+keep_environment =
+spool_directory = {self.folder}/exim
+log_file_path = {self.folder}/exim/%slog
+begin routers
+all:
+  driver = accept
+  transport = holdfast
+begin transports
+"""
+        self.write("exim.conf", settings + documented("exim"))
+        said = self.sh("exim4 -C $PWD/exim.conf -v -odf -i ann+sent@example.org 2>&1", "Subject: Exim\n\n.\ntext\n")
+        self.assertEqual(self.count("Sent", "BODY text"), 1, said)
+
+    @needs("postfix")
+    @needs("sievec")
+    def test_dovecot_files_by_sieve_and_reads(self):
+        self.dovecot()
+        self.postfix(1024)
+        self.send_through_faults("Trash", MAILS // 2)
+        with imaplib.IMAP4("127.0.0.1", 1143) as imap:
+            imap.login(ANN, "secret")
+            imap.select("Trash")
+            self.fail_over()
+            self.assertIn(b"z@example.net", imap.fetch("1", "(BODY[] BODYSTRUCTURE ENVELOPE)")[1][0][1])
+        self.assertEqual(self.count("Trash", "SEEN"), 1)
+
+    @needs("dovecot")
+    def test_dovecot_as_a_proxy(self):
+        self.dovecot(documented("proxy"))
+        with socket.create_connection(("127.0.0.1", 1143), 30, ("127.0.0.9", 0)) as client:
+            client.sendall(f"t LOGIN {ANN} secret\r\n".encode())
+            self.until(lambda: 'logged in peer=127.0.0.9 master="dovecot"' in self.log(), 10)
+
+    @needs("dovecot")
+    @needs("gsasl")
+    def test_dovecot_checks_passwords(self):
+        self.dovecot()
+        self.restart_front('dovecot_socket = "run/auth-client"')
+        for mechanism in ["PLAIN", "CRAM-MD5", "SCRAM-SHA-256"]:
+            gsasl = f"gsasl --imap --no-cb --x509-ca-file cert.pem -m {mechanism} -a {ANN} localhost 143"
+            self.sh(f"{gsasl} -p secret && ! {gsasl} -p wrong")

@@ -1,0 +1,87 @@
+//! A mailbox's folders by their paths.
+
+use std::collections::{BTreeMap, HashMap};
+
+use dag_client::v1::{
+    CreateFolderRequest, Folder, ListFoldersRequest, ReadOptions, SpecialUse, UpdateFolderRequest,
+};
+use dag_client::{Client, Error, FieldMask, Place, Reason};
+
+use crate::gateway::reason;
+
+pub const INBOX: &str = "INBOX";
+/// What mail programs expect to find.
+pub const USUAL: [(SpecialUse, &str); 4] = [
+    (SpecialUse::Drafts, "Drafts"),
+    (SpecialUse::Sent, "Sent"),
+    JUNK,
+    (SpecialUse::Trash, "Trash"),
+];
+pub const JUNK: (SpecialUse, &str) = (SpecialUse::Junk, "Junk");
+
+/// Levels are joined by `/`.
+pub type Folders = BTreeMap<String, Folder>;
+
+pub async fn list(
+    client: &Client,
+    place: Place,
+    read: Option<ReadOptions>,
+) -> Result<Folders, Error> {
+    let (mut request, mut by_id) =
+        (ListFoldersRequest { page_size: 1_000, read, ..Default::default() }, HashMap::new());
+    loop {
+        let page = client.list_folders(place.mailbox, request.clone()).await?;
+        by_id.extend(page.folders.into_iter().map(|folder| (folder.folder_id.clone(), folder)));
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            break;
+        }
+    }
+    let path = |folder: &Folder| {
+        // Pages are read at different moments, so parents may seem to form a ring.
+        let upwards = std::iter::successors(Some(folder), |it| by_id.get(&it.parent_id)).take(64);
+        upwards.map(|it| it.display_name.clone()).reduce(|path, parent| format!("{parent}/{path}"))
+    };
+    Ok(by_id.values().filter_map(|folder| Some((path(folder)?, folder.clone()))).collect())
+}
+
+/// The id of the folder of a special use. One of the usual name takes the use, or is made.
+pub async fn ensure(
+    client: &Client,
+    place: Place,
+    folders: &Folders,
+    (special_use, name): (SpecialUse, &str),
+) -> Result<String, Error> {
+    let named = folders.get(name);
+    let taken = folders
+        .values()
+        .find(|it| it.special_use() == special_use)
+        .or(named.filter(|it| it.special_use != 0));
+    if let Some(folder) = taken {
+        return Ok(folder.folder_id.clone());
+    }
+    let create = CreateFolderRequest { display_name: name.to_owned(), ..Default::default() };
+    let folder = match named {
+        Some(folder) => Some(folder.clone()),
+        None => match client.make_folder(place.mailbox, create).await {
+            Err(error) if reason(&error) == Some(Reason::FolderExists) => {
+                list(client, place, None).await?.remove(name)
+            }
+            made => made?.folder,
+        },
+    };
+    let folder =
+        Folder { special_use: special_use.into(), subscribed: true, ..folder.unwrap_or_default() };
+    client.update_folder(place.mailbox, update(&folder, &["special_use", "subscribed"])).await?;
+    Ok(folder.folder_id)
+}
+
+/// The request that gives a folder these of its fields.
+pub fn update(folder: &Folder, fields: &[&str]) -> UpdateFolderRequest {
+    let paths = fields.iter().map(|&field| field.to_owned()).collect();
+    UpdateFolderRequest {
+        folder: Some(folder.clone()),
+        update_mask: Some(FieldMask { paths }),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,154 @@
+//! IMAP4rev1 and rev2 (RFC 3501, RFC 9051). Commands run one after the other; before each one's answer the client is
+//! told what changed in its folder.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`reader`], [`parse`], [`command`] | from bytes to a command |
+//! | [`login`] | everything before the login |
+//! | [`session`], [`account`], [`failure`] | the state after it; reads of the store; NO, BAD or no answer |
+//! | [`select`], [`idle`] | the selected folder, and its news |
+//! | [`list`], [`manage`] | folders |
+//! | [`fetch`], [`search`], [`sort`], [`change`], [`append`] | messages |
+//! | [`write`], [`structure`] | from values to bytes |
+
+mod account;
+mod append;
+mod change;
+mod command;
+mod failure;
+mod fetch;
+mod idle;
+mod list;
+mod login;
+mod manage;
+mod parse;
+mod reader;
+mod search;
+mod select;
+mod session;
+mod sort;
+mod structure;
+mod write;
+
+use std::io;
+use std::time::Duration;
+
+use crate::connection::{Connection, printable};
+use crate::gateway::Gateway;
+use command::{Command, Enable};
+use failure::{Failure, Result};
+use session::Session;
+
+pub async fn serve(
+    gateway: &Gateway,
+    connection: &mut Connection,
+    is_reading_room: bool,
+) -> io::Result<()> {
+    let Err(end) = converse(gateway, connection, is_reading_room).await else { return Ok(()) };
+    match end {
+        Failure::Broken(error) => return Err(error),
+        Failure::Bye(why) | Failure::Bad(why) | Failure::No(_, why) => {
+            connection.line(format!("* BYE {}", printable(why)))
+        }
+    }
+    Ok(())
+}
+
+async fn converse(
+    gateway: &Gateway,
+    connection: &mut Connection,
+    is_reading_room: bool,
+) -> Result<()> {
+    let Some(account) = Box::pin(login::run(gateway, connection, is_reading_room)).await? else {
+        return Ok(());
+    };
+    // RFC 9051 5.4.
+    connection.read_timeout = Duration::from_secs(31 * 60);
+    let mut session = Session::new(gateway, connection, account);
+    loop {
+        let (tag, command) = reader::next(gateway, session.connection, true).await?;
+        let result = match command {
+            Command::Logout => return login::log_out(session.connection, &tag),
+            // Apart from the others, whose state is large: thousands of sessions wait here.
+            Command::Idle => session.idle().await,
+            command => Box::pin(run(&mut session, &tag, command)).await,
+        };
+        gateway.metrics.commands.count(result.as_ref().map_or_else(Failure::kind, |_| "ok"));
+        failure::answer(session.connection, &tag, result)?;
+    }
+}
+
+async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
+    // RFC 9051 5.5: the next command may be under way, with the numbers of before.
+    let keeps_numbers = command.keeps_numbers();
+    (session.has_changed, session.is_current) = (false, false);
+    let result = match carry_out(session, tag, command).await {
+        Err(Failure::No(_, why) | Failure::Bad(why)) if session.has_changed => {
+            return Err(Failure::Bye(format!("it was done in part: {why}")));
+        }
+        result @ (Ok(_) | Err(Failure::No("EXPUNGEISSUED", _))) => result,
+        failed => return failed,
+    };
+    session.tell_news(!keeps_numbers).await?;
+    match (result, &session.selected) {
+        (Ok(code), Some(selected)) if code.is_empty() && !selected.view.gone().is_empty() => {
+            Ok("EXPUNGEISSUED".into())
+        }
+        (Ok(code), Some(selected)) if code == change::HIGHEST_MODSEQ => {
+            Ok(format!("{code} {}", selected.told_modseq))
+        }
+        (result, _) => result,
+    }
+}
+
+async fn carry_out(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
+    match command {
+        Command::Capability => {
+            session.connection.line(format!("* CAPABILITY {}", login::CAPABILITIES))
+        }
+        Command::Id(_) => session.connection.line(login::ID),
+        Command::Namespace => session.connection.line(r#"* NAMESPACE (("" "/")) NIL NIL"#),
+        Command::Noop | Command::Idle | Command::Logout => {}
+        Command::Enable(extensions) => enable(session, &extensions),
+        Command::StartTls | Command::Authenticate { .. } => {
+            return Err(Failure::bad("you are logged in already"));
+        }
+        Command::Select(select) => return session.select(select).await,
+        Command::Close { expunges } => session.close(expunges).await?,
+        Command::Create(name, uses) => return session.create(&name, &uses).await,
+        Command::Delete(name) => session.delete(&name).await?,
+        Command::Rename(from, to) => session.rename(&from, &to).await?,
+        Command::Subscribe(name, subscribed) => session.subscribe(&name, subscribed).await?,
+        Command::List(list) => session.list(list).await?,
+        Command::Status(name, items) => session.status(&name, &items).await?,
+        Command::GetQuota(root) if !root.is_empty() => {
+            return Err(Failure::no("NONEXISTENT", "the quota root is \"\""));
+        }
+        Command::GetQuota(_) => session.quota(None).await?,
+        Command::GetQuotaRoot(name) => session.quota(Some(&name)).await?,
+        Command::SetQuota => return Err(Failure::no("NOPERM", "the operator sets quotas")),
+        Command::Append(append) => return session.append(append).await,
+        Command::Expunge(set) => return session.expunge(set.as_ref()).await,
+        Command::Fetch(fetch) => session.fetch(fetch).await?,
+        Command::Search(search) => session.search(tag, search).await?,
+        Command::Store(store) => return session.store(store).await,
+        Command::Copy(set, name) => return session.copy(&set, &name).await,
+        Command::Move(set, name) => return session.move_to(&set, &name).await,
+    }
+    Ok(String::new())
+}
+
+fn enable(session: &mut Session<'_>, extensions: &[Enable]) {
+    let mut line = "* ENABLED".to_owned();
+    for extension in extensions {
+        let (name, is_on) = match extension {
+            Enable::Rev2 => (" IMAP4rev2", &mut session.is_rev2),
+            Enable::Condstore => (" CONDSTORE", &mut session.has_condstore),
+            Enable::Qresync => (" QRESYNC", &mut session.has_qresync),
+        };
+        *is_on = true;
+        line.push_str(name);
+    }
+    session.has_condstore |= session.has_qresync;
+    session.connection.line(line);
+}

@@ -1,0 +1,214 @@
+//! A user's mailbox, and the reads of it.
+
+use dag_client::v1::query::Condition;
+use dag_client::v1::{self as api, Folder};
+use dag_client::{Client, Place, Reason};
+use imap_state::Ranges;
+
+use super::failure::{Failure, Result};
+use crate::auth::Identity;
+use crate::folders::{self, Folders};
+use crate::gateway::{Gateway, reason};
+use crate::slots::Slot;
+
+/// Ranges of UIDs in one call; a node compares each message with each of them.
+const RANGES_MAX: usize = 200;
+
+pub struct Account<'a> {
+    pub client: &'a Client,
+    pub address: String,
+    pub place: Place,
+    /// Present in the reading room, where any copy answers.
+    pub read: Option<api::ReadOptions>,
+    pub delivers: bool,
+    _slot: Slot<'a, String>,
+}
+
+/// What a search found.
+#[derive(Default)]
+pub struct Matches {
+    pub uids: Ranges,
+    pub size_bytes: u64,
+}
+
+/// Some messages, a page at a time.
+pub struct Pages {
+    request: api::FetchMessagesRequest,
+    left: Ranges,
+}
+
+impl<'a> Account<'a> {
+    pub async fn open(
+        gateway: &'a Gateway,
+        identity: Identity,
+        is_reading_room: bool,
+    ) -> Result<Self> {
+        let (client, settings) = (&gateway.client, &gateway.settings);
+        let address = match &settings.auth.domain {
+            Some(domain) if !identity.user.contains('@') => format!("{}@{domain}", identity.user),
+            _ => identity.user,
+        };
+        let slot = gateway
+            .users
+            .take(address.clone())
+            .ok_or_else(|| Failure::no("LIMIT", "you have too many connections"))?;
+        // Never from a cache: the address may be somebody else's by now.
+        let found = match is_reading_room {
+            true => client.locate_anywhere(&address).await,
+            false => match client.locate(&address).await {
+                Err(error)
+                    if reason(&error) == Some(Reason::MailboxNotFound)
+                        && settings.imap.create_mailboxes =>
+                {
+                    gateway.create_mailbox(&address).await
+                }
+                found => found,
+            },
+        };
+        let place = found.map_err(|error| match Failure::harmless(error) {
+            Failure::No("NONEXISTENT" | "CANNOT", _) => {
+                Failure::No("CONTACTADMIN", format!("there is no mailbox for {address}"))
+            }
+            other => other,
+        })?;
+        let read = is_reading_room.then(|| api::ReadOptions {
+            consistency: api::ReadConsistency::Stale.into(),
+            min_token: None,
+        });
+        let account =
+            Self { client, address, place, read, delivers: identity.delivers, _slot: slot };
+        if !is_reading_room {
+            let all = account.folders().await?;
+            for usual in folders::USUAL {
+                if let Err(error) = folders::ensure(client, place, &all, usual).await {
+                    tracing::warn!(%error, "a usual folder was not made");
+                    break;
+                }
+            }
+        }
+        Ok(account)
+    }
+
+    /// The client for changes.
+    pub fn writer(&self) -> Result<&'a Client> {
+        self.read.is_none().then_some(self.client).ok_or_else(|| {
+            Failure::no("NOPERM", "this is the reading room: nothing can be changed")
+        })
+    }
+
+    pub async fn folders(&self) -> Result<Folders> {
+        folders::list(self.client, self.place, self.read.clone()).await.map_err(Failure::harmless)
+    }
+
+    /// A folder, or NO with this code.
+    pub async fn folder(&self, path: &str, code: &'static str) -> Result<Folder> {
+        self.folders()
+            .await?
+            .remove(path)
+            .ok_or_else(|| Failure::no(code, "there is no such folder"))
+    }
+
+    pub async fn sync(
+        &self,
+        folder: &Folder,
+        since_modseq: u64,
+    ) -> Result<api::SyncFolderResponse> {
+        let request = api::SyncFolderRequest {
+            mailbox: None,
+            folder_id: folder.folder_id.clone(),
+            expected_uid_validity: folder.uid_validity,
+            since_modseq,
+            read: self.read.clone(),
+        };
+        self.client.sync_folder(self.place.mailbox, request).await.map_err(Failure::harmless)
+    }
+
+    pub async fn query(&self, folder: &Folder, condition: Condition) -> Result<Matches> {
+        let mut request = api::QueryMessagesRequest {
+            folder_id: folder.folder_id.clone(),
+            expected_uid_validity: folder.uid_validity,
+            query: Some(api::Query { condition: Some(condition) }),
+            read: self.read.clone(),
+            ..Default::default()
+        };
+        let mut all = Matches::default();
+        loop {
+            let page = self
+                .client
+                .query(self.place.mailbox, request.clone())
+                .await
+                .map_err(Failure::harmless)?;
+            all = Matches {
+                uids: all.uids.union(&ranges(&page.uids)),
+                size_bytes: all.size_bytes + page.size_bytes,
+            };
+            request.after_uid = page.next_after_uid;
+            if request.after_uid == 0 {
+                return Ok(all);
+            }
+        }
+    }
+
+    pub async fn next_page(&self, pages: &mut Pages) -> Result<Option<api::FetchMessagesResponse>> {
+        let asked = Ranges::new(pages.left.ranges().iter().copied().take(RANGES_MAX));
+        let Some(last) = asked.iter().next_back() else { return Ok(None) };
+        let request = api::FetchMessagesRequest {
+            uids: Some(uid_set(&asked)),
+            read: self.read.clone(),
+            ..pages.request.clone()
+        };
+        let page = self
+            .client
+            .fetch_messages(self.place.mailbox, request)
+            .await
+            .map_err(Failure::harmless)?;
+        let done = if page.next_after_uid == 0 { last } else { page.next_after_uid };
+        pages.left = pages.left.difference(&Ranges::new([(0, done)]));
+        Ok(Some(page))
+    }
+}
+
+impl Pages {
+    pub fn new(
+        folder: &Folder,
+        uids: Ranges,
+        view: api::MessageView,
+        sections: Vec<api::SectionRequest>,
+    ) -> Self {
+        let (folder_id, expected_uid_validity) = (folder.folder_id.clone(), folder.uid_validity);
+        Self {
+            request: api::FetchMessagesRequest {
+                folder_id,
+                expected_uid_validity,
+                view: view.into(),
+                sections,
+                crlf: true,
+                ..Default::default()
+            },
+            left: uids,
+        }
+    }
+
+    pub fn changed_since(mut self, modseq: u64) -> Self {
+        self.request.changed_since = modseq;
+        self
+    }
+}
+
+pub fn header_fields(names: &[&str]) -> api::SectionRequest {
+    api::SectionRequest {
+        section: "HEADER".into(),
+        fields: names.iter().map(|&it| it.into()).collect(),
+        ..Default::default()
+    }
+}
+
+pub fn uid_set(uids: &Ranges) -> api::UidSet {
+    api::UidSet {
+        ranges: uids.ranges().iter().map(|&(first, last)| api::UidRange { first, last }).collect(),
+    }
+}
+
+pub fn ranges(set: &Option<api::UidSet>) -> Ranges {
+    Ranges::new(set.iter().flat_map(|set| &set.ranges).map(|range| (range.first, range.last)))
+}

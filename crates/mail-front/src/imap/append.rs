@@ -1,0 +1,114 @@
+//! APPEND. A message that is under way is read to its end before it is refused.
+
+use bytes::Bytes;
+use dag_api::limits::MESSAGE_BYTES_MAX;
+use dag_client::v1::{Filing, FlagOperation, Folder, StoreFlagsRequest, UidSet};
+use dag_client::{Delivery, Spool, Timestamp};
+
+use super::command::{Append, Flags, Literal};
+use super::failure::{Failure, Result};
+use super::session::Session;
+use crate::delivery_id;
+
+impl Session<'_> {
+    pub async fn append(&mut self, append: Append) -> Result {
+        let Literal { size, waits } = append.literal;
+        let folder = match (size, self.account.writer()) {
+            (_, Err(refusal)) => Err(refusal),
+            (0, _) => Err(Failure::no("CANNOT", "the message is empty")),
+            (1..=MESSAGE_BYTES_MAX, _) => {
+                self.account.folder(&self.path(&append.name), "TRYCREATE").await
+            }
+            _ if waits || size <= 4 * MESSAGE_BYTES_MAX => {
+                Err(Failure::no("TOOBIG", "a message has at most 64 MiB"))
+            }
+            _ => return Err(Failure::Bye("[TOOBIG] a message has at most 64 MiB".into())),
+        };
+        let (folder, content) = match folder {
+            Ok(folder) => (folder, self.receive(append.literal, true).await?),
+            Err(refusal) if waits => return Err(refusal),
+            Err(refusal) => return self.receive(append.literal, false).await.and(Err(refusal)),
+        };
+        // The store knows no time before 1970, and takes its very beginning for none.
+        let internal_date = append.date.map(|seconds| Timestamp {
+            seconds: seconds.max(0),
+            nanos: if seconds > 0 { 0 } else { 1_000_000 },
+        });
+        if self.account.delivers {
+            return self.deliver(folder, append.flags, internal_date, content).await;
+        }
+        let Flags { system: system_flags, keywords } = append.flags;
+        let message = dag_client::Append {
+            folder_id: folder.folder_id,
+            content,
+            system_flags,
+            keywords,
+            internal_date,
+            ..Default::default()
+        };
+        let stored = self.account.client.append(self.account.place.mailbox, message).await?;
+        Ok(format!("APPENDUID {} {}", stored.uid_validity, stored.uid))
+    }
+
+    async fn receive(&mut self, mut literal: Literal, keeps: bool) -> Result<Bytes> {
+        if literal.waits {
+            self.connection.line("+ go ahead");
+        }
+        let (mut spool, mut kept) = (Spool::default(), Ok(()));
+        while let Some(piece) = self.connection.read_some(&mut literal.size).await? {
+            if keeps && kept.is_ok() {
+                kept = spool.write(&piece).await;
+            }
+        }
+        if !self.connection.read_line(1_024).await?.is_empty() {
+            return Err(Failure::Bye(
+                "APPEND takes one message, of the size that was named".into(),
+            ));
+        }
+        kept.and(spool.finish().await).map_err(|error| {
+            tracing::error!(%error, "a large mail cannot be kept below TMPDIR");
+            Failure::no("UNAVAILABLE", "the gateway has no room for the message")
+        })
+    }
+
+    /// For a mail server in front, which appends again where an answer was lost. Sieve may file into several folders.
+    async fn deliver(
+        &mut self,
+        folder: Folder,
+        flags: Flags,
+        receive_time: Option<Timestamp>,
+        content: Bytes,
+    ) -> Result {
+        let is_added = |field: &mail_mime::fields::RawField<'_>| {
+            field.is("Return-Path") || field.is("Delivered-To")
+        };
+        let prefix: usize =
+            mail_mime::fields::all(&content).take_while(is_added).map(|field| field.0.len()).sum();
+        let id = format!("{}/{}", delivery_id::of(None, &content[prefix..]), folder.folder_id);
+        let filing = Filing {
+            folder_id: folder.folder_id,
+            system_flags: flags.system,
+            prefix_bytes: Some(prefix as u32),
+        };
+        let (client, delivery) = (
+            self.account.client,
+            Delivery { receive_time, ..Delivery::new(id, [&self.account.address], content) },
+        );
+        let stored = client.deliver_filed(delivery, filing).await?.recipients.remove(0).result?;
+        let (at, keywords) = (stored.result, flags.keywords);
+        if !keywords.is_empty() {
+            let uids = Some(UidSet::range(at.uid, at.uid));
+            let request = StoreFlagsRequest {
+                folder_id: at.folder_id,
+                uids,
+                operation: FlagOperation::Add.into(),
+                keywords,
+                ..Default::default()
+            };
+            if let Err(error) = client.change_flags(stored.mailbox, request).await {
+                tracing::warn!(%error, "a mail is stored without its keywords");
+            }
+        }
+        Ok(format!("APPENDUID {} {}", at.uid_validity, at.uid))
+    }
+}

@@ -1,0 +1,209 @@
+//! STORE, EXPUNGE, COPY and MOVE. The store changes a thousand messages at a time.
+
+use dag_client::Expunge;
+use dag_client::v1::query::Condition;
+use dag_client::v1::{self as api, Folder, SystemFlag};
+use imap_state::Ranges;
+
+use super::account::{ranges, uid_set};
+use super::command::{Set, Store};
+use super::failure::{Failure, Result};
+use super::session::Session;
+
+const BATCH: usize = 1_000;
+/// The response code whose value is known only after the news.
+pub const HIGHEST_MODSEQ: &str = "HIGHESTMODSEQ";
+
+impl Session<'_> {
+    pub async fn store(&mut self, store: Store) -> Result {
+        let (uids, mut modified) = (self.resolve(&store.set)?, Ranges::default());
+        if store.unchanged_since.is_some() {
+            self.use_condstore();
+        }
+        let request = api::StoreFlagsRequest {
+            operation: store.operation.into(),
+            system_flags: store.flags.system,
+            keywords: store.flags.keywords,
+            unchanged_since: store.unchanged_since,
+            with_flags: !store.is_silent || self.has_condstore,
+            ..Default::default()
+        };
+        for batch in uids.batches(BATCH) {
+            let stored = self.change_flags(&batch, request.clone()).await?;
+            stored.messages.iter().for_each(|message| self.tell_flags(message));
+            modified = modified.union(&ranges(&stored.modified));
+            self.connection.flush_if_full().await?;
+        }
+        let modified = self.selected()?.shown(modified, store.set.by_uid);
+        Ok(if modified.is_empty() { String::new() } else { format!("MODIFIED {modified}") })
+    }
+
+    /// Marks messages that are about to be sent, in the store and here. Gives those that were unseen.
+    pub async fn mark_seen(&mut self, page: &mut [api::FetchedMessage]) -> Result<Ranges> {
+        let seen = SystemFlag::Seen as u32;
+        let mut unseen: Vec<_> = page
+            .iter_mut()
+            .flat_map(|it| &mut it.message)
+            .filter(|it| it.system_flags & seen == 0)
+            .collect();
+        let uids: Ranges = unseen.iter().map(|it| it.uid).collect();
+        for batch in uids.batches(BATCH) {
+            let request = api::StoreFlagsRequest {
+                operation: api::FlagOperation::Add.into(),
+                system_flags: seen,
+                with_flags: true,
+                ..Default::default()
+            };
+            for now in self.change_flags(&batch, request).await?.messages {
+                if let Ok(at) = unseen.binary_search_by_key(&now.uid, |it| it.uid) {
+                    let message = &mut unseen[at];
+                    (message.system_flags, message.keywords, message.modseq) =
+                        (now.system_flags, now.keywords, now.modseq);
+                }
+            }
+        }
+        Ok(uids)
+    }
+
+    async fn change_flags(
+        &mut self,
+        uids: &Ranges,
+        request: api::StoreFlagsRequest,
+    ) -> Result<api::StoreFlagsResponse> {
+        let (folder, is_told) = (self.writable()?, request.with_flags);
+        let request = api::StoreFlagsRequest {
+            folder_id: folder.folder_id,
+            expected_uid_validity: folder.uid_validity,
+            uids: Some(uid_set(uids)),
+            ..request
+        };
+        let stored =
+            self.account.writer()?.change_flags(self.account.place.mailbox, request).await?;
+        if !ranges(&stored.changed).is_empty() {
+            self.has_changed = true;
+            // A silent change may cover somebody else's, unless nothing came between.
+            let selected = self.selected()?;
+            if is_told
+                || stored.modseq == selected.own_modseqs.last().unwrap_or(&selected.modseq) + 1
+            {
+                selected.own_modseqs.push(stored.modseq);
+            }
+        }
+        Ok(stored)
+    }
+
+    pub async fn close(&mut self, expunges: bool) -> Result<()> {
+        if !self.selected()?.read_only && expunges {
+            self.expunge(None).await?;
+        }
+        self.selected = None;
+        Ok(())
+    }
+
+    pub async fn expunge(&mut self, set: Option<&Set>) -> Result {
+        let folder = self.writable()?;
+        let mut uids = match set {
+            Some(set) => self.resolve(set)?,
+            None => self.selected()?.view.uids().clone(),
+        };
+        if uids.len() > BATCH as u64 {
+            uids = uids.intersection(
+                &self
+                    .account
+                    .query(&folder, Condition::Flags(SystemFlag::Deleted as u32))
+                    .await?
+                    .uids,
+            );
+        }
+        self.remove(&folder, &uids, true).await?;
+        Ok(self.code_after_expunges())
+    }
+
+    /// All or none: where a later batch is refused, the earlier copies are taken back.
+    pub async fn copy(&mut self, set: &Set, name: &str) -> Result {
+        let (uids, from) = (self.resolve(set)?, self.selected()?.folder.clone());
+        let (client, to) =
+            (self.account.writer()?, self.account.folder(&self.path(name), "TRYCREATE").await?);
+        let (mut source, mut target) = (Ranges::default(), Ranges::default());
+        for batch in uids.batches(BATCH) {
+            let request = api::CopyMessagesRequest {
+                folder_id: from.folder_id.clone(),
+                expected_uid_validity: from.uid_validity,
+                uids: Some(uid_set(&batch)),
+                to_folder_id: to.folder_id.clone(),
+                to_expected_uid_validity: to.uid_validity,
+                ..Default::default()
+            };
+            let copied = client
+                .copy(self.account.place.mailbox, request)
+                .await
+                .map_err(Failure::from)
+                .and_then(|copied| {
+                    (source, target) = (
+                        source.union(&ranges(&copied.source)),
+                        target.union(&ranges(&copied.target)),
+                    );
+                    let is_whole = set.by_uid || ranges(&copied.source) == batch;
+                    is_whole.then_some(()).ok_or_else(|| {
+                        Failure::no("EXPUNGEISSUED", "some of these messages are gone")
+                    })
+                });
+            if let Err(Failure::No(..)) = &copied {
+                self.has_changed = true;
+                self.remove(&to, &target, false).await?;
+                self.has_changed = false;
+            }
+            copied?;
+        }
+        Ok(if source.is_empty() {
+            String::new()
+        } else {
+            format!("COPYUID {} {source} {target}", to.uid_validity)
+        })
+    }
+
+    pub async fn move_to(&mut self, set: &Set, name: &str) -> Result {
+        let (uids, from) = (self.resolve(set)?, self.writable()?);
+        let (client, to) =
+            (self.account.writer()?, self.account.folder(&self.path(name), "TRYCREATE").await?);
+        let (mut source, mut target) = (Ranges::default(), Ranges::default());
+        for batch in uids.batches(BATCH) {
+            let request = api::MoveMessagesRequest {
+                folder_id: from.folder_id.clone(),
+                expected_uid_validity: from.uid_validity,
+                uids: Some(uid_set(&batch)),
+                to_folder_id: to.folder_id.clone(),
+                to_expected_uid_validity: to.uid_validity,
+                ..Default::default()
+            };
+            let moved = client.move_messages(self.account.place.mailbox, request).await?;
+            (source, target) =
+                (source.union(&ranges(&moved.source)), target.union(&ranges(&moved.target)));
+            self.has_changed = true;
+        }
+        if !source.is_empty() {
+            self.connection
+                .line(format_args!("* OK [COPYUID {} {source} {target}] moved", to.uid_validity));
+        }
+        Ok(self.code_after_expunges())
+    }
+
+    async fn remove(&mut self, folder: &Folder, uids: &Ranges, only_deleted: bool) -> Result<()> {
+        for batch in uids.batches(BATCH) {
+            let expunge = Expunge {
+                folder_id: folder.folder_id.clone(),
+                expected_uid_validity: folder.uid_validity,
+                uids: uid_set(&batch),
+                only_deleted,
+                ..Expunge::default()
+            };
+            self.account.writer()?.expunge(self.account.place.mailbox, expunge).await?;
+            self.has_changed = true;
+        }
+        Ok(())
+    }
+
+    fn code_after_expunges(&self) -> String {
+        if self.has_qresync { HIGHEST_MODSEQ } else { "" }.into()
+    }
+}

@@ -1,0 +1,200 @@
+//! Commands as they were read. Folder names are still in the client's encoding.
+
+use dag_client::v1::query::Condition;
+use dag_client::v1::{FlagOperation, SectionRequest};
+
+#[derive(Debug)]
+pub enum Command {
+    Capability,
+    Noop,
+    Logout,
+    StartTls,
+    Id(Vec<(String, String)>),
+    /// LOGIN too, as PLAIN.
+    Authenticate {
+        mechanism: String,
+        response: Option<Vec<u8>>,
+    },
+    Enable(Vec<Enable>),
+    Namespace,
+    Select(Select),
+    Close {
+        expunges: bool,
+    },
+    /// With its special uses.
+    Create(String, Vec<String>),
+    Delete(String),
+    Rename(String, String),
+    Subscribe(String, bool),
+    List(List),
+    Status(String, Vec<&'static str>),
+    GetQuota(String),
+    GetQuotaRoot(String),
+    SetQuota,
+    Append(Append),
+    Idle,
+    Expunge(Option<Set>),
+    Fetch(Fetch),
+    /// SORT too.
+    Search(Search),
+    Store(Store),
+    Copy(Set, String),
+    Move(Set, String),
+}
+
+impl Command {
+    /// Whether no EXPUNGE may be sent with its answer (RFC 9051 7.5.1).
+    pub fn keeps_numbers(&self) -> bool {
+        match self {
+            Self::Fetch(Fetch { set, .. }) | Self::Store(Store { set, .. }) => !set.by_uid,
+            Self::Search(search) => {
+                !search.by_uid || search.key.any(&|key| matches!(key, Key::Set(set) if !set.by_uid))
+            }
+            _ => false,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Enable {
+    Rev2,
+    Condstore,
+    Qresync,
+}
+
+/// Messages as a client names them.
+#[derive(Debug, Default)]
+pub struct Set {
+    pub by_uid: bool,
+    pub ranges: Vec<(u32, u32)>,
+    /// `$` is among them.
+    pub has_saved: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Flags {
+    pub system: u32,
+    pub keywords: Vec<String>,
+}
+
+/// In the order of their bits.
+pub const SYSTEM_FLAGS: [&str; 5] = ["Seen", "Answered", "Flagged", "Deleted", "Draft"];
+
+#[derive(Debug, Default)]
+pub struct Select {
+    pub name: String,
+    pub read_only: bool,
+    pub condstore: bool,
+    pub resync: Option<Resync>,
+}
+
+/// What the client knows from before (RFC 7162 3.2.5).
+#[derive(Debug)]
+pub struct Resync {
+    pub uid_validity: u32,
+    pub modseq: u64,
+    pub uids: Vec<(u32, u32)>,
+}
+
+#[derive(Debug, Default)]
+pub struct List {
+    pub is_lsub: bool,
+    pub reference: String,
+    pub patterns: Vec<String>,
+    pub only_subscribed: bool,
+    pub only_special: bool,
+    pub recursive: bool,
+    pub shows_subscribed: bool,
+    pub status: Vec<&'static str>,
+}
+
+/// All of it but the message, which follows.
+#[derive(Debug)]
+pub struct Append {
+    pub name: String,
+    pub flags: Flags,
+    /// Seconds since 1970.
+    pub date: Option<i64>,
+    pub literal: Literal,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Literal {
+    pub size: u64,
+    /// The client waits to be asked for it.
+    pub waits: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Fetch {
+    pub set: Set,
+    pub items: Vec<Item>,
+    pub sections: Vec<Section>,
+    pub changed_since: Option<u64>,
+    pub vanished: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Item {
+    Uid,
+    Flags,
+    ModSeq,
+    SaveDate,
+    InternalDate,
+    Size,
+    EmailId,
+    ThreadId,
+    Envelope,
+    Preview,
+    Body,
+    BodyStructure,
+}
+
+#[derive(Debug, Default)]
+pub struct Section {
+    /// As the answer names it.
+    pub label: String,
+    pub request: SectionRequest,
+    pub marks_seen: bool,
+    pub only_size: bool,
+}
+
+#[derive(Debug)]
+pub struct Store {
+    pub set: Set,
+    pub unchanged_since: Option<u64>,
+    pub operation: FlagOperation,
+    pub is_silent: bool,
+    pub flags: Flags,
+}
+
+#[derive(Debug)]
+pub struct Search {
+    pub by_uid: bool,
+    /// MIN, MAX, COUNT, ALL, SAVE; none: the answer of rev1.
+    pub returns: Option<Vec<&'static str>>,
+    /// Of SORT, each with whether it is reversed.
+    pub order: Vec<(&'static str, bool)>,
+    pub charset: Option<String>,
+    pub key: Key,
+}
+
+#[derive(Debug)]
+pub enum Key {
+    AllOf(Vec<Key>),
+    AnyOf(Vec<Key>),
+    NoneOf(Vec<Key>),
+    Set(Set),
+    Term(Condition),
+}
+
+impl Key {
+    pub fn any(&self, is_it: &dyn Fn(&Self) -> bool) -> bool {
+        match self {
+            Self::AllOf(keys) | Self::AnyOf(keys) | Self::NoneOf(keys) => {
+                keys.iter().any(|key| key.any(is_it))
+            }
+            leaf => is_it(leaf),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! How a command ends. NO means that nothing was done; where that is not known, it gets no answer.
+
+use std::io::{self, ErrorKind};
+
+use dag_client::{Error, Outcome, Reason};
+
+use crate::connection::{Connection, printable};
+use crate::gateway::reason;
+
+/// A command that succeeds gives its response code, or an empty one.
+pub type Result<T = String> = std::result::Result<T, Failure>;
+
+#[derive(Debug)]
+pub enum Failure {
+    Bad(String),
+    /// With its response code.
+    No(&'static str, String),
+    /// The connection ends with these words.
+    Bye(String),
+    /// It ends without any.
+    Broken(io::Error),
+}
+
+impl Failure {
+    pub fn bad(why: &str) -> Self {
+        Self::Bad(why.to_owned())
+    }
+
+    pub fn no(code: &'static str, why: &str) -> Self {
+        Self::No(code, why.to_owned())
+    }
+
+    pub fn stopping() -> Self {
+        Self::Bye("this gateway stops".into())
+    }
+
+    /// Of a call that has changed nothing.
+    pub fn harmless(error: Error) -> Self {
+        let code = match reason(&error) {
+            Some(
+                Reason::FolderNotFound
+                | Reason::UidValidityChanged
+                | Reason::MailboxNotFound
+                | Reason::MailboxDeleted,
+            ) => "NONEXISTENT",
+            Some(Reason::FolderExists) => "ALREADYEXISTS",
+            Some(Reason::FolderHasChildren) => "HASCHILDREN",
+            Some(
+                Reason::FolderNameInvalid
+                | Reason::FolderProtected
+                | Reason::KeywordInvalid
+                | Reason::InvalidRequest,
+            ) => "CANNOT",
+            Some(Reason::SpecialUseTaken) => "USEATTR",
+            Some(Reason::AccessDenied | Reason::HoldActive) => "NOPERM",
+            Some(Reason::InboxBusy) => "INUSE",
+            Some(Reason::OverQuota) => "OVERQUOTA",
+            Some(Reason::TooLarge) => "TOOBIG",
+            Some(Reason::LimitExceeded | Reason::CounterExhausted) => "LIMIT",
+            _ => {
+                tracing::warn!(%error, "the store does not serve a command");
+                return Self::no("UNAVAILABLE", "the mail store does not answer; try again later");
+            }
+        };
+        Self::No(code, error.to_string())
+    }
+
+    /// For the metrics.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Bad(_) => "bad",
+            Self::No(..) => "no",
+            Self::Bye(_) | Self::Broken(_) => "closed",
+        }
+    }
+}
+
+/// Of a call that may have changed something.
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match (&error, reason(&error)) {
+            (Error::TimedOut { outcome: Outcome::Unknown, .. } | Error::Foreign { .. }, _)
+            | (_, Some(Reason::OutcomeUnknown | Reason::Internal)) => {
+                tracing::warn!(%error, "what became of a command is not known");
+                Self::Bye("[UNAVAILABLE] it is not known whether that was done".into())
+            }
+            _ => Self::harmless(error),
+        }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == ErrorKind::InvalidData {
+            Self::Bye(error.to_string())
+        } else {
+            Self::Broken(error)
+        }
+    }
+}
+
+/// Sends the tagged answer; gives back what ends the connection.
+pub fn answer(connection: &mut Connection, tag: &str, result: Result) -> Result<()> {
+    match result {
+        Ok(code) if code.is_empty() => connection.line(format_args!("{tag} OK done")),
+        Ok(code) => connection.line(format_args!("{tag} OK [{code}] done")),
+        Err(Failure::No(code, why)) => {
+            connection.line(format_args!("{tag} NO [{code}] {}", printable(why)))
+        }
+        Err(Failure::Bad(why)) => {
+            tracing::info!(peer = %connection.peer, why, "answered BAD");
+            connection.line(format_args!("{tag} BAD {}", printable(why)));
+        }
+        Err(end) => return Err(end),
+    }
+    Ok(())
+}

@@ -1,0 +1,38 @@
+//! IDLE (RFC 9051 6.3.13). It lasts as long as the client takes signs of life.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::failure::{Failure, Result};
+use super::session::Session;
+
+/// Keeps routers from forgetting the connection.
+const KEEPALIVE: Duration = Duration::from_secs(120);
+/// Sessions of a database that is down keep their turns; others do not wait for them longer than this.
+const TURN: Duration = Duration::from_secs(5);
+
+impl Session<'_> {
+    pub async fn idle(&mut self) -> Result {
+        let gateway = self.gateway;
+        let mut subscription = gateway.notifications.subscribe(self.account.place);
+        self.connection.line("+ idling");
+        self.is_current = false;
+        loop {
+            if !self.is_current {
+                self.connection.flush().await?;
+                let _turn = timeout(TURN, gateway.wakeups.acquire()).await;
+                Box::pin(self.tell_news(true)).await?;
+            }
+            tokio::select! {
+                line = self.connection.read_line(1_024) => {
+                    let is_done = line?.trim_ascii().eq_ignore_ascii_case(b"DONE");
+                    return is_done.then(String::new).ok_or_else(|| Failure::bad("IDLE ends with DONE"));
+                }
+                () = subscription.changed() => self.is_current = false,
+                () = sleep(KEEPALIVE) => self.connection.line("* OK still here"),
+                () = gateway.stopping.cancelled() => return Err(Failure::stopping()),
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! What is told of folders: LIST, LSUB, STATUS and the quota.
+
+use std::collections::BTreeSet;
+
+use dag_client::v1::query::Condition;
+use dag_client::v1::{
+    Folder, GetQuotaRequest, ListSubscriptionsRequest, QuotaResource, SpecialUse, SystemFlag,
+};
+
+use super::command::List;
+use super::failure::{Failure, Result};
+use super::session::Session;
+use crate::folders::Folders;
+
+/// RFC 6154, RFC 8457.
+pub const USES: [(SpecialUse, &str); 8] = [
+    (SpecialUse::Archive, "\\Archive"),
+    (SpecialUse::Drafts, "\\Drafts"),
+    (SpecialUse::Junk, "\\Junk"),
+    (SpecialUse::Sent, "\\Sent"),
+    (SpecialUse::Trash, "\\Trash"),
+    (SpecialUse::Important, "\\Important"),
+    (SpecialUse::All, "\\All"),
+    (SpecialUse::Flagged, "\\Flagged"),
+];
+
+impl Session<'_> {
+    pub async fn list(&mut self, list: List) -> Result<()> {
+        if list.patterns == [""] && !list.only_subscribed {
+            self.connection.line(r#"* LIST (\Noselect) "/" """#);
+            return Ok(());
+        }
+        let patterns: Vec<String> =
+            list.patterns.iter().map(|it| self.path(&format!("{}{it}", list.reference))).collect();
+        let folders = self.account.folders().await?;
+        let subscribed = self.subscribed(&folders, list.only_subscribed).await?;
+        let with_children: BTreeSet<&str> =
+            folders.keys().flat_map(|path| ancestors(path)).collect();
+        // LSUB shows a parent for what `%` does not reach (RFC 3501 6.3.9).
+        let shows_parents = list.recursive || (list.is_lsub && patterns[0].ends_with('%'));
+        let parents: BTreeSet<&str> =
+            subscribed.iter().filter(|_| shows_parents).flat_map(|path| ancestors(path)).collect();
+        let chosen: BTreeSet<&str> = match list.only_subscribed {
+            true => subscribed.iter().map(String::as_str).chain(parents.iter().copied()).collect(),
+            false => folders.keys().map(String::as_str).collect(),
+        };
+        for path in chosen {
+            tokio::task::consume_budget().await;
+            let (folder, is_subscribed) = (folders.get(path), subscribed.contains(path));
+            let special = USES
+                .iter()
+                .find(|it| folder.is_some_and(|folder| folder.special_use() == it.0))
+                .map(|it| it.1);
+            if (list.only_special && special.is_none())
+                || !patterns.iter().any(|pattern| matches(pattern, path))
+            {
+                continue;
+            }
+            let attributes = [
+                (list.is_lsub && (folder.is_none() || !is_subscribed)).then_some("\\Noselect"),
+                (!list.is_lsub && folder.is_none()).then_some("\\NonExistent"),
+                (list.shows_subscribed && is_subscribed).then_some("\\Subscribed"),
+                (!list.is_lsub).then_some(if with_children.contains(path) {
+                    "\\HasChildren"
+                } else {
+                    "\\HasNoChildren"
+                }),
+                special,
+            ];
+            let (verb, attributes) = (
+                if list.is_lsub { "LSUB" } else { "LIST" },
+                attributes.into_iter().flatten().collect::<Vec<_>>().join(" "),
+            );
+            let more = if list.recursive && parents.contains(path) {
+                r#" ("CHILDINFO" ("SUBSCRIBED"))"#
+            } else {
+                ""
+            };
+            self.connection
+                .line(format!("* {verb} ({attributes}) \"/\" {}{more}", self.name(path)));
+            if let Some(folder) = folder
+                .filter(|_| !list.status.is_empty() && (is_subscribed || !list.only_subscribed))
+            {
+                self.tell_status(path, folder, &list.status).await?;
+            }
+            self.connection.flush_if_full().await?;
+        }
+        Ok(())
+    }
+
+    async fn subscribed(&self, folders: &Folders, with_gone: bool) -> Result<BTreeSet<String>> {
+        let mut all: BTreeSet<String> =
+            folders.iter().filter(|(_, it)| it.subscribed).map(|(path, _)| path.clone()).collect();
+        if with_gone {
+            let request =
+                ListSubscriptionsRequest { mailbox: None, read: self.account.read.clone() };
+            all.extend(
+                self.account
+                    .client
+                    .subscriptions(self.account.place.mailbox, request)
+                    .await
+                    .map_err(Failure::harmless)?
+                    .paths,
+            );
+        }
+        Ok(all)
+    }
+
+    pub async fn status(&mut self, name: &str, items: &[&'static str]) -> Result<()> {
+        let path = self.path(name);
+        let folder = self.account.folder(&path, "NONEXISTENT").await?;
+        self.tell_status(&path, &folder, items).await
+    }
+
+    async fn tell_status(
+        &mut self,
+        path: &str,
+        folder: &Folder,
+        items: &[&'static str],
+    ) -> Result<()> {
+        let mut told = Vec::new();
+        for &item in items {
+            let value = match item {
+                "MESSAGES" => folder.exists,
+                "UIDNEXT" => folder.uid_next.into(),
+                "UIDVALIDITY" => folder.uid_validity.into(),
+                "UNSEEN" => folder.unseen,
+                "DELETED" => folder.deleted,
+                "SIZE" => folder.size_bytes,
+                "HIGHESTMODSEQ" => {
+                    self.use_condstore();
+                    folder.highest_modseq.max(1)
+                }
+                "DELETED-STORAGE" if folder.deleted > 0 => self
+                    .account
+                    .query(folder, Condition::Flags(SystemFlag::Deleted as u32))
+                    .await?
+                    .size_bytes
+                    .div_ceil(1_024),
+                _ => 0,
+            };
+            told.push(if item == "MAILBOXID" {
+                format!("{item} ({})", folder.folder_id)
+            } else {
+                format!("{item} {value}")
+            });
+        }
+        self.connection.line(format!("* STATUS {} ({})", self.name(path), told.join(" ")));
+        Ok(())
+    }
+
+    /// RFC 9208. All folders have the root `""`, or none where nothing is limited.
+    pub async fn quota(&mut self, of_folder: Option<&str>) -> Result<()> {
+        let request = GetQuotaRequest { mailbox: None, read: self.account.read.clone() };
+        let quotas = self
+            .account
+            .client
+            .quota(self.account.place.mailbox, request)
+            .await
+            .map_err(Failure::harmless)?
+            .quotas;
+        let limits = quotas.iter().filter(|it| it.limit > 0).filter_map(|it| match it.resource() {
+            QuotaResource::Storage => {
+                Some(format!("STORAGE {} {}", it.used.div_ceil(1_024), it.limit / 1_024))
+            }
+            QuotaResource::Message => Some(format!("MESSAGE {} {}", it.used, it.limit)),
+            QuotaResource::Mailbox => Some(format!("MAILBOX {} {}", it.used, it.limit)),
+            _ => None,
+        });
+        let limits = limits.collect::<Vec<_>>().join(" ");
+        if let Some(name) = of_folder {
+            self.connection.line(format!(
+                "* QUOTAROOT {}{}",
+                self.name(&self.path(name)),
+                if limits.is_empty() { "" } else { " \"\"" }
+            ));
+        }
+        if !limits.is_empty() || of_folder.is_none() {
+            self.connection.line(format_args!("* QUOTA \"\" ({limits})"));
+        }
+        Ok(())
+    }
+}
+
+pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').map(|(end, _)| &path[..end])
+}
+
+/// `*` stands for anything, `%` for anything within a level. It never backtracks.
+fn matches(pattern: &str, path: &str) -> bool {
+    // Whether the pattern so far matches the first so many bytes.
+    let mut reached: Vec<bool> = (0..=path.len()).map(|length| length == 0).collect();
+    for sign in pattern.bytes() {
+        if matches!(sign, b'*' | b'%') {
+            path.bytes().enumerate().for_each(|(at, byte)| {
+                reached[at + 1] |= reached[at] && (sign == b'*' || byte != b'/')
+            });
+        } else {
+            path.bytes()
+                .enumerate()
+                .rev()
+                .for_each(|(at, byte)| reached[at + 1] = reached[at] && byte == sign);
+            reached[0] = false;
+        }
+        if !reached.contains(&true) {
+            break;
+        }
+    }
+    reached[path.len()]
+}

@@ -1,0 +1,168 @@
+//! From the greeting to a user's mailbox.
+
+use std::time::Duration;
+
+use base64::prelude::*;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::account::Account;
+use super::command::Command;
+use super::failure::{self, Failure, Result};
+use super::reader;
+use crate::auth::{Denied, Identity, Step};
+use crate::connection::{Connection, printable};
+use crate::gateway::Gateway;
+
+pub const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE CONDSTORE QRESYNC MOVE UIDPLUS \
+    UNSELECT CHILDREN SPECIAL-USE CREATE-SPECIAL-USE QUOTA QUOTA=RES-STORAGE QUOTA=RES-MESSAGE QUOTA=RES-MAILBOX \
+    NAMESPACE LIST-EXTENDED LIST-STATUS STATUS=SIZE ESEARCH SEARCHRES SORT BINARY OBJECTID SAVEDATE PREVIEW";
+pub const ID: &str = r#"* ID ("name" "Holdfast")"#;
+const LOGIN_WITHIN: Duration = Duration::from_secs(180);
+
+/// None where the client logs out.
+pub async fn run<'a>(
+    gateway: &'a Gateway,
+    connection: &mut Connection,
+    is_reading_room: bool,
+) -> Result<Option<Account<'a>>> {
+    let mut is_proxy = gateway.settings.imap.proxies.contains(connection.peer);
+    let slot = (!is_proxy).then(|| gateway.guests.take(connection.peer));
+    if matches!(slot, Some(None)) {
+        return Err(Failure::Bye(
+            "[LIMIT] too many connections of your address have not logged in".into(),
+        ));
+    }
+    connection.line(format!("* OK [CAPABILITY {}] Holdfast", capabilities(gateway, connection)));
+    let (end, mut account) = (Instant::now() + LOGIN_WITHIN, None);
+    while account.is_none() {
+        let next = timeout_at(end, reader::next(gateway, connection, false)).await;
+        let (tag, command) = next.map_err(|_| Failure::Bye("no login in time".into()))??;
+        let mut result = Ok(String::new());
+        match (command, &gateway.certificate) {
+            (Command::Noop, _) => {}
+            (Command::Capability, _) => {
+                connection.line(format!("* CAPABILITY {}", capabilities(gateway, connection)))
+            }
+            (Command::Logout, _) => return log_out(connection, &tag).map(|()| None),
+            (Command::Id(fields), _) => {
+                let named =
+                    fields.iter().find(|(name, _)| name.eq_ignore_ascii_case("x-originating-ip"));
+                if let Some(address) =
+                    named.filter(|_| is_proxy).and_then(|(_, value)| value.parse().ok())
+                {
+                    (connection.peer, is_proxy) = (address, false);
+                }
+                connection.line(ID);
+            }
+            (Command::StartTls, Some(certificate)) if !connection.has_tls => {
+                failure::answer(connection, &tag, result)?;
+                connection.start_tls(certificate).await?;
+                continue;
+            }
+            (Command::Authenticate { mechanism, response }, _) => {
+                let opened = async {
+                    Account::open(
+                        gateway,
+                        authenticate(gateway, connection, &mechanism, response).await?,
+                        is_reading_room,
+                    )
+                    .await
+                };
+                result = opened.await.map(|opened| {
+                    account = Some(opened);
+                    format!("CAPABILITY {CAPABILITIES}")
+                });
+            }
+            _ => result = Err(Failure::bad("log in first")),
+        }
+        failure::answer(connection, &tag, result)?;
+    }
+    Ok(account)
+}
+
+pub fn log_out(connection: &mut Connection, tag: &str) -> Result<()> {
+    connection.line("* BYE logged out");
+    failure::answer(connection, tag, Ok(String::new()))
+}
+
+fn takes_passwords(gateway: &Gateway, connection: &Connection) -> bool {
+    connection.has_tls || gateway.settings.insecure
+}
+
+fn capabilities(gateway: &Gateway, connection: &Connection) -> String {
+    let tls = if gateway.certificate.is_some() && !connection.has_tls { " STARTTLS" } else { "" };
+    let logins: String = match takes_passwords(gateway, connection) {
+        true => {
+            gateway.authenticator.mechanisms().iter().flat_map(|name| [" AUTH=", name]).collect()
+        }
+        false => " LOGINDISABLED".into(),
+    };
+    format!("{CAPABILITIES}{tls}{logins}")
+}
+
+async fn authenticate(
+    gateway: &Gateway,
+    connection: &mut Connection,
+    mechanism: &str,
+    response: Option<Vec<u8>>,
+) -> Result<Identity> {
+    if !takes_passwords(gateway, connection) {
+        return Err(Failure::no("PRIVACYREQUIRED", "no password without TLS: use STARTTLS"));
+    }
+    let (peer, mut heard, logins) = (connection.peer, Instant::now(), &gateway.metrics.logins);
+    match exchange(gateway, connection, mechanism, response, &mut heard).await? {
+        Ok(identity) => {
+            logins.count("ok");
+            tracing::info!(%peer, master = identity.master, "logged in");
+            tracing::debug!(target: "logins", %peer, user = printable(&identity.user), "accepted");
+            Ok(identity)
+        }
+        Err(Denied::Wrong(user)) => {
+            logins.count("failed");
+            tracing::warn!(%peer, "login failed");
+            tracing::debug!(target: "logins", %peer, user = printable(user), "refused");
+            // From before the check, whose length would tell whether there is such a user.
+            sleep_until(heard + gateway.authenticator.penalties.next(peer)).await;
+            Err(Failure::no("AUTHENTICATIONFAILED", "name or password is wrong"))
+        }
+        Err(Denied::Unavailable(error)) => {
+            logins.count("unavailable");
+            tracing::error!(%peer, error, "a login cannot be checked");
+            Err(Failure::no("UNAVAILABLE", "passwords cannot be checked now; try again later"))
+        }
+        Err(Denied::UnknownMechanism) => {
+            Err(Failure::no("CANNOT", "this mechanism is not offered"))
+        }
+    }
+}
+
+async fn exchange(
+    gateway: &Gateway,
+    connection: &mut Connection,
+    mechanism: &str,
+    mut response: Option<Vec<u8>>,
+    heard: &mut Instant,
+) -> Result<std::result::Result<Identity, Denied>> {
+    let mut exchange = match gateway.authenticator.begin(mechanism, connection.peer).await {
+        Ok(exchange) => exchange,
+        Err(denied) => return Ok(Err(denied)),
+    };
+    loop {
+        *heard = Instant::now();
+        match exchange.step(response.as_deref()).await {
+            Ok(Step::Challenge(bytes)) => response = Some(challenge(connection, &bytes).await?),
+            Ok(Step::Done(identity, last)) if last.is_empty() => return Ok(Ok(identity)),
+            Ok(Step::Done(identity, last)) => {
+                return challenge(connection, &last).await.map(|_| Ok(identity));
+            }
+            Err(denied) => return Ok(Err(denied)),
+        }
+    }
+}
+
+async fn challenge(connection: &mut Connection, bytes: &[u8]) -> Result<Vec<u8>> {
+    connection.line(format!("+ {}", BASE64_STANDARD.encode(bytes)));
+    BASE64_STANDARD
+        .decode(connection.read_line(reader::GUEST_BYTES).await?)
+        .map_err(|_| Failure::bad("cancelled, or not base64"))
+}

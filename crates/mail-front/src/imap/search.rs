@@ -1,0 +1,151 @@
+//! SEARCH with its three forms of answer: plain, ESEARCH and SORT.
+
+use dag_client::v1::query::Condition;
+use dag_client::v1::{MessageView, Queries, Query};
+use imap_state::Ranges;
+
+use super::account::{Pages, uid_set};
+use super::command::{Key, Search};
+use super::failure::{Failure, Result};
+use super::session::{Selected, Session};
+use super::write::Output as _;
+
+/// Ranges of UIDs in one query.
+const RANGES_MAX: usize = 200_000;
+
+impl Session<'_> {
+    pub async fn search(&mut self, tag: &str, search: Search) -> Result<()> {
+        let returns = search
+            .returns
+            .clone()
+            .or_else(|| (self.is_rev2 && search.order.is_empty()).then(Vec::new));
+        let wants = |what| {
+            returns
+                .as_ref()
+                .is_some_and(|all| all.contains(&what) || (all.is_empty() && what == "ALL"))
+        };
+        let mut found = self.find(&search).await;
+        // MIN and MAX alone speak of these two messages only (RFC 5182 2.4, RFC 4731 3.2).
+        if let (Ok(uids), true) =
+            (&mut found, (wants("MIN") || wants("MAX")) && !wants("ALL") && !wants("COUNT"))
+        {
+            let ends = [
+                uids.iter().next().filter(|_| wants("MIN")),
+                uids.iter().next_back().filter(|_| wants("MAX")),
+            ];
+            *uids = ends.into_iter().flatten().collect();
+        }
+        if wants("SAVE") {
+            self.selected()?.saved = found.as_ref().cloned().unwrap_or_default();
+        }
+        let (uids, mut modseq) = (found?, None);
+        if search.key.any(&|key| matches!(key, Key::Term(Condition::ChangedSince(_)))) {
+            self.use_condstore();
+            modseq = self.highest_modseq(uids.clone()).await?;
+        }
+        match returns.as_deref() {
+            Some(["SAVE"]) => {}
+            Some(_) => {
+                let shown = self.selected()?.shown(uids, search.by_uid);
+                let out = self
+                    .connection
+                    .output
+                    .put(format_args!("* ESEARCH (TAG \"{tag}\")"))
+                    .put(if search.by_uid { " UID" } else { "" });
+                for (name, value) in [
+                    ("MIN", shown.iter().next().map(|it| it.to_string())),
+                    ("MAX", shown.iter().next_back().map(|it| it.to_string())),
+                    ("COUNT", Some(shown.len().to_string())),
+                    ("ALL", (!shown.is_empty()).then(|| shown.to_string())),
+                ] {
+                    out.put(
+                        value
+                            .filter(|_| wants(name))
+                            .map(|value| format!(" {name} {value}"))
+                            .unwrap_or_default(),
+                    );
+                }
+                self.connection.line(modseq.map(|it| format!(" MODSEQ {it}")).unwrap_or_default());
+            }
+            None => self.tell_each(&search, uids, modseq).await?,
+        }
+        Ok(())
+    }
+
+    async fn tell_each(
+        &mut self,
+        search: &Search,
+        uids: Ranges,
+        modseq: Option<u64>,
+    ) -> Result<()> {
+        let ordered = if search.order.is_empty() {
+            uids.iter().collect()
+        } else {
+            self.sort(uids, &search.order).await?
+        };
+        self.connection.output.put(if search.order.is_empty() { "* SEARCH" } else { "* SORT" });
+        for uid in ordered {
+            let shown = self.selected()?.view.number(uid).filter(|_| !search.by_uid).unwrap_or(uid);
+            self.connection.output.put(' ').put(shown);
+            self.connection.flush_if_full().await?;
+        }
+        self.connection.line(modseq.map(|it| format!(" (MODSEQ {it})")).unwrap_or_default());
+        Ok(())
+    }
+
+    async fn find(&mut self, search: &Search) -> Result<Ranges> {
+        if search
+            .charset
+            .as_ref()
+            .is_some_and(|it| !matches!(&*it.to_ascii_uppercase(), "UTF-8" | "US-ASCII"))
+        {
+            return Err(Failure::no("BADCHARSET (UTF-8 US-ASCII)", "search in UTF-8"));
+        }
+        let selected = self.selected()?;
+        let (folder, condition) =
+            (selected.folder.clone(), condition(selected, &search.key, &mut 0)?);
+        let found = self.account.query(&folder, condition).await?.uids;
+        // Programs look for new mail so; they hear of it first.
+        if found.iter().next_back() >= Some(folder.uid_next) {
+            self.tell_news(false).await?;
+        }
+        Ok(found.intersection(self.selected()?.view.uids()))
+    }
+
+    async fn highest_modseq(&mut self, uids: Ranges) -> Result<Option<u64>> {
+        let (mut pages, mut highest) =
+            (Pages::new(&self.selected()?.folder, uids, MessageView::Flags, Vec::new()), None);
+        while let Some(page) = self.account.next_page(&mut pages).await? {
+            highest = page
+                .messages
+                .iter()
+                .flat_map(|it| &it.message)
+                .map(|it| it.modseq)
+                .chain(highest)
+                .max();
+        }
+        Ok(highest)
+    }
+}
+
+fn condition(selected: &Selected, key: &Key, ranges: &mut usize) -> Result<Condition> {
+    let mut list = |keys: &[Key]| {
+        let queries =
+            keys.iter().map(|key| Ok(Query { condition: Some(condition(selected, key, ranges)?) }));
+        queries.collect::<Result<_>>().map(|queries| Queries { queries })
+    };
+    Ok(match key {
+        Key::AllOf(keys) => Condition::AllOf(list(keys)?),
+        Key::AnyOf(keys) => Condition::AnyOf(list(keys)?),
+        Key::NoneOf(keys) => Condition::NoneOf(list(keys)?),
+        Key::Term(condition) => condition.clone(),
+        Key::Set(set) => {
+            let uids = selected.view.spans(&selected.named(set));
+            *ranges += uids.ranges().len();
+            if *ranges > RANGES_MAX {
+                return Err(Failure::no("LIMIT", "the search names too many ranges"));
+            }
+            Condition::Uids(uid_set(&uids))
+        }
+    })
+}

@@ -1,0 +1,211 @@
+//! Selecting a folder, and telling the client what happens in it.
+
+use dag_client::v1::{MessageMeta, MessageView, SyncFolderResponse};
+use imap_state::{LAST, Ranges, Update};
+
+use super::account::{Pages, ranges};
+use super::command::Select;
+use super::failure::{Failure, Result};
+use super::session::{Selected, Session};
+use super::write;
+
+/// So many keywords a folder can have.
+const KEYWORDS_MAX: usize = 128;
+
+impl Session<'_> {
+    pub async fn select(&mut self, select: Select) -> Result {
+        if select.resync.is_some() && !self.has_qresync {
+            return Err(Failure::bad("ENABLE QRESYNC comes first"));
+        }
+        if self.selected.take().is_some() {
+            self.connection.line("* OK [CLOSED] the folder of before");
+        }
+        self.open(select).await.inspect_err(|_| self.selected = None)
+    }
+
+    async fn open(&mut self, select: Select) -> Result {
+        let path = self.path(&select.name);
+        let state = self.account.sync(&self.account.folder(&path, "NONEXISTENT").await?, 0).await?;
+        let (folder, read_only) = (
+            state.folder.clone().unwrap_or_default(),
+            select.read_only || self.account.read.is_some(),
+        );
+        let told_modseq = folder.highest_modseq.max(1);
+        let mut selected = Selected {
+            folder: folder.clone(),
+            read_only,
+            modseq: state.modseq,
+            told_modseq,
+            ..Selected::default()
+        };
+        let exists = selected.view.update(&update(&state)).unwrap_or(0);
+        (self.selected, self.is_current) = (Some(selected), true);
+        self.has_condstore |= select.condstore;
+        self.tell_keywords(state.keywords)?;
+        self.connection.line(format!("* {exists} EXISTS"));
+        self.connection.line(if self.is_rev2 {
+            format!("* LIST () \"/\" {}", self.name(&path))
+        } else {
+            "* 0 RECENT".into()
+        });
+        self.connection.line(format!(
+            "* OK [UIDVALIDITY {}] valid\r\n* OK [UIDNEXT {}] next",
+            folder.uid_validity, folder.uid_next
+        ));
+        self.connection.line(format!(
+            "* OK [HIGHESTMODSEQ {told_modseq}] known\r\n* OK [MAILBOXID ({})] for ever",
+            folder.folder_id
+        ));
+        if let Some(known) = select.resync.filter(|known| known.uid_validity == folder.uid_validity)
+        {
+            let uids = self.selected()?.view.by_uids(&known.uids);
+            let changed = self.changed_since(known.modseq, uids, &known.uids).await?;
+            self.tell_flags_of(changed, known.modseq).await?;
+        }
+        Ok(if read_only { "READ-ONLY" } else { "READ-WRITE" }.into())
+    }
+
+    /// Narrows messages down to those that may have changed since a MODSEQ, and tells which of `known` have vanished.
+    pub async fn changed_since(
+        &mut self,
+        modseq: u64,
+        uids: Ranges,
+        known: &[(u32, u32)],
+    ) -> Result<Ranges> {
+        let folder = self.selected()?.folder.clone();
+        // Here `*` reaches beyond the last message (RFC 7162 3.2.6).
+        let end = |uid| if uid == LAST { u32::MAX } else { uid };
+        let known = Ranges::new(known.iter().map(|&(first, last)| (end(first), end(last))));
+        let (present, vanished) = match update(&self.account.sync(&folder, modseq).await?) {
+            Update::Whole(present) => (uids.intersection(&present), known.difference(&present)),
+            Update::Changes { present, vanished } => {
+                (uids.intersection(&present), known.intersection(&vanished))
+            }
+        };
+        let earlier = vanished
+            .difference(self.selected()?.view.uids())
+            .difference(&Ranges::new([(folder.uid_next, u32::MAX)]));
+        self.tell_vanished("(EARLIER) ", &earlier);
+        Ok(present)
+    }
+
+    /// Tells what has happened in the selected folder. A store that does not answer has no news.
+    pub async fn tell_news(&mut self, may_expunge: bool) -> Result<()> {
+        if self.selected.is_none() {
+            return Ok(());
+        }
+        if !self.is_current {
+            match self.catch_up().await {
+                Err(Failure::No("NONEXISTENT", _)) => {
+                    return Err(Failure::Bye("the selected folder is gone".into()));
+                }
+                Ok(()) | Err(Failure::No(..)) => {}
+                Err(end) => return Err(end),
+            }
+        }
+        let selected = self.selected()?;
+        if !may_expunge && !selected.view.gone().is_empty() {
+            // Else the client would resume behind expunges that it never heard of (RFC 7162 6).
+            let told = selected.told_modseq;
+            if self.has_qresync {
+                self.connection.line(format!("* OK [HIGHESTMODSEQ {told}] known"));
+            }
+            return Ok(());
+        }
+        selected.told_modseq = selected.folder.highest_modseq.max(1);
+        let (uids, numbers) = selected.view.expunge();
+        if self.has_qresync {
+            self.tell_vanished("", &uids);
+            return Ok(());
+        }
+        for number in numbers.iter().rev() {
+            self.connection.line(format_args!("* {number} EXPUNGE"));
+            self.connection.flush_if_full().await?;
+        }
+        Ok(())
+    }
+
+    async fn catch_up(&mut self) -> Result<()> {
+        let (folder, since) = self.selected().map(|it| (it.folder.clone(), it.modseq))?;
+        let state = self.account.sync(&folder, since).await?;
+        // In the reading room a copy may answer that is further behind.
+        if state.modseq < since {
+            return Ok(());
+        }
+        if state.keywords != self.selected()?.keywords {
+            self.tell_keywords(state.keywords.clone())?;
+        }
+        let own = std::mem::take(&mut self.selected()?.own_modseqs);
+        state
+            .changed
+            .iter()
+            .filter(|it| !own.contains(&it.modseq))
+            .for_each(|it| self.tell_flags(it));
+        if state.all_uids.is_some() {
+            let all = self.selected()?.view.uids().clone();
+            self.tell_flags_of(all, since).await?;
+        }
+        let (update, selected) = (update(&state), self.selected()?);
+        (selected.modseq, selected.folder) = (state.modseq, state.folder.unwrap_or(folder));
+        if let Some(exists) = selected.view.update(&update) {
+            self.connection.line(format_args!("* {exists} EXISTS"));
+        }
+        self.is_current = true;
+        Ok(())
+    }
+
+    async fn tell_flags_of(&mut self, uids: Ranges, since: u64) -> Result<()> {
+        let mut pages = Pages::new(&self.selected()?.folder, uids, MessageView::Flags, Vec::new())
+            .changed_since(since);
+        while let Some(page) = self.account.next_page(&mut pages).await? {
+            page.messages.iter().flat_map(|it| &it.message).for_each(|it| self.tell_flags(it));
+            self.connection.flush_if_full().await?;
+        }
+        Ok(())
+    }
+
+    /// Of a message that the client knows.
+    pub fn tell_flags(&mut self, message: &MessageMeta) {
+        let Some(number) = self.selected.as_ref().and_then(|it| it.view.number(message.uid)) else {
+            return;
+        };
+        let modseq = if self.has_condstore {
+            format!(" MODSEQ ({})", message.modseq)
+        } else {
+            String::new()
+        };
+        let flags = write::flags(message.system_flags, &message.keywords);
+        self.connection
+            .line(format_args!("* {number} FETCH (UID {} FLAGS ({flags}){modseq})", message.uid));
+    }
+
+    fn tell_keywords(&mut self, keywords: Vec<String>) -> Result<()> {
+        let (all, selected) = (write::flags(u32::MAX, &keywords), self.selected()?);
+        let permanent = match (selected.read_only, keywords.len()) {
+            (true, _) => String::new(),
+            (false, KEYWORDS_MAX..) => all.clone(),
+            (false, _) => format!("{all} \\*"),
+        };
+        selected.keywords = keywords;
+        self.connection
+            .line(format_args!("* FLAGS ({all})\r\n* OK [PERMANENTFLAGS ({permanent})] kept"));
+        Ok(())
+    }
+
+    fn tell_vanished(&mut self, when: &str, uids: &Ranges) {
+        for some in uids.ranges().chunks(350) {
+            self.connection
+                .line(format_args!("* VANISHED {when}{}", Ranges::new(some.iter().copied())));
+        }
+    }
+}
+
+fn update(state: &SyncFolderResponse) -> Update {
+    match &state.all_uids {
+        Some(runs) => Update::Whole(Ranges::new(runs.ranges())),
+        None => Update::Changes {
+            present: state.changed.iter().map(|it| it.uid).collect(),
+            vanished: ranges(&state.vanished),
+        },
+    }
+}

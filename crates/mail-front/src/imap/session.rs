@@ -1,0 +1,127 @@
+//! The state of a connection after its login.
+
+use dag_client::v1::Folder;
+use imap_state::{FolderView, Ranges};
+
+use super::account::Account;
+use super::command::Set;
+use super::failure::{Failure, Result};
+use super::write;
+use crate::connection::Connection;
+use crate::folders::INBOX;
+use crate::gateway::Gateway;
+
+pub struct Session<'a> {
+    pub gateway: &'a Gateway,
+    pub connection: &'a mut Connection,
+    pub account: Account<'a>,
+    pub selected: Option<Selected>,
+    pub is_rev2: bool,
+    pub has_condstore: bool,
+    pub has_qresync: bool,
+    /// This command has changed messages, and may not end with NO any more.
+    pub has_changed: bool,
+    /// This command has seen that the folder has no news.
+    pub is_current: bool,
+}
+
+#[derive(Default)]
+pub struct Selected {
+    pub folder: Folder,
+    pub view: FolderView,
+    pub read_only: bool,
+    /// The mailbox's MODSEQ at the last update.
+    pub modseq: u64,
+    /// The client was told of everything up to here, expunges too.
+    pub told_modseq: u64,
+    /// MODSEQs of own changes, of which the client knows.
+    pub own_modseqs: Vec<u64>,
+    pub keywords: Vec<String>,
+    /// `$` (RFC 5182).
+    pub saved: Ranges,
+}
+
+impl<'a> Session<'a> {
+    pub fn new(gateway: &'a Gateway, connection: &'a mut Connection, account: Account<'a>) -> Self {
+        Self {
+            gateway,
+            connection,
+            account,
+            selected: None,
+            is_rev2: false,
+            has_condstore: false,
+            has_qresync: false,
+            has_changed: false,
+            is_current: false,
+        }
+    }
+
+    pub fn selected(&mut self) -> Result<&mut Selected> {
+        self.selected.as_mut().ok_or_else(|| Failure::bad("no folder is selected"))
+    }
+
+    /// The selected folder, to be changed.
+    pub fn writable(&mut self) -> Result<Folder> {
+        let selected = self.selected()?;
+        (!selected.read_only)
+            .then(|| selected.folder.clone())
+            .ok_or_else(|| Failure::no("NOPERM", "the folder is open read-only"))
+    }
+
+    /// The UIDs of a set, in which each range of sequence numbers has to name a message.
+    pub fn resolve(&mut self, set: &Set) -> Result<Ranges> {
+        let selected = self.selected()?;
+        let is_beyond = |&(first, last): &(u32, u32)| first.min(last) > selected.view.exists();
+        if !set.by_uid && set.ranges.iter().any(is_beyond) {
+            return Err(Failure::bad("there is no message of that number"));
+        }
+        Ok(selected.named(set))
+    }
+
+    /// The first use of a MODSEQ turns them on (RFC 7162 3.1).
+    pub fn use_condstore(&mut self) {
+        if let (false, Some(selected)) =
+            (std::mem::replace(&mut self.has_condstore, true), &self.selected)
+        {
+            self.connection
+                .line(format_args!("* OK [HIGHESTMODSEQ {}] known", selected.told_modseq));
+        }
+    }
+
+    /// A folder's path from the name that the client gave.
+    pub fn path(&self, name: &str) -> String {
+        let path = if self.is_rev2 { name.to_owned() } else { mail_files::folder_name(name) };
+        match path.split('/').next() {
+            Some(top) if top.eq_ignore_ascii_case(INBOX) => {
+                format!("{INBOX}{}", &path[top.len()..])
+            }
+            _ => path,
+        }
+    }
+
+    /// A folder's name as the client reads it.
+    pub fn name(&self, path: &str) -> String {
+        match path {
+            INBOX => INBOX.into(),
+            _ if self.is_rev2 => write::quoted(path),
+            _ => write::quoted(&write::utf7(path)),
+        }
+    }
+}
+
+impl Selected {
+    /// The UIDs of those messages of a set that there are.
+    pub fn named(&self, set: &Set) -> Ranges {
+        let named = if set.by_uid {
+            self.view.by_uids(&set.ranges)
+        } else {
+            self.view.by_numbers(&set.ranges)
+        };
+        if set.has_saved { named.union(&self.saved.intersection(self.view.uids())) } else { named }
+    }
+
+    /// Messages as an answer names them.
+    pub fn shown(&self, uids: Ranges, by_uid: bool) -> Ranges {
+        if by_uid { uids } else { self.view.numbers(&uids) }
+    }
+}

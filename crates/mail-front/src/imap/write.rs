@@ -1,0 +1,104 @@
+//! Strings, flags and dates as IMAP writes them.
+
+use std::fmt::Display;
+use std::io::Write as _;
+
+use base64::prelude::*;
+use dag_client::Timestamp;
+
+use super::command::SYSTEM_FLAGS;
+
+/// The store has keywords in lower case; some programs know only these spellings.
+const KEYWORDS: [&str; 10] = [
+    "$Forwarded",
+    "$MDNSent",
+    "$Junk",
+    "$NotJunk",
+    "$Phishing",
+    "$Important",
+    "$Submitted",
+    "$SubmitPending",
+    "Junk",
+    "NonJunk",
+];
+
+/// Adds to an answer.
+pub trait Output {
+    fn put(&mut self, text: impl Display) -> &mut Self;
+    /// Quoted, or as a literal where it cannot be.
+    fn string(&mut self, text: impl AsRef<[u8]>) -> &mut Self;
+    /// NIL where it is empty.
+    fn nstring(&mut self, text: impl AsRef<[u8]>) -> &mut Self;
+    /// Bytes of a literal, in which no NUL may stand.
+    fn without_nul(&mut self, bytes: &[u8]) -> &mut Self;
+}
+
+impl Output for Vec<u8> {
+    fn put(&mut self, text: impl Display) -> &mut Self {
+        write!(self, "{text}").expect("a vector takes all");
+        self
+    }
+
+    fn string(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
+        match (text.as_ref(), str::from_utf8(text.as_ref())) {
+            (bytes, Ok(text)) if bytes.iter().all(|byte| matches!(byte, b' '..=b'~')) => {
+                self.put(quoted(text))
+            }
+            (bytes, _) => self.put(format_args!("{{{}}}\r\n", bytes.len())).without_nul(bytes),
+        }
+    }
+
+    fn nstring(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
+        if text.as_ref().is_empty() { self.put("NIL") } else { self.string(text) }
+    }
+
+    fn without_nul(&mut self, bytes: &[u8]) -> &mut Self {
+        let begin = self.len();
+        self.extend_from_slice(bytes);
+        memchr::memchr_iter(0, bytes).for_each(|at| self[begin + at] = 0x80);
+        self
+    }
+}
+
+pub fn quoted(text: &str) -> String {
+    format!(
+        "\"{}\"",
+        text.replace('\\', "\\\\").replace('"', "\\\"").replace(['\0', '\r', '\n'], " ")
+    )
+}
+
+/// RFC 3501 5.1.3.
+pub fn utf7(name: &str) -> String {
+    let is_plain = |unit: &u16| (0x20..0x7f).contains(unit);
+    let units: Vec<u16> = name.encode_utf16().collect();
+    let encode = |run: &[u16]| match is_plain(&run[0]) {
+        true => String::from_utf16_lossy(run).replace('&', "&-"),
+        false => {
+            let bytes: Vec<u8> = run.iter().flat_map(|unit| unit.to_be_bytes()).collect();
+            format!("&{}-", BASE64_STANDARD_NO_PAD.encode(bytes).replace('/', ","))
+        }
+    };
+    units.chunk_by(|one, next| is_plain(one) == is_plain(next)).map(encode).collect()
+}
+
+/// Without the brackets.
+pub fn flags(system: u32, keywords: &[String]) -> String {
+    let system = SYSTEM_FLAGS
+        .iter()
+        .enumerate()
+        .filter(|(bit, _)| system >> bit & 1 == 1)
+        .map(|(_, name)| format!("\\{name}"));
+    let spelled = |keyword: &String| {
+        KEYWORDS
+            .iter()
+            .find(|it| it.eq_ignore_ascii_case(keyword))
+            .map_or(keyword.clone(), |&it| it.into())
+    };
+    system.chain(keywords.iter().map(spelled)).collect::<Vec<_>>().join(" ")
+}
+
+pub fn date(time: Option<Timestamp>) -> impl Display {
+    let time = jiff::Timestamp::from_second(time.unwrap_or_default().seconds)
+        .unwrap_or(jiff::Timestamp::MAX);
+    time.strftime("\"%d-%b-%Y %H:%M:%S +0000\"")
+}

@@ -1,0 +1,119 @@
+//! The command lines of LMTP.
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Command {
+    Lhlo(String),
+    StartTls,
+    Xforward { queue_id: Option<String> },
+    Mail { sender: String, size: u64 },
+    Rcpt(String),
+    Data,
+    Bdat { size: u64, is_last: bool },
+    Rset,
+    Noop,
+    Quit,
+}
+
+const SYNTAX: &str = "501 5.5.4 the arguments are malformed";
+const PARAMETER: &str = "555 5.5.4 this parameter is not offered";
+/// Nobody knows where the next command begins.
+const LOST: &str = "421 4.5.4 BDAT takes a size, and perhaps LAST";
+
+/// The error is the reply.
+pub fn parse(line: &[u8]) -> Result<Command, &'static str> {
+    let line = str::from_utf8(line).ok().filter(|line| !line.contains(char::is_control));
+    let line = line.ok_or("500 5.5.2 a command is printable UTF-8")?.trim_end();
+    let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
+    let mut words = rest.split_ascii_whitespace();
+    Ok(match &*verb.to_ascii_uppercase() {
+        "LHLO" => {
+            Command::Lhlo(words.next().filter(|name| name.len() <= 255).ok_or(SYNTAX)?.to_owned())
+        }
+        "XFORWARD" => {
+            let queue_id = words
+                .find_map(|word| after(word, "IDENT="))
+                .filter(|id| !id.is_empty() && !id.starts_with('['));
+            Command::Xforward { queue_id: queue_id.map(str::to_owned) }
+        }
+        "MAIL" => mail(rest)?,
+        "RCPT" => match after(rest, "TO:").and_then(path).ok_or(SYNTAX)? {
+            ("", _) => return Err(SYNTAX),
+            (address, "") => Command::Rcpt(address.to_owned()),
+            _ => return Err(PARAMETER),
+        },
+        "BDAT" => {
+            let size = words.next().and_then(|size| size.parse().ok()).ok_or(LOST)?;
+            match words.next().map(|word| word.eq_ignore_ascii_case("LAST")) {
+                Some(false) => return Err(LOST),
+                last => Command::Bdat { size, is_last: last.is_some() },
+            }
+        }
+        "DATA" => Command::Data,
+        "STARTTLS" => Command::StartTls,
+        "RSET" => Command::Rset,
+        "NOOP" => Command::Noop,
+        "QUIT" => Command::Quit,
+        "VRFY" => return Err("252 2.5.0 try RCPT"),
+        "HELO" | "EHLO" => return Err("500 5.5.1 this is LMTP: say LHLO"),
+        _ => return Err("500 5.5.1 unknown command"),
+    })
+}
+
+fn mail(arguments: &str) -> Result<Command, &'static str> {
+    let ((sender, parameters), mut size) =
+        (after(arguments, "FROM:").and_then(path).ok_or(SYNTAX)?, 0);
+    for parameter in parameters.to_ascii_uppercase().split_ascii_whitespace() {
+        match parameter.split_once('=').unwrap_or((parameter, "")) {
+            ("SIZE", bytes) => size = bytes.parse().map_err(|_| SYNTAX)?,
+            ("BODY", "7BIT" | "8BITMIME") | ("SMTPUTF8", "") => {}
+            _ => return Err(PARAMETER),
+        }
+    }
+    Ok(Command::Mail { sender: sender.to_owned(), size })
+}
+
+fn after<'a>(text: &'a str, word: &str) -> Option<&'a str> {
+    let (first, rest) = text.split_at_checked(word.len())?;
+    first.eq_ignore_ascii_case(word).then_some(rest)
+}
+
+/// The address between `<` and `>` without a source route, and what follows.
+fn path(text: &str) -> Option<(&str, &str)> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let (address, rest) = text.trim_start().strip_prefix('<')?.split_once(|it| {
+        is_quoted ^= it == '"' && !is_escaped;
+        is_escaped = it == '\\' && !is_escaped;
+        it == '>' && !is_quoted
+    })?;
+    Some((if address.starts_with('@') { address.split_once(':')?.1 } else { address }, rest))
+}
+
+#[cfg(test)]
+mod fuzz {
+    use super::*;
+
+    #[test]
+    fn no_line_brings_a_line_end_into_a_header() {
+        let samples = [
+            "MAIL FROM:<\"a>\\\"\"@b> SIZE=1 SMTPUTF8",
+            "rcpt to: <@r:ä@b>",
+            "BDAT 1 LAST",
+            "XFORWARD IDENT=1",
+            "LHLO x",
+        ];
+        assert!(samples.iter().all(|line| parse(line.as_bytes()).is_ok()));
+        let target = fuzzing::Target {
+            name: "lmtp",
+            samples: samples.map(Vec::from).into(),
+            words: &[b"\r", b"<", b" "],
+            longest: 200,
+        };
+        fuzzing::run(target, |line| match parse(line) {
+            Ok(Command::Lhlo(text) | Command::Rcpt(text) | Command::Mail { sender: text, .. }) => {
+                assert!(!text.contains(['\r', '\n']));
+                text.len() as u64
+            }
+            other => fuzzing::answer(&other.map(|it| std::mem::discriminant(&it))),
+        });
+    }
+}

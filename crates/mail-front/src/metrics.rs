@@ -1,0 +1,47 @@
+//! What `/metrics` tells.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
+
+#[derive(Default)]
+pub struct Metrics {
+    pub registry: Registry,
+    pub connections: Labelled<Gauge>,
+    pub recipients: Results,
+    pub logins: Results,
+    pub commands: Results,
+    pub certificate_ends: Gauge,
+}
+
+#[derive(Default)]
+pub struct Results(Labelled<Counter>);
+
+impl Results {
+    pub fn count(&self, result: &'static str) {
+        self.0.get_or_create(&[("result", result)]).inc();
+    }
+}
+
+impl Metrics {
+    pub fn new() -> Self {
+        let mut all = Self { registry: Registry::with_prefix("holdfast_front"), ..Self::default() };
+        all.registry.register("connections", "Open connections", all.connections.clone());
+        all.registry.register(
+            "recipients",
+            "LMTP answers after a message",
+            all.recipients.0.clone(),
+        );
+        all.registry.register("logins", "Attempts to log in", all.logins.0.clone());
+        all.registry.register("commands", "IMAP commands after the login", all.commands.0.clone());
+        all.registry.register(
+            "certificate_end_seconds",
+            "Since 1970; 0 without TLS",
+            all.certificate_ends.clone(),
+        );
+        all
+    }
+}

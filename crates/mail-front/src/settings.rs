@@ -1,0 +1,209 @@
+//! The settings; `packaging/front.toml` explains each.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use ipnet::IpNet;
+use serde::Deserialize;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Settings {
+    pub nodes: Vec<String>,
+    pub hostname: String,
+    pub log_level: String,
+    pub patience_seconds: u32,
+    pub insecure: bool,
+    pub listen: Listen,
+    pub tls: Option<KeyPair>,
+    pub nodes_tls: Option<NodesTls>,
+    pub auth: Auth,
+    pub imap: Imap,
+    pub lmtp: Lmtp,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Listen {
+    pub lmtp: Option<SocketAddr>,
+    pub imap: Option<SocketAddr>,
+    pub imaps: Option<SocketAddr>,
+    pub reading_room: Option<SocketAddr>,
+    pub web: Option<SocketAddr>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyPair {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NodesTls {
+    pub authority: PathBuf,
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Auth {
+    pub passwd_file: Option<PathBuf>,
+    pub dovecot_socket: Option<PathBuf>,
+    pub master_file: Option<PathBuf>,
+    pub domain: Option<String>,
+    /// Of `--local`.
+    #[serde(skip)]
+    pub common_password: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Imap {
+    pub create_mailboxes: bool,
+    pub connections_per_user: usize,
+    pub proxies: Networks,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Lmtp {
+    pub senders: Networks,
+    pub create_mailboxes_in: Vec<String>,
+    pub delimiters: String,
+    pub spam_fields: Vec<String>,
+}
+
+/// Addresses, each with a prefix length or without.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(try_from = "Vec<String>")]
+pub struct Networks(Vec<IpNet>);
+
+impl Networks {
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|network| network.contains(&address))
+    }
+}
+
+impl TryFrom<Vec<String>> for Networks {
+    type Error = String;
+
+    fn try_from(texts: Vec<String>) -> Result<Self, String> {
+        let read = |text: &String| {
+            let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+            network.map_err(|_| format!("`{text}` is no network such as 192.0.2.0/24"))
+        };
+        texts.iter().map(read).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            nodes: Vec::new(),
+            hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+            log_level: "info".into(),
+            patience_seconds: 60,
+            insecure: false,
+            listen: Listen::default(),
+            tls: None,
+            nodes_tls: None,
+            auth: Auth::default(),
+            imap: Imap::default(),
+            lmtp: Lmtp::default(),
+        }
+    }
+}
+
+impl Default for Imap {
+    fn default() -> Self {
+        Self { create_mailboxes: false, connections_per_user: 100, proxies: Networks::default() }
+    }
+}
+
+impl Default for Lmtp {
+    fn default() -> Self {
+        Self {
+            senders: Networks(
+                [Ipv4Addr::LOCALHOST.into(), IpAddr::from(Ipv6Addr::LOCALHOST)]
+                    .map(IpNet::from)
+                    .into(),
+            ),
+            create_mailboxes_in: Vec::new(),
+            delimiters: "+".into(),
+            spam_fields: vec!["X-Spam-Flag".into(), "X-Spam".into()],
+        }
+    }
+}
+
+impl Settings {
+    pub fn load(file: &Path) -> anyhow::Result<Self> {
+        let settings: Self = toml::from_str(&read_text(file)?)?;
+        let Self { listen, auth, tls, .. } = &settings;
+        let has_logins = listen.imap.or(listen.imaps).or(listen.reading_room).is_some();
+        ensure!(
+            !settings.nodes.is_empty(),
+            "`nodes` is missing: the `listen.clients` of the servers"
+        );
+        ensure!(
+            has_logins || listen.lmtp.is_some(),
+            "[listen] names none of lmtp, imap, imaps, reading_room"
+        );
+        ensure!(tls.is_some() || listen.imaps.is_none(), "listen.imaps needs [tls]");
+        ensure!(
+            tls.is_some() || settings.insecure || !has_logins,
+            "IMAP takes no password without [tls]; in a network of your own: insecure = true"
+        );
+        ensure!(
+            auth.passwd_file.is_none() || auth.dovecot_socket.is_none(),
+            "[auth] takes passwd_file or dovecot_socket, not both"
+        );
+        let has_users = [&auth.passwd_file, &auth.dovecot_socket, &auth.master_file]
+            .iter()
+            .any(|it| it.is_some());
+        ensure!(
+            has_users || !has_logins,
+            "nobody could log in: [auth] needs passwd_file or dovecot_socket"
+        );
+        ensure!(settings.patience_seconds > 0, "patience_seconds is at least 1");
+        ensure!(
+            settings.hostname.bytes().all(|it| it.is_ascii_graphic()),
+            "hostname is one word of ASCII"
+        );
+        Ok(settings)
+    }
+
+    /// For the cluster in a folder of `dagctl local`.
+    pub fn local(folder: &Path) -> anyhow::Result<Self> {
+        let dag: toml::Table = toml::from_str(&read_text(&folder.join("dag.toml"))?)?;
+        let nodes = dag.get("nodes").and_then(|it| it.as_array()).context("it has no nodes")?;
+        let here = |port| Some((Ipv4Addr::LOCALHOST, port).into());
+        Ok(Self {
+            nodes: nodes
+                .iter()
+                .filter_map(|node| Some(node.get("clients")?.as_str()?.to_owned()))
+                .collect(),
+            insecure: true,
+            listen: Listen { imap: here(1143), lmtp: here(1024), ..Listen::default() },
+            auth: Auth {
+                common_password: Some(uuid::Uuid::new_v4().to_string()[..8].to_owned()),
+                ..Auth::default()
+            },
+            ..Self::default()
+        })
+    }
+}
+
+/// A file as editors save it.
+pub fn read_text(file: &Path) -> anyhow::Result<String> {
+    let text = String::from_utf8(fs::read(file)?).ok().filter(|text| !text.contains('\0'));
+    Ok(text
+        .context("it is not UTF-8; save it so")?
+        .trim_start_matches('\u{feff}')
+        .replace("\r\n", "\n")
+        .replace('\r', "\n"))
+}

@@ -1,0 +1,86 @@
+//! Any field of a header, as it stands.
+
+use dag_api::mailbox::v1::EmailAddress;
+use mail_parser::DateTime;
+use mail_parser::parsers::MessageStream;
+
+use crate::{envelope, lines};
+
+/// A field with its name, folded lines and line end.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RawField<'m>(pub &'m [u8]);
+
+/// The fields up to the first empty line.
+pub fn all(mut header: &[u8]) -> impl Iterator<Item = RawField<'_>> {
+    std::iter::from_fn(move || {
+        let mut lines = lines::of(header);
+        let first = lines.next().filter(|line| !matches!(*line, b"\n" | b"\r\n"))?;
+        let folded = lines.take_while(|line| matches!(line[0], b' ' | b'\t'));
+        let (field, rest) = header.split_at(first.len() + folded.map(<[u8]>::len).sum::<usize>());
+        header = rest;
+        Some(RawField(field))
+    })
+}
+
+/// The first field of this name.
+pub fn first<'m>(header: &'m [u8], name: &str) -> Option<RawField<'m>> {
+    all(header).find(|field| field.is(name))
+}
+
+/// The fields of these names, or all others, and the empty line where the header has one (RFC 9051 6.4.5).
+pub fn choose(header: &[u8], names: &[String], except: bool) -> Vec<u8> {
+    let (mut chosen, mut end) = (Vec::new(), 0);
+    for field in all(header) {
+        let own = field.name();
+        if names.iter().any(|name| own.eq_ignore_ascii_case(name.as_bytes())) != except {
+            chosen.extend_from_slice(field.0);
+        }
+        end += field.0.len();
+    }
+    chosen.extend_from_slice(lines::of(&header[end..]).next().unwrap_or_default());
+    chosen
+}
+
+impl<'m> RawField<'m> {
+    /// What stands before the colon.
+    pub fn name(self) -> &'m [u8] {
+        self.0[..memchr::memchr(b':', self.0).unwrap_or(0)].trim_ascii_end()
+    }
+
+    /// Whether it has this name, in any case.
+    pub fn is(self, name: &str) -> bool {
+        self.name().eq_ignore_ascii_case(name.as_bytes())
+    }
+
+    /// Its value in one line.
+    pub fn unfolded(self) -> Vec<u8> {
+        let value = &self.0[memchr::memchr(b':', self.0).map_or(0, |colon| colon + 1)..];
+        value.trim_ascii().iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect()
+    }
+
+    /// Its value without the encodings of RFC 2047.
+    pub fn text(self) -> String {
+        MessageStream::new(&self.line())
+            .parse_unstructured()
+            .into_text()
+            .unwrap_or_default()
+            .into_owned()
+    }
+
+    /// All its addresses.
+    pub fn addresses(self) -> Vec<EmailAddress> {
+        envelope::addresses(
+            usize::MAX,
+            MessageStream::new(&self.line()).parse_address().as_address(),
+        )
+    }
+
+    /// The time that it names.
+    pub fn date(self) -> Option<DateTime> {
+        MessageStream::new(&self.line()).parse_date().into_datetime().filter(DateTime::is_valid)
+    }
+
+    fn line(self) -> Vec<u8> {
+        [&self.unfolded()[..], b"\n"].concat()
+    }
+}
