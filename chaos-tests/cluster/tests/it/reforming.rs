@@ -75,7 +75,12 @@ fn sound(status: &Value, database: &str) -> usize {
     ours.filter(|copy| copy["status"] == "Mounted" || copy["status"] == "Healthy").count()
 }
 
-async fn trial(copies: &str, test: &str, fault: &str) -> anyhow::Result<(Trial, Work)> {
+async fn trial(
+    shape: &str,
+    copies: &str,
+    test: &str,
+    fault: &str,
+) -> anyhow::Result<(Trial, Work)> {
     let cluster = Scratch::shape(SHAPE).formed().await?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     cluster.dagctl(["db", "create", "DB1", "--copies", copies])?;
@@ -90,7 +95,7 @@ async fn trial(copies: &str, test: &str, fault: &str) -> anyhow::Result<(Trial, 
 async fn after_a_power_cut_nothing_is_given_up_while_a_site_is_awaited() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let (mut trial, work) =
-        trial("a1,a2,b1", "after_a_power_cut_nothing_is_given_up", "power cut").await?;
+        trial(shape, "a1,a2,b1", "after_a_power_cut_nothing_is_given_up", "power cut").await?;
     let (from, all) = (now(), trial.cluster.names());
     trial.cluster.kill_all(&all)?;
     trial.cluster.restart(&names(&["b1", "b2", "w"])).await?;
@@ -130,7 +135,8 @@ async fn one_of_two_copies_goes_on_by_itself_under_load_and_nothing_is_lost() ->
 {
     let _turn = cluster::turn().await;
     let (mut trial, work) =
-        trial("a1,a2", "one_of_two_copies_goes_on_by_itself", "majority lost").await?;
+        trial("three-node", "n1,n2", "one_of_two_copies_goes_on_by_itself", "majority lost")
+            .await?;
     let lost = ask::active(&trial.cluster, "DB1")?;
     let from = now();
     trial.cluster.kill(&lost)?;
@@ -150,8 +156,13 @@ async fn one_of_two_copies_goes_on_by_itself_under_load_and_nothing_is_lost() ->
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_majority_is_given_up_by_a_plan_that_states_the_loss() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let (mut trial, work) =
-        trial("a1,a2,b1", "a_lost_majority_is_given_up_by_a_plan", "majority lost").await?;
+    let (mut trial, work) = trial(
+        "two-site-witness",
+        "a1,a2,b1",
+        "a_lost_majority_is_given_up_by_a_plan",
+        "majority lost",
+    )
+    .await?;
     let (code, healthy) = plan(&trial.cluster, "DB1")?;
     ensure!(code == Some(4) && check(&healthy, "majority-lost")?["passed"] == false, "{healthy:#}");
     // The third copy has everything when the two others go; who knows that, and how, is not told.
