@@ -81,7 +81,7 @@ async fn trial(
     test: &str,
     fault: &str,
 ) -> anyhow::Result<(Trial, Work)> {
-    let cluster = Scratch::shape(SHAPE).formed().await?;
+    let cluster = Scratch::shape(shape).formed().await?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     cluster.dagctl(["db", "create", "DB1", "--copies", copies])?;
     let reproduce = format!("make chaos ONLY={test}");
@@ -95,7 +95,7 @@ async fn trial(
 async fn after_a_power_cut_nothing_is_given_up_while_a_site_is_awaited() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let (mut trial, work) =
-        trial(shape, "a1,a2,b1", "after_a_power_cut_nothing_is_given_up", "power cut").await?;
+        trial(SHAPE, "a1,a2,b1", "after_a_power_cut_nothing_is_given_up", "power cut").await?;
     let (from, all) = (now(), trial.cluster.names());
     trial.cluster.kill_all(&all)?;
     trial.cluster.restart(&names(&["b1", "b2", "w"])).await?;
