@@ -20,6 +20,7 @@ fn set(scene: &mut Scene, survive: Survive) {
 
 /// Carries out what is due, and gives the voters afterwards.
 fn step(scene: &mut Scene) -> Vec<u64> {
+    scene.reports.copies.iter_mut().for_each(|copy| copy.generation = dag_types::Generation::FIRST);
     if let Some((order, _)) = due(&scene.control, &scene.reports, &scene.database("DB1")) {
         scene.done(Order::PlaceWitness(order.clone()));
         assert_eq!(scene.refused(Order::PlaceWitness(order)), "same-record");

@@ -355,7 +355,7 @@ mod tests {
         let methods = methods();
         let sessions = methods.iter().filter(|(_, method)| method.is_session);
         let sessions: Vec<&str> = sessions.map(|(name, _)| name.as_str()).collect();
-        assert_eq!(sessions, ["AppendMessages", "DeliverMessages"]);
+        assert_eq!(sessions, ["AppendMessages", "DeliverMessages", "NotifyMailboxes"]);
         assert!(methods.len() > 30);
     }
 

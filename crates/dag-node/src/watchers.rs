@@ -222,8 +222,11 @@ mod tests {
     #[test]
     fn more_watches_than_a_node_bears_are_refused_and_not_counted() {
         let watchers = Arc::new(Watchers::default());
-        let full = watchers.watch(DB, vec![ANN; WATCHED_MAX]).expect("just room");
+        let many = (0..WATCHED_MAX as u128).map(|number| MailboxId(number.to_be_bytes()));
+        let mut full = watchers.watch(DB, many.collect()).expect("just room");
         assert_eq!(watchers.watch(DB, vec![BEN]).unwrap_err(), WATCHED_MAX + 1);
+        full.leave(vec![MailboxId([0; 16])]);
+        assert_eq!(full.join(vec![ANN]), Ok(()));
         drop(full);
         assert!(watchers.watch(DB, vec![BEN]).is_ok());
     }

@@ -30,7 +30,7 @@ fn envelopes_are_written_and_read_as_ever() {
 
 #[test]
 fn an_unknown_type_is_never_skipped() {
-    for found in [0, 5, 255] {
+    for found in [0, 6, 0x80, 0x81, 255] {
         let mut bytes = hex(GOLDEN[0]);
         bytes[0] = found;
         let fault = Envelope::decode(&bytes.into());

@@ -194,3 +194,22 @@ fn whatever_one_side_did_alone_the_other_ends_the_same() {
         assert_eq!(shown(&serving), shown(&old), "seed {seed}");
     }
 }
+
+#[test]
+fn a_mail_that_reached_both_sites_behind_different_prefixes_is_there_once() {
+    let (mut dallas, mut serving) = parted();
+    let sent = |name: &str, prefix: &str| {
+        deliver(
+            &mailbox::delivery_id::bind("4Q", name.as_bytes()),
+            &[ANNA],
+            &format!("{prefix}{name}"),
+        )
+    };
+    let before = shown(&serving).len();
+    act(&mut dallas, sent("early", "1"));
+    act(&mut dallas, sent("late", "1"));
+    act(&mut serving, sent("early", "2"));
+    merge(&dallas, &mut serving);
+    act(&mut serving, sent("late", "2"));
+    assert_eq!(shown(&serving).len(), before + 2);
+}
