@@ -42,7 +42,8 @@ class Sessions(Stage):
         imap.sock.settimeout(30)
         imap.send(b"t IDLE\r\n")
         imap.readline()
-        self.sh(f"dagctl db create DB2 && dagctl mailbox move {ANN} --to DB2 && sleep 3")
+        self.sh("dagctl db create DB2")
+        self.sh(f"dagctl mailbox move {ANN} --to DB2 && sleep 3")
         self.append("moved")
         self.assertEqual(imap.readline(), b"* 1 EXISTS\r\n")
 
