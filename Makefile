@@ -68,7 +68,7 @@ examples: build ## The example front ends against a local cluster; the Python on
 
 .PHONY: faults
 faults: build ## Real processes under a dozen kinds of real faults, in a few minutes
-	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- faults:: failover:: front_imap:: front_lmtp:: sources:: inverse:: released:: --nocapture
+	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- access:: access_table:: access_audit:: faults:: failover:: front_imap:: front_lmtp:: front_rfc9051:: sources:: inverse:: released:: --nocapture
 
 .PHONY: faults-built
 faults-built: build

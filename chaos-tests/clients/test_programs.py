@@ -6,6 +6,7 @@ import re
 import signal
 import socket
 import unittest
+from importlib.util import find_spec
 from pathlib import Path
 
 from stage import ANN, Stage, needs
@@ -23,6 +24,34 @@ class Programs(Stage):
         self.front.send_signal(signal.SIGHUP)
         self.until(lambda: "a new certificate" in self.log())
         self.assertEqual([it.noop()[0] for it in (before, self.login())], ["OK", "OK"])
+
+    @unittest.skipUnless(find_spec("imapclient"), "python3-imapclient is not installed")
+    def test_imapclient_reads_what_imap_proto_has_no_grammar_for(self):
+        from imapclient import IMAPClient
+        from imapclient.response_parser import parse_response
+
+        self.append("apples", "pears")
+        with IMAPClient("localhost", ssl_context=self.tls) as imap:
+            imap.login(ANN, "secret")
+            imap.enable("CONDSTORE")
+            self.assertEqual(imap.namespace().personal, (("", "/"),))
+            self.assertEqual(imap.folder_status("INBOX", ["DELETED"]), {b"DELETED": 0})
+            imap.create_folder("fruit/grün")
+            imap.subscribe_folder("fruit/grün")
+            imap.select_folder("INBOX")
+            items = "BODY BINARY.PEEK[1] BINARY.SIZE[1] EMAILID THREADID SAVEDATE PREVIEW MODSEQ".split()
+            mail = imap.fetch([2], items)[2]
+            self.assertEqual((mail[b"BODY"][:2], mail[b"BINARY[1]"]), ((b"text", b"plain"), b"About pears.\r\n"))
+            self.assertEqual((mail[b"PREVIEW"], len(mail[b"EMAILID"]), len(mail)), (b"About pears.", 1, 9))
+            self.assertEqual(imap.search("MODSEQ 1").modseq, mail[b"MODSEQ"][0])
+
+            def parsed(command, kind):
+                imap._imap._simple_command(*command.split())
+                return parse_response(imap._imap.untagged_responses.pop(kind))
+
+            self.assertEqual(parsed("SEARCH RETURN (MAX COUNT) ALL", "ESEARCH")[1:], (b"MAX", 2, b"COUNT", 2))
+            listed = parsed('LIST (SUBSCRIBED RECURSIVEMATCH) "" f%', "LIST")
+            self.assertEqual(listed[2:], (b"fruit", (b"CHILDINFO", (b"SUBSCRIBED",))))
 
     def test_an_auth_socket_that_hangs(self):
         self.restart_front('dovecot_socket = "silent"')

@@ -4,10 +4,42 @@ import imaplib
 import os
 import shutil
 import socket
+from string import Template
 
 from stage import ANN, Stage, documented, listens, needs
 
 MAILS = int(os.environ.get("HOLDFAST_MAILS", 1000))
+DOVECOT = {
+    "2.3": """
+ssl_cert = <$at/cert.pem
+ssl_key = <$at/key.pem
+disable_plaintext_auth = no
+ssl_ca = <$at/cert.pem
+ssl_require_crl = no
+passdb {\n driver = passwd-file\n args = $at/dovecot-users\n}
+userdb {\n driver = static\n args = uid=nobody gid=nogroup home=$at/home\n}
+plugin {\n sieve_before = $at/filter.sieve\n}
+""",
+    "2.4": """dovecot_config_version = 2.4.0
+dovecot_storage_version = 2.4.0
+ssl_server_cert_file = $at/cert.pem
+ssl_server_key_file = $at/key.pem
+auth_allow_cleartext = yes
+passdb passwd-file {\n passwd_file_path = $at/dovecot-users\n}
+userdb static {\n fields {\n uid = nobody\n gid = nogroup\n home = $at/home\n }\n}
+sieve_script filter {\n type = before\n path = $at/filter.sieve\n}
+""",
+}
+DOVECOT_BOTH = """
+base_dir = $at/run
+state_dir = $at/state
+log_path = $at/log
+protocols = imap lmtp
+ssl_client_ca_file = $at/cert.pem
+auth_mechanisms = plain cram-md5 scram-sha-256
+service imap-login {\n inet_listener imap {\n port = 1143\n }\n inet_listener imaps {\n port = 0\n }\n}
+service lmtp {\n inet_listener lmtp {\n port = 1024\n }\n}
+"""
 
 
 class Servers(Stage):
@@ -39,25 +71,9 @@ maximal_backoff_time = 2s
     def dovecot(self, user=""):
         self.write("dovecot-users", f"{ANN}:{{PLAIN}}secret::::::{user}")
         self.write("filter.sieve", 'require "fileinto"; fileinto "Trash";')
-        settings = f"""
-base_dir = {self.folder}/run
-state_dir = {self.folder}/state
-log_path = {self.folder}/log
-protocols = imap lmtp
-ssl_cert = <{self.folder}/cert.pem
-ssl_key = <{self.folder}/key.pem
-disable_plaintext_auth = no
-ssl_client_ca_file = {self.folder}/cert.pem
-ssl_ca = <{self.folder}/cert.pem
-ssl_require_crl = no
-auth_mechanisms = plain cram-md5 scram-sha-256
-passdb {{\n driver = passwd-file\n args = {self.folder}/dovecot-users\n}}
-userdb {{\n driver = static\n args = uid=nobody gid=nogroup home={self.folder}/home\n}}
-service imap-login {{\n inet_listener imap {{\n port = 1143\n }}\n inet_listener imaps {{\n port = 0\n }}\n}}
-service lmtp {{\n inet_listener lmtp {{\n port = 1024\n }}\n}}
-plugin {{\n sieve_before = {self.folder}/filter.sieve\n}}
-"""
-        self.write("dovecot.conf", settings + documented("dovecot"))
+        version = self.sh("dovecot --version")[:3]
+        settings = Template(DOVECOT[version] + DOVECOT_BOTH).substitute(at=self.folder)
+        self.write("dovecot.conf", settings + documented(f"dovecot-{version}") + documented("dovecot"))
         self.start("dovecot -F -c $PWD/dovecot.conf")
         self.until(lambda: listens(1143))
 

@@ -1,5 +1,6 @@
 //! The cluster that is measured, and where its databases are active.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -8,13 +9,17 @@ use anyhow::{Context as _, ensure};
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::{GetStatusRequest, GetStatusResponse};
 use dag_api::mailbox::v1::Recipient;
-use dag_client::{Client, Options};
+use dag_client::{Client, Options, Tls};
 use dag_types::DatabaseId;
 use tempfile::TempDir;
+use testkit::authority::{Authority, CLIENTS_AUTHORITY, FOLDER, OPERATOR, TlsFiles};
 use testkit::scratch::bins;
 use testkit::shape::{Setting, Shape, Timeouts};
 use testkit::{Lifetime, LocalCluster, UpOptions};
 use tonic::transport::{Channel, Endpoint};
+
+/// The name in the certificate of [`Arena::channel`].
+pub const FRONT_END: &str = "bench";
 
 /// A cluster with databases and mailboxes, on the disk that is measured.
 pub struct Arena {
@@ -57,8 +62,8 @@ impl Arena {
         mailboxes: usize,
         copies: Option<&str>,
     ) -> anyhow::Result<Self> {
-        Self::up_as(folder, bins()?, shape, timeouts, (databases, mailboxes, copies), Vec::new())
-            .await
+        let content = (databases, mailboxes, copies);
+        Self::up_as(folder, bins()?, shape, timeouts, content, Vec::new(), false).await
     }
 
     /// The same as [`up`](Self::up), with further settings for all nodes.
@@ -70,13 +75,30 @@ impl Arena {
         mailboxes: usize,
         settings: Vec<Setting>,
     ) -> anyhow::Result<Self> {
-        Self::up_as(folder, bins()?, shape, timeouts, (databases, mailboxes, None), settings).await
+        Self::up_as(folder, bins()?, shape, timeouts, (databases, mailboxes, None), settings, false)
+            .await
     }
 
     /// Three nodes with one database, run by the programs in `bins`.
     pub async fn of_programs(folder: &Path, bins: &Path, mailboxes: usize) -> anyhow::Result<Self> {
         let content = (1, mailboxes, None);
-        Self::up_as(folder, bins.into(), "three-node", Timeouts::Default, content, Vec::new()).await
+        Self::up_as(
+            folder,
+            bins.into(),
+            "three-node",
+            Timeouts::Default,
+            content,
+            Vec::new(),
+            false,
+        )
+        .await
+    }
+
+    /// The same with TLS; mail comes from [`FRONT_END`].
+    pub async fn with_tls(folder: &Path, bins: &Path, mailboxes: usize) -> anyhow::Result<Self> {
+        let content = (1, mailboxes, None);
+        Self::up_as(folder, bins.into(), "three-node", Timeouts::Default, content, Vec::new(), true)
+            .await
     }
 
     async fn up_as(
@@ -86,6 +108,7 @@ impl Arena {
         timeouts: Timeouts,
         (databases, mailboxes, copies): (usize, usize, Option<&str>),
         mut settings: Vec<Setting>,
+        tls: bool,
     ) -> anyhow::Result<Self> {
         let scratch = tempfile::Builder::new().prefix("cluster-").tempdir_in(folder)?;
         settings.push("log_level=warn".parse()?);
@@ -96,8 +119,13 @@ impl Arena {
             lifetime: Lifetime::WithParent,
             settings,
             timeouts: Some(timeouts),
-            tls: false,
+            tls,
         })?;
+        if tls {
+            let certificates = cluster.folder().join(FOLDER);
+            let signer = Authority::read(&certificates, CLIENTS_AUTHORITY)?;
+            signer.issue(FRONT_END, &[])?.write(&certificates, FRONT_END)?;
+        }
         testkit::scratch::take_out_what_is_new(&cluster)?;
         let cluster = cluster.started(Lifetime::WithParent).await?;
         let mut arena = Self { cluster, databases: Vec::new(), bins, _folder: scratch };
@@ -151,8 +179,31 @@ impl Arena {
 
     /// A client as front ends have it.
     pub fn client(&self) -> anyhow::Result<Client> {
-        let endpoints = self.cluster.nodes().iter().map(|node| format!("http://{}", node.clients));
-        Ok(Client::connect(endpoints, Options::default())?)
+        let read =
+            |files: TlsFiles| Tls::read(&files.authority, Some((&files.certificate, &files.key)));
+        let tls = self.cluster.operator().map(read).transpose()?;
+        let endpoints = self.cluster.nodes().iter().map(|node| self.url(node.clients));
+        Ok(Client::connect(endpoints, Options { tls, ..Options::default() })?)
+    }
+
+    fn url(&self, address: SocketAddr) -> String {
+        let scheme = if self.cluster.operator().is_some() { "https" } else { "http" };
+        format!("{scheme}://{address}")
+    }
+
+    /// With TLS, it shows the certificate of this name.
+    fn endpoint(&self, address: SocketAddr, name: &str) -> anyhow::Result<Endpoint> {
+        let endpoint = Endpoint::from_shared(self.url(address))?;
+        Ok(match self.cluster.operator() {
+            Some(_) => endpoint.tls_config(TlsFiles::of(self.cluster.folder(), name).client()?)?,
+            None => endpoint,
+        })
+    }
+
+    async fn status_of(&self, admin: SocketAddr) -> anyhow::Result<GetStatusResponse> {
+        let (endpoint, patience) = (self.endpoint(admin, OPERATOR)?, Duration::from_secs(2));
+        let channel = endpoint.connect_timeout(patience).timeout(patience).connect().await?;
+        Ok(DagAdminServiceClient::new(channel).get_status(GetStatusRequest {}).await?.into_inner())
     }
 
     /// The DAG as the node sees it that heard last from a leader.
@@ -162,7 +213,7 @@ impl Arena {
             if !self.cluster.is_running(&node.name)? {
                 continue;
             }
-            let Ok(status) = status_of(&node.admin.to_string()).await else { continue };
+            let Ok(status) = self.status_of(node.admin).await else { continue };
             let age =
                 |status: &GetStatusResponse| status.age.as_ref().map_or(u64::MAX, |a| a.age_ms);
             if best.as_ref().is_none_or(|best| age(&status) < age(best)) {
@@ -194,7 +245,7 @@ impl Arena {
         while begin.elapsed() < Duration::from_secs(60) {
             // The others may still name the last one.
             for node in self.cluster.nodes() {
-                let Ok(status) = status_of(&node.admin.to_string()).await else { continue };
+                let Ok(status) = self.status_of(node.admin).await else { continue };
                 let serves = |known: &dag_api::admin::v1::Database| {
                     known.database_id == database && known.active_node == node.id
                 };
@@ -209,12 +260,12 @@ impl Arena {
 
     /// A connection to a node's listener for front ends.
     pub async fn channel(&self, node: &str) -> anyhow::Result<Channel> {
-        let endpoint =
-            Endpoint::from_shared(format!("http://{}", self.cluster.node(node)?.clients))?
-                .initial_stream_window_size(4 << 20)
-                .initial_connection_window_size(8 << 20)
-                .max_frame_size(256 << 10)
-                .tcp_nodelay(true);
+        let endpoint = self
+            .endpoint(self.cluster.node(node)?.clients, FRONT_END)?
+            .initial_stream_window_size(4 << 20)
+            .initial_connection_window_size(8 << 20)
+            .max_frame_size(256 << 10)
+            .tcp_nodelay(true);
         Ok(endpoint.connect().await?)
     }
 
@@ -229,11 +280,4 @@ fn answer(words: &[&str], output: Output) -> anyhow::Result<String> {
     // 10: a plan that can be carried out.
     ensure!(matches!(output.status.code(), Some(0 | 10)), "dagctl {}: {errors}", words.join(" "));
     Ok(String::from_utf8(output.stdout)?)
-}
-
-async fn status_of(admin: &str) -> anyhow::Result<GetStatusResponse> {
-    let endpoint = Endpoint::from_shared(format!("http://{admin}"))?;
-    let patience = Duration::from_secs(2);
-    let channel = endpoint.connect_timeout(patience).timeout(patience).connect().await?;
-    Ok(DagAdminServiceClient::new(channel).get_status(GetStatusRequest {}).await?.into_inner())
 }

@@ -21,7 +21,9 @@
 //! | [`watching`] | from a change to its notification; memory with many watchers |
 //! | [`witness`], [`slow_link`] | two servers and a witness: pauses after kills, and what it costs |
 //! | [`front`], [`front_client`] | LMTP and IMAP, beside other servers |
+//! | [`access`] | what roles cost a delivery; how soon a block holds |
 
+mod access;
 mod arena;
 mod cells;
 mod compare;
@@ -194,6 +196,12 @@ enum What {
         #[arg(long, default_value_t = 30)]
         trials: u32,
     },
+    /// Roles under TLS: processor time of a delivery, and blocks; no part of `all`
+    Access {
+        /// Folder with the programs of a build that has no roles
+        #[arg(long)]
+        against: Option<PathBuf>,
+    },
     /// One JSON array and the tables from the results of several runs; later ones count
     Merge {
         /// Files of results
@@ -277,6 +285,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         What::Witness { parts, trials } => {
             witness::run(folder, &parts, trials, seconds, report).await
         }
+        What::Access { against } => access::run(folder, against, seconds, report).await,
         What::Front(options) => front::run(folder, &options, seconds, report).await,
         What::Flat { rate, size } => flat::run(folder, size, rate, seconds, report).await,
         What::All { trials } => everything(folder, seconds, trials, report).await,

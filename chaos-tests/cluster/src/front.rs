@@ -20,7 +20,7 @@ pub const READING_ROOM: u16 = 2143;
 /// The port of `/readyz`.
 pub const WEB: u16 = 1080;
 const LMTP: u16 = 1024;
-/// What `imap-proto` has no grammar for.
+/// What `imap-proto` has no grammar for; `make clients` has IMAPClient read these.
 const UNKNOWN_TO_ORACLE: [&str; 11] = [
     " BODY (",
     "ESEARCH",
@@ -52,6 +52,11 @@ impl Front {
         let cluster = Scratch::shape("two-servers").formed().await?;
         cluster.dagctl(["db", "create", "DB1"])?;
         ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+        Self::before(cluster, settings)
+    }
+
+    /// The same before two servers that run already.
+    pub fn before(cluster: ScratchCluster, settings: &str) -> anyhow::Result<Self> {
         let (folder, host) = (cluster.folder(), cluster.node("w")?.peers.ip());
         let nodes =
             [cluster.node("n1")?.clients.to_string(), cluster.node("n2")?.clients.to_string()];

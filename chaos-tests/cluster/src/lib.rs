@@ -13,6 +13,7 @@
 //! | [`dovecot`] | another mail server, whose mail comes here |
 //! | [`front`] | `holdfast-front`, and clients of its protocols |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
+//! | [`secured`] | a cluster with TLS, and callers with names |
 //! | [`volume`] | disks of copies that can be filled |
 
 pub mod ask;
@@ -21,6 +22,7 @@ pub mod damage;
 pub mod dovecot;
 pub mod front;
 pub mod prometheus;
+pub mod secured;
 pub mod sites;
 pub mod trial;
 pub mod volume;

@@ -8,6 +8,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use dag_node::access::Caller;
 use dag_node::machine::View;
 use dag_node::node::Node;
 use dag_node::snapshots::Wish;
@@ -32,8 +33,7 @@ impl World {
             database,
             protected: true,
             scheduled: false,
-            who: "operator".to_owned(),
-            reason: String::new(),
+            by: Caller::named("operator", ""),
         };
         let (taken, trace, snapshot) = (self.snapshots.clone(), self.trace.clone(), wish.id);
         self.nodes.get_mut(&id).expect("looked at above").spawn(async move {

@@ -199,6 +199,7 @@ mod tests {
             seeds: Vec::new(),
             losses: vec![],
             merges: vec![],
+            access: Default::default(),
             next_replica: 9,
             next_database: 16,
         };

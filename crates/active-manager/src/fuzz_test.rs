@@ -9,6 +9,9 @@ use dag_types::LogId;
 use fuzzing::{Target, all, kind};
 use prost::Message;
 
+use crate::control::access::{AccessEntry, ChangeAccess};
+use crate::control::audit::{NoteEvents, NotedEvent};
+use crate::control::command::SetAddresses;
 use crate::control::command::*;
 use crate::control::definition::{NodeDefinition, example};
 use crate::control::{ControlState, Settings};
@@ -104,6 +107,23 @@ fn orders() -> Vec<Order> {
         Order::DismissNode(DismissNode { node: 6, store: sixteen(6), keeps: 0, term: 1 }),
         Order::SettleNode(SettleNode { node: 6, term: 1 }),
         Order::NoteSnapshot(NoteSnapshot { database, node: 2, snapshot: "0".repeat(32), what: 3 }),
+        Order::ChangeAccess(ChangeAccess {
+            change: 1,
+            entries: vec![AccessEntry { name: "operator".into(), roles: 1 }],
+            by_settings: false,
+        }),
+        Order::NoteEvents(NoteEvents {
+            node: 1,
+            store: sixteen(1),
+            events: vec![NotedEvent::default()],
+        }),
+        Order::SetAddresses(SetAddresses {
+            node: 1,
+            store: sixteen(1),
+            boot_counter: 2,
+            peer_address: "10.1.0.1:1".into(),
+            ..SetAddresses::default()
+        }),
         Order::EndOperation(EndOperation { operation: 1, ending: 1, outcome: "done".into() }),
     ]
 }

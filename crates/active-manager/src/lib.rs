@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`control`] | nodes, sites, lineage, databases, replica ids, audit: the only authority on them |
 //! | [`directory`] | address to mailbox to database |
+//! | [`access`] | names, and who may call what |
 //! | [`placement`] | where the copies and the voters of a database stand, and those of the control group |
 //! | [`report`] | how nodes and copies stand right now, as they were heard |
 //! | [`pace`] | how old what a copy lacks is |
@@ -42,6 +43,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+pub mod access;
 pub mod address;
 pub mod balance;
 pub mod best_copy;

@@ -10,8 +10,10 @@
 //! | `layout` | sites, the witness, the control group's voters, hosts, timeouts |
 //! | `databases` | copies, voters, preferences, where each could become active |
 //! | `settings` | maxima, blocks, balancing, limits, operations that never end |
+//! | `callers` | what front ends call |
 //! | `nodes` | what nodes said of themselves: versions, listeners, clocks, disks |
 
+mod callers;
 mod databases;
 mod layout;
 mod nodes;
@@ -24,6 +26,7 @@ use dag_types::{DatabaseId, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord, NodeRecord};
 use crate::report::Reports;
+pub use callers::lint_callers;
 
 /// What was found. Names are stable; the order is that of weight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,6 +62,7 @@ pub enum Code {
     VersionsDiffer,
     InsecureListener,
     NodeNotHeard,
+    FrontEndOversteps,
 }
 
 impl Code {
@@ -74,7 +78,7 @@ impl Code {
 }
 
 /// Every code, its name, and what follows from it. `docs/lint.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 30] = [
+pub const CODES: [(Code, &str, &str); 31] = [
     (
         Code::FewControlVoters,
         "FEW_CONTROL_VOTERS",
@@ -184,6 +188,11 @@ pub const CODES: [(Code, &str, &str); 30] = [
         Code::NodeNotHeard,
         "NODE_NOT_HEARD",
         "its version, listeners, clock and disk were not judged",
+    ),
+    (
+        Code::FrontEndOversteps,
+        "FRONT_END_OVERSTEPS",
+        "whoever takes its key, or breaks into it, can do the same",
     ),
 ];
 

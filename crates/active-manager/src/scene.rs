@@ -82,6 +82,7 @@ impl Scene {
             from: "console".into(),
             reason: "because".into(),
             order: Some(order),
+            ..Command::default()
         };
         let at = LogId { term: self.term, index: self.index };
         let applied = apply(&self.state, at, &command).unwrap();

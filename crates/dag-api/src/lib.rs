@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`mailbox::v1`] | mail front ends |
 //! | [`admin::v1`] | operators: `dagctl` |
+//! | [`access::v1`] | every caller: its name and roles |
 //! | [`peer::v1`] | the nodes of one DAG among themselves; never served to others |
 //!
 //! An error is a [`Problem`]: a stable [`Reason`] with the facts that belong to it. It travels as
@@ -15,11 +16,13 @@ mod codec;
 pub mod convert;
 mod definition;
 pub mod limits;
+mod method;
 mod problem;
 mod reason;
 mod uid_set;
 
 pub use convert::{BadMessage, Token};
+pub use method::{Method, REASON_HEADER};
 pub use problem::{Facts, Problem};
 pub use reason::{DOMAIN, Reason, Retry};
 
@@ -38,6 +41,15 @@ pub mod admin {
     /// `holdfast.admin.v1`, generated.
     pub mod v1 {
         tonic::include_proto!("holdfast.admin.v1");
+    }
+}
+
+/// Names and roles.
+pub mod access {
+    #[allow(missing_docs, clippy::all)]
+    /// `holdfast.access.v1`, generated.
+    pub mod v1 {
+        tonic::include_proto!("holdfast.access.v1");
     }
 }
 

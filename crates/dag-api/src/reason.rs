@@ -184,9 +184,46 @@ reasons! {
     /// A defect of the node, met before anything was proposed; its log says more. After a proposal
     /// the answer is [`Reason::OutcomeUnknown`] instead.
     Internal = "INTERNAL", Internal, Never;
+
+    // Access: nothing was done. Facts: the caller in `current`, the roles that would do in `check`.
+    /// The caller has none of the roles that the method needs.
+    RoleMissing = "ROLE_MISSING", PermissionDenied, Never;
+    /// The caller's name is blocked.
+    NameBlocked = "NAME_BLOCKED", PermissionDenied, Never;
+    /// The certificate's subject, or a text in a grant, is no name.
+    NameInvalid = "NAME_INVALID", Unauthenticated, Never;
+    /// A header claims a name; names come from certificates alone.
+    NameClaimed = "NAME_CLAIMED", Unauthenticated, Never;
+    /// A node's certificate is shown from an address that it does not name.
+    NodeElsewhere = "NODE_ELSEWHERE", PermissionDenied, Never;
+    /// The certificate names no member's address.
+    NodeNotMember = "NODE_NOT_MEMBER", PermissionDenied, Never;
+    /// The caller speaks as a node whose address its certificate does not name.
+    NodeMismatch = "NODE_MISMATCH", PermissionDenied, Never;
+    /// There is no such role, or it cannot be granted.
+    RoleUnknown = "ROLE_UNKNOWN", InvalidArgument, Never;
+    /// The change would leave no operator.
+    LastOperator = "LAST_OPERATOR", FailedPrecondition, Never;
+    /// Everybody may read a private key; said by `dagctl` itself.
+    KeyExposed = "KEY_EXPOSED", FailedPrecondition, Never;
 }
 
 impl Reason {
+    /// Whether it is about the caller, and says nothing of the request: with a grant or another certificate the
+    /// same request can succeed.
+    pub fn is_about_caller(self) -> bool {
+        matches!(
+            self,
+            Self::RoleMissing
+                | Self::NameBlocked
+                | Self::NameInvalid
+                | Self::NameClaimed
+                | Self::NodeElsewhere
+                | Self::NodeNotMember
+                | Self::NodeMismatch
+        )
+    }
+
     /// Whether a repetition with the same id can succeed.
     pub fn is_retryable(self) -> bool {
         match self.retry() {

@@ -4,7 +4,8 @@
     PYTHONPATH=proto python3 crates/dag-client/examples/front_end.py \\
         127.1.0.1:7402,127.1.0.2:7402 ann@example.org
 
-The addresses are those of the column CLIENTS of `dagctl status`; name several, so that one may be lost.
+The addresses are those of the column CLIENTS of `dagctl status`; name several, so that one may be lost. With TLS,
+HOLDFAST_TLS_AUTHORITY, _CERTIFICATE and _KEY name the files; the role `mail` will do, and `creator` for a new mailbox.
 
 It does by hand what a client has to do: ask any node where the mailbox is, repeat with the same id for as long
 as it takes, follow the reasons of refusals, begin a watch anew when its stream is silent. Every step is checked.
@@ -12,11 +13,13 @@ A third argument is a number of mails, four a second, that are delivered and wat
 nodes meanwhile, and each mail is stored and told once all the same.
 """
 
+import os
 import sys
 import threading
 import time
 import types
 import uuid
+from pathlib import Path
 
 import grpc
 from google.protobuf import descriptor_pb2  # noqa: F401  (grpcio-tools needs it loaded)
@@ -103,6 +106,15 @@ AGAIN = {
 }
 
 
+def connect(address: str) -> grpc.Channel:
+    """With the certificates that the environment names."""
+    files = [os.environ.get(f"HOLDFAST_TLS_{name}") for name in ("AUTHORITY", "KEY", "CERTIFICATE")]
+    if not files[0]:
+        return grpc.insecure_channel(address)
+    texts = [Path(file).read_bytes() if file else None for file in files]
+    return grpc.secure_channel(address, grpc.ssl_channel_credentials(*texts))
+
+
 class FrontEnd:
     def __init__(self, addresses):
         self.nodes = addresses
@@ -113,7 +125,7 @@ class FrontEnd:
         end = time.monotonic() + PATIENCE
         while True:
             asked = self.active
-            with grpc.insecure_channel(asked) as channel:
+            with connect(asked) as channel:
                 stub = services.MailboxServiceStub(channel)
                 try:
                     answer = getattr(stub, method)(request, timeout=ATTEMPT)
@@ -146,7 +158,7 @@ class FrontEnd:
                 mailboxes=[watched], heartbeat_ms=int(HEARTBEAT * 1000)
             )
             asked = self.active
-            with grpc.insecure_channel(asked) as channel:
+            with connect(asked) as channel:
                 stream = services.MailboxServiceStub(channel).WatchMailboxes(request)
                 try:
                     while True:
@@ -193,10 +205,11 @@ def delivery_to(mailbox, address):
 def main(nodes, address, mails):
     front_end = FrontEnd(nodes)
     try:
-        front_end.call("CreateMailbox", v1.CreateMailboxRequest(address=address, request_id=new_id()))
+        front_end.locate(address)
     except Refused as refused:
-        if refused.reason != "MAILBOX_EXISTS":
+        if refused.reason != "MAILBOX_NOT_FOUND":
             raise
+        front_end.call("CreateMailbox", v1.CreateMailboxRequest(address=address, request_id=new_id()))
     mailbox = front_end.locate(address)
     folders = front_end.call("ListFolders", v1.ListFoldersRequest(mailbox=mailbox)).folders
     inbox = next(folder for folder in folders if folder.special_use == v1.SPECIAL_USE_INBOX)

@@ -5,22 +5,23 @@
 //!     http://127.1.0.1:7402,http://127.1.0.2:7402 ann@example.org
 //! ```
 //! The addresses are those of the column CLIENTS of `dagctl status`; name several, so that one may be lost.
-//! The mailbox is made where it is not there. Every step is checked; the program ends with an error
+//! With TLS they begin with `https`, and `HOLDFAST_TLS_AUTHORITY`, `_CERTIFICATE` and `_KEY` name the files; the
+//! role `mail` will do. The mailbox is made where it is not there, which needs `creator`. Every step is checked; the program ends with an error
 //! at the first one that does not answer what the API promises.
 //!
 //! A third argument is a number of mails, four a second, that are delivered and watched at the end: kill or
 //! freeze nodes meanwhile, and each mail is stored and told once all the same.
 
 use std::error::Error;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dag_client::v1::{
     FetchMessageRequest, FlagOperation, GetChangesRequest, HeaderWords, ListMessagesRequest,
-    MailboxSettings, MessageView, MoveMessagesRequest, SearchCriteria, SearchMessagesRequest,
-    SystemFlag, UidSet, UpdateMailboxRequest,
+    MessageView, MoveMessagesRequest, SearchCriteria, SearchMessagesRequest, SystemFlag, UidSet,
 };
-use dag_client::{Client, Delivery, Expunge, FieldMask, FlagChange, Options, Reason, WatchEvent};
+use dag_client::{Client, Delivery, Expunge, FlagChange, Options, Reason, Tls, WatchEvent};
 
 /// As long as whoever gave the mail waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -43,7 +44,10 @@ async fn main() -> Outcome<()> {
     let mails = words.next().map_or(Ok(3), |mails| mails.parse())?;
     // Any node will do: it says where the mailbox is active.
     let endpoints = endpoints.split(',').map(str::to_owned);
-    let client = Client::connect(endpoints, Options { patience: PATIENCE, ..Options::default() })?;
+    let client = Client::connect(
+        endpoints,
+        Options { patience: PATIENCE, tls: tls()?, ..Options::default() },
+    )?;
     open(&client, &address).await?;
     let uid = deliver(&client, &address).await?;
     read(&client, &address, uid).await?;
@@ -54,22 +58,24 @@ async fn main() -> Outcome<()> {
     Ok(())
 }
 
-/// A mailbox whose expunged messages can be restored for a week.
+/// The certificates that the environment names.
+fn tls() -> Outcome<Option<Tls>> {
+    let file = |name| std::env::var_os(format!("HOLDFAST_TLS_{name}")).map(PathBuf::from);
+    let Some(authority) = file("AUTHORITY") else { return Ok(None) };
+    let (certificate, key) = (file("CERTIFICATE"), file("KEY"));
+    Ok(Some(Tls::read(&authority, certificate.as_deref().zip(key.as_deref()))?))
+}
+
+/// Makes the mailbox where there is none.
 async fn open(client: &Client, address: &str) -> Outcome<()> {
-    match client.create_mailbox(address).await {
-        Ok(_) => println!("made {address}"),
-        Err(error) if error.problem().is_some_and(|p| p.reason == Reason::MailboxExists) => {}
-        Err(error) => return Err(error.into()),
+    match client.locate(address).await {
+        Err(error) if error.problem().is_some_and(|p| p.reason == Reason::MailboxNotFound) => {
+            client.create_mailbox(address).await?;
+            println!("made {address}");
+            Ok(())
+        }
+        found => Ok(found.map(drop)?),
     }
-    let settings =
-        MailboxSettings { retention_ms: 7 * 24 * 3_600_000, ..MailboxSettings::default() };
-    let update = UpdateMailboxRequest {
-        settings: Some(settings),
-        update_mask: Some(FieldMask { paths: vec!["retention_ms".into()] }),
-        ..UpdateMailboxRequest::default()
-    };
-    client.update_mailbox(address, update).await?;
-    Ok(())
 }
 
 /// What comes before a "250" to the sending server. The id is the sender's queue id: the same for

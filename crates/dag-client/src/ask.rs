@@ -2,15 +2,17 @@
 
 use std::collections::HashSet;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dag_api::mailbox::v1::CommitToken;
 use dag_api::mailbox::v1::LocateMailboxRequest;
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
-use dag_api::{Problem, Reason, Retry, convert};
+use dag_api::{Problem, REASON_HEADER, Reason, Retry, convert};
 use dag_types::DatabaseId;
 use tokio::time::{Instant, timeout_at};
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
@@ -38,6 +40,8 @@ pub(crate) struct Shared {
 pub(crate) struct Attempt {
     pub(crate) service: MailboxServiceClient<Channel>,
     pub(crate) until: Instant,
+    /// Why the call is made, for the audit.
+    reason: Option<Arc<str>>,
 }
 
 impl Attempt {
@@ -45,6 +49,11 @@ impl Attempt {
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.until.saturating_duration_since(Instant::now()));
+        if let Some(reason) = &self.reason {
+            request
+                .metadata_mut()
+                .insert_bin(REASON_HEADER, MetadataValue::from_bytes(reason.as_bytes()));
+        }
         request
     }
 }
@@ -59,11 +68,13 @@ pub(crate) struct Question {
     pub(crate) subject: Subject,
     /// What an attempt is granted beyond the usual.
     pub(crate) extra: Duration,
+    /// Why it is asked, for the audit.
+    pub(crate) reason: Option<Arc<str>>,
 }
 
 impl Question {
     pub(crate) fn new(whom: Whom, subject: Subject) -> Self {
-        Self { whom, subject, extra: Duration::ZERO }
+        Self { whom, subject, extra: Duration::ZERO, reason: None }
     }
 }
 
@@ -92,7 +103,8 @@ impl Shared {
         let mut without_dag = HashSet::new();
         while let Some(until) = trial.attempt_until(question.extra) {
             let node = hint.take().unwrap_or_else(|| self.nodes.choose(question.whom));
-            let attempt = Attempt { service: service(&node), until };
+            let attempt =
+                Attempt { service: service(&node), until, reason: question.reason.clone() };
             let next = match timeout_at(until, call(attempt)).await {
                 Ok(Ok((value, token))) => {
                     if self.counts(&question, &node, token, until, trial).await {
@@ -167,7 +179,7 @@ impl Shared {
     ) -> bool {
         let Ok(token) = convert::token(token) else { return false };
         if self.lineage.judge(token.lineage) == Standing::Unknown {
-            let attempt = Attempt { service: service(node), until };
+            let attempt = Attempt { service: service(node), until, reason: None };
             let _ = timeout_at(until, self.learn_chain(attempt, subject.clone())).await;
         }
         self.lineage.judge(token.lineage) == Standing::Newest
@@ -198,7 +210,12 @@ impl Shared {
         };
         let why = format!("{} answered: {problem}", node.endpoint);
         match problem.reason.retry() {
-            Retry::Never => return Err(Stop::Failed(problem.into())),
+            Retry::Never => {
+                if problem.reason.is_about_caller() {
+                    self.nodes.refused_caller();
+                }
+                return Err(Stop::Failed(trial.refused(problem)));
+            }
             Retry::Relocate => return Err(Stop::Relocate(problem)),
             Retry::SameId => trial.maybe_done(why),
             Retry::Later => trial.not_done(why),

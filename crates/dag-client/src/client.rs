@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::{
     CreateFolderRequest, CreateMailboxRequest, Filing, Folder, ListFoldersRequest,
     LocateMailboxRequest, LocateMailboxResponse, Mailbox, MailboxRef, SpecialUse,
@@ -19,6 +20,9 @@ use crate::options::Options;
 use crate::places::{MailboxName, Place, Places};
 use crate::session::Session;
 use crate::trial::Trial;
+
+/// Characters of a reason that nodes keep.
+const REASON_MAX: usize = 500;
 
 /// A text that is no endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +70,7 @@ pub struct NewMailbox {
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     actor: Arc<[String]>,
+    reason: Option<Arc<str>>,
 }
 
 impl Client {
@@ -81,12 +86,24 @@ impl Client {
         Ok(Self {
             shared: Arc::new(Shared { options, nodes, places, lineage }),
             actor: Arc::default(),
+            reason: None,
         })
     }
 
     /// A clone whose calls are made for a user and its groups, with their rights (RFC 4314).
     pub fn acting_as(&self, actor: impl IntoIterator<Item = String>) -> Self {
-        Self { shared: self.shared.clone(), actor: actor.into_iter().collect() }
+        Self { actor: actor.into_iter().collect(), ..self.clone() }
+    }
+
+    /// A clone whose calls say why they are made; the audit keeps it with what operators, support and provisioners do.
+    pub fn because(&self, reason: &str) -> Self {
+        let reason: String = reason.chars().take(REASON_MAX).collect();
+        Self { reason: Some(reason).filter(|it| !it.is_empty()).map(Arc::from), ..self.clone() }
+    }
+
+    /// A question with this client's reason.
+    pub(crate) fn question(&self, whom: Whom, subject: Subject) -> Question {
+        Question { reason: self.reason.clone(), ..Question::new(whom, subject) }
     }
 
     /// Where the mailbox is, for whom the request or this client names.
@@ -284,7 +301,7 @@ impl Client {
         let mut fresh = false;
         loop {
             let place = shared.locate(name, fresh, &mut trial).await?;
-            let mut question = Question::new(Whom::Active(place.database), name.subject());
+            let mut question = self.question(Whom::Active(place.database), name.subject());
             question.extra = extra;
             match shared.ask(question, &mut trial, |attempt| call(attempt, place)).await {
                 Ok(value) => return Ok(value),

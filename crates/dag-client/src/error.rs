@@ -61,10 +61,10 @@ impl Error {
     }
 
     /// Whether the same call with the same id may succeed later. A mail gateway answers 4xx then,
-    /// and 5xx else.
+    /// and 5xx else. A missing role or a block is no fault of the mail, and counts as passing.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::Failed(problem) => problem.is_retryable(),
+            Self::Failed(problem) => problem.is_retryable() || problem.reason.is_about_caller(),
             Self::Foreign { .. } => false,
             Self::TimedOut { .. } => true,
         }

@@ -9,7 +9,7 @@ use dag_api::mailbox::v1::{
 };
 use dag_types::{DatabaseId, MailboxId};
 
-use crate::ask::{Answer, Attempt, Question};
+use crate::ask::{Answer, Attempt};
 use crate::client::Client;
 use crate::error::{Error, Stop};
 use crate::nodes::Whom;
@@ -65,7 +65,7 @@ impl Client {
     {
         let mut trial = Trial::new(&self.shared.options);
         loop {
-            let question = Question::new(Whom::Active(DatabaseId::DIRECTORY), name.subject());
+            let question = self.question(Whom::Active(DatabaseId::DIRECTORY), name.subject());
             match self.shared.ask(question, &mut trial, &call).await {
                 Ok(answer) => {
                     self.shared.places.forget(name);

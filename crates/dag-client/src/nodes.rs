@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dag_types::DatabaseId;
 use tonic::transport::{Channel, Endpoint};
@@ -15,6 +15,8 @@ use crate::tls::Tls;
 const NODES_MAX: usize = 256;
 /// Of an HTTP/2 frame that a node may send: a mail of every day in one of them.
 const FRAME_BYTES: u32 = 256 << 10;
+/// The files of certificates are not read more often.
+const READ_AGAIN: Duration = Duration::from_secs(1);
 
 /// Who is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +36,6 @@ pub(crate) struct Node {
 
 pub(crate) struct Nodes {
     connect: Duration,
-    tls: Option<Tls>,
     state: Mutex<State>,
 }
 
@@ -43,6 +44,9 @@ struct State {
     active: HashMap<DatabaseId, usize>,
     /// Who is asked when nothing better is known.
     favourite: usize,
+    tls: Option<Tls>,
+    /// When its files were read again last.
+    read_at: Option<Instant>,
 }
 
 impl Nodes {
@@ -50,9 +54,14 @@ impl Nodes {
         endpoints: impl IntoIterator<Item = String>,
         options: &Options,
     ) -> Result<Self, InvalidEndpoint> {
-        let state = State { nodes: Vec::new(), active: HashMap::new(), favourite: 0 };
-        let nodes =
-            Self { connect: options.connect, tls: options.tls.clone(), state: Mutex::new(state) };
+        let state = State {
+            nodes: Vec::new(),
+            active: HashMap::new(),
+            favourite: 0,
+            tls: options.tls.clone(),
+            read_at: None,
+        };
+        let nodes = Self { connect: options.connect, state: Mutex::new(state) };
         for endpoint in endpoints {
             nodes.learn(&endpoint)?;
         }
@@ -94,6 +103,12 @@ impl Nodes {
         if state.favourite == node.number {
             state.favourite = (node.number + 1) % state.nodes.len();
         }
+        self.renew(&mut state);
+    }
+
+    /// A node refused the certificate's name, and the files may have another by now.
+    pub(crate) fn refused_caller(&self) {
+        self.renew(&mut self.state());
     }
 
     /// Somebody says where a database is active. `None` where that is no endpoint.
@@ -108,37 +123,56 @@ impl Nodes {
         if let Some(node) = state.nodes.iter().find(|node| &*node.endpoint == endpoint) {
             return Ok(node.clone());
         }
-        let invalid = || InvalidEndpoint::Malformed { endpoint: endpoint.to_owned() };
         if state.nodes.len() >= NODES_MAX || !endpoint.contains("://") {
-            return Err(invalid());
+            return Err(InvalidEndpoint::Malformed { endpoint: endpoint.to_owned() });
         }
-        let channel = self
-            .secure(Endpoint::from_shared(endpoint.to_owned()).map_err(|_| invalid())?)?
+        let channel = self.channel(endpoint, state.tls.as_ref())?;
+        let node = Node { number: state.nodes.len(), endpoint: endpoint.into(), channel };
+        state.nodes.push(node.clone());
+        Ok(node)
+    }
+
+    /// Makes all channels anew where the certificates' files have changed: nodes close the connections of a
+    /// certificate that has ended. Files that do not fit, such as a new certificate beside its old key, change nothing.
+    fn renew(&self, state: &mut State) {
+        if state.read_at.is_some_and(|at| at.elapsed() < READ_AGAIN) {
+            return;
+        }
+        state.read_at = Some(Instant::now());
+        let Some(tls) = state.tls.as_ref().and_then(Tls::renewed) else { return };
+        let renewed = |node: &Node| {
+            self.channel(&node.endpoint, Some(&tls)).map(|channel| Node { channel, ..node.clone() })
+        };
+        if let Ok(nodes) = state.nodes.iter().map(renewed).collect() {
+            (state.nodes, state.tls) = (nodes, Some(tls));
+        }
+    }
+
+    fn channel(&self, endpoint: &str, tls: Option<&Tls>) -> Result<Channel, InvalidEndpoint> {
+        let invalid = |_| InvalidEndpoint::Malformed { endpoint: endpoint.to_owned() };
+        Ok(secure(Endpoint::from_shared(endpoint.to_owned()).map_err(invalid)?, tls)?
             .connect_timeout(self.connect)
             .http2_keep_alive_interval(Duration::from_secs(1))
             .keep_alive_timeout(Duration::from_secs(1))
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(8 << 20)
             .max_frame_size(FRAME_BYTES)
-            .connect_lazy();
-        let node = Node { number: state.nodes.len(), endpoint: endpoint.into(), channel };
-        state.nodes.push(node.clone());
-        Ok(node)
-    }
-
-    /// What was meant to be private is never sent where it is not.
-    fn secure(&self, endpoint: Endpoint) -> Result<Endpoint, InvalidEndpoint> {
-        let name = || endpoint.uri().to_string().trim_end_matches('/').to_owned();
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        if endpoint.uri().scheme_str() != Some(scheme) {
-            return Err(InvalidEndpoint::Scheme { endpoint: name(), scheme });
-        }
-        let Some(tls) = &self.tls else { return Ok(endpoint) };
-        let certificates = |problem| InvalidEndpoint::Certificates { endpoint: name(), problem };
-        tls.secure(endpoint.clone()).map_err(certificates)
+            .connect_lazy())
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
         self.state.lock().expect("nobody panics while holding it")
     }
+}
+
+/// What was meant to be private is never sent where it is not.
+fn secure(endpoint: Endpoint, tls: Option<&Tls>) -> Result<Endpoint, InvalidEndpoint> {
+    let name = || endpoint.uri().to_string().trim_end_matches('/').to_owned();
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    if endpoint.uri().scheme_str() != Some(scheme) {
+        return Err(InvalidEndpoint::Scheme { endpoint: name(), scheme });
+    }
+    let Some(tls) = tls else { return Ok(endpoint) };
+    let certificates = |problem| InvalidEndpoint::Certificates { endpoint: name(), problem };
+    tls.secure(endpoint.clone()).map_err(certificates)
 }

@@ -11,11 +11,12 @@ use dag_api::mailbox::v1::{
     GetFolderRightsResponse, GetMailboxRequest, GetMailboxResponse, GetQuotaRequest,
     GetQuotaResponse, ListFoldersRequest, ListFoldersResponse, ListMessagesRequest,
     ListMessagesResponse, ListRecoverableItemsRequest, ListRecoverableItemsResponse,
-    ListSubscriptionsRequest, ListSubscriptionsResponse, MoveMessagesRequest, MoveMessagesResponse,
-    PurgeRecoverableItemsRequest, PurgeRecoverableItemsResponse, QueryMessagesRequest,
-    QueryMessagesResponse, RenameInboxRequest, RenameInboxResponse, RestoreRecoverableItemsRequest,
-    RestoreRecoverableItemsResponse, SearchMessageTraceRequest, SearchMessageTraceResponse,
-    SearchMessagesRequest, SearchMessagesResponse, SetFolderRightsRequest, SetFolderRightsResponse,
+    ListSubscriptionsRequest, ListSubscriptionsResponse, LocateFolderRequest, LocateFolderResponse,
+    MoveMessagesRequest, MoveMessagesResponse, PurgeRecoverableItemsRequest,
+    PurgeRecoverableItemsResponse, QueryMessagesRequest, QueryMessagesResponse, RenameInboxRequest,
+    RenameInboxResponse, RestoreRecoverableItemsRequest, RestoreRecoverableItemsResponse,
+    SearchMessageTraceRequest, SearchMessageTraceResponse, SearchMessagesRequest,
+    SearchMessagesResponse, SetFolderRightsRequest, SetFolderRightsResponse,
     SetSubscriptionRequest, SetSubscriptionResponse, StoreFlagsRequest, StoreFlagsResponse,
     SyncFolderRequest, SyncFolderResponse, UpdateFolderRequest, UpdateFolderResponse,
     UpdateMailboxRequest, UpdateMailboxResponse,
@@ -24,7 +25,7 @@ use dag_api::mailbox::v1::{
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_types::DatabaseId;
 
-use crate::ask::{Attempt, Question};
+use crate::ask::Attempt;
 use crate::client::{Client, new_id};
 use crate::error::{Error, Stop};
 use crate::nodes::Whom;
@@ -88,6 +89,8 @@ reads! {
     quota => get_quota(GetQuotaRequest) -> GetQuotaResponse;
     /// A page of folders.
     list_folders => list_folders(ListFoldersRequest) -> ListFoldersResponse;
+    /// The folder that a delivery is to be filed in.
+    locate_folder => locate_folder(LocateFolderRequest) -> LocateFolderResponse;
     /// Subscribed names that are no folders.
     subscriptions => list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
     /// Who may do what with a folder.
@@ -152,7 +155,7 @@ impl Client {
         request.database_id = database.0;
         let subject = Subject::MailboxId(request.mailbox_id.clone());
         let mut trial = Trial::new(&self.shared.options);
-        let question = Question::new(Whom::Active(database), subject);
+        let question = self.question(Whom::Active(database), subject);
         let call = |attempt: Attempt| {
             let message = attempt.request(request.clone());
             let mut service = attempt.service;

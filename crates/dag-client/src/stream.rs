@@ -290,8 +290,10 @@ impl DatabaseStream {
 
     /// The stream is of no use any more; what was sent on it has an unknown outcome.
     fn broken(&mut self, wire: &Wire, status: &Status) -> End {
-        if let Some(problem) = Problem::from_status(status) {
-            return self.elsewhere(wire, None, &problem);
+        match Problem::from_status(status) {
+            Some(problem) if problem.reason.is_about_caller() => return self.refused(&problem),
+            Some(problem) => return self.elsewhere(wire, None, &problem),
+            None => {}
         }
         let why = format!("{}: {}", wire.node.endpoint, status.message());
         let sent = !was_never_sent(status);
@@ -303,6 +305,16 @@ impl DatabaseStream {
             }
         }
         self.shared.nodes.failed(self.whom(), &wire.node);
+        End::Broken
+    }
+
+    /// The node lets this caller open no stream: every message is answered so.
+    fn refused(&mut self, problem: &Problem) -> End {
+        self.shared.nodes.refused_caller();
+        let flights = self.flights.drain().map(|(_, (job, _))| job);
+        for job in flights.chain(self.held_back.drain(..)) {
+            let _ = job.answer.send(Err(Stop::Failed(job.trial.refused(problem.clone()))));
+        }
         End::Broken
     }
 

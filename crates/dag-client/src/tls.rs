@@ -6,7 +6,8 @@
 
 use std::error::Error;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
@@ -14,6 +15,15 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 #[derive(Clone)]
 pub struct Tls {
     config: ClientTlsConfig,
+    /// Where it was read from, and what stood there.
+    files: Option<Arc<Files>>,
+    user_agent: Option<&'static str>,
+}
+
+struct Files {
+    authority: PathBuf,
+    identity: Option<(PathBuf, PathBuf)>,
+    digest: blake3::Hash,
 }
 
 /// A file that cannot be used.
@@ -28,30 +38,58 @@ impl Tls {
     /// Trusts nodes of this authority; PEM, one certificate or several.
     pub fn new(authority: impl AsRef<[u8]>) -> Self {
         let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority));
-        Self { config }
+        Self { config, files: None, user_agent: None }
     }
 
     /// Shows this certificate to nodes that ask for one; both PEM.
     pub fn identity(self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
-        Self { config: self.config.identity(Identity::from_pem(certificate, key)) }
+        Self {
+            config: self.config.identity(Identity::from_pem(certificate, key)),
+            files: None,
+            ..self
+        }
     }
 
-    /// From files: the authority's, and a certificate with its key.
+    /// From files: the authority's, and a certificate with its key. A client reads them again when a node fails, so
+    /// they can be renewed while it runs.
     pub fn read(authority: &Path, identity: Option<(&Path, &Path)>) -> Result<Self, Unreadable> {
         let read = |path: &Path| {
             let path_text = path.display().to_string();
             std::fs::read(path).map_err(|source| Unreadable { path: path_text, source })
         };
-        let tls = Self::new(read(authority)?);
-        match identity {
-            None => Ok(tls),
-            Some((certificate, key)) => Ok(tls.identity(read(certificate)?, read(key)?)),
+        let mut texts = read(authority)?;
+        let mut tls = Self::new(&texts);
+        if let Some((certificate, key)) = identity {
+            let (certificate, key) = (read(certificate)?, read(key)?);
+            tls = tls.identity(&certificate, &key);
+            texts.extend(certificate.into_iter().chain(key));
         }
+        let identity = identity.map(|(certificate, key)| (certificate.into(), key.into()));
+        let files = Files { authority: authority.into(), identity, digest: blake3::hash(&texts) };
+        Ok(Self { files: Some(Arc::new(files)), ..tls })
+    }
+
+    /// Names the program to the nodes.
+    pub fn user_agent(self, name: &'static str) -> Self {
+        Self { user_agent: Some(name), ..self }
+    }
+
+    /// What its files hold now, if that is something else.
+    pub(crate) fn renewed(&self) -> Option<Self> {
+        let old = self.files.as_ref()?;
+        let identity = old.identity.as_ref().map(|(certificate, key)| (&**certificate, &**key));
+        let new = Self::read(&old.authority, identity).ok()?;
+        (new.files.as_ref()?.digest != old.digest)
+            .then_some(Self { user_agent: self.user_agent, ..new })
     }
 
     /// Adds it to an `https` endpoint. The error is in words.
     pub fn secure(&self, endpoint: Endpoint) -> Result<Endpoint, String> {
-        let secured = endpoint.tls_config(self.config.clone());
+        let named = match self.user_agent {
+            Some(name) => endpoint.user_agent(name),
+            None => Ok(endpoint),
+        };
+        let secured = named.and_then(|endpoint| endpoint.tls_config(self.config.clone()));
         secured.map_err(|error| format!("cannot use the certificates: {}", chain(&error)))
     }
 }

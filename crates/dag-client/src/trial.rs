@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dag_api::{Problem, Reason};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Outcome};
@@ -56,6 +57,15 @@ impl Trial {
         self.pause = (self.pause * 2).min(self.options.pause_max);
         let left = self.deadline.saturating_duration_since(Instant::now());
         sleep(wait.min(left)).await;
+    }
+
+    /// How it ends when a node refuses for good. A refusal of the caller says nothing of the attempts before it.
+    pub(crate) fn refused(&self, problem: Problem) -> Error {
+        if !self.maybe_done || !problem.reason.is_about_caller() {
+            return problem.into();
+        }
+        let message = format!("an attempt may have been carried out, and then: {problem}");
+        Problem { reason: Reason::OutcomeUnknown, message, ..problem }.into()
     }
 
     pub(crate) fn timed_out(&self) -> Error {

@@ -8,7 +8,8 @@
 //!  n3, at a new address ── how do you stand? I am at 10.1.0.3 ──► n1 ── n3 is at 10.1.0.3 ──► n2
 //! ```
 //! Where every node has moved none finds another, and `dagctl node reconnect` tells them. A node that joined by
-//! name is looked up by its name, whatever it says.
+//! name is looked up by its name, whatever it says. Whose certificate speaks as a node is never decided by what
+//! nodes say: only what an operator gave counts there.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,6 +17,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, RwLock};
 
+use active_manager::control::command::SetAddresses;
 use dag_api::admin::v1::NodeAddresses;
 use dag_types::{NodeId, StoreId};
 use prost::Message as _;
@@ -31,6 +33,8 @@ pub struct Addresses {
     disk: Arc<dyn Disk>,
     file: PathBuf,
     said: RwLock<BTreeMap<NodeId, NodeAddresses>>,
+    /// What operators gave.
+    given: RwLock<BTreeMap<NodeId, NodeAddresses>>,
 }
 
 /// As it is on the disk.
@@ -38,6 +42,8 @@ pub struct Addresses {
 struct Noted {
     #[prost(message, repeated, tag = "1")]
     nodes: Vec<NodeAddresses>,
+    #[prost(message, repeated, tag = "2")]
+    given: Vec<NodeAddresses>,
 }
 
 impl Addresses {
@@ -50,35 +56,49 @@ impl Addresses {
                 .ok()
                 .and_then(|bytes| Noted::decode(bytes).ok()),
         };
-        let nodes = noted.unwrap_or_default().nodes.into_iter();
-        let said = nodes.map(|said| (NodeId(said.node_id), said)).collect();
-        Ok(Self { disk, file, said: RwLock::new(said) })
+        let Noted { nodes, given } = noted.unwrap_or_default();
+        let table = |nodes: Vec<NodeAddresses>| {
+            RwLock::new(nodes.into_iter().map(|said| (NodeId(said.node_id), said)).collect())
+        };
+        Ok(Self { disk, file, said: table(nodes), given: table(given) })
     }
 
     /// Takes what somebody says. Gives whether any of it is news.
     pub fn learn(&self, heard: impl IntoIterator<Item = NodeAddresses>) -> bool {
-        let mut said = self.said.write().expect(UNPOISONED);
-        let mut changed = false;
-        for node in heard {
-            let known = said.get(&NodeId(node.node_id));
-            let is_later = known.is_none_or(|known| {
-                known.store_id != node.store_id || known.boot_counter < node.boot_counter
-            });
-            if is_later && is_sound(&node) {
-                said.insert(NodeId(node.node_id), node);
-                changed = true;
-            }
+        let changed = take_later(&self.said, heard);
+        if changed {
+            self.save();
         }
-        if !changed {
-            return false;
+        changed
+    }
+
+    /// Takes what an operator says.
+    pub fn give(&self, given: &[NodeAddresses]) {
+        if take_later(&self.given, given.iter().cloned()) {
+            self.save();
         }
-        let noted = Noted { nodes: said.values().cloned().collect() };
-        drop(said);
+    }
+
+    /// What operators gave, as orders of the control log.
+    pub fn given(&self) -> Vec<SetAddresses> {
+        let order = |given: &NodeAddresses| SetAddresses {
+            node: given.node_id,
+            store: given.store_id.clone(),
+            boot_counter: given.boot_counter,
+            peer_address: given.peer_address.clone(),
+            client_address: given.api_address.clone(),
+            admin_address: given.admin_address.clone(),
+        };
+        self.given.read().expect(UNPOISONED).values().map(order).collect()
+    }
+
+    fn save(&self) {
+        let given = self.given.read().expect(UNPOISONED).values().cloned().collect();
+        let noted = Noted { nodes: self.all(), given };
         let framed = dag_format::value::frame(FRAME_KEY, &noted.encode_to_vec());
         if let Err(error) = replace_whole(&*self.disk, &self.file, &framed) {
             tracing::warn!(%error, "note the addresses of other nodes");
         }
-        true
     }
 
     /// All that is known, to be passed on.
@@ -107,6 +127,26 @@ pub fn own(node: NodeId, store: StoreId, boot_counter: u64, listen: &Listen) -> 
         api_address: address(listen.clients),
         admin_address: address(listen.admin),
     }
+}
+
+/// Gives whether any of it is of a later start than the table had.
+fn take_later(
+    table: &RwLock<BTreeMap<NodeId, NodeAddresses>>,
+    heard: impl IntoIterator<Item = NodeAddresses>,
+) -> bool {
+    let mut table = table.write().expect(UNPOISONED);
+    let mut changed = false;
+    for node in heard {
+        let known = table.get(&NodeId(node.node_id));
+        let is_later = known.is_none_or(|known| {
+            known.store_id != node.store_id || known.boot_counter < node.boot_counter
+        });
+        if is_later && is_sound(&node) {
+            table.insert(NodeId(node.node_id), node);
+            changed = true;
+        }
+    }
+    changed
 }
 
 fn is_sound(said: &NodeAddresses) -> bool {

@@ -3,16 +3,19 @@
 //! Decode, call, encode. What only shows is answered from this node's own state, without asking anybody, and
 //! says how old that is. What changes goes through the control group's leader ([`crate::leader`]).
 
+mod access;
 mod creation;
 mod listing;
 
 use std::sync::Arc;
 
-use active_manager::lint::{CODES, Finding, lint};
+use active_manager::control::audit::NoteEvents;
+use active_manager::lint::{CODES, Finding, lint, lint_callers};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_server::{DagAdminService, DagAdminServiceServer};
-use dag_api::{Problem, Reason};
-use dag_types::DatabaseId;
+use dag_api::{BadMessage, Problem, Reason};
+use dag_types::{DatabaseId, NodeId};
+use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -66,9 +69,11 @@ impl AdminService {
     }
 
     /// What is wrong with layout and settings. The rules are `active_manager::lint`'s.
-    fn lint(&self) -> Result<api::LintDagResponse, Problem> {
+    async fn lint(&self) -> Result<api::LintDagResponse, Problem> {
         let state = self.node.control().ok_or_else(status::unprovisioned)?;
-        let findings = lint(&state, &self.node.cluster_reports(STALE));
+        let mut findings = lint(&state, &self.node.cluster_reports(STALE));
+        let (callers, _) = self.node.caller_reports().await;
+        findings.extend(lint_callers(&self.node.access.policy().grants, &callers));
         Ok(api::LintDagResponse {
             findings: findings.into_iter().map(shown).collect(),
             age: Some(self.node.age()),
@@ -86,16 +91,8 @@ fn respond<T>(result: Result<T, Problem>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(|problem| problem.to_status())
 }
 
-/// Who asks, for the audit.
-pub fn who<T>(request: &Request<T>) -> (String, String) {
-    let who = request.metadata().get("holdfast-who").and_then(|value| value.to_str().ok());
-    let from = request.remote_addr().map(|address| address.ip().to_string());
-    (who.unwrap_or("operator").to_owned(), from.unwrap_or_default())
-}
-
 fn caller<T>(request: &Request<T>, reason: impl FnOnce(&T) -> &String) -> Caller {
-    let (who, from) = who(request);
-    Caller { who, from, reason: reason(request.get_ref()).clone() }
+    Caller::of(request).because(reason(request.get_ref()))
 }
 
 fn shown(finding: Finding) -> api::LintFinding {
@@ -130,15 +127,15 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::FormDagRequest>,
     ) -> Result<Response<api::FormDagResponse>, Status> {
-        respond(self.form(request.into_inner()).await)
+        let caller = Caller::of(&request);
+        respond(self.form(request.into_inner(), &caller).await)
     }
 
     async fn create_database(
         &self,
         request: Request<api::CreateDatabaseRequest>,
     ) -> Result<Response<api::CreateDatabaseResponse>, Status> {
-        let (deadline, (who, from)) = (self.deadline(&request), who(&request));
-        let caller = Caller { who, from, reason: String::new() };
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
         respond(self.leader.create_database(request.into_inner(), caller, deadline).await)
     }
 
@@ -177,15 +174,16 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::ListCopiesRequest>,
     ) -> Result<Response<api::ListCopiesResponse>, Status> {
-        let request = request.into_inner();
-        respond(self.check_dag(&request.dag_id).and_then(|()| self.node.copies(&request)))
+        self.check_dag(&request.get_ref().dag_id)?;
+        self.check_teller(&request).await?;
+        respond(self.node.copies(request.get_ref()))
     }
 
     async fn lint_dag(
         &self,
         _: Request<api::LintDagRequest>,
     ) -> Result<Response<api::LintDagResponse>, Status> {
-        respond(self.lint())
+        respond(self.lint().await)
     }
 
     async fn verify_database(
@@ -238,6 +236,7 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::TakeStepRequest>,
     ) -> Result<Response<api::TakeStepResponse>, Status> {
+        self.node.check_leader(&request, request.get_ref().control_term)?;
         respond(self.node.take_step(request.into_inner()).await)
     }
 
@@ -357,6 +356,7 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::RequireDagVersionRequest>,
     ) -> Result<Response<api::RequireDagVersionResponse>, Status> {
+        self.node.check_leader(&request, request.get_ref().control_term)?;
         respond(self.node.require_version(request.into_inner()).await)
     }
 
@@ -364,6 +364,7 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::HoldCopyRequest>,
     ) -> Result<Response<api::HoldCopyResponse>, Status> {
+        self.node.check_leader(&request, request.get_ref().control_term)?;
         respond(self.node.hold_copy(request.into_inner()).await)
     }
 
@@ -400,8 +401,65 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::NoteFailoverRequest>,
     ) -> Result<Response<api::NoteFailoverResponse>, Status> {
+        self.node.check_speaker(&request, NodeId(request.get_ref().to_node))?;
         let noted = self.leader.record_failover(&request.into_inner()).await;
         respond(noted.map(|()| api::NoteFailoverResponse {}))
+    }
+
+    async fn note_events(
+        &self,
+        request: Request<api::NoteEventsRequest>,
+    ) -> Result<Response<api::NoteEventsResponse>, Status> {
+        let order = NoteEvents::decode(request.get_ref().order.clone());
+        let order =
+            order.map_err(|_| Problem::from(BadMessage { field: "order", wanted: "events" }))?;
+        self.node.check_speaker(&request, NodeId(order.node))?;
+        respond(self.leader.note_events(order).await.map(|()| api::NoteEventsResponse {}))
+    }
+
+    async fn list_access(
+        &self,
+        _: Request<api::ListAccessRequest>,
+    ) -> Result<Response<api::ListAccessResponse>, Status> {
+        respond(self.grants())
+    }
+
+    async fn change_access(
+        &self,
+        request: Request<api::ChangeAccessRequest>,
+    ) -> Result<Response<api::ChangeAccessResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.leader.change_access(request.into_inner(), caller, deadline).await)
+    }
+
+    async fn list_callers(
+        &self,
+        request: Request<api::ListCallersRequest>,
+    ) -> Result<Response<api::ListCallersResponse>, Status> {
+        Ok(Response::new(self.node.callers(request.get_ref()).await))
+    }
+
+    async fn forward_access_change(
+        &self,
+        request: Request<api::ForwardAccessChangeRequest>,
+    ) -> Result<Response<api::ForwardAccessChangeResponse>, Status> {
+        let deadline = self.deadline(&request);
+        let api::ForwardAccessChangeRequest { caller, request } = request.into_inner();
+        let caller = self.leader.forwarded_operator(caller)?;
+        let response =
+            self.leader.change_access(request.unwrap_or_default(), caller, deadline).await?;
+        Ok(Response::new(api::ForwardAccessChangeResponse { response: Some(response) }))
+    }
+
+    async fn forward_site_activation(
+        &self,
+        request: Request<api::ForwardSiteActivationRequest>,
+    ) -> Result<Response<api::ForwardSiteActivationResponse>, Status> {
+        let api::ForwardSiteActivationRequest { caller, request } = request.into_inner();
+        let request = request.unwrap_or_default();
+        let caller = self.leader.forwarded_operator(caller)?.because(&request.reason);
+        let response = self.leader.activate_site(request, caller).await?;
+        Ok(Response::new(api::ForwardSiteActivationResponse { response: Some(response) }))
     }
 
     async fn list_operations(

@@ -1,7 +1,10 @@
 //! What was asked of the DAG and what became of it, as this node's applied control log has it.
 
+use active_manager::access::Name;
+use active_manager::control::audit::ROWS_MAX;
 use active_manager::control::state::audit;
 use active_manager::control::{AuditRow, ControlState, Operation};
+use active_manager::directory::query;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
@@ -14,8 +17,6 @@ use crate::node::Node;
 use crate::reports::seeds;
 
 const CONTROL: DatabaseId = DatabaseId::CONTROL;
-/// Rows that are kept.
-const ROWS_MAX: usize = 10_000;
 /// Rows of an answer, unless said otherwise.
 const SHOWN: usize = 100;
 
@@ -23,7 +24,7 @@ impl Node {
     /// All rows.
     pub fn audit(&self) -> Result<Vec<AuditRow>, Problem> {
         let group = self.group(CONTROL)?;
-        audit(&View(&*group.view()), 0, ROWS_MAX).map_err(|fault| {
+        audit(&View(&*group.view()), 0, ROWS_MAX as usize).map_err(|fault| {
             Problem::new(Reason::RecordCorrupt, fault.to_string()).database(CONTROL)
         })
     }
@@ -34,11 +35,27 @@ impl Node {
         request: &api::ListEventsRequest,
     ) -> Result<api::ListEventsResponse, Problem> {
         let last = if request.last == 0 { SHOWN } else { request.last as usize };
-        let (rows, control) = (self.audit()?, self.control());
-        let after = rows.iter().filter(|row| row.index > request.after_index).count();
-        let skipped = rows.len() - after.min(last);
-        let events = rows.into_iter().skip(skipped).map(|row| event(control.as_deref(), row));
-        Ok(api::ListEventsResponse { events: events.collect(), age: Some(self.age()) })
+        let (mut rows, control) = (self.audit()?, self.control());
+        let incomplete = rows.len() as u64 == ROWS_MAX && rows[0].index > request.after_index;
+        let who =
+            Name::parse(&request.who).map_or_else(|_| request.who.clone(), |name| name.to_string());
+        rows.retain(|row| row.index > request.after_index && (who.is_empty() || row.who == who));
+        let skipped = rows.len().saturating_sub(last);
+        let events = rows.into_iter().skip(skipped).map(|row| {
+            let mut event = event(control.as_deref(), row);
+            event.object_named =
+                self.with_address(&event.object_named).unwrap_or(event.object_named);
+            event
+        });
+        Ok(api::ListEventsResponse { events: events.collect(), age: Some(self.age()), incomplete })
+    }
+
+    /// A text that begins with `mailbox ID`, with the address that this node's directory has for it.
+    fn with_address(&self, text: &str) -> Option<String> {
+        let id = text.strip_prefix("mailbox ")?.split(' ').next()?;
+        let view = self.group(DatabaseId::DIRECTORY).ok()?.view();
+        let record = query::by_id(&View(&*view), id.parse().ok()?).ok()??;
+        Some(text.replacen(id, &record.address, 1))
     }
 
     /// Running operations and the last that are over.
@@ -71,6 +88,9 @@ fn event(control: Option<&ControlState>, row: AuditRow) -> api::DagEvent {
         who: row.who,
         object: row.object,
         accepted: row.accepted,
+        role: row.role,
+        change: row.change,
+        outcome_unknown: row.outcome_unknown,
     }
 }
 

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use active_manager::control::access::grants;
 use active_manager::control::command::Founder;
 use active_manager::control::{
     Command, ControlState, CreateDag, Order, Outcome, RegisterBoot, Response,
@@ -110,6 +111,7 @@ async fn hear(
 ) {
     let Some(word) = word.await else { return };
     node.store.addresses.learn(word.answer.addresses.clone());
+    node.access.hear(&word.answer);
     turned_back::hear(node, member, id, word.answer.acknowledged.clone());
     node.reports.heard(id, word);
 }
@@ -218,7 +220,12 @@ impl Driver {
         let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
         let applied = group.status().applied;
         let Some(at) = applied.filter(|_| applied != self.applied) else { return };
-        match ControlState::read(&View(&*group.view())) {
+        let view = group.view();
+        let with_access = |state: ControlState| {
+            self.node.learn_access(&state, at.index, || grants(&View(&*view))).map(|()| state)
+        };
+        match ControlState::read(&View(&*view)).and_then(|state| state.map(with_access).transpose())
+        {
             Ok(Some(state)) => self.learn(member, state, at),
             Ok(None) => {}
             Err(fault) => {

@@ -11,6 +11,7 @@
 //! Nothing here is the only copy of anything: a leader that dies between two steps is followed by one that
 //! reads the same records.
 
+pub(crate) mod access;
 mod balance;
 mod databases;
 mod hook;
@@ -19,7 +20,7 @@ mod hook_health;
 mod join_node;
 mod members;
 mod move_path;
-mod notes;
+pub(crate) mod notes;
 pub(crate) mod operation;
 pub(crate) mod orders;
 mod policies;
@@ -45,9 +46,9 @@ use dag_types::DatabaseId;
 use replication::Role;
 use tokio::time::Instant;
 
+pub use crate::access::Caller;
 use crate::node::Node;
 use crate::reports::STALE;
-pub use orders::Caller;
 
 /// Who moves a database in a failover.
 pub const ELECTION: &str = "election";
@@ -145,6 +146,7 @@ impl Duties {
         reform::look(&look, &mut self.lost);
         raise_version::look(&look);
         witness::look(&look);
+        access::look(&look);
         site_failover::look(&look);
         site_return::look(&look, &mut self.whole);
         balance::look(&look, &mut self.balance).await;

@@ -21,15 +21,18 @@
 //! | [`marks`], [`merge`] | what the loss of a site takes, and how it comes back |
 //! | [`reports`], [`peer_calls`] | what the others say |
 //! | [`leader`], [`steps`], [`held`] | long operations: who leads them, and who is sent a step |
+//! | [`access`], [`audit_outbox`] | who may call what; what people did here |
 //! | [`admin`] | `holdfast.admin.v1.DagAdminService` |
 
 pub mod absence;
+pub mod access;
 mod acknowledged;
 pub mod addresses;
 pub mod admin;
 pub mod admission;
 pub mod anywhere;
 mod audit;
+pub mod audit_outbox;
 pub mod calls;
 pub mod compare;
 mod control_copy;

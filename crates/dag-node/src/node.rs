@@ -24,7 +24,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::Access;
 use crate::admission::{Admission, Kind, Permit};
+use crate::audit_outbox::Outbox;
 use crate::calls::{self, Calls, Part};
 use crate::compare::Differing;
 use crate::deadline;
@@ -58,7 +60,11 @@ pub struct Node {
     pub host: Arc<dyn Host>,
     /// Its disk.
     pub store: Store,
-    /// Who is let in.
+    /// Who may call what.
+    pub access: Arc<Access>,
+    /// What people did here, until the control log has it.
+    pub outbox: Outbox,
+    /// How much is let in.
     pub admission: Admission,
     /// What is counted of calls.
     pub calls: Arc<Calls>,
@@ -168,6 +174,8 @@ impl Node {
         host: Arc<dyn Host>,
     ) -> Self {
         Self {
+            access: Arc::new(Access::open(&store)),
+            outbox: Outbox::open(&store),
             admission: Admission::new(settings.budget.clone()),
             calls: Arc::new(Calls::new(settings.slow_call)),
             settings,

@@ -10,7 +10,8 @@ use dag_api::admin::v1::snapshot_service_client::SnapshotServiceClient;
 use dag_api::{Problem, Reason};
 use dag_format::links;
 use dag_types::{DatabaseId, Lineage, Millis, NodeId};
-use replication::peer::PeerRegistry as _;
+use futures::TryFutureExt as _;
+use replication::peer::{PeerRegistry as _, Refusal};
 use tokio::time::Instant;
 
 use crate::host::Connection;
@@ -54,11 +55,23 @@ impl Node {
         let dag_id = dag.0.to_vec().into();
         let request = api::ListCopiesRequest { node_id: node.0, dag_id, ..request };
         let began = Instant::now();
-        let asking = Word::of(self, client.list_copies(request));
+        let call =
+            client.list_copies(request).inspect_err(|status| self.note_refusal(node, status));
+        let asking = Word::of(self, call);
         let mut word = tokio::time::timeout(patience, asking).await.ok()??;
         self.reports.took(node, began.elapsed());
         self.compare_lineage(node, &mut word);
         Some(word)
+    }
+
+    /// Keeps why another node refuses this one's certificate: a node that does not vote opens no stream to learn it.
+    fn note_refusal(&self, node: NodeId, status: &tonic::Status) {
+        let problem = Problem::from_status(status).filter(|it| it.reason.is_about_caller());
+        if let (Some(problem), Ok(member)) = (problem, self.member()) {
+            member
+                .peers
+                .not_counted_by(node, &Refusal::Certificate { detail: problem.to_string() });
+        }
     }
 
     /// Tells the gate who answered, in which lineage. The copies of another control group are none of this one's.

@@ -8,11 +8,13 @@
 //! | --- | --- |
 //! | [`cluster`] | how everything stands, for decisions |
 //! | [`copies`], [`seeds`], `queues` | each copy, for people |
+//! | `access` | warnings on who may call |
 //! | `witness` | the witness's logs |
 //! | [`gates`] | each node's gate |
 //! | [`sites`] | each site, what is missing and what came back |
 //! | [`show`] | a whole status |
 
+mod access;
 pub mod cluster;
 pub mod copies;
 pub mod gates;
@@ -91,6 +93,8 @@ pub struct Facts {
     pub mail_to_restore: Vec<DatabaseId>,
     /// See [`PeerReports::round_trips_us`].
     pub round_trips_us: BTreeMap<NodeId, u64>,
+    /// The operator that its own settings name; empty: none.
+    pub settings_operator: String,
 }
 
 /// What a node answered, and when it was asked: the answer was made some time in between.
@@ -122,6 +126,7 @@ impl Word {
         Some(Facts {
             version: said.version.clone(),
             commit: said.commit.clone(),
+            settings_operator: said.settings_operator.clone(),
             insecure: said.insecure,
             disk_low: said.disk_low,
             clock_skew: surely_off(said.time_ms, self.asked.0, self.heard.0),

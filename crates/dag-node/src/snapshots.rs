@@ -29,6 +29,7 @@ use seeding::snapshot::{Kept, Shelf, SnapshotId, SnapshotManifest, SnapshotOrder
 use storage::state::StateRead;
 use tokio::sync::watch;
 
+use crate::access::Caller;
 use crate::node::Node;
 use crate::notes::Notes;
 use crate::seeds::giver;
@@ -71,10 +72,8 @@ pub struct Wish {
     pub protected: bool,
     /// By schedule.
     pub scheduled: bool,
-    /// By whom.
-    pub who: String,
-    /// Why.
-    pub reason: String,
+    /// By whom, and why.
+    pub by: Caller,
 }
 
 /// Something that happened to a snapshot, for the control log.
@@ -88,10 +87,8 @@ pub struct SnapshotEvent {
     pub snapshot: SnapshotId,
     /// What.
     pub what: SnapshotNote,
-    /// By whom.
-    pub who: String,
-    /// Why.
-    pub reason: String,
+    /// By whom, and why.
+    pub by: Caller,
 }
 
 /// A snapshot with the place where it lies.
@@ -193,7 +190,7 @@ impl Snapshots {
             job.read.fetch_add(bytes, Ordering::Relaxed);
         };
         let taken = self.take(node, wish, read).await?;
-        self.note(node, wish.database, wish.id, SnapshotNote::Taken, &wish.who, &wish.reason);
+        self.note(node, wish.database, wish.id, SnapshotNote::Taken, wish.by.clone());
         Ok(taken)
     }
 
@@ -224,7 +221,7 @@ impl Snapshots {
         wish: &Wish,
     ) -> Result<SnapshotManifest, Problem> {
         let taken = self.take_of_open(node, wish, |_| {}).await?;
-        self.note(node, wish.database, wish.id, SnapshotNote::Taken, &wish.who, &wish.reason);
+        self.note(node, wish.database, wish.id, SnapshotNote::Taken, wish.by.clone());
         Ok(taken)
     }
 
@@ -250,8 +247,8 @@ impl Snapshots {
             now: node.wall(),
             protected: wish.protected,
             scheduled: wish.scheduled,
-            made_by: wish.who.clone(),
-            reason: wish.reason.clone(),
+            made_by: wish.by.who.clone(),
+            reason: wish.by.reason.clone(),
         };
         sync_log(&copy, database).await?;
         let mut pace = |bytes| {
@@ -284,7 +281,7 @@ impl Snapshots {
         node: &Arc<Node>,
         id: SnapshotId,
         skip_protection: bool,
-        (who, reason): (&str, &str),
+        by: Caller,
     ) -> Result<Found, Problem> {
         let found = self.find(node, id)?;
         let protected = found.kept.manifest.as_ref().is_ok_and(|manifest| manifest.protected);
@@ -295,7 +292,7 @@ impl Snapshots {
         }
         self.mounts.close(id);
         match found.shelf.discard(id, node.wall()).map_err(|fault| failed(&fault))? {
-            true => self.note(node, found.database, id, SnapshotNote::Deleted, who, reason),
+            true => self.note(node, found.database, id, SnapshotNote::Deleted, by),
             // Somebody else was quicker.
             false => drop(self.find(node, id)?),
         }
@@ -322,7 +319,13 @@ impl Snapshots {
         if !verdict.is_good() && kept.bad().is_none() {
             let what = verdict.findings.join("; ");
             tracing::error!(db = %database, snapshot = %id, what, "a snapshot is damaged");
-            self.note(node, database, id, SnapshotNote::Damaged, "verification", &what);
+            self.note(
+                node,
+                database,
+                id,
+                SnapshotNote::Damaged,
+                Caller::named("verification", what),
+            );
         }
         Ok(verdict)
     }
@@ -371,7 +374,13 @@ impl Snapshots {
                 tracing::error!(snapshot = %id, %fault, "mark a damaged snapshot");
             }
             tracing::error!(db = %found.database, snapshot = %id, what, "a snapshot is damaged");
-            self.note(node, found.database, id, SnapshotNote::Damaged, "reader", what);
+            self.note(
+                node,
+                found.database,
+                id,
+                SnapshotNote::Damaged,
+                Caller::named("reader", what),
+            );
         }
         damaged(id, what)
     }
@@ -387,18 +396,9 @@ impl Snapshots {
         database: DatabaseId,
         id: SnapshotId,
         what: SnapshotNote,
-        who: &str,
-        reason: &str,
+        by: Caller,
     ) {
-        let (who, reason) = (who.to_owned(), reason.to_owned());
-        self.notes.add(SnapshotEvent {
-            database,
-            node: node.id(),
-            snapshot: id,
-            what,
-            who,
-            reason,
-        });
+        self.notes.add(SnapshotEvent { database, node: node.id(), snapshot: id, what, by });
     }
 }
 

@@ -179,6 +179,12 @@ pub fn control(rejection: &control::Rejection) -> Problem {
         }
         Control::NoPlacement(_) => problem(Reason::PlacementImpossible).check("placement"),
         Control::RequestIdReused(_) => problem(Reason::RequestIdReused),
+        Control::Check(failed) if failed.check == control::access::LAST_OPERATOR => {
+            problem(Reason::LastOperator).current(&failed.subject).check("operator").next(WHOAMI)
+        }
+        Control::Check(failed) if failed.check == control::access::CALLER_IS_OPERATOR => {
+            problem(Reason::RoleMissing).current(&failed.subject).check("operator").next(WHOAMI)
+        }
         Control::Check(failed) => problem(Reason::CheckFailed).check(failed.check.clone()),
     }
 }
@@ -263,6 +269,8 @@ pub fn shutting_down() -> Problem {
 
 /// The command that makes a DAG.
 pub const CREATE: &str = "dagctl dag create --from dag.toml";
+/// The command that shows who a caller is.
+pub const WHOAMI: &str = "dagctl access whoami";
 
 #[cfg(test)]
 #[path = "status_test.rs"]

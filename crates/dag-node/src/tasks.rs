@@ -40,6 +40,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(seeds::keep_house(here()));
     node.spawn(notes::tell::<SnapshotEvent>(here()));
     node.spawn(notes::tell::<Failover>(here()));
+    node.spawn(leader::notes::tell_events(here()));
     node.spawn_blocking(merge::run(here()));
     node.spawn_blocking(scrub::run(here()));
     node.spawn_blocking(snapshots::keeper::run(here()));

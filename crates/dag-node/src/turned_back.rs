@@ -27,6 +27,7 @@ use replication::{GroupStatus, Role, reform};
 use seeding::snapshot::SnapshotId;
 use tokio::time::Instant;
 
+use crate::access::Caller;
 use crate::machine::machine;
 use crate::node::{Member, Node};
 use crate::snapshots::{KEEPER, Wish};
@@ -107,8 +108,7 @@ pub fn keep_mail(node: &Arc<Node>, status: &GroupStatus) {
         database,
         protected: true,
         scheduled: false,
-        who: KEEPER.into(),
-        reason: status.failed.clone().unwrap_or_default(),
+        by: Caller::named(KEEPER, status.failed.clone().unwrap_or_default()),
     };
     let node = node.clone();
     let replica = status.replica;

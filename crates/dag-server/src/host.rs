@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use dag_node::gate::NodeGate;
@@ -17,10 +17,12 @@ use storage::disk::{Disk, WriteBehind};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tonic::service::Routes;
 use tonic::transport::Channel;
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
+use crate::guard::Guard;
 use crate::tls::Tls;
 use crate::tls::dial::Dial;
 use crate::tls::door::{self, Door};
@@ -39,6 +41,8 @@ pub struct Machine {
     pub tls: Option<Arc<Tls>>,
     /// What its listener for HTTP shows; none without a certificate of its own.
     pub web: Option<Arc<WebTls>>,
+    /// Who decides on calls; set before the node joins.
+    pub guard: OnceLock<Arc<Guard>>,
     dial: Dial,
     /// Connections that are kept, by URL, each with the certificates' generation.
     channels: Mutex<HashMap<String, (u64, Channel)>>,
@@ -63,6 +67,7 @@ impl Machine {
             dial: Dial::new(tls.clone()),
             tls,
             web,
+            guard: OnceLock::new(),
             channels: Mutex::default(),
             runtime: Handle::current(),
             bulk,
@@ -169,11 +174,14 @@ impl Host for Machine {
     fn accept_peers(&self, registry: &Registry, stopping: CancellationToken) {
         let listener = self.peers.lock().expect(UNPOISONED).take().expect("a node joins once");
         let service = PeerServer::service(registry.acceptor());
-        let door = Door::for_members(self.tls.clone());
+        let door = Door::for_members(
+            self.tls.clone(),
+            self.guard.get().expect("set before the node joins").clone(),
+        );
         self.runtime.spawn(async move {
             let listener = tokio::net::TcpListener::from_std(listener).expect("a bound listener");
-            let services = GrpcOptions::default().server().add_service(service);
-            if let Err(error) = door::serve(services, listener, door, stopping).await {
+            let (server, routes) = (GrpcOptions::default().server(), Routes::new(service));
+            if let Err(error) = door::serve(server, routes, listener, door, stopping).await {
                 tracing::error!(%error, "the listener for other nodes ended");
             }
         });

@@ -12,6 +12,7 @@
 
 mod bulk;
 mod clock;
+mod guard;
 mod hook;
 mod host;
 mod journal;
@@ -67,9 +68,19 @@ fn end_on_panic() {
     }));
 }
 
+/// Plants the fault that a test names in `HOLDFAST_PLANT`. What is built for release has none to plant.
+#[cfg(debug_assertions)]
+fn plant_fault() {
+    use dag_types::Mutant;
+    let named = std::env::var("HOLDFAST_PLANT").unwrap_or_default();
+    Mutant::plant(Mutant::ACCESS.into_iter().find(|mutant| format!("{mutant:?}") == named));
+}
+
 fn main() -> ExitCode {
     end_on_panic();
     memory::tune();
+    #[cfg(debug_assertions)]
+    plant_fault();
     let arguments = Arguments::parse();
     let settings = match Settings::load(&arguments.settings) {
         Ok(settings) => settings,

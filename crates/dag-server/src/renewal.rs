@@ -1,4 +1,5 @@
-//! What is read again while the node runs: the files of certificates, and the level of the log.
+//! What is read again while the node runs: the files of certificates, the level of the log, and the
+//! operator that the settings name.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::settings::Settings;
 /// How often certificates are looked at: whoever renews them does not always tell.
 const LOOK: Duration = Duration::from_secs(30);
 
-/// Reads certificates again from time to time, and on SIGHUP the settings' `log_level` too.
+/// Reads certificates again from time to time, and on SIGHUP the settings' `log_level` and `tls.operator` too.
 pub async fn run(
     node: Arc<Node>,
     machine: Arc<Machine>,
@@ -28,7 +29,7 @@ pub async fn run(
             _ = hangup.recv() => true,
             _ = look.tick() => false,
         };
-        let (machine, settings) = (machine.clone(), settings.clone());
+        let (node, machine, settings) = (node.clone(), machine.clone(), settings.clone());
         // Files are read on a thread that may wait for a disk.
         let read = tokio::task::spawn_blocking(move || {
             if let Some(tls) = &machine.tls {
@@ -38,7 +39,7 @@ pub async fn run(
                 web.refresh();
             }
             if asked {
-                read_level(&settings.file);
+                read_again(&node, &settings.file);
             }
         });
         if let Err(error) = read.await {
@@ -47,9 +48,12 @@ pub async fn run(
     }
 }
 
-/// Reads the settings again and takes the log's level from them. All else in them waits for the next start.
-fn read_level(file: &Path) {
+/// Reads the settings again and takes the log's level and the operator from them. All else waits for the next start.
+fn read_again(node: &Node, file: &Path) {
     let read = Settings::load(file).map_err(|error| error.to_string());
+    if let Ok(settings) = &read {
+        node.access.set_settings_operator(settings.operator());
+    }
     let level = read.as_ref().map(|settings| settings.log_level.as_str());
     match level.map_err(Clone::clone).and_then(logging::change) {
         Ok(true) => {
@@ -57,7 +61,7 @@ fn read_level(file: &Path) {
         }
         Ok(false) => {}
         Err(error) => {
-            tracing::error!(%error, "the settings cannot be read again; the log's level stays");
+            tracing::error!(%error, "the settings cannot be read again; those read before stay");
         }
     }
 }

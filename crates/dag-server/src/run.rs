@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dag_api::access::v1::identity_service_server;
 use dag_api::admin::v1::{dag_admin_service_server, snapshot_service_server};
 use dag_api::mailbox::v1::mailbox_service_server;
 use dag_node::admin::AdminService;
@@ -23,11 +24,14 @@ use dag_node::store::{Store, StoreError};
 use dag_node::{leave, tasks};
 use thiserror::Error;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tonic::service::Routes;
 use tonic::transport::Server;
 
+use crate::guard::Guard;
 use crate::host::Machine;
 use crate::journal::FileJournal;
 use crate::service::health;
+use crate::service::identity::IdentityServer;
 use crate::service::mailbox::MailboxServer;
 use crate::service::snapshots::SnapshotServer;
 use crate::settings::Settings;
@@ -149,9 +153,16 @@ fn bind(name: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
     bound.map_err(|source| Error::Listen { name, address, source })
 }
 
-const FOR_FRONT_ENDS: [&str; 2] = [mailbox_service_server::SERVICE_NAME, "grpc.health.v1.Health"];
-const FOR_OPERATORS: [&str; 2] =
-    [dag_admin_service_server::SERVICE_NAME, snapshot_service_server::SERVICE_NAME];
+const FOR_FRONT_ENDS: [&str; 3] = [
+    mailbox_service_server::SERVICE_NAME,
+    identity_service_server::SERVICE_NAME,
+    "grpc.health.v1.Health",
+];
+const FOR_OPERATORS: [&str; 3] = [
+    dag_admin_service_server::SERVICE_NAME,
+    snapshot_service_server::SERVICE_NAME,
+    identity_service_server::SERVICE_NAME,
+];
 
 /// What a listener tells of its services. Older tools ask in v1alpha.
 fn reflection(services: &[&'static str]) -> tonic_reflection::server::Builder<'static> {
@@ -178,23 +189,27 @@ async fn serve(
     settings: Settings,
     (clients, admin, web): (TcpListener, TcpListener, Option<TcpListener>),
 ) -> Result<(), Error> {
+    node.access.set_settings_operator(settings.operator());
+    let guard = machine.guard.get_or_init(|| Arc::new(Guard::new(node.access.clone())));
+    tokio::spawn(guard.clone().sweep(node.stopping.clone()));
     node.join().map_err(Error::Membership)?;
     let (reporter, health_service) = tonic_health::server::health_reporter();
-    let mail = server()
-        .add_service(MailboxServer::service(node.clone()))
+    let mail = Routes::new(MailboxServer::service(node.clone()))
+        .add_service(IdentityServer::service(node.clone()))
         .add_service(health_service)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1alpha().map_err(unreadable)?);
-    let operators = server()
-        .add_service(AdminService::service(node.clone()))
+    let operators = Routes::new(AdminService::service(node.clone()))
+        .add_service(IdentityServer::service(node.clone()))
         .add_service(SnapshotServer::service(node.clone()))
         .add_service(reflection(&FOR_OPERATORS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_OPERATORS).build_v1alpha().map_err(unreadable)?);
     let stopping = || node.stopping.clone();
-    let door = Door::for_clients(machine.tls.clone());
-    let mail = tokio::spawn(door::serve(mail, listener(clients)?, door, stopping()));
-    let door = Door::for_members(machine.tls.clone());
-    let operators = tokio::spawn(door::serve(operators, listener(admin)?, door, stopping()));
+    let door = Door::for_clients(machine.tls.clone(), guard.clone());
+    let mail = tokio::spawn(door::serve(server(), mail, listener(clients)?, door, stopping()));
+    let door = Door::for_members(machine.tls.clone(), guard.clone());
+    let operators =
+        tokio::spawn(door::serve(server(), operators, listener(admin)?, door, stopping()));
     if let Some(web) = web {
         let door = Door::for_web(machine.web.clone());
         tokio::spawn(web::serve(node.clone(), listener(web)?, door));

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`mailbox`] | `holdfast.mailbox.v1`, for front ends |
 //! | [`snapshots`] | `holdfast.admin.v1`: snapshots of this node's copies |
+//! | [`identity`] | `holdfast.access.v1`: who a caller is |
 //! | [`health`] | `grpc.health.v1`: where a database is mounted |
 //! | [`upload`] | messages that arrive in frames |
 
@@ -11,6 +12,7 @@
 #[path = "service/fuzz_test.rs"]
 mod fuzz;
 pub mod health;
+pub mod identity;
 pub mod mailbox;
 mod names;
 pub mod snapshots;

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_manager::access::Name;
 use dag_node::settings::NodeSettings;
 pub use dag_node::settings::{Budget, Listen, Scrubbing, Size, Span};
 use dag_types::NodeId;
@@ -186,6 +187,11 @@ impl Settings {
         }
     }
 
+    /// The operator that `tls.operator` names.
+    pub fn operator(&self) -> Option<Name> {
+        self.tls.as_ref()?.operator().ok()?
+    }
+
     /// Where the journal is written.
     pub fn journal_path(&self) -> Option<PathBuf> {
         self.journal.as_ref().map(|path| self.root.join(path))
@@ -229,6 +235,7 @@ impl Settings {
         check(self.scrub.compare.0 >= Duration::from_secs(1), &|| {
             format!("scrub.compare: {} is below 1s", self.scrub.compare)
         });
+        problems.extend(self.tls.as_ref().and_then(|tls| tls.operator().err()));
         problems
     }
 }

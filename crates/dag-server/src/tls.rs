@@ -1,12 +1,12 @@
 //! TLS: who may connect to this node, and how it connects to others.
 //!
 //! A DAG has one authority. Each node shows a certificate of it, to those who connect and to those
-//! it connects to, and takes nobody else's: [`files`] reads and checks them. Which *node* speaks is
-//! still told by the identity at the head of each stream (see [`crate::peers`]); TLS is below that,
-//! keeps strangers out, and keeps what is said private.
+//! it connects to, and takes nobody else's: [`files`] reads and checks them. TLS keeps strangers
+//! out and what is said private; `identity` reads who a caller is, and [`crate::guard`] decides what
+//! that one may do.
 //!
 //! ```text
-//!   listener ─► door (handshake) ─► gRPC services        Tls::current ◄── refresh: SIGHUP, or the
+//!   listener ─► door (handshake) ─► guard ─► services    Tls::current ◄── refresh: SIGHUP, or the
 //!   peers, admin, create-mailbox ─► dial ─► other nodes        ▲           files are different
 //!                                     └────────────────────────┘
 //! ```
@@ -16,6 +16,7 @@
 pub mod dial;
 pub mod door;
 pub mod files;
+mod identity;
 pub mod web;
 
 use std::net::SocketAddr;

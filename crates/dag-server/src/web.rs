@@ -53,8 +53,8 @@ pub async fn serve(node: Arc<Node>, listener: TcpListener, door: Door) {
             (StatusCode::NOT_FOUND, "there are /metrics, /livez, /readyz, /active/DB\n")
         })
         .with_state(web);
-    let services = Server::builder().accept_http1(true).add_routes(Routes::from(router));
-    if let Err(error) = door::serve(services, listener, door, stopping).await {
+    let server = Server::builder().accept_http1(true);
+    if let Err(error) = door::serve(server, Routes::from(router), listener, door, stopping).await {
         tracing::error!(%error, "the listener for HTTP ended");
     }
 }

@@ -7,7 +7,7 @@
 //! | version | what came with it |
 //! | --- | --- |
 //! | 1 | the release 0.1 |
-//! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases |
+//! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases; grants, and an audit with roles |
 
 use core::fmt;
 
@@ -31,6 +31,8 @@ impl DagVersion {
 
     /// From this one on the witness may vote in databases.
     pub const WITNESS_VOTES: Self = Self(2);
+    /// From this one on the control log has grants, and its audit has roles and what nodes tell.
+    pub const ACCESS: Self = Self(2);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

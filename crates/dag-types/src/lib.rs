@@ -13,6 +13,7 @@
 //! | [`CopyStatus`], [`Candidacy`] | how a copy stands, and how far it may strive for leadership |
 //! | [`CampaignOrder`] | which copy takes over first |
 //! | [`LogId`], [`Chain`] | a position in a database's log, and the hash of all that stands before it |
+//! | [`Role`], [`Roles`] | what a caller may do |
 //! | [`Millis`] | an instant or a span, handed in by the caller |
 #![no_std]
 #![forbid(unsafe_code)]
@@ -30,6 +31,7 @@ mod lineage;
 mod log_id;
 mod mutant;
 mod registry;
+mod role;
 mod series;
 mod time;
 mod view;
@@ -48,6 +50,7 @@ pub use lineage::{ChainProblem, Kinship, LineageChain, LineageKind, LineageStep}
 pub use log_id::{Chain, LogId};
 pub use mutant::Mutant;
 pub use registry::{GrantId, RegisteredNode, RegisteredSite, Registry};
+pub use role::{Role, Roles};
 pub use series::Series;
 pub use time::Millis;
 pub use view::StateView;

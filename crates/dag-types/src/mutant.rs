@@ -86,6 +86,16 @@ pub enum Mutant {
     VoteBeforeLevel,
     /// A witness hands over to the copy with the shortest log, at once.
     HandOverToShorter,
+    /// A method of which no roles are known lets everybody in.
+    MethodWithoutRole,
+    /// A header that claims a name is believed.
+    HeaderBelieved,
+    /// A name is the same, whichever authority signed it.
+    AuthorityForgotten,
+    /// A stream stays open when its caller is blocked.
+    StreamOutlivesBlock,
+    /// The last operator can be revoked.
+    LastOperatorRevoked,
 }
 
 impl Mutant {
@@ -129,6 +139,15 @@ impl Mutant {
         Self::WitnessServes,
         Self::VoteBeforeLevel,
         Self::HandOverToShorter,
+    ];
+
+    /// Those of names and roles: what tests with real processes hunt.
+    pub const ACCESS: [Self; 5] = [
+        Self::MethodWithoutRole,
+        Self::HeaderBelieved,
+        Self::AuthorityForgotten,
+        Self::StreamOutlivesBlock,
+        Self::LastOperatorRevoked,
     ];
 
     /// Those of copies that are built from others: what a simulation with seeds hunts.

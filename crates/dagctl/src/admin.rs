@@ -49,6 +49,12 @@ impl Admin {
         Self { timeout: Some(self.patience().max(patience)), ..self.clone() }
     }
 
+    /// The same nodes, which are told why the command is given.
+    pub fn because(mut self, reason: String) -> Self {
+        self.target.way.reason = reason;
+        self
+    }
+
     /// How long a command keeps trying.
     pub fn patience(&self) -> Duration {
         self.timeout.unwrap_or(PATIENCE)
@@ -190,6 +196,9 @@ impl Admin {
     fn nobody(&self, what: &str, refused: &[(Known, Status)]) -> Failure {
         // What a node said in our own words counts for more than a connection that failed.
         let spoke = refused.iter().find_map(|(_, status)| Problem::from_status(status));
+        if let Some(problem) = spoke.as_ref().filter(|problem| problem.reason.is_about_caller()) {
+            return Failure::of_problem(what, problem);
+        }
         let exit = match &spoke {
             Some(problem) if problem.reason == Reason::OutcomeUnknown => Exit::Unknown,
             Some(_) => Exit::Failed,

@@ -8,8 +8,8 @@ use clap::{Parser, Subcommand};
 use crate::admin::Admin;
 use crate::command::mailbox::MailboxCommand;
 use crate::command::{
-    completion, copies, dag, db, events, gate, lint, local, mail, mailbox, manual, members,
-    node as nodes, ops, site, snapshot, status,
+    access, cert, completion, copies, dag, db, events, gate, lint, local, mail, mailbox, manual,
+    members, node as nodes, ops, site, snapshot, status,
 };
 use crate::demo;
 use crate::exit;
@@ -92,14 +92,30 @@ pub enum Command {
     /// What is wrong with layout and settings while everything still works; changes nothing
     Lint(lint::LintArgs),
     /// Mailboxes: create, list, show, quota
-    #[command(subcommand)]
-    Mailbox(MailboxCommand),
+    Mailbox {
+        #[command(subcommand)]
+        command: MailboxCommand,
+        /// Why, for the audit
+        #[arg(long, global = true, default_value = "", hide_default_value = true)]
+        reason: String,
+    },
     /// Databases as they were: list, create, delete, verify, and what is in them
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Mail: import, list, fetch, export, restore, trace
+    Mail {
+        #[command(subcommand)]
+        command: mail::MailCommand,
+        /// Why, for the audit
+        #[arg(long, global = true, default_value = "", hide_default_value = true)]
+        reason: String,
+    },
+    /// Who may do what: list, grant, revoke, block, whoami (Exchange: role groups)
     #[command(subcommand)]
-    Mail(mail::MailCommand),
+    Access(access::Access),
+    /// Make certificates: authority, node, operator, front-end
+    #[command(subcommand)]
+    Cert(cert::Cert),
     /// A cluster of two sites, mail in, its active node killed, every mail back
     Demo(demo::DemoArgs),
     /// The script that completes commands in a shell
@@ -137,9 +153,10 @@ impl Command {
                 | Self::Witness(_)
                 | Self::Copy(_)
                 | Self::Site(_)
-                | Self::Mailbox(_)
+                | Self::Mailbox { .. }
                 | Self::Snapshot(_)
-                | Self::Mail(_)
+                | Self::Mail { .. }
+                | Self::Access(_)
         )
     }
 }
@@ -175,9 +192,15 @@ async fn carry_out(cli: Cli) -> Result {
             gate::run(what.unwrap_or(gate::Gate::Explain { node: None }), &admin()?, form).await
         }
         Command::Lint(args) => lint::run(&args, &admin()?, form).await,
-        Command::Mailbox(command) => mailbox::run(command, &admin()?, form).await,
+        Command::Mailbox { command, reason } => {
+            mailbox::run(command, &admin()?.because(reason), form).await
+        }
         Command::Snapshot(command) => snapshot::run(command, &admin()?, form).await,
-        Command::Mail(mail) => mail::run(mail, &admin()?, form).await,
+        Command::Mail { command, reason } => {
+            mail::run(command, &admin()?.because(reason), form).await
+        }
+        Command::Access(command) => access::run(command, &admin()?, form).await,
+        Command::Cert(command) => cert::run(command, &cli.target, form),
         Command::Demo(args) => demo::run(args, form).await,
         Command::Completion { shell } => completion::script(shell),
         Command::Man { folder } => manual::write(&folder),
@@ -290,6 +313,10 @@ mod tests {
             "dagctl snapshot messages 0123abcd a@example.org INBOX",
             "dagctl mailbox show a@example.org",
             "dagctl mailbox set-quota a@example.org --storage 2GiB --hold true",
+            "dagctl mailbox set-quota a@example.org --hold false --reason settled",
+            "dagctl access grant ann=operator clients/webmail=mail,creator --plan",
+            "dagctl access block clients/webmail --reason stolen",
+            "dagctl cert node n1 --from dag.toml --address 192.0.2.1 --days 90",
             "dagctl help local up",
         ] {
             let words = line.split_whitespace();

@@ -23,6 +23,7 @@ pub async fn connect(admin: &Admin) -> Result<Client> {
     }
     let options = Options { patience: admin.patience(), tls: way.tls(), ..Options::default() };
     Client::connect(endpoints, options)
+        .map(|client| client.because(&way.reason))
         .map_err(|error| Failure::new(Exit::Failed, "Cannot connect to the nodes.").why(error))
 }
 

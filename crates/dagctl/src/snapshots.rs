@@ -11,6 +11,9 @@ use dag_api::{Problem, Reason};
 use dag_client::Fetched;
 use futures::future::join_all;
 use testkit::host_port::HostPort;
+use tonic::metadata::BinaryMetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 
@@ -21,7 +24,7 @@ use crate::names::suggestion;
 use crate::way::{Way, lost};
 
 /// The generated client.
-pub type Client = SnapshotServiceClient<Channel>;
+pub type Client = SnapshotServiceClient<InterceptedService<Channel, WithReason>>;
 
 const CONNECT: Duration = Duration::from_millis(1_500);
 /// How long one call may take. What reads a whole snapshot says something again and again.
@@ -51,7 +54,7 @@ impl Holder {
     ) -> Result<T, Status> {
         let shape = |to: tonic::transport::Endpoint| to.connect_timeout(CONNECT).timeout(limit);
         let channel = self.way.connect(&self.admin, shape).await?;
-        Ok(call(&mut client(channel), request.clone()).await.map_err(lost)?.into_inner())
+        Ok(call(&mut client(channel, &self.way), request.clone()).await.map_err(lost)?.into_inner())
     }
 
     /// The same, tried again while the node is away or busy.
@@ -75,8 +78,22 @@ impl Holder {
     }
 }
 
-fn client(channel: Channel) -> Client {
-    SnapshotServiceClient::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4)
+/// Adds to each call why it is made.
+#[derive(Clone)]
+pub struct WithReason(BinaryMetadataValue);
+
+impl Interceptor for WithReason {
+    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
+        request.metadata_mut().insert_bin(dag_api::REASON_HEADER, self.0.clone());
+        Ok(request)
+    }
+}
+
+fn client(channel: Channel, way: &Way) -> Client {
+    let reason =
+        WithReason(BinaryMetadataValue::from_bytes(format!("{:.500}", way.reason).as_bytes()));
+    SnapshotServiceClient::with_interceptor(channel, reason)
+        .max_decoding_message_size(WIRE_BYTES_MAX * 4)
 }
 
 fn may_pass(status: &Status) -> bool {

@@ -1,8 +1,9 @@
 //! How `dagctl` reaches a node: plainly, or with TLS.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use dag_api::Problem;
+use dag_api::{Problem, Reason};
 use dag_client::tls::{Tls, Trouble};
 use testkit::LocalCluster;
 use testkit::host_port::HostPort;
@@ -52,6 +53,7 @@ fn incomplete(missing: &str) -> Failure {
 
 fn read(authority: &Path, identity: Option<(&Path, &Path)>) -> Result<Tls> {
     Tls::read(authority, identity)
+        .map(|tls| tls.user_agent("dagctl"))
         .map_err(|error| Failure::new(Exit::Usage, "Cannot read the files of TLS.").why(error))
 }
 
@@ -59,13 +61,17 @@ fn read(authority: &Path, identity: Option<(&Path, &Path)>) -> Result<Tls> {
 #[derive(Debug, Clone, Default)]
 pub struct Way {
     tls: Option<Tls>,
+    /// The file of the key that is shown.
+    key: Option<PathBuf>,
+    /// Why the command is given, for the audit.
+    pub reason: String,
 }
 
 impl Way {
     /// As the command line says, or else as the local cluster in this folder speaks.
     pub fn find(args: &TlsArgs, folder: Option<&Path>) -> Result<Self> {
         if let Some(tls) = args.read()? {
-            return Ok(Self { tls: Some(tls) });
+            return Ok(Self { tls: Some(tls), key: args.tls_key.clone(), ..Self::default() });
         }
         match folder.filter(|folder| folder.join(FILE).exists()) {
             Some(folder) => Self::of(&LocalCluster::open(folder)?),
@@ -77,7 +83,12 @@ impl Way {
     pub fn of(cluster: &LocalCluster) -> Result<Self> {
         let Some(files) = cluster.operator() else { return Ok(Self::default()) };
         let tls = read(&files.authority, Some((&files.certificate, &files.key)))?;
-        Ok(Self { tls: Some(tls) })
+        Ok(Self { tls: Some(tls), key: Some(files.key), ..Self::default() })
+    }
+
+    /// Refuses where everybody may read the key that is shown.
+    pub fn check_key(&self) -> Result {
+        self.key.as_deref().map_or(Ok(()), check_private)
     }
 
     /// Certificates for a mail client.
@@ -111,6 +122,21 @@ impl Way {
             })
         })
     }
+}
+
+/// Refuses a key file that everybody may read.
+pub fn check_private(key: &Path) -> Result {
+    let mode = std::fs::metadata(key).map_or(0, |found| found.permissions().mode() & 0o777);
+    if mode & 0o004 == 0 {
+        return Ok(());
+    }
+    let key = key.display();
+    let text = format!(
+        "everybody on this machine may read {key} (mode {mode:03o}), and act under its name; if somebody may have, \
+         block that name: `dagctl access whoami` shows it"
+    );
+    let problem = Problem::new(Reason::KeyExposed, text).next(format!("chmod 600 {key}"));
+    Err(Failure::of_problem("The key is not private.", &problem))
 }
 
 /// What a call's failure says about the way to the node, in words. What the node itself says stays

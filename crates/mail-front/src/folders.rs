@@ -14,10 +14,9 @@ pub const INBOX: &str = "INBOX";
 pub const USUAL: [(SpecialUse, &str); 4] = [
     (SpecialUse::Drafts, "Drafts"),
     (SpecialUse::Sent, "Sent"),
-    JUNK,
+    (SpecialUse::Junk, "Junk"),
     (SpecialUse::Trash, "Trash"),
 ];
-pub const JUNK: (SpecialUse, &str) = (SpecialUse::Junk, "Junk");
 
 /// Levels are joined by `/`.
 pub type Folders = BTreeMap<String, Folder>;

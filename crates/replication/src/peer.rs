@@ -144,6 +144,12 @@ pub enum Refusal {
     /// The receiver has as much under way as it can hold.
     #[error("the receiver has too much under way")]
     Overloaded,
+    /// The certificate is not that of the node that speaks.
+    #[error("{detail}")]
+    Certificate {
+        /// Whose it is, with the reason's stable name.
+        detail: String,
+    },
 }
 
 impl Refusal {
@@ -197,6 +203,7 @@ impl Refusal {
             Reason::VoteQuarantine => Self::VoteQuarantine,
             Reason::MayNotCampaign => Self::MayNotCampaign,
             Reason::Overloaded => Self::Overloaded,
+            Reason::Certificate => Self::Certificate { detail: detail() },
             Reason::BadFrame | Reason::Unspecified => Self::BadFrame { detail: detail() },
         }
     }
@@ -220,6 +227,7 @@ impl Refusal {
             Self::MayNotCampaign => Reason::MayNotCampaign,
             Self::BadFrame { .. } => Reason::BadFrame,
             Self::Overloaded => Reason::Overloaded,
+            Self::Certificate { .. } => Reason::Certificate,
         }
     }
 }
@@ -504,6 +512,7 @@ mod tests {
             Refusal::MayNotCampaign,
             Refusal::BadFrame { detail: "11".to_owned() },
             Refusal::Overloaded,
+            Refusal::Certificate { detail: "12".to_owned() },
         ];
         for refusal in all {
             assert_eq!(Refusal::from_wire(&refusal.to_wire()), refusal);

@@ -1,38 +1,40 @@
-//! An authority for the certificates of a cluster on this machine.
-//!
-//! Every node and every operator shows a certificate that one authority has signed, and trusts
-//! nobody else's. A local cluster gets an authority of its own, whose key is never written down:
-//! what it signed is all that it will ever sign.
+//! Authorities and the certificates that they sign: what `dagctl cert` makes, and local clusters.
 //!
 //! ```text
-//! tls/authority.pem     whom everybody trusts
-//! tls/NODE.pem, .key    what a node shows: it names the node's address
-//! tls/operator.pem, .key  what dagctl and tests show
+//! authority.pem, .key           signs for nodes and operators
+//! clients-authority.pem, .key   signs for front ends
+//! NAME.pem, .key                what a node, an operator or a front end shows
 //! ```
 
 use std::fs;
 use std::io::Write as _;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, date_time_ymd,
 };
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 /// The folder below a cluster's folder.
 pub const FOLDER: &str = "tls";
-/// Whose files `dagctl` shows.
+/// The files of the DAG's authority.
+pub const AUTHORITY: &str = "authority";
+/// Those of the front ends' authority.
+pub const CLIENTS_AUTHORITY: &str = "clients-authority";
+/// Whose files `dagctl` shows to a local cluster.
 pub const OPERATOR: &str = "operator";
+/// How long certificates hold for which no end is named.
+const LONG: Duration = Duration::from_secs(50 * 365 * 86_400);
 
-/// Signs certificates, as long as it is in memory.
+/// Signs certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    pem: String,
+    own: Issued,
 }
 
 /// A certificate and its key, both as PEM.
@@ -47,22 +49,54 @@ pub struct Issued {
 impl Authority {
     /// A new one, with a key of its own.
     pub fn new(name: &str) -> anyhow::Result<Self> {
-        let mut params = named(name, &[])?;
+        Self::until(name, SystemTime::now() + LONG)
+    }
+
+    /// A new one that holds until then.
+    pub fn until(name: &str, end: SystemTime) -> anyhow::Result<Self> {
+        let mut params = params(name, Vec::new(), end)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
-        let pem = params.self_signed(&key)?.pem();
-        Ok(Self { issuer: Issuer::new(params, key), pem })
+        let own = Issued { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() };
+        Ok(Self { issuer: Issuer::new(params, key), own })
+    }
+
+    /// The one in `NAME.pem` and `NAME.key`, whoever made it. Of several certificates that of the key counts.
+    pub fn read(folder: &Path, name: &str) -> anyhow::Result<Self> {
+        let TlsFiles { certificate, key, .. } = TlsFiles::in_folder(folder, name);
+        let read = |path: &Path| {
+            fs::read_to_string(path).with_context(|| format!("read {}", path.display()))
+        };
+        let (certificates, key_text) = (read(&certificate)?, read(&key)?);
+        let pair = KeyPair::from_pem(&key_text).with_context(|| {
+            format!("{} is no key in PKCS #8 without a passphrase; `openssl pkcs8 -topk8 -nocrypt` makes one", key.display())
+        })?;
+        let has_key = |block: &pem::Pem| {
+            block.contents().windows(pair.der_bytes().len()).any(|it| it == pair.der_bytes())
+        };
+        let own = pem::parse_many(&certificates).unwrap_or_default().into_iter().find(has_key);
+        let own = own.with_context(|| {
+            format!("{} has no certificate of the key {}", certificate.display(), key.display())
+        })?;
+        let own = Issued { certificate: pem::encode(&own), key: key_text };
+        let issuer = Issuer::from_ca_cert_pem(&own.certificate, pair);
+        Ok(Self { issuer: issuer.with_context(|| format!("read {}", certificate.display()))?, own })
     }
 
     /// Its own certificate, for those who are to trust it.
     pub fn pem(&self) -> &str {
-        &self.pem
+        &self.own.certificate
     }
 
-    /// A certificate for a node, an operator or a front end.
+    /// Writes `NAME.pem` and `NAME.key`.
+    pub fn write(&self, folder: &Path, name: &str) -> anyhow::Result<()> {
+        self.own.write(folder, name)
+    }
+
+    /// A certificate for a node; without addresses, for an operator or a front end.
     pub fn issue(&self, name: &str, addresses: &[IpAddr]) -> anyhow::Result<Issued> {
-        self.sign(named(name, addresses)?)
+        self.issue_until(name, addresses, SystemTime::now() + LONG)
     }
 
     /// One that holds until then.
@@ -72,44 +106,72 @@ impl Authority {
         addresses: &[IpAddr],
         end: SystemTime,
     ) -> anyhow::Result<Issued> {
-        let mut params = named(name, addresses)?;
-        params.not_after =
-            date_time_ymd(1970, 1, 1) + end.duration_since(SystemTime::UNIX_EPOCH)?;
+        self.issue_for_hosts(name, addresses.iter().map(ToString::to_string).collect(), end)
+    }
+
+    /// The same for addresses and host names.
+    pub fn issue_for_hosts(
+        &self,
+        name: &str,
+        hosts: Vec<String>,
+        end: SystemTime,
+    ) -> anyhow::Result<Issued> {
+        self.sign(params(name, hosts, end)?)
+    }
+
+    /// One for a caller, whose subject is any.
+    pub fn issue_for_subject(&self, subject: DistinguishedName) -> anyhow::Result<Issued> {
+        let mut params = params("", Vec::new(), SystemTime::now() + LONG)?;
+        params.distinguished_name = subject;
         self.sign(params)
     }
 
     fn sign(&self, mut params: CertificateParams) -> anyhow::Result<Issued> {
-        // A node serves, and it calls the others.
+        // Only a node serves; all call.
+        let serves =
+            (!params.subject_alt_names.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth);
         params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect();
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         Ok(Issued { certificate, key: key.serialize_pem() })
     }
 }
 
-fn named(name: &str, addresses: &[IpAddr]) -> anyhow::Result<CertificateParams> {
-    let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-    let mut params = CertificateParams::new(addresses)?;
+fn params(name: &str, hosts: Vec<String>, end: SystemTime) -> anyhow::Result<CertificateParams> {
+    let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, name);
+    // A machine whose clock is behind takes it too.
     params.not_before = date_time_ymd(2001, 1, 1);
-    params.not_after = date_time_ymd(2100, 1, 1);
+    params.not_after = date_time_ymd(1970, 1, 1) + end.duration_since(SystemTime::UNIX_EPOCH)?;
     Ok(params)
 }
 
 impl Issued {
     /// Writes `NAME.pem` and `NAME.key`; the key is for its owner alone.
     pub fn write(&self, folder: &Path, name: &str) -> anyhow::Result<()> {
-        let (certificate, key) =
-            (folder.join(format!("{name}.pem")), folder.join(format!("{name}.key")));
-        fs::write(&certificate, &self.certificate)
-            .with_context(|| format!("write {}", certificate.display()))?;
-        let mut options = fs::OpenOptions::new();
-        let options = options.write(true).create(true).truncate(true).mode(0o600);
-        let written = options.open(&key).and_then(|mut file| file.write_all(self.key.as_bytes()));
-        written.with_context(|| format!("write {}", key.display()))
+        let files = TlsFiles::in_folder(folder, name);
+        for (path, text, mode) in
+            [(files.key, &self.key, 0o600), (files.certificate, &self.certificate, 0o644)]
+        {
+            replace(folder, &path, text, mode)
+                .with_context(|| format!("write {}", path.display()))?;
+        }
+        Ok(())
     }
+}
+
+/// Nobody sees half a file, and a key is never readable by others for a moment.
+fn replace(folder: &Path, path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
 }
 
 /// The files that a program shows and trusts.
@@ -124,11 +186,15 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Those of a node or of the operator, in a cluster's folder.
+    /// Those of a name, in a cluster's folder.
     pub fn of(cluster: &Path, name: &str) -> Self {
-        let folder = cluster.join(FOLDER);
+        Self::in_folder(&cluster.join(FOLDER), name)
+    }
+
+    /// Those of a name, in a folder of certificates.
+    pub fn in_folder(folder: &Path, name: &str) -> Self {
         Self {
-            authority: folder.join("authority.pem"),
+            authority: folder.join(format!("{AUTHORITY}.pem")),
             certificate: folder.join(format!("{name}.pem")),
             key: folder.join(format!("{name}.key")),
         }
@@ -143,17 +209,29 @@ impl TlsFiles {
     }
 }
 
-/// Makes an authority for a cluster, and the files of each of its nodes and of the operator.
-pub fn provide<'a>(
-    cluster: &Path,
-    nodes: impl Iterator<Item = (&'a str, Vec<IpAddr>)>,
-) -> anyhow::Result<()> {
-    let folder = cluster.join(FOLDER);
-    fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-    let authority = Authority::new("Holdfast on this machine")?;
-    fs::write(folder.join("authority.pem"), authority.pem())?;
-    for (name, addresses) in nodes {
-        authority.issue(name, &addresses)?.write(&folder, name)?;
+/// Makes both authorities in a folder; where one of them is there already, it stays. Gives the names of those made.
+pub fn make_authorities(folder: &Path, end: SystemTime) -> anyhow::Result<Vec<&'static str>> {
+    fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
+    let mut made = Vec::new();
+    for (name, subject) in
+        [(AUTHORITY, "Holdfast authority"), (CLIENTS_AUTHORITY, "Holdfast front ends")]
+    {
+        if !TlsFiles::in_folder(folder, name).certificate.exists() {
+            Authority::until(subject, end)?.write(folder, name)?;
+            made.push(name);
+        }
     }
-    authority.issue(OPERATOR, &[])?.write(&folder, OPERATOR)
+    Ok(made)
+}
+
+/// Makes the authorities of a local cluster, and the files of its operator.
+pub fn provide(cluster: &Path) -> anyhow::Result<()> {
+    make_authorities(&cluster.join(FOLDER), SystemTime::now() + LONG)?;
+    certify(cluster, OPERATOR, &[])
+}
+
+/// Makes the files of a node of a local cluster; without addresses, those of an operator.
+pub fn certify(cluster: &Path, name: &str, addresses: &[IpAddr]) -> anyhow::Result<()> {
+    let folder = cluster.join(FOLDER);
+    Authority::read(&folder, AUTHORITY)?.issue(name, addresses)?.write(&folder, name)
 }

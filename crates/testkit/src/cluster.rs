@@ -135,10 +135,6 @@ impl LocalCluster {
     /// Adds a machine: settings like those of another node, with a number, a name and an address of its
     /// own, and an empty root. It is started and ended like the others, and belongs to no DAG.
     pub fn add(&mut self, like: &str, name: &str, id: u64) -> anyhow::Result<()> {
-        ensure!(
-            !self.record.tls,
-            "a machine more has no certificate: start the cluster without TLS"
-        );
         ensure!(self.node(name).is_err(), "there is a node {name} already");
         let model = self.node(like)?.clone();
         let place = u8::try_from(self.record.nodes.len() + 1).context("at most 254 nodes")?;
@@ -152,6 +148,9 @@ impl LocalCluster {
         table.insert("name".into(), toml::Value::String(name.to_owned()));
         let root = folder.to_string_lossy().into_owned();
         table.insert("root".into(), toml::Value::String(root));
+        if self.record.tls {
+            secure_node(&self.folder, name, &[host], table)?;
+        }
         let file = settings_file(&self.folder, name);
         fs::write(&file, toml::to_string(table)?)
             .with_context(|| format!("write {}", file.display()))?;
@@ -187,6 +186,9 @@ impl LocalCluster {
         fs::write(&node.settings, toml::to_string(&settings)?)?;
         for address in [&mut node.peers, &mut node.clients, &mut node.admin] {
             address.set_ip(new);
+        }
+        if self.record.tls {
+            authority::certify(&self.folder, name, &[new])?;
         }
         self.record.write(&self.folder)
     }
@@ -494,22 +496,33 @@ pub fn find_program(bins: &Path, name: &str) -> anyhow::Result<PathBuf> {
 /// Makes certificates for the nodes, and settings that use them.
 fn secure(shape: &mut Shape, folder: &Path) -> anyhow::Result<()> {
     let nodes: Vec<_> = shape.dag.members().map(|(node, _)| node.clone()).collect();
-    let addresses = nodes.iter().map(|node| {
-        let numbers = node.addresses().into_iter().filter_map(HostPort::socket);
-        let mut all: Vec<IpAddr> = numbers.map(|address| address.ip()).collect();
-        all.dedup();
-        (node.name.as_str(), all)
-    });
-    authority::provide(folder, addresses)?;
+    authority::provide(folder)?;
     for (node, settings) in nodes.iter().zip(&mut shape.settings) {
-        let files = TlsFiles::of(folder, &node.name);
-        let text = |path: PathBuf| toml::Value::String(path.to_string_lossy().into_owned());
-        let table = settings.entry("tls").or_insert_with(|| toml::Table::new().into());
-        let table = table.as_table_mut().context("the setting `tls` is no group of settings")?;
-        table.insert("authority".into(), text(files.authority));
-        table.insert("certificate".into(), text(files.certificate));
-        table.insert("key".into(), text(files.key));
+        let numbers = node.addresses().into_iter().filter_map(HostPort::socket);
+        let mut addresses: Vec<IpAddr> = numbers.map(|address| address.ip()).collect();
+        addresses.dedup();
+        secure_node(folder, &node.name, &addresses, settings)?;
     }
+    Ok(())
+}
+
+/// Makes a node's certificate, and lets its settings use it.
+fn secure_node(
+    folder: &Path,
+    name: &str,
+    addresses: &[IpAddr],
+    settings: &mut toml::Table,
+) -> anyhow::Result<()> {
+    authority::certify(folder, name, addresses)?;
+    let (files, clients) =
+        (TlsFiles::of(folder, name), TlsFiles::of(folder, authority::CLIENTS_AUTHORITY));
+    let text = |path: PathBuf| toml::Value::String(path.to_string_lossy().into_owned());
+    let table = settings.entry("tls").or_insert_with(|| toml::Table::new().into());
+    let table = table.as_table_mut().context("the setting `tls` is no group of settings")?;
+    table.insert("authority".into(), text(files.authority));
+    table.insert("clients_authority".into(), text(clients.certificate));
+    table.insert("certificate".into(), text(files.certificate));
+    table.insert("key".into(), text(files.key));
     Ok(())
 }
 

@@ -22,12 +22,14 @@ fn fits(pattern: &str, line: &str) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_get_the_responses_of_the_rfcs() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let front = Front::up("").await?;
+    play(&Front::up("").await?, include_str!("front_imap.txt"))
+}
+
+/// Sends a script's commands, and compares the responses.
+pub fn play(front: &Front, script: &str) -> anyhow::Result<()> {
     let (mut sessions, mut wrong) = ([front.login("ann")?, front.login("ANN")?], Vec::new());
-    let mut lines = include_str!("front_imap.txt")
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        .peekable();
+    let mut lines =
+        script.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
     while let Some(line) = lines.next() {
         let said = sessions[usize::from(line.starts_with('2'))]
             .command(&with_literals(&line[3..], "+"))?;

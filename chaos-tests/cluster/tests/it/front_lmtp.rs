@@ -5,6 +5,7 @@ use cluster::front::{Front, IMAP, Wire};
 
 const ANN: &str = "ann@example.org";
 
+/// The example of RFC 2033 4.2 is in it: stored, unknown, and over quota, where we bounce and it defers.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_accepted_recipient_gets_one_answer() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;

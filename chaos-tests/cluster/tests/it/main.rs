@@ -1,5 +1,10 @@
 //! Claims about real clusters under faults. `HOLDFAST_BIN` names the folder of the programs.
 
+mod access;
+mod access_audit;
+mod access_nodes;
+mod access_runbooks;
+mod access_table;
 mod addresses;
 mod bad_input;
 mod body_files;
@@ -12,6 +17,7 @@ mod faults;
 mod front_failover;
 mod front_imap;
 mod front_lmtp;
+mod front_rfc9051;
 mod identity;
 mod imap;
 mod import;

@@ -9,14 +9,13 @@ use dag_types::{Boot, DagVersion, DatabaseId, Generation, LogId, NodeId, StateVi
 use prost::Message;
 
 use super::command::{
-    Command, CreateDag, CreateDatabase, EndReform, Founder, NoteSnapshot, Order, RecordMove,
-    ReformDatabase, RegisterBoot, SnapshotNote,
+    Command, CreateDag, CreateDatabase, Founder, NoteSnapshot, Order, RegisterBoot, SnapshotNote,
 };
 use super::definition::{Definition, NodeDefinition, is_name, name_problem};
 use super::record::{
-    AUDIT, AuditRow, COUNTERS, Counters, DAG, DATABASES, DagRecord, DatabaseRecord, LINEAGE,
-    LineageLink, LinkKind, NAMES, NODES, NamedDatabase, NodeRecord, ReplicaRecord, SITES,
-    SiteRecord, Survive, number_key, text_key,
+    COUNTERS, Counters, DAG, DATABASES, DagRecord, DatabaseRecord, LINEAGE, LineageLink, LinkKind,
+    NAMES, NODES, NamedDatabase, NodeRecord, ReplicaRecord, SITES, SiteRecord, Survive, number_key,
+    text_key,
 };
 use super::response::{
     BootRegistered, BootTurnedBack, Changed, DagCreated, DagExists, DatabaseCreated, FailedCheck,
@@ -25,18 +24,15 @@ use super::response::{
 };
 use super::state::ControlState;
 use super::{
-    apply_activation as activation, apply_joining as joining, apply_members as members,
-    apply_operation as operation, apply_reform as reform, apply_removal, apply_seed as seed,
-    apply_site as site, apply_version, apply_witness, merge,
+    access, apply_activation as activation, apply_addresses, apply_joining as joining,
+    apply_members as members, apply_operation as operation, apply_reform as reform, apply_removal,
+    apply_seed as seed, apply_site as site, apply_version, apply_witness, audit, merge,
 };
 use crate::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
 use crate::check::refusal;
 use crate::placement::{self, PlacedCopy, Placement, Wish};
 use crate::request::{self, Seen};
 use crate::witness::layout;
-
-/// Audit rows that are kept; the oldest goes when one more comes.
-const AUDIT_ROWS_MAX: u64 = 10_000;
 
 /// The effect of one entry of the control log. The same input gives the same output, for ever.
 pub fn apply<V: StateView>(
@@ -77,16 +73,20 @@ pub fn apply<V: StateView>(
         Order::EndMerge(order) => merge::end(&mut change, order)?,
         Order::SetSurvive(order) => apply_witness::set_survive(&mut change, order)?,
         Order::PlaceWitness(order) => apply_witness::place(&mut change, command, order)?,
+        Order::ChangeAccess(order) => access::apply(&mut change, at, command, order)?,
+        Order::NoteEvents(order) => audit::note_events(&mut change, at, order)?,
+        Order::SetAddresses(order) => apply_addresses::set(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };
     let response = match verdict {
         Verdict::Done(outcome) => {
-            audit(&mut change, at, command, order, true)?;
+            audit::record(&mut change, at, command, order, true)?;
             outcome.into()
         }
         Verdict::AlreadyDone(outcome) => outcome.into(),
+        Verdict::Audited => Outcome::Changed(Changed { was_so: false }).into(),
         Verdict::Refused(rejection) => {
-            audit(&mut change, at, command, order, false)?;
+            audit::record(&mut change, at, command, order, false)?;
             rejection.into()
         }
     };
@@ -103,6 +103,8 @@ pub(super) enum Verdict {
     Done(Outcome),
     /// An equal command did it before: nothing is changed, and the audit has its row already.
     AlreadyDone(Outcome),
+    /// It changed something, and has written its rows of the audit itself.
+    Audited,
     Refused(Rejection),
 }
 
@@ -456,137 +458,6 @@ fn note_snapshot<V: StateView>(
             "what was done with it",
         ))),
         _ => Ok(Verdict::changed()),
-    }
-}
-
-// --- Audit -------------------------------------------------------------------------------------
-
-pub(super) fn audit<V: StateView>(
-    change: &mut Change<'_, V>,
-    at: LogId,
-    command: &Command,
-    order: &Order,
-    accepted: bool,
-) -> Result<(), Fault<V::Error>> {
-    let (action, object) = audited(order);
-    let row = AuditRow {
-        index: at.index,
-        at_ms: command.at_ms,
-        who: command.who.clone(),
-        from: command.from.clone(),
-        reason: command.reason.clone(),
-        action: action.to_string(),
-        object,
-        accepted,
-    };
-    let mut counters = change.pending_or_before::<Counters>(COUNTERS, "the counters")?;
-    change.put(number_key(AUDIT, counters.next_audit), &row);
-    if let Some(oldest) = counters.next_audit.checked_sub(AUDIT_ROWS_MAX) {
-        change.delete(number_key(AUDIT, oldest));
-    }
-    counters.next_audit += 1;
-    change.put(COUNTERS, &counters);
-    Ok(())
-}
-
-/// What the audit calls an order, and what it is about.
-fn audited(order: &Order) -> (&'static str, String) {
-    let copy = |database: u64, node: u64| format!("database {database} on node {node}");
-    match order {
-        Order::CreateDag(order) => {
-            let name = order.definition.as_ref().map(|definition| definition.name.clone());
-            ("create dag", name.unwrap_or_default())
-        }
-        Order::RegisterBoot(order) => {
-            ("register boot", format!("node {} start {}", order.node, order.boot_counter))
-        }
-        Order::CreateDatabase(order) => ("create database", order.name.clone()),
-        Order::SetNodePolicy(order) => ("set node policy", format!("node {}", order.node)),
-        Order::SetDatabasePolicy(order) => {
-            ("set database policy", format!("database {}", order.database))
-        }
-        Order::SuspendCopy(order) if order.activation_only => {
-            ("suspend activation", copy(order.database, order.node))
-        }
-        Order::SuspendCopy(order) => ("suspend copy", copy(order.database, order.node)),
-        Order::ResumeCopy(order) => ("resume copy", copy(order.database, order.node)),
-        Order::SetPreference(order) => ("set preference", format!("database {}", order.database)),
-        Order::DrainNode(order) => ("drain", format!("node {}", order.node)),
-        Order::UndrainNode(order) => ("undrain", format!("node {}", order.node)),
-        Order::SetSettings(_) => ("set settings", "dag".into()),
-        Order::OpenGate(order) => ("open gate", format!("node {}", order.node)),
-        Order::RecordMove(order) => {
-            let RecordMove { database, from, to, .. } = order;
-            ("move", format!("database {database} from node {from} to node {to}"))
-        }
-        Order::BeginOperation(order) => ("begin operation", order.object.clone()),
-        Order::BeginStep(order) => {
-            ("begin step", format!("operation {} step {}", order.operation, order.step))
-        }
-        Order::EndStep(order) => {
-            ("end step", format!("operation {} step {}", order.operation, order.step))
-        }
-        Order::PlaceVoters(order) => ("place voters", format!("database {}", order.database)),
-        Order::EndOperation(order) => ("end operation", format!("operation {}", order.operation)),
-        Order::SeedCopy(order) => ("seed copy", copy(order.database, order.node)),
-        Order::AdvanceSeed(order) => ("put copy in place", copy(order.database, order.node)),
-        Order::EndSeed(order) if order.succeeded => {
-            ("admit copy", copy(order.database, order.node))
-        }
-        Order::EndSeed(order) => ("give seed up", copy(order.database, order.node)),
-        Order::RemoveCopy(order) => ("remove copy", copy(order.database, order.node)),
-        Order::RetireNode(order) if order.stays => ("keep node", format!("node {}", order.node)),
-        Order::RetireNode(order) => ("retire node", format!("node {}", order.node)),
-        Order::PlaceControlVoters(order) => {
-            ("place control voters", format!("nodes {:?}", order.nodes))
-        }
-        Order::RemoveNode(order) => ("remove node", format!("node {}", order.node)),
-        Order::AdmitNode(order) => {
-            let node = order.node.as_ref().map_or(0, |node| node.node);
-            let action = if order.replaces { "replace node" } else { "admit node" };
-            (action, format!("node {node}"))
-        }
-        Order::SettleNode(order) => ("settle node", format!("node {}", order.node)),
-        Order::DismissNode(order) => ("dismiss node", format!("node {}", order.node)),
-        Order::ReformDatabase(order) => {
-            let ReformDatabase { database, node, .. } = order;
-            ("form database anew", format!("database {database} from node {node}"))
-        }
-        Order::RestoreDatabase(order) => {
-            let ReformDatabase { database, node, .. } = order.reform.clone().unwrap_or_default();
-            ("restore database", format!("database {database} from a snapshot on node {node}"))
-        }
-        Order::EndReform(order) => {
-            let EndReform { database, generation, .. } = order;
-            ("end forming anew", format!("database {database} generation {generation}"))
-        }
-        Order::RaiseVersion(order) => ("raise version", format!("DAG version {}", order.version)),
-        Order::ActivateSite(order) => ("activate site", format!("site {}", order.site)),
-        Order::SetSurvive(order) => {
-            ("set survive", format!("databases {:?}: {:?}", order.databases, order.survive()))
-        }
-        Order::PlaceWitness(order) => (
-            "place voters",
-            format!("database {} on nodes {:?}", order.before.database, order.voters),
-        ),
-        Order::ConfirmLink(_) => ("confirm link", "lineage".into()),
-        Order::EndMerge(order) => ("merge old copies", format!("node {}", order.node)),
-        Order::StartSite(order) => ("start site", format!("site {}", order.site)),
-        Order::SettleVoters(order) => ("settle voters", format!("database {}", order.database)),
-        Order::RemoveDatabase(order) => ("remove database", format!("database {}", order.database)),
-        Order::NoteSnapshot(order) => {
-            let action = match order.what() {
-                SnapshotNote::Unspecified => "note snapshot",
-                SnapshotNote::Taken => "take snapshot",
-                SnapshotNote::Deleted => "delete snapshot",
-                SnapshotNote::Dropped => "drop snapshot",
-                SnapshotNote::Damaged => "snapshot damaged",
-            };
-            let NoteSnapshot { snapshot, database, node, .. } = order;
-            // A caller's text is bounded before it is kept.
-            let id: String = snapshot.chars().take(32).collect();
-            (action, format!("snapshot {id} of {}", copy(*database, *node)))
-        }
     }
 }
 

@@ -8,8 +8,9 @@ use alloc::vec::Vec;
 use dag_types::{DagVersion, DatabaseId, Lineage, LogId, Series, StateView};
 
 use super::activation::OPENINGS;
-use super::apply::{audit, put_database};
+use super::apply::put_database;
 use super::apply_site::append_link;
+use super::audit;
 use super::command::{Command, Order};
 use super::record::{DAG, DagRecord, LINEAGE, LineageLink, number_key};
 use super::state::ControlState;
@@ -79,6 +80,6 @@ pub fn form_control<V: StateView>(
     state.openings.iter().for_each(|opening| change.delete(number_key(OPENINGS, opening.node)));
     let version = state.dag.version().max(DagVersion::SITES_CHANGE).0;
     change.put(DAG, &DagRecord { primary_site: activate.site.clone(), version, ..state.dag });
-    audit(&mut change, at, command, order, true)?;
+    audit::record(&mut change, at, command, order, true)?;
     change.finish(())
 }

@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{Boot, GrantId, Lineage, NodeId, StoreId};
 
+use super::access::ChangeAccess;
 use super::activation::{ActivationPolicy, MoveCause, Settings};
+use super::audit::NoteEvents;
 use super::definition::{Definition, NodeDefinition};
 use super::merge::MergeResult;
 use super::operation::OperationKind;
@@ -27,11 +29,17 @@ pub struct Command {
     /// Why, in the operator's words.
     #[prost(string, tag = "4")]
     pub reason: String,
+    /// The role in which it was asked; from DAG version 2 on.
+    #[prost(string, tag = "5")]
+    pub role: String,
+    /// From what to what, in words; from DAG version 2 on.
+    #[prost(string, tag = "6")]
+    pub change: String,
     /// What.
     #[prost(
         oneof = "Order",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
-                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 70, 71, 72, 73, 74, 80, 81"
+                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92"
     )]
     pub order: Option<Order>,
 }
@@ -162,6 +170,38 @@ pub enum Order {
     /// Gives a database other voters, with the witness or without.
     #[prost(message, tag = "81")]
     PlaceWitness(PlaceWitness),
+    /// Grants, revokes, blocks or unblocks.
+    #[prost(message, tag = "90")]
+    ChangeAccess(ChangeAccess),
+    /// What people did on a node; for the audit alone.
+    #[prost(message, tag = "91")]
+    NoteEvents(NoteEvents),
+    /// A node has other addresses, by an operator's word.
+    #[prost(message, tag = "92")]
+    SetAddresses(SetAddresses),
+}
+
+/// See [`Order::SetAddresses`]. An empty address stays as it is.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetAddresses {
+    /// Its number.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Sixteen bytes: its store.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub store: Bytes,
+    /// The start in which it had them: of two words the later one counts.
+    #[prost(uint64, tag = "3")]
+    pub boot_counter: u64,
+    /// For the other nodes.
+    #[prost(string, tag = "4")]
+    pub peer_address: String,
+    /// For front ends.
+    #[prost(string, tag = "5")]
+    pub client_address: String,
+    /// For operators.
+    #[prost(string, tag = "6")]
+    pub admin_address: String,
 }
 
 /// See [`Order::ActivateSite`].

@@ -6,6 +6,8 @@
 //! | [`command`] | what is asked of the DAG |
 //! | [`response`] | what became of it, rejections included |
 //! | [`activation`] | policies, suspensions, maintenance, settings, openings of gates |
+//! | [`access`] | grants and blocks |
+//! | [`audit`], [`describe`] | who did what; from what to what |
 //! | [`operation`] | long operations and their steps |
 //! | [`seed`] | copies that are being built |
 //! | [`merge`] | what a site's loss left missing, and who may still hold it |
@@ -14,9 +16,11 @@
 //! | [`state`] | all records read at once, for decisions and for status |
 //! | `apply` | the transitions |
 
+pub mod access;
 pub mod activation;
 mod apply;
 mod apply_activation;
+mod apply_addresses;
 mod apply_joining;
 mod apply_members;
 mod apply_operation;
@@ -27,8 +31,10 @@ mod apply_site;
 mod apply_takeover;
 mod apply_version;
 mod apply_witness;
+pub mod audit;
 pub mod command;
 pub mod definition;
+pub mod describe;
 pub mod merge;
 pub mod operation;
 pub mod record;

@@ -20,6 +20,9 @@
 //! | 0x20 | database, node | [`SeedRecord`](super::SeedRecord) |
 //! | 0x21 | round | [`LossRecord`](super::LossRecord) |
 //! | 0x22 | node | [`MergeRecord`](super::MergeRecord) |
+//! | 0x23 | (one) | [`AccessRecord`](super::access::AccessRecord) |
+//! | 0x24 | name | [`GrantRecord`](super::access::GrantRecord) |
+//! | 0x25 | node | its last event that has a row in the audit |
 //! | 0xc0, 0xc1 | request id; time and request id | remembered requests |
 //!
 //! Numbers in keys are big endian, so that keys sort as numbers do.
@@ -265,6 +268,9 @@ pub struct NodeRecord {
     /// there before, which keeps its vote until the new one has it. 0: none.
     #[prost(uint64, tag = "13")]
     pub replaced: u64,
+    /// The start whose addresses these are; 0: those with which it joined.
+    #[prost(uint64, tag = "14")]
+    pub addresses_of_boot: u64,
 }
 
 impl NodeRecord {
@@ -504,4 +510,13 @@ pub struct AuditRow {
     /// Whether it was carried out.
     #[prost(bool, tag = "8")]
     pub accepted: bool,
+    /// The role in which it was asked; empty: by a node itself, or where roles are not enforced.
+    #[prost(string, tag = "9")]
+    pub role: String,
+    /// From what to what.
+    #[prost(string, tag = "10")]
+    pub change: String,
+    /// It was begun, and its node cannot say whether it was carried out.
+    #[prost(bool, tag = "11")]
+    pub outcome_unknown: bool,
 }

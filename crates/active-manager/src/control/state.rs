@@ -10,6 +10,7 @@ use dag_types::{
     RegisteredSite, Registry, Series, StateView,
 };
 
+use super::access::{ACCESS, AccessRecord};
 use super::activation::{
     COPY_POLICIES, CopyPolicy, DATABASE_POLICIES, DatabasePolicy, NODE_POLICIES, NodePolicy,
     OPENINGS, OpeningRecord, SETTINGS, Settings,
@@ -55,6 +56,8 @@ pub struct ControlState {
     pub losses: Vec<LossRecord>,
     /// The old copies of each data node, since the last such loss.
     pub merges: Vec<MergeRecord>,
+    /// The grants, in short.
+    pub access: AccessRecord,
     /// Replica ids below this one were given out.
     pub next_replica: u64,
     /// Mailbox databases below this one were made; one that is not there any more was removed.
@@ -83,6 +86,7 @@ impl ControlState {
             seeds: read_table(view, SEEDS, "a seed")?,
             losses: read_table(view, LOSSES, "a loss")?,
             merges: read_table(view, MERGES, "a merge")?,
+            access: read(view, ACCESS, "the grants")?.unwrap_or_default(),
             next_replica: counters.next_replica,
             next_database: counters.next_database,
         }))

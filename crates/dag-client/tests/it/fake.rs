@@ -662,6 +662,10 @@ impl MailboxService for FakeNode {
         Err(unknown())
     }
 
+    async fn locate_folder(&self, _: Request<LocateFolderRequest>) -> Answer<LocateFolderResponse> {
+        Err(unknown())
+    }
+
     async fn fetch_messages(
         &self,
         _: Request<FetchMessagesRequest>,

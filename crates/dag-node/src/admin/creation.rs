@@ -4,6 +4,7 @@ use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 
 use super::AdminService;
+use crate::access::Caller;
 use crate::formation::{Own, Refusal, Stage};
 use crate::status;
 
@@ -22,8 +23,12 @@ impl AdminService {
     pub(super) async fn form(
         &self,
         request: api::FormDagRequest,
+        caller: &Caller,
     ) -> Result<api::FormDagResponse, Problem> {
         let changed = self.advance(move |stage, own| stage.form(own, &request)).await?;
+        if changed {
+            self.node.audit_done(caller, "form dag", &[format!("node {}", self.node.id())]).await;
+        }
         let (node, state) = (Some(self.node.identity()), self.node.state().into());
         Ok(api::FormDagResponse { node, state, changed })
     }

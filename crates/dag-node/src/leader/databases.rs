@@ -4,7 +4,7 @@
 //! forgotten by the control group. A stop in between leaves a closed database, which a repetition removes.
 
 use active_manager::control::command::RemoveDatabase;
-use active_manager::control::{Command, CreateDatabase, Order, Outcome, Rejection, Response};
+use active_manager::control::{CreateDatabase, Order, Outcome, Rejection, Response};
 use active_manager::report::CopyReport;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
@@ -41,14 +41,7 @@ impl Leader {
             nodes: request.copy_nodes,
             site: String::new(),
         };
-        let command = Command {
-            at_ms: self.node.wall().0,
-            who: caller.who,
-            from: caller.from,
-            order: Some(Order::CreateDatabase(order)),
-            ..Command::default()
-        };
-        let command = command.encode_to_vec();
+        let command = self.command(Order::CreateDatabase(order), &caller).encode_to_vec();
         let _permit = self.node.admit(CONTROL, Kind::Write, command.len() as u64)?;
         let request_id = &request.request_id;
         let answer = self.node.propose(CONTROL, request_id, command, deadline).await?;

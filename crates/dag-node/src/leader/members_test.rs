@@ -26,6 +26,7 @@ pub(in crate::leader) fn leaving(site: &[u64]) -> ControlState {
         seeds: Vec::new(),
         losses: Vec::new(),
         merges: Vec::new(),
+        access: Default::default(),
         next_replica: 9,
         next_database: 16,
     }

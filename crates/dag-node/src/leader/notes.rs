@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::Order;
+use active_manager::control::audit::{NoteEvents, NotedEvent};
 use active_manager::control::command::NoteSnapshot;
-use dag_api::Problem;
 use dag_api::admin::v1 as api;
+use dag_api::{BadMessage, Problem};
+use dag_types::{DagVersion, Role};
+use prost::Message as _;
 
 use super::{Caller, Leader};
 use crate::failovers::Failover;
@@ -14,9 +17,16 @@ use crate::node::Node;
 use crate::notes::{Note, Notes, answered, told};
 use crate::reports::STALE;
 use crate::snapshots::SnapshotEvent;
+use crate::status;
 
 /// How long the control leader may take.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// Events of the outbox in one order.
+const EVENTS_MAX: usize = 500;
+/// How long events that nobody waits for are gathered, and the first pause after a failure.
+const GATHER: Duration = Duration::from_millis(200);
+/// The longest pause after failures.
+const AGAIN_MAX: Duration = Duration::from_secs(5);
 
 impl Note for Failover {
     fn notes(node: &Node) -> &Notes<Self> {
@@ -49,11 +59,10 @@ impl Note for SnapshotEvent {
 
     async fn send(&self, node: &Arc<Node>) -> Result<(), String> {
         let order = order_of(self);
-        let caller = Caller {
-            who: self.who.clone(),
-            from: format!("node {}", self.node),
-            reason: self.reason.clone(),
-        };
+        let mut caller = self.by.clone();
+        if caller.from.is_empty() {
+            caller.from = format!("node {}", self.node);
+        }
         let Some(leader) = node.control_leader()? else {
             return told(Leader::of(node).note_snapshot(order, &caller).await);
         };
@@ -62,6 +71,7 @@ impl Note for SnapshotEvent {
             node_id: order.node,
             snapshot_id: order.snapshot,
             note: order.what,
+            role: caller.role.map_or("", Role::name).to_owned(),
             who: caller.who,
             from: caller.from,
             reason: caller.reason,
@@ -81,7 +91,59 @@ fn order_of(note: &SnapshotEvent) -> NoteSnapshot {
     }
 }
 
+/// Tells the control leader of what lies in the outbox, until the node is stopped.
+pub async fn tell_events(node: Arc<Node>) {
+    let mut pause = GATHER;
+    loop {
+        if node.outbox.first(1).is_empty() {
+            tokio::select! {
+                () = node.outbox.ready.notified() => {}
+                () = node.stopping.cancelled() => return,
+            }
+        }
+        tokio::select! {
+            () = node.outbox.hurry.notified() => {}
+            goes_on = node.pause(pause) => if !goes_on { return },
+        }
+        let events = node.outbox.first(EVENTS_MAX);
+        let Some(last) = events.last().cloned() else { continue };
+        match send_events(&node, events).await {
+            Ok(()) => {
+                node.forget_told(&last).await;
+                pause = GATHER;
+            }
+            Err(why) => {
+                tracing::debug!(why, "events for the control log wait");
+                pause = (pause * 2).min(AGAIN_MAX);
+            }
+        }
+    }
+}
+
+async fn send_events(node: &Arc<Node>, events: Vec<NotedEvent>) -> Result<(), String> {
+    let order = NoteEvents { node: node.id().0, store: node.store_id().0.to_vec().into(), events };
+    let Some(leader) = node.control_leader()? else {
+        return Leader::of(node).note_events(order).await.map_err(|problem| problem.message);
+    };
+    let mut request =
+        tonic::Request::new(api::NoteEventsRequest { order: order.encode_to_vec().into() });
+    request.set_timeout(PATIENCE);
+    let mut leader = node.admin_client(leader).map_err(|problem| problem.message)?;
+    leader.note_events(request).await.map(drop).map_err(|status| status.message().to_owned())
+}
+
 impl Leader {
+    /// Writes the events of a node into the control log.
+    pub async fn note_events(&self, order: NoteEvents) -> Result<(), Problem> {
+        if self.node.dag_version() < DagVersion::ACCESS {
+            return Err(status::older_nodes(self.node.dag_version(), DagVersion::ACCESS));
+        }
+        if !(1..=EVENTS_MAX).contains(&order.events.len()) {
+            return Err(BadMessage { field: "order", wanted: "1 to 500 events" }.into());
+        }
+        self.order(Order::NoteEvents(order), &Caller::node(&self.node, "")).await.map(drop)
+    }
+
     /// Writes a note into the control log.
     pub async fn note_snapshot(&self, note: NoteSnapshot, caller: &Caller) -> Result<(), Problem> {
         self.order(Order::NoteSnapshot(note), caller).await.map(drop)

@@ -286,7 +286,7 @@ impl Leader {
     /// Resumes an operation that an earlier leader left. One that cannot be read is ended as failed.
     async fn resume(&self, known: Operation, term: u64) {
         let begun = known.begun.clone().unwrap_or_default();
-        let caller = Caller { who: begun.who, from: begun.from, reason: begun.reason };
+        let caller = Caller { from: begun.from, ..Caller::named(begun.who, begun.reason) };
         let operation = known.operation;
         let Some(plan) = Plan::of(&known) else {
             let outcome = "the control leader changed, and this version cannot read its plan";

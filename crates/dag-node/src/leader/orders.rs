@@ -4,44 +4,26 @@ use std::time::Duration;
 
 use active_manager::check::{Check, refusal};
 use active_manager::control::command::RecordMove;
+use active_manager::control::describe::describe;
 use active_manager::control::{
     Command, ControlState, DatabaseRecord, MoveCause, Order, Outcome, Rejection, Response,
 };
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::NodeId;
+use dag_types::{DagVersion, NodeId};
 use prost::Message as _;
 use replication::Role;
 use tokio::time::Instant;
 
-use super::{CONTROL, ELECTION, Leader};
+use super::{CONTROL, Caller, ELECTION, Leader};
 use crate::admission::Kind;
 use crate::machine::View;
-use crate::node::Node;
 use crate::status;
 
 /// How long one order may take.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Characters of a reason that another node gives.
 const REASON: usize = 500;
-
-/// Who asks, for the audit.
-#[derive(Debug, Clone, Default)]
-pub struct Caller {
-    /// Their name, or a node's.
-    pub who: String,
-    /// Their address.
-    pub from: String,
-    /// Why.
-    pub reason: String,
-}
-
-impl Caller {
-    /// The node itself.
-    pub fn node(node: &Node, reason: impl Into<String>) -> Self {
-        Self { who: format!("node {}", node.id()), from: String::new(), reason: reason.into() }
-    }
-}
 
 /// The control state at a read index of the leader, and the leader's term.
 pub(super) struct Leadership {
@@ -63,11 +45,18 @@ impl Leader {
         }
     }
 
+    /// An order with what the audit keeps of it, as far as all nodes can read that.
+    pub(super) fn command(&self, order: Order, caller: &Caller) -> Command {
+        let state = self.node.control().filter(|state| state.dag.version() >= DagVersion::ACCESS);
+        let said = state.map(|state| (caller.role_name(), describe(&state, &order)));
+        let ((role, change), Caller { who, from, reason, .. }) =
+            (said.unwrap_or_default(), caller.clone());
+        Command { at_ms: self.node.wall().0, who, from, reason, role, change, order: Some(order) }
+    }
+
     /// Has an order carried out by the control group, which must be led here.
     pub async fn order(&self, order: Order, caller: &Caller) -> Result<Outcome, Problem> {
-        let Caller { who, from, reason } = caller.clone();
-        let (at_ms, order) = (self.node.wall().0, Some(order));
-        let command = Command { at_ms, who, from, reason, order }.encode_to_vec();
+        let command = self.command(order, caller).encode_to_vec();
         let _permit = self.node.admit(CONTROL, Kind::Write, command.len() as u64)?;
         let by = Instant::now() + PATIENCE;
         let answer = self.node.propose(CONTROL, "order", command, by).await?;
@@ -97,8 +86,8 @@ impl Leader {
         if self.node.audit()?.iter().any(|row| row.who == ELECTION && row.from == from) {
             return Ok(());
         }
-        let reason = failover.reason.chars().take(REASON).collect();
-        let caller = Caller { who: ELECTION.to_owned(), from, reason };
+        let reason: String = failover.reason.chars().take(REASON).collect();
+        let caller = Caller { from, ..Caller::named(ELECTION, reason) };
         // Nodes of every version read this order, and nothing but the audit follows from it.
         let order = RecordMove {
             database: failover.database_id,

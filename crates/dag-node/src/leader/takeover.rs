@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_manager::control::{Command, ControlState, FormControl, LineageLink};
+use active_manager::control::{ControlState, FormControl, LineageLink};
 use active_manager::report::Reports;
 use active_manager::site::named_are_silent;
 use active_manager::takeover::{self, Participant};
@@ -124,8 +124,7 @@ impl Leader {
         }
         refuse(&found.checks, &site)?;
         check_accepted(&found, &site, &request.token)?;
-        let from = request.forwarded_for.clone().unwrap_or_else(|| caller.from.clone());
-        response.operation = self.form(&survey, &plan, Caller { from, ..caller.clone() }).await?;
+        response.operation = self.form(&survey, &plan, caller).await?;
         Ok(Some(response))
     }
 
@@ -185,24 +184,26 @@ impl Leader {
         request: &api::ActivateSiteRequest,
         caller: &Caller,
     ) -> Result<api::ActivateSiteResponse, Problem> {
-        if request.forwarded_for.is_some() {
+        if caller.is_forwarded {
             return Err(ask_again("the nodes differ on who has the best control log; ask again"));
         }
-        let forwarded_for = Some(caller.from.clone());
+        let (caller, request) = (Some(caller.forwarded()), Some(request.clone()));
         let mut request =
-            tonic::Request::new(api::ActivateSiteRequest { forwarded_for, ..request.clone() });
+            tonic::Request::new(api::ForwardSiteActivationRequest { caller, request });
         request.set_timeout(FORWARD);
-        if let Ok(who) = caller.who.parse() {
-            request.metadata_mut().insert("holdfast-who", who);
-        }
-        let answer = self.node.admin_client(former)?.activate_site(request).await;
+        let answer = self.node.admin_client(former)?.forward_site_activation(request).await;
         let problem =
             |status| Problem::from_status(&status).unwrap_or_else(|| peer_error(former, &status));
-        answer.map(tonic::Response::into_inner).map_err(problem)
+        answer.map(|answer| answer.into_inner().response.unwrap_or_default()).map_err(problem)
     }
 
     /// Gives the operation that the new control group begins with.
-    async fn form(&self, survey: &Survey, plan: &Activate, caller: Caller) -> Result<u64, Problem> {
+    async fn form(
+        &self,
+        survey: &Survey,
+        plan: &Activate,
+        caller: &Caller,
+    ) -> Result<u64, Problem> {
         let own = self.node.id();
         self.collect_promises(survey, [own]).await?;
         let others = survey.participants.iter().map(|it| it.node).filter(|node| *node != own);
@@ -246,16 +247,15 @@ impl Leader {
         survey: &Survey,
         chain: &LineageChain,
         plan: &Activate,
-        Caller { who, from, reason }: Caller,
+        caller: &Caller,
     ) -> FormControl {
         let Survey { state, reports, id, .. } = survey;
         let mut links: Vec<LineageLink> = chain.links().iter().map(LineageLink::of).collect();
         let here = state.data_nodes(&plan.site).filter(|node| reports.reaches(*node));
         links.last_mut().expect("a chain has a link").awaited = here.map(|node| node.0).collect();
         let old = state.database(CONTROL).and_then(|control| control.replica_on(self.node.id()));
-        let (at_ms, order) = (self.node.wall().0, Some(plan.order(*id, 0)));
         FormControl {
-            command: Command { at_ms, who, from, reason, order },
+            command: self.command(plan.order(*id, 0), caller),
             links,
             former: self.node.id().0,
             from_generation: state.control_generation().0,

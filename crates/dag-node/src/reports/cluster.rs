@@ -76,6 +76,7 @@ impl Node {
             clock_skew: Millis(0),
             reads: ReadableVersions::OURS,
             running: self.running(),
+            settings_operator: self.settings_operator(),
             round_trips_us: self.reports.round_trips_us(),
             mail_to_restore: self.snapshots.to_restore(),
         }

@@ -231,6 +231,8 @@ impl Node {
             links: peers.map(|peers| links::beside(&peers.chain())).unwrap_or_default(),
             merged: self.merges.ended().map(|end| end.encode_to_vec().into()).unwrap_or_default(),
             commit: self.settings.commit.to_owned(),
+            access_revision: self.access.revision(),
+            settings_operator: self.settings_operator(),
         };
         let acknowledged = self.store.acknowledged.of(asking);
         let (age, gate) = (Some(self.age()), self.own_gate());
@@ -244,6 +246,7 @@ impl Node {
             addresses: self.store.addresses.all(),
             witness_logs: if self.is_witness() { self.witness_logs() } else { Vec::new() },
             marks,
+            node_hosts: self.access.node_hosts(),
         })
     }
 
@@ -317,6 +320,7 @@ impl Node {
         };
         let mut warnings = self.own_warnings();
         warnings.extend(gates::warnings(gates, name));
+        warnings.extend(self.access_warnings(&members));
         let found = self.findings(member, copies, gates, &warnings);
         warnings.extend(found);
         warnings
@@ -483,7 +487,7 @@ fn shown(state: &ControlState, found: health::Finding) -> api::Warning {
     warning(found.code.name(), severity, &text, node, database)
 }
 
-fn warning(
+pub(super) fn warning(
     code: &str,
     severity: api::Severity,
     message: &str,

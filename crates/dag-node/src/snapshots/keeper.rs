@@ -11,6 +11,7 @@ use seeding::snapshot::{Kept, Shelf, SnapshotId};
 use seeding::trash;
 
 use super::{KEEPER, Wish, floor, runs};
+use crate::access::Caller;
 use crate::node::Node;
 use crate::reports::STALE;
 
@@ -119,7 +120,13 @@ fn make_room(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
             let why =
                 format!("its volume has less than {floor} bytes free (budget.snapshot_floor)");
             tracing::warn!(db = %database, snapshot = %id, why, "a snapshot went before its time");
-            node.snapshots.note(node, database, id, SnapshotNote::Dropped, "schedule", &why);
+            node.snapshots.note(
+                node,
+                database,
+                id,
+                SnapshotNote::Dropped,
+                Caller::named("schedule", why),
+            );
         }
         Ok(false) => {}
         Err(fault) => tracing::warn!(db = %database, %fault, "remove a snapshot for its space"),
@@ -167,8 +174,7 @@ async fn take(node: &Arc<Node>, record: &DatabaseRecord) {
         database: record.id(),
         protected: false,
         scheduled: true,
-        who: "schedule".into(),
-        reason: String::new(),
+        by: Caller::named("schedule", ""),
     };
     if let Err(problem) = node.snapshots.take(node, &wish, |_| {}).await {
         tracing::warn!(db = %record.id(), why = problem.message, "no snapshot was taken");

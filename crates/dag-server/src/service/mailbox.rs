@@ -3,6 +3,7 @@
 //! A write: admission, deadline, one command, `Node::propose`, its answer. A read: admission, a
 //! read barrier, a snapshot, and the snapshot is read on a thread that may wait for the disk.
 
+mod audit;
 mod changes;
 mod content;
 mod create;
@@ -14,6 +15,7 @@ mod folder;
 mod lifecycle;
 mod list;
 mod locate;
+mod locate_folder;
 mod matching;
 mod meta;
 mod notify;
@@ -37,6 +39,7 @@ use std::sync::Arc;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_server::{MailboxService, MailboxServiceServer};
 use dag_api::{Problem, Reason, Token};
+use dag_node::access::Caller;
 use dag_node::admission::Kind;
 use dag_node::anywhere::Anywhere;
 use dag_node::calls::{self, Part, Timed};
@@ -54,6 +57,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::clock;
+use audit::{CHANGE, READ};
 use weak::Consistency;
 
 /// The service of one node.
@@ -319,48 +323,51 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::CreateMailboxRequest>,
     ) -> Result<Response<api::CreateMailboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.create(request.into_inner(), deadline).await)
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        if !request.get_ref().reserved_mailbox_id.is_empty() {
+            self.node.check_node(&request)?;
+        }
+        respond(self.create(request.into_inner(), &caller, deadline).await)
     }
 
     async fn delete_mailbox(
         &self,
         request: Request<api::DeleteMailboxRequest>,
     ) -> Result<Response<api::DeleteMailboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.delete(request.into_inner(), deadline).await)
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.delete(request.into_inner(), &caller, deadline).await)
     }
 
     async fn undelete_mailbox(
         &self,
         request: Request<api::UndeleteMailboxRequest>,
     ) -> Result<Response<api::UndeleteMailboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.undelete(request.into_inner(), deadline).await)
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.undelete(request.into_inner(), &caller, deadline).await)
     }
 
     async fn purge_mailbox(
         &self,
         request: Request<api::PurgeMailboxRequest>,
     ) -> Result<Response<api::PurgeMailboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.purge_mailbox(request.into_inner(), deadline).await)
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.purge_mailbox(request.into_inner(), &caller, deadline).await)
     }
 
     async fn change_mailbox_addresses(
         &self,
         request: Request<api::ChangeMailboxAddressesRequest>,
     ) -> Result<Response<api::ChangeMailboxAddressesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.change_addresses(request.into_inner(), deadline).await)
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.change_addresses(request.into_inner(), &caller, deadline).await)
     }
 
     async fn move_mailbox(
         &self,
         request: Request<api::MoveMailboxRequest>,
     ) -> Result<Response<api::MoveMailboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.move_mailbox(request.into_inner(), deadline).await)
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.move_mailbox(request.into_inner(), &caller, deadline).await)
     }
 
     async fn get_mailbox(
@@ -375,86 +382,104 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ListFoldersRequest>,
     ) -> Result<Response<api::ListFoldersResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.folders(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.folders(request.into_inner(), call.deadline).await).await
     }
 
     async fn create_folder(
         &self,
         request: Request<api::CreateFolderRequest>,
     ) -> Result<Response<api::CreateFolderResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.make_folder(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.make_folder(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn locate_folder(
+        &self,
+        request: Request<api::LocateFolderRequest>,
+    ) -> Result<Response<api::LocateFolderResponse>, Status> {
+        let call = self.mail_call(&request, READ);
+        call.end(self.find_folder(request.into_inner(), call.deadline).await).await
     }
 
     async fn deliver_message(
         &self,
         request: Request<api::DeliverMessageRequest>,
     ) -> Result<Response<api::DeliverMessageResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.deliver_one(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.deliver_one(request.into_inner(), call.deadline).await).await
     }
 
     async fn deliver_messages(
         &self,
         request: Request<Streaming<api::DeliverMessagesRequest>>,
     ) -> Result<Response<Self::DeliverMessagesStream>, Status> {
-        Ok(Response::new(session::run::<session::Deliveries>(self.clone(), request.into_inner())))
+        let person = audit::person(&request);
+        Ok(Response::new(session::run::<session::Deliveries>(
+            self.clone(),
+            person,
+            request.into_inner(),
+        )))
     }
 
     async fn append_message(
         &self,
         request: Request<api::AppendMessageRequest>,
     ) -> Result<Response<api::AppendMessageResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.append_one(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.append_one(request.into_inner(), call.deadline).await).await
     }
 
     async fn append_messages(
         &self,
         request: Request<Streaming<api::AppendMessagesRequest>>,
     ) -> Result<Response<Self::AppendMessagesStream>, Status> {
-        Ok(Response::new(session::run::<session::Appends>(self.clone(), request.into_inner())))
+        let person = audit::person(&request);
+        Ok(Response::new(session::run::<session::Appends>(
+            self.clone(),
+            person,
+            request.into_inner(),
+        )))
     }
 
     async fn list_messages(
         &self,
         request: Request<api::ListMessagesRequest>,
     ) -> Result<Response<api::ListMessagesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.messages(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.messages(request.into_inner(), call.deadline).await).await
     }
 
     async fn fetch_message(
         &self,
         request: Request<api::FetchMessageRequest>,
     ) -> Result<Response<Self::FetchMessageStream>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.fetch(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.fetch(request.into_inner(), call.deadline).await).await
     }
 
     async fn store_flags(
         &self,
         request: Request<api::StoreFlagsRequest>,
     ) -> Result<Response<api::StoreFlagsResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.flags(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.flags(request.into_inner(), call.deadline).await).await
     }
 
     async fn expunge_messages(
         &self,
         request: Request<api::ExpungeMessagesRequest>,
     ) -> Result<Response<api::ExpungeMessagesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.expunge(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.expunge(request.into_inner(), call.deadline).await).await
     }
 
     async fn update_mailbox(
         &self,
         request: Request<api::UpdateMailboxRequest>,
     ) -> Result<Response<api::UpdateMailboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.update_settings(request.into_inner(), deadline).await)
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.update_settings(request.into_inner(), &caller, deadline).await)
     }
 
     async fn get_quota(
@@ -469,174 +494,179 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::UpdateFolderRequest>,
     ) -> Result<Response<api::UpdateFolderResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.change_folder(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.change_folder(request.into_inner(), call.deadline).await).await
     }
 
     async fn delete_folder(
         &self,
         request: Request<api::DeleteFolderRequest>,
     ) -> Result<Response<api::DeleteFolderResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.remove_folder(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.remove_folder(request.into_inner(), call.deadline).await).await
     }
 
     async fn rename_inbox(
         &self,
         request: Request<api::RenameInboxRequest>,
     ) -> Result<Response<api::RenameInboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.move_inbox(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.move_inbox(request.into_inner(), call.deadline).await).await
     }
 
     async fn list_subscriptions(
         &self,
         request: Request<api::ListSubscriptionsRequest>,
     ) -> Result<Response<api::ListSubscriptionsResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.subscriptions(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.subscriptions(request.into_inner(), call.deadline).await).await
     }
 
     async fn set_subscription(
         &self,
         request: Request<api::SetSubscriptionRequest>,
     ) -> Result<Response<api::SetSubscriptionResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.subscribe(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.subscribe(request.into_inner(), call.deadline).await).await
     }
 
     async fn get_folder_rights(
         &self,
         request: Request<api::GetFolderRightsRequest>,
     ) -> Result<Response<api::GetFolderRightsResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.rights(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.rights(request.into_inner(), call.deadline).await).await
     }
 
     async fn set_folder_rights(
         &self,
         request: Request<api::SetFolderRightsRequest>,
     ) -> Result<Response<api::SetFolderRightsResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.give_rights(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.give_rights(request.into_inner(), call.deadline).await).await
     }
 
     async fn append_batch(
         &self,
         request: Request<api::AppendBatchRequest>,
     ) -> Result<Response<api::AppendBatchResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.append_several(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.append_several(request.into_inner(), call.deadline).await).await
     }
 
     async fn search_messages(
         &self,
         request: Request<api::SearchMessagesRequest>,
     ) -> Result<Response<api::SearchMessagesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.search(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.search(request.into_inner(), call.deadline).await).await
     }
 
     async fn copy_messages(
         &self,
         request: Request<api::CopyMessagesRequest>,
     ) -> Result<Response<api::CopyMessagesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.copy(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.copy(request.into_inner(), call.deadline).await).await
     }
 
     async fn move_messages(
         &self,
         request: Request<api::MoveMessagesRequest>,
     ) -> Result<Response<api::MoveMessagesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.transfer(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, CHANGE);
+        call.end(self.transfer(request.into_inner(), call.deadline).await).await
     }
 
     async fn get_changes(
         &self,
         request: Request<api::GetChangesRequest>,
     ) -> Result<Response<api::GetChangesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.changes(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.changes(request.into_inner(), call.deadline).await).await
     }
 
     async fn get_folder_changes(
         &self,
         request: Request<api::GetFolderChangesRequest>,
     ) -> Result<Response<api::GetFolderChangesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.folder_changes(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.folder_changes(request.into_inner(), call.deadline).await).await
     }
 
     async fn list_recoverable_items(
         &self,
         request: Request<api::ListRecoverableItemsRequest>,
     ) -> Result<Response<api::ListRecoverableItemsResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.items(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.items(request.into_inner(), call.deadline).await).await
     }
 
     async fn restore_recoverable_items(
         &self,
         request: Request<api::RestoreRecoverableItemsRequest>,
     ) -> Result<Response<api::RestoreRecoverableItemsResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.restore(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, "restore items");
+        call.end(self.restore(request.into_inner(), call.deadline).await).await
     }
 
     async fn purge_recoverable_items(
         &self,
         request: Request<api::PurgeRecoverableItemsRequest>,
     ) -> Result<Response<api::PurgeRecoverableItemsResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.purge(request.into_inner(), deadline).await)
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.purge(request.into_inner(), &caller, deadline).await)
     }
 
     async fn search_message_trace(
         &self,
         request: Request<api::SearchMessageTraceRequest>,
     ) -> Result<Response<api::SearchMessageTraceResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.trace(request.into_inner(), deadline).await)
+        let call = self.support_call(&request, "trace mail");
+        call.end(self.trace(request.into_inner(), call.deadline).await).await
     }
 
     async fn watch_mailboxes(
         &self,
         request: Request<api::WatchMailboxesRequest>,
     ) -> Result<Response<Self::WatchMailboxesStream>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.watch(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.watch(request.into_inner(), call.deadline).await).await
     }
 
     async fn sync_folder(
         &self,
         request: Request<api::SyncFolderRequest>,
     ) -> Result<Response<api::SyncFolderResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.sync(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.sync(request.into_inner(), call.deadline).await).await
     }
 
     async fn fetch_messages(
         &self,
         request: Request<api::FetchMessagesRequest>,
     ) -> Result<Response<api::FetchMessagesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.fetch_many(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.fetch_many(request.into_inner(), call.deadline).await).await
     }
 
     async fn query_messages(
         &self,
         request: Request<api::QueryMessagesRequest>,
     ) -> Result<Response<api::QueryMessagesResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.matches(request.into_inner(), deadline).await)
+        let call = self.mail_call(&request, READ);
+        call.end(self.matches(request.into_inner(), call.deadline).await).await
     }
 
     async fn notify_mailboxes(
         &self,
         request: Request<Streaming<api::NotifyMailboxesRequest>>,
     ) -> Result<Response<Self::NotifyMailboxesStream>, Status> {
+        if let Some(caller) = audit::person(&request) {
+            self.node
+                .audit_done(&caller, "watch mail", &[format!("node {}", self.node.id())])
+                .await;
+        }
         Ok(Response::new(self.notify(request.into_inner()).await?))
     }
 }

@@ -15,7 +15,6 @@ use dag_api::admin::v1::snapshot_service_server::{SnapshotService, SnapshotServi
 use dag_api::limits::CHUNK_BYTES_MAX;
 use dag_api::mailbox::v1::BodyChunk;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_node::admin::who;
 use dag_node::anywhere::Anywhere;
 use dag_node::directory::mailboxes_in;
 use dag_node::leader::{Caller, Leader};
@@ -25,7 +24,7 @@ use dag_node::node::Node;
 use dag_node::snapshots::{Found, Wish, failed};
 use dag_node::status;
 use dag_node::text::{PageToken, need_folder_id, page_size};
-use dag_types::{DatabaseId, Millis, NodeId};
+use dag_types::{DatabaseId, MailboxId, Millis, NodeId, Role};
 use futures::{Stream, StreamExt as _, stream};
 use seeding::snapshot::{Kept, Shelf, SnapshotId};
 use tokio::sync::mpsc;
@@ -88,6 +87,17 @@ impl SnapshotServer {
         self.apart(read).await
     }
 
+    async fn audit_look(
+        &self,
+        caller: &Caller,
+        snapshot: &str,
+        mailbox: MailboxId,
+    ) -> Result<(), Problem> {
+        let object = format!("mailbox {mailbox} in snapshot {}", parse(snapshot)?);
+        self.node.audit_done(caller, "read snapshot", &[object]).await;
+        Ok(())
+    }
+
     async fn list(
         &self,
         request: api::ListSnapshotsRequest,
@@ -113,7 +123,7 @@ impl SnapshotServer {
     async fn create(
         &self,
         request: api::CreateSnapshotRequest,
-        who: String,
+        caller: Caller,
     ) -> Result<api::CreateSnapshotResponse, Problem> {
         let id = parse(&request.snapshot_id)?;
         let state = self.node.control().ok_or_else(status::unprovisioned)?;
@@ -127,8 +137,7 @@ impl SnapshotServer {
             database: record.id(),
             protected: request.protected,
             scheduled: false,
-            who,
-            reason: request.reason,
+            by: caller.because(&request.reason),
         };
         match self.node.snapshots.create(&self.node, wish, WAIT).await? {
             Err(read_bytes) => Ok(api::CreateSnapshotResponse { snapshot: None, read_bytes }),
@@ -143,13 +152,13 @@ impl SnapshotServer {
     async fn delete(
         &self,
         request: api::DeleteSnapshotRequest,
-        who: String,
+        caller: Caller,
     ) -> Result<api::DeleteSnapshotResponse, Problem> {
         let id = parse(&request.snapshot_id)?;
         let deleted = self.apart(move |node| {
             let snapshot = one(node, id)?;
             let skip = request.skip_protection;
-            node.snapshots.delete(node, id, skip, (&who, &request.reason))?;
+            node.snapshots.delete(node, id, skip, caller.because(&request.reason))?;
             Ok(snapshot)
         });
         Ok(api::DeleteSnapshotResponse { snapshot: Some(deleted.await?) })
@@ -171,6 +180,7 @@ impl SnapshotServer {
     async fn restore(
         &self,
         request: api::RestoreDatabaseRequest,
+        caller: Caller,
     ) -> Result<api::RestoreDatabaseResponse, Problem> {
         let id = parse(&request.snapshot_id)?;
         let (lost, _) = self.apart(move |node| node.snapshots.open(node, id)).await?;
@@ -198,6 +208,8 @@ impl SnapshotServer {
         anywhere.level_directory(by).await?;
         let (waiting, trouble) = self.apart(move |node| mailboxes_in(node, lost)).await?;
         if !request.only_look {
+            let object = format!("database {lost} from snapshot {id} into database {to}");
+            self.node.audit_done(&caller, "restore mailboxes", &[object]).await;
             let order = |mailbox: Bytes| {
                 let (snapshot, node) =
                     (Bytes::copy_from_slice(&id.0.to_be_bytes()), self.node.id().0);
@@ -246,26 +258,29 @@ impl SnapshotServer {
     async fn folders(
         &self,
         request: api::ListSnapshotFoldersRequest,
+        caller: Caller,
     ) -> Result<api::ListSnapshotFoldersResponse, Problem> {
         let name = request.mailbox.clone();
         let read = move |view: View<'_>, database| {
             let Some(mailbox) = stored::mailbox(view, database, &name)? else { return Ok(None) };
             let id = dag_api::convert::mailbox_id(&mailbox.mailbox_id);
             let id = id.expect("it was written by this node just now");
-            Ok(Some((mailbox, stored::folders(view, id)?)))
+            Ok(Some((id, mailbox, stored::folders(view, id)?)))
         };
         let found = self.read(&request.snapshot_id, read).await?;
-        let (mailbox, folders) = found.ok_or_else(|| {
+        let (id, mailbox, folders) = found.ok_or_else(|| {
             let text = format!("the snapshot has no mailbox {}", request.mailbox);
             Problem::new(Reason::MailboxNotFound, text)
                 .next(format!("dagctl snapshot mailboxes {}", request.snapshot_id))
         })?;
+        self.audit_look(&caller, &request.snapshot_id, id).await?;
         Ok(api::ListSnapshotFoldersResponse { mailbox: Some(mailbox), folders })
     }
 
     async fn messages(
         &self,
         request: api::ListSnapshotMessagesRequest,
+        caller: Caller,
     ) -> Result<api::ListSnapshotMessagesResponse, Problem> {
         let mailbox = dag_api::convert::mailbox_id(&request.mailbox_id)?;
         let folder = need_folder_id(&request.folder_id)?;
@@ -284,6 +299,7 @@ impl SnapshotServer {
             let text = format!("the snapshot has no folder {} there", request.folder_id);
             Problem::new(Reason::FolderNotFound, text)
         })?;
+        self.audit_look(&caller, &request.snapshot_id, mailbox).await?;
         let (messages, next_page_token) = (found.items, page.write(found.next));
         Ok(api::ListSnapshotMessagesResponse { messages, next_page_token })
     }
@@ -291,6 +307,7 @@ impl SnapshotServer {
     async fn fetch(
         &self,
         request: api::FetchSnapshotMessageRequest,
+        caller: Caller,
     ) -> Result<Frames<api::FetchSnapshotMessageResponse>, Problem> {
         let mailbox = dag_api::convert::mailbox_id(&request.mailbox_id)?;
         let (folder, uid) = (need_folder_id(&request.folder_id)?, request.uid);
@@ -301,6 +318,7 @@ impl SnapshotServer {
             let text = format!("the snapshot has no message {uid} there");
             Problem::new(Reason::MessageNotFound, text)
         })?;
+        self.audit_look(&caller, &request.snapshot_id, mailbox).await?;
         let first = api::FetchSnapshotMessageResponse { message: Some(message), chunk: None };
         let chunks = (0..content.len()).step_by(CHUNK_BYTES_MAX).map(move |start| {
             let data = content.slice(start..content.len().min(start + CHUNK_BYTES_MAX));
@@ -318,7 +336,8 @@ impl SnapshotServer {
             snapshot: request.snapshot_id,
             what: request.note,
         };
-        let caller = Caller { who: request.who, from: request.from, reason: request.reason };
+        let (from, role) = (request.from, Role::named(&request.role));
+        let caller = Caller { from, role, ..Caller::named(request.who, request.reason) };
         Leader::of(&self.node).note_snapshot(note, &caller).await
     }
 }
@@ -415,16 +434,16 @@ impl SnapshotService for SnapshotServer {
         &self,
         request: Request<api::CreateSnapshotRequest>,
     ) -> Result<Response<api::CreateSnapshotResponse>, Status> {
-        let (who, _) = who(&request);
-        respond(self.create(request.into_inner(), who).await)
+        let caller = Caller::of(&request);
+        respond(self.create(request.into_inner(), caller).await)
     }
 
     async fn delete_snapshot(
         &self,
         request: Request<api::DeleteSnapshotRequest>,
     ) -> Result<Response<api::DeleteSnapshotResponse>, Status> {
-        let (who, _) = who(&request);
-        respond(self.delete(request.into_inner(), who).await)
+        let caller = Caller::of(&request);
+        respond(self.delete(request.into_inner(), caller).await)
     }
 
     async fn verify_snapshot(
@@ -438,8 +457,8 @@ impl SnapshotService for SnapshotServer {
         &self,
         request: Request<api::RestoreDatabaseRequest>,
     ) -> Result<Response<api::RestoreDatabaseResponse>, Status> {
-        let restored = self.restore(request.into_inner()).await;
-        restored.map(Response::new).map_err(|problem| problem.to_status())
+        let caller = Caller::of(&request);
+        respond(self.restore(request.into_inner(), caller).await)
     }
 
     async fn list_snapshot_mailboxes(
@@ -453,27 +472,31 @@ impl SnapshotService for SnapshotServer {
         &self,
         request: Request<api::ListSnapshotFoldersRequest>,
     ) -> Result<Response<api::ListSnapshotFoldersResponse>, Status> {
-        respond(self.folders(request.into_inner()).await)
+        let caller = Caller::of(&request);
+        respond(self.folders(request.into_inner(), caller).await)
     }
 
     async fn list_snapshot_messages(
         &self,
         request: Request<api::ListSnapshotMessagesRequest>,
     ) -> Result<Response<api::ListSnapshotMessagesResponse>, Status> {
-        respond(self.messages(request.into_inner()).await)
+        let caller = Caller::of(&request);
+        respond(self.messages(request.into_inner(), caller).await)
     }
 
     async fn fetch_snapshot_message(
         &self,
         request: Request<api::FetchSnapshotMessageRequest>,
     ) -> Result<Response<Self::FetchSnapshotMessageStream>, Status> {
-        respond(self.fetch(request.into_inner()).await)
+        let caller = Caller::of(&request);
+        respond(self.fetch(request.into_inner(), caller).await)
     }
 
     async fn note_snapshot(
         &self,
         request: Request<api::NoteSnapshotRequest>,
     ) -> Result<Response<api::NoteSnapshotResponse>, Status> {
+        self.node.check_speaker(&request, NodeId(request.get_ref().node_id))?;
         let noted = self.note(request.into_inner()).await;
         respond(noted.map(|()| api::NoteSnapshotResponse {}))
     }

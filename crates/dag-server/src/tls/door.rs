@@ -18,11 +18,15 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::server::{Router, TcpIncoming};
+use tonic::service::Routes;
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 
+use super::identity::identity;
 use super::web::WebTls;
 use super::{HANDSHAKE, Tls};
 use crate::clock;
+use crate::guard::{Guard, Guarded};
 
 /// Handshakes under way at one listener.
 const HANDSHAKES_MAX: usize = 1024;
@@ -45,22 +49,22 @@ pub enum Door {
     /// Nothing is asked and nothing is hidden.
     Open,
     /// Other nodes and operators.
-    Members(Arc<Tls>),
+    Members(Arc<Tls>, Arc<Guard>),
     /// Front ends.
-    Clients(Arc<Tls>),
+    Clients(Arc<Tls>, Arc<Guard>),
     /// Whoever asks by HTTP.
     Web(Arc<WebTls>),
 }
 
 impl Door {
     /// That of other nodes and of operators.
-    pub fn for_members(tls: Option<Arc<Tls>>) -> Self {
-        tls.map_or(Self::Open, Self::Members)
+    pub fn for_members(tls: Option<Arc<Tls>>, guard: Arc<Guard>) -> Self {
+        tls.map_or(Self::Open, |tls| Self::Members(tls, guard))
     }
 
     /// That of front ends.
-    pub fn for_clients(tls: Option<Arc<Tls>>) -> Self {
-        tls.map_or(Self::Open, Self::Clients)
+    pub fn for_clients(tls: Option<Arc<Tls>>, guard: Arc<Guard>) -> Self {
+        tls.map_or(Self::Open, |tls| Self::Clients(tls, guard))
     }
 
     /// That of Prometheus and load balancers.
@@ -80,8 +84,8 @@ impl Door {
     fn acceptor(&self) -> Option<TlsAcceptor> {
         match self {
             Self::Open => None,
-            Self::Members(tls) => Some(tls.current().members.clone().into()),
-            Self::Clients(tls) => Some(tls.current().clients.clone().into()),
+            Self::Members(tls, _) => Some(tls.current().members.clone().into()),
+            Self::Clients(tls, _) => Some(tls.current().clients.clone().into()),
             Self::Web(tls) => Some(tls.server().into()),
         }
     }
@@ -89,28 +93,54 @@ impl Door {
 
 /// Serves what comes through a door, until told to stop.
 pub async fn serve(
-    services: Router,
+    server: Server,
+    routes: Routes,
     listener: TcpListener,
     door: Door,
     stopping: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
-    let stopped = stopping.clone().cancelled_owned();
-    if matches!(door, Door::Open) {
-        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        return services.serve_with_incoming_shutdown(incoming, stopped).await;
+    let (routes, stopped) = (routes.prepare(), stopping.clone().cancelled_owned());
+    match door.clone() {
+        Door::Open => {
+            let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+            server.serve_with_incoming_shutdown(routes, incoming, stopped).await
+        }
+        Door::Web(_) => {
+            let incoming = incoming(listener, door, stopping, Ok);
+            server.serve_with_incoming_shutdown(routes, incoming, stopped).await
+        }
+        Door::Members(tls, guard) | Door::Clients(tls, guard) => {
+            let guarded = Guarded { guard: guard.clone(), routes };
+            let incoming = incoming(listener, door, stopping, move |stream| {
+                let (socket, session) = stream.get_ref();
+                let (address, own) = (socket.peer_addr()?.ip(), socket.local_addr()?.ip());
+                let chain = session.peer_certificates().unwrap_or_default();
+                let identity = identity(&tls.current().files, chain, address, own);
+                Ok(guard.accept(stream, identity))
+            });
+            server.serve_with_incoming_shutdown(guarded, incoming, stopped).await
+        }
     }
-    let (sender, accepted) = mpsc::channel(QUEUE);
-    tokio::spawn(accept(listener, door, sender, stopping));
-    services.serve_with_incoming_shutdown(ReceiverStream::new(accepted), stopped).await
 }
 
-type Accepted = mpsc::Sender<io::Result<TlsStream<TcpStream>>>;
-
-async fn accept(
+/// The connections that have shaken hands, each as `wrap` makes it.
+fn incoming<S: Send + 'static>(
     listener: TcpListener,
     door: Door,
-    accepted: Accepted,
     stopping: CancellationToken,
+    wrap: impl Fn(TlsStream<TcpStream>) -> io::Result<S> + Clone + Send + 'static,
+) -> ReceiverStream<io::Result<S>> {
+    let (sender, accepted) = mpsc::channel(QUEUE);
+    tokio::spawn(accept(listener, door, sender, stopping, wrap));
+    ReceiverStream::new(accepted)
+}
+
+async fn accept<S: Send + 'static>(
+    listener: TcpListener,
+    door: Door,
+    accepted: mpsc::Sender<io::Result<S>>,
+    stopping: CancellationToken,
+    wrap: impl Fn(TlsStream<TcpStream>) -> io::Result<S> + Clone + Send + 'static,
 ) {
     let room = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let told = Arc::new(AtomicU64::new(0));
@@ -125,9 +155,11 @@ async fn accept(
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let (door, accepted, told) = (door.clone(), accepted.clone(), told.clone());
+        let (door, accepted, told, wrap) =
+            (door.clone(), accepted.clone(), told.clone(), wrap.clone());
         tokio::spawn(async move {
-            match timeout(HANDSHAKE, admit(stream, &door)).await {
+            let admitted = timeout(HANDSHAKE, admit(stream, &door)).await;
+            match admitted.map(|admitted| admitted?.map(wrap).transpose()) {
                 Ok(Ok(Some(stream))) => drop(accepted.send(Ok(stream)).await),
                 Ok(Ok(None)) => tracing::info!(peer = %from, "turned away: speaks without TLS"),
                 Ok(Err(error)) => tell(from, &error, &told),

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_manager::access::{Name, Signer};
 use dag_types::Millis;
 use serde::Deserialize;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
@@ -25,6 +26,7 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 use x509_cert::der::Decode as _;
 
+use super::identity::AnyoneVerifier;
 use crate::clock;
 
 /// The settings `[tls]`. A relative path starts at the node's `root`.
@@ -42,6 +44,21 @@ pub struct TlsSettings {
     pub clients_authority: Option<PathBuf>,
     /// Lets front ends in that show no certificate. Nodes and operators always show one.
     pub clients_anonymous: bool,
+    /// A name that is an operator on this node whatever the grants say: for lost keys. Read again on SIGHUP.
+    pub operator: Option<String>,
+}
+
+impl TlsSettings {
+    /// The name in `operator`, or what is wrong with it.
+    pub fn operator(&self) -> Result<Option<Name>, String> {
+        let read = |typed: &String| match Name::parse(typed) {
+            Ok(name) if name.is_of_clients() => Err(format!(
+                "tls.operator: {name} is no name of tls.authority, which operators have"
+            )),
+            name => name.map_err(|why| format!("tls.operator: {typed:?} is no name: {why}")),
+        };
+        self.operator.as_ref().map(read).transpose()
+    }
 }
 
 /// A certificate that ends within this time is warned of.
@@ -263,6 +280,19 @@ impl Files {
             .map_err(|error| error.to_string())
     }
 
+    /// Which authority signed a caller's chain; none where neither did, or it does not hold now.
+    pub fn signer(&self, chain: &[CertificateDer<'_>]) -> Option<Signer> {
+        let (end, between) = chain.split_first()?;
+        let holds = |roots| {
+            Self::verifier(roots)
+                .is_ok_and(|it| it.verify_client_cert(end, between, UnixTime::now()).is_ok())
+        };
+        match holds(&self.roots) {
+            true => Some(Signer::Dag),
+            false => holds(&self.client_roots).then_some(Signer::Clients),
+        }
+    }
+
     /// As another node's listener checks who connects.
     fn check_as_client(&self, at: UnixTime) -> Result<(), Error> {
         let verifier = Self::verifier(&self.roots).map_err(Error::General)?;
@@ -289,7 +319,9 @@ impl Files {
             Guests::Clients => {
                 builder.with_client_cert_verifier(Self::verifier(&self.client_roots)?)
             }
-            Guests::Anyone => builder.with_no_client_auth(),
+            Guests::Anyone => builder.with_client_cert_verifier(Arc::new(AnyoneVerifier(
+                Self::verifier(&self.client_roots)?,
+            ))),
         };
         let mut server = builder
             .with_single_cert(self.chain.clone(), self.key.clone_key())

@@ -157,8 +157,11 @@ fn add_rows(command: &Command, path: &str, rows: &mut String) {
 
 /// The command's own options; those of every command stand above the table.
 fn options(command: &Command) -> Vec<String> {
-    let top = command.get_name() == "dagctl";
-    let own = command.get_arguments().filter(|known| known.is_global_set() == top);
+    let (top, root) = (command.get_name() == "dagctl", Cli::command());
+    let is_everywhere = |known: &clap::Arg| {
+        root.get_arguments().any(|it| it.is_global_set() && it.get_id() == known.get_id())
+    };
+    let own = command.get_arguments().filter(|known| is_everywhere(known) == top);
     let own = own.filter(|known| !known.is_hide_set() && known.get_id() != "help");
     let mut names: Vec<String> = own
         .flat_map(|known| {

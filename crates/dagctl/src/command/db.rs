@@ -39,9 +39,8 @@ pub enum Db {
         /// The loss that takes no mail and no command [default: site where the active one has one server; else node]
         #[arg(long, value_enum, ignore_case = true)]
         survive: Option<Survive>,
-        /// Only show what would be done; nothing is changed
-        #[arg(long)]
-        plan: bool,
+        #[command(flatten)]
+        how: ChangeArgs,
     },
     /// Choose whether databases survive the loss of a node or of a site
     Set(SetArgs),
@@ -165,8 +164,9 @@ async fn remove(wanted: &[String], how: ChangeArgs, admin: &Admin, form: Form) -
 /// Carries a command out.
 pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
     match db {
-        Db::Create { names, copies, survive, plan } => {
-            create(&names, &copies, survive, plan, admin, form).await
+        Db::Create { names, copies, survive, how } => {
+            create(&names, &copies, survive, how.plan, &admin.clone().because(how.reason), form)
+                .await
         }
         Db::Set(args) => survive::run(args, admin, form).await,
         Db::List => list(admin, form).await,
@@ -286,6 +286,7 @@ pub async fn create_one(
         copy_nodes: copies.to_vec(),
         survive: survive.map_or(0, Into::into),
         request_id: uuid::Uuid::new_v4().to_string(),
+        reason: admin.way().reason.clone(),
     };
     let what = format!("Cannot create database {name}.");
     let answer = admin.change(&what, CREATE, &request, Client::create_database).await?;

@@ -1,13 +1,17 @@
 //! `dagctl events`: who did what; any single node answers.
 
+use std::io::{ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use dag_api::admin::v1::{DagEvent, ListEventsRequest};
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::failure::Result;
-use crate::output::{Form, print, table};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::output::{Form, table};
 
 /// How often it is looked for new events.
 const LOOK: Duration = Duration::from_millis(500);
@@ -23,6 +27,12 @@ pub struct EventsArgs {
     /// Go on showing new ones, one a line, until interrupted
     #[arg(short, long)]
     follow: bool,
+    /// Only those of this name
+    #[arg(long, value_name = "NAME")]
+    who: Option<String>,
+    /// For collectors: all since the last run with this file, one a line
+    #[arg(long, value_name = "FILE", conflicts_with = "last")]
+    cursor: Option<PathBuf>,
 }
 
 #[derive(Debug, Serialize)]
@@ -37,44 +47,81 @@ struct EventLine {
     reason: String,
     who_named: String,
     object_named: String,
+    role: String,
+    change: String,
+    outcome_unknown: bool,
 }
 
 /// Shows the audit, the newest last.
 pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
-    let mut lines = read(args.last, 0, admin).await?;
-    if !args.follow {
+    let cursor = args.cursor.as_deref().map(read_cursor).transpose()?;
+    let mut request = ListEventsRequest {
+        last: if cursor.is_some() { AT_ONCE } else { args.last },
+        after_index: cursor.unwrap_or(0),
+        who: args.who.clone().unwrap_or_default(),
+    };
+    let mut lines = read(&request, admin).await?;
+    if !args.follow && cursor.is_none() {
         return form.print(&lines, |lines| show(lines));
     }
-    let mut newest = 0;
+    request.last = AT_ONCE;
     loop {
         for line in &lines {
-            newest = newest.max(line.index);
-            match form {
-                Form::Json => print(&serde_json::to_string(line).map_err(anyhow::Error::from)?)?,
-                Form::Table | Form::Quiet => print(&one(line).join("  "))?,
+            let text = match form {
+                Form::Json => serde_json::to_string(line).map_err(anyhow::Error::from)?,
+                Form::Table | Form::Quiet => one(line).join("  "),
+            };
+            // The cursor must not move over what nobody has read.
+            match writeln!(std::io::stdout(), "{text}") {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+                written => written?,
             }
+        }
+        if let Some(newest) = lines.last() {
+            request.after_index = newest.index;
+            args.cursor.iter().try_for_each(|file| write_cursor(file, newest.index))?;
+        }
+        if !args.follow {
+            return Ok(());
         }
         tokio::time::sleep(LOOK).await;
         // A node that does not answer now may later; what was missed meanwhile is shown then.
-        lines = match read(AT_ONCE, newest, admin).await {
-            Ok(lines) => lines,
-            Err(failure) => {
-                form.say(failure.to_string());
-                Vec::new()
-            }
-        };
+        lines = read(&request, admin).await.unwrap_or_else(|failure| {
+            eprintln!("{}", if form == Form::Json { failure.json() } else { failure.to_string() });
+            Vec::new()
+        });
     }
 }
 
-async fn read(last: u32, after_index: u64, admin: &Admin) -> Result<Vec<EventLine>> {
-    let answer = admin
-        .ask(
-            "Cannot read the events.",
-            &ListEventsRequest { last, after_index },
-            Client::list_events,
-        )
-        .await?;
+async fn read(request: &ListEventsRequest, admin: &Admin) -> Result<Vec<EventLine>> {
+    let answer = admin.ask("Cannot read the events.", request, Client::list_events).await?;
+    if answer.incomplete && request.after_index > 0 && !answer.events.is_empty() {
+        eprintln!(
+            "Some events after {} may be missing: the nodes keep the last 10,000.",
+            request.after_index
+        );
+    }
     Ok(answer.events.iter().map(event).collect())
+}
+
+/// The index of the last event that was shown; 0 where there is no such file yet.
+fn read_cursor(file: &Path) -> Result<u64> {
+    let text = match std::fs::read_to_string(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
+        text => text.with_context(|| format!("Cannot read {}.", file.display()))?,
+    };
+    text.trim_start_matches('\u{feff}').trim().parse().map_err(|_| {
+        Failure::new(Exit::Usage, format!("{} is no cursor.", file.display()))
+            .why("it holds something else than the index of an event")
+            .next("name a file that is not there yet, to begin with the oldest event")
+    })
+}
+
+fn write_cursor(file: &Path, index: u64) -> Result {
+    let beside = file.with_added_extension("new");
+    let written =
+        std::fs::write(&beside, format!("{index}\n")).and_then(|()| std::fs::rename(&beside, file));
+    Ok(written.with_context(|| format!("Cannot write {}.", file.display()))?)
 }
 
 fn show(lines: &[EventLine]) -> String {
@@ -82,13 +129,22 @@ fn show(lines: &[EventLine]) -> String {
 }
 
 fn one(line: &EventLine) -> [String; 7] {
+    let with = |text: String, before: &str, more: &str| match more.is_empty() {
+        true => text,
+        false => format!("{text}{before}{more}"),
+    };
+    let outcome = match (line.outcome_unknown, line.accepted) {
+        (true, _) => "UNKNOWN",
+        (false, true) => "done",
+        (false, false) => "REFUSED",
+    };
     [
         line.time.clone().unwrap_or_default(),
-        named(&line.who_named, &line.who),
+        with(named(&line.who_named, &line.who), " as ", &line.role),
         line.from.clone(),
         line.action.clone(),
-        named(&line.object_named, &line.object),
-        if line.accepted { "done" } else { "REFUSED" }.to_owned(),
+        with(named(&line.object_named, &line.object), ": ", &line.change),
+        outcome.to_owned(),
         line.reason.clone(),
     ]
 }
@@ -110,6 +166,9 @@ fn event(event: &DagEvent) -> EventLine {
         reason: event.reason.clone(),
         who_named: event.who_named.clone(),
         object_named: event.object_named.clone(),
+        role: event.role.clone(),
+        change: event.change.clone(),
+        outcome_unknown: event.outcome_unknown,
     }
 }
 

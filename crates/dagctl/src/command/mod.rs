@@ -1,6 +1,9 @@
 //! One file per noun of the command line.
 
+pub mod access;
 pub mod accounts;
+pub mod callers;
+pub mod cert;
 pub mod checks;
 pub mod completion;
 pub mod copies;

@@ -48,6 +48,7 @@ struct Restored {
 
 /// Shows what would come back, or brings it.
 pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
+    let admin = &admin.clone().because(args.how.reason.clone());
     let (holder, snapshot) = find(admin, &args.from_snapshot).await?;
     if !snapshot.database_name.eq_ignore_ascii_case(&args.database) {
         let what = format!("Snapshot {} is not of {}.", snapshot.snapshot_id, args.database);

@@ -1,14 +1,15 @@
 //! One message from MAIL to its answers: who gets it, in which folder, and behind which prefix.
 
 use dag_api::limits::{MESSAGE_BYTES_MAX, RECIPIENTS_MAX};
-use dag_client::v1::Filing;
+use dag_client::v1::locate_folder_request::Folder as Wanted;
+use dag_client::v1::{Filing, LocateFolderRequest};
 use dag_client::{Delivery, Error, Place, Reason, Spool};
 use futures::{StreamExt as _, stream};
 use mail_mime::fields;
 
 use crate::connection::printable;
+use crate::delivery_id;
 use crate::gateway::{Gateway, reason};
-use crate::{delivery_id, folders};
 
 pub const TOO_LARGE: &str = "552 5.3.4 the message is larger than 64 MiB";
 /// Of the sender in the trace; `Return-Path` has all of it.
@@ -91,7 +92,7 @@ impl<'a> Transaction<'a> {
         if is_unknown(&found)
             && let Some((user, folder)) = local.split_once(|it| settings.delimiters.contains(it))
         {
-            (address, detail) = (format!("{user}@{domain}"), Some(folder.to_lowercase()));
+            (address, detail) = (format!("{user}@{domain}"), Some(folder.to_owned()));
             found = client.locate_cached(&address).await;
         }
         if is_unknown(&found)
@@ -199,21 +200,20 @@ impl<'a> Transaction<'a> {
 
     /// Empty for the INBOX. No sender makes a folder by naming it.
     async fn folder(&self, recipient: &Recipient, is_spam: bool) -> Result<String, Error> {
-        if !is_spam && recipient.detail.is_none() {
-            return Ok(String::new());
-        }
+        let folder = match (is_spam, &recipient.detail) {
+            (true, _) => Wanted::Junk(true),
+            (false, Some(path)) => Wanted::Path(path.clone()),
+            (false, None) => return Ok(String::new()),
+        };
         // A folder's id means something else in the mailbox that the address may have gone to.
         let client = &self.gateway.client;
         let place = client.locate(&recipient.address).await?;
-        let all = folders::list(client, place, None).await?;
-        if is_spam {
-            let junk = folders::ensure(client, place, &all, folders::JUNK).await;
-            return junk.or_else(
-                |error| if error.is_retryable() { Err(error) } else { Ok(String::new()) },
-            );
+        let request = LocateFolderRequest { mailbox: None, folder: Some(folder) };
+        match client.locate_folder(place.mailbox, request).await {
+            // A mailbox that has no room for Junk still takes the mail.
+            Err(error) if is_spam && !error.is_retryable() => Ok(String::new()),
+            found => found.map(|found| found.folder_id),
         }
-        let named = all.into_iter().find(|(path, _)| Some(path.to_lowercase()) == recipient.detail);
-        Ok(named.map(|(_, folder)| folder.folder_id).unwrap_or_default())
     }
 }
 

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dag_api::Problem;
 use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::peer_service_client::PeerServiceClient;
 use dag_api::peer::v1::peer_service_server::{PeerService, PeerServiceServer};
@@ -21,6 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{Acceptor, LinkError, PeerLink, Pipe, StreamKind};
 use crate::MAX_FRAME_BYTES;
+use crate::peer::Refusal;
 
 /// Frames that wait between this crate and the transport, per direction.
 const QUEUE: usize = 8;
@@ -109,23 +111,27 @@ impl PeerLink for GrpcLink {
         Box::pin(async move {
             let unreachable = |detail: String| LinkError::Unreachable { node: to, detail };
             let endpoint = endpoint.ok_or_else(|| unreachable("its address is unknown".into()))?;
-            tokio::time::timeout(limit, open(endpoint))
+            tokio::time::timeout(limit, open(endpoint, to))
                 .await
                 .map_err(|_| unreachable("no answer in time".into()))?
-                .map_err(unreachable)
         })
     }
 }
 
-async fn open(endpoint: Endpoint) -> Result<Pipe, String> {
-    let channel = endpoint.connect().await.map_err(words)?;
+async fn open(endpoint: Endpoint, node: NodeId) -> Result<Pipe, LinkError> {
+    let unreachable = |detail: String| LinkError::Unreachable { node, detail };
+    let channel = endpoint.connect().await.map_err(|error| unreachable(words(error)))?;
     let mut client = PeerServiceClient::new(channel)
         .max_decoding_message_size(MAX_FRAME_BYTES)
         .max_encoding_message_size(MAX_FRAME_BYTES);
     let (sender, frames) = mpsc::channel(QUEUE);
     let frames =
         ReceiverStream::new(frames).map(|frame| pb::ExchangeRequest { frame: Some(frame) });
-    let answers = client.exchange(frames).await.map_err(|status| status.to_string())?.into_inner();
+    let refused = |status: Status| match Problem::from_status(&status) {
+        Some(problem) => Refusal::Certificate { detail: problem.to_string() }.into(),
+        None => unreachable(status.to_string()),
+    };
+    let answers = client.exchange(frames).await.map_err(refused)?.into_inner();
     let receiver = answers.map(|answer| frame(answer.map(|answer| answer.frame))).boxed();
     Ok(Pipe { sender, receiver })
 }
@@ -143,6 +149,29 @@ fn words(error: tonic::transport::Error) -> String {
 
 fn frame(message: Result<Option<pb::Frame>, Status>) -> Result<pb::Frame, LinkError> {
     message.map_err(LinkError::broken)?.ok_or_else(|| LinkError::broken("a message without frame"))
+}
+
+/// Says whether a connection's certificate is that of the node that its Hello names. Whoever ends TLS puts it among
+/// the request's extensions.
+#[derive(Clone)]
+pub struct SpeakerCheck(pub Arc<dyn Fn(NodeId) -> Result<(), Problem> + Send + Sync>);
+
+impl SpeakerCheck {
+    /// Passes a frame on; or tells the other side why not.
+    fn pass(
+        &self,
+        frame: pb::Frame,
+        answers: &mpsc::WeakSender<pb::Frame>,
+    ) -> Result<pb::Frame, LinkError> {
+        let Some(pb::frame::Frame::Hello(hello)) = &frame.frame else { return Ok(frame) };
+        let Err(problem) = (self.0)(NodeId(hello.node)) else { return Ok(frame) };
+        let refusal = Refusal::Certificate { detail: problem.to_string() };
+        if let Some(answers) = answers.upgrade() {
+            let _ = answers
+                .try_send(pb::Frame { frame: Some(pb::frame::Frame::Refusal(refusal.to_wire())) });
+        }
+        Err(refusal.into())
+    }
 }
 
 /// The accepting side: every `Exchange` call becomes a pipe.
@@ -170,9 +199,17 @@ impl PeerService for PeerServer {
         &self,
         request: Request<Streaming<pb::ExchangeRequest>>,
     ) -> Result<Response<Answers>, Status> {
-        let requests = request.into_inner();
-        let receiver = requests.map(|request| frame(request.map(|request| request.frame))).boxed();
+        let check = request.extensions().get::<SpeakerCheck>().cloned();
         let (sender, frames) = mpsc::channel(QUEUE);
+        let refusals = sender.downgrade();
+        let receiver = request.into_inner().map(move |request| {
+            let frame = frame(request.map(|request| request.frame))?;
+            match &check {
+                Some(check) => check.pass(frame, &refusals),
+                None => Ok(frame),
+            }
+        });
+        let receiver = receiver.boxed();
         self.acceptor.accept(Pipe { sender, receiver });
         let answers = ReceiverStream::new(frames)
             .map(|frame| Ok(pb::ExchangeResponse { frame: Some(frame) }));

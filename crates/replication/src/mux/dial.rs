@@ -45,22 +45,11 @@ impl Dialer {
     pub async fn open(&self, to: NodeId, kind: StreamKind) -> Result<Opened, LinkError> {
         let mut recheck = self.recheck.clone();
         recheck.mark_unchanged();
-        let mut pipe = self.link.connect(to, kind).await?;
+        let mut pipe =
+            self.link.connect(to, kind).await.inspect_err(|error| self.learn(to, error))?;
         let said = self.registry.local();
         self.send_hello(&pipe.sender, &said, kind, to).await?;
-        let hello = first_hello(&mut pipe).await.inspect_err(|error| match error {
-            LinkError::Refused(Refusal::OlderLineage { newest }) => {
-                self.registry.heard_chain(newest);
-            }
-            LinkError::Refused(
-                why @ (Refusal::UnknownStore
-                | Refusal::UnknownNode { .. }
-                | Refusal::OlderBoot { .. }),
-            ) => {
-                self.registry.not_counted_by(to, why);
-            }
-            _ => {}
-        })?;
+        let hello = first_hello(&mut pipe).await.inspect_err(|error| self.learn(to, error))?;
         let (peer, answered) = peer::check_hello(&hello, &*self.registry)?;
         if peer.node != to || answered != kind {
             return Err(Refusal::WrongNode { meant: to }.into());
@@ -68,7 +57,25 @@ impl Dialer {
         Ok(Opened { pipe, peer, kind, said, recheck })
     }
 
-    /// The same for a pipe that the other side opened.
+    /// Tells the registry what a refusal says of this node.
+    fn learn(&self, from: NodeId, error: &LinkError) {
+        match error {
+            LinkError::Refused(Refusal::OlderLineage { newest }) => {
+                self.registry.heard_chain(newest);
+            }
+            LinkError::Refused(
+                why @ (Refusal::UnknownStore
+                | Refusal::UnknownNode { .. }
+                | Refusal::OlderBoot { .. }
+                | Refusal::Certificate { .. }),
+            ) => {
+                self.registry.not_counted_by(from, why);
+            }
+            _ => {}
+        }
+    }
+
+    /// Greets on a pipe that the other side opened.
     pub async fn accept(&self, mut pipe: Pipe) -> Result<Opened, LinkError> {
         let mut recheck = self.recheck.clone();
         recheck.mark_unchanged();

@@ -14,9 +14,10 @@ use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::{Problem, Reason, Retry};
+use dag_node::access::Caller;
 use dag_node::admission::Kind;
 use dag_node::status;
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId, Role};
 use mailbox::command::CreateMailbox;
 use mailbox::{Outcome, query};
 use prost::Message as _;
@@ -37,14 +38,22 @@ impl MailboxServer {
     pub(super) async fn create(
         &self,
         request: api::CreateMailboxRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::CreateMailboxResponse, Problem> {
         check_request_id(&request.request_id)?;
-        if request.reserved_mailbox_id.is_empty() {
-            self.conduct(request, deadline).await
-        } else {
-            self.make(request, deadline).await
+        if !request.reserved_mailbox_id.is_empty() {
+            return self.make(request, deadline).await;
         }
+        let made = self.conduct(request, deadline).await?;
+        // A gateway makes one for each new user; those would push what people did out of the audit.
+        if let Some(mailbox) = made.mailbox.as_ref().filter(|_| caller.role != Some(Role::Creator))
+        {
+            let object =
+                format!("mailbox {} in database {}", mailbox.mailbox_id, mailbox.database_id);
+            self.node.audit_done(caller, "create mailbox", &[object]).await;
+        }
+        Ok(made)
     }
 
     /// All three steps, at the directory's active node.

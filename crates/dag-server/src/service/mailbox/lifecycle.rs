@@ -9,6 +9,8 @@ use active_manager::directory::{
 };
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason, Token};
+use dag_node::access::Caller;
+use dag_node::audit_outbox::BegunChange;
 use dag_node::machine::View;
 use dag_node::status;
 use dag_types::{DatabaseId, Millis};
@@ -16,6 +18,7 @@ use mailbox::command::{DeleteMailbox, PurgeMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
+use super::audit::object;
 use super::locate::{by_address, directory_fault, forms, stored_form};
 use super::{MailboxServer, unexpected};
 use crate::clock;
@@ -33,51 +36,82 @@ impl MailboxServer {
     pub(super) async fn delete(
         &self,
         request: api::DeleteMailboxRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::DeleteMailboxResponse, Problem> {
         let Known { record, moving, token } = self.find_mailbox(&request.mailbox, deadline).await?;
         if let Some(moving) = moving.filter(|moving| !moving.is_relocated) {
             return Err(status::directory(&directory::Rejection::Moving((&moving).into())));
         }
-        let deleted = self.change(&record, DeleteMailbox::new(record.id()), deadline).await?;
+        let begun = self
+            .begin(caller, "delete mailbox", &record, format!("{} -> deleted", state(&record)))
+            .await;
+        let kept_until = self.retire(&record, deadline).await;
+        begun.end(&kept_until, deadline).await;
+        Ok(api::DeleteMailboxResponse {
+            mailbox_id: record.id().to_string(),
+            purge_time: Some(dag_api::convert::timestamp(kept_until?)),
+            token: Some(token.into()),
+        })
+    }
+
+    /// Gives until when it can be brought back.
+    async fn retire(&self, record: &MailboxRecord, deadline: Instant) -> Result<Millis, Problem> {
+        let deleted = self.change(record, DeleteMailbox::new(record.id()), deadline).await?;
         let Outcome::MailboxDeleted(deleted) = deleted else {
             return Err(unexpected(record.database()));
         };
         let kept_until_ms = deleted.kept_until_ms;
         let retire = Order::Retire(Retire { mailbox: record.mailbox.clone(), kept_until_ms });
-        self.anywhere.directory(retire, deadline).await?;
-        Ok(api::DeleteMailboxResponse {
-            mailbox_id: record.id().to_string(),
-            purge_time: Some(dag_api::convert::timestamp(Millis(kept_until_ms))),
-            token: Some(token.into()),
-        })
+        self.anywhere.directory(retire, deadline).await.map(|_| Millis(kept_until_ms))
     }
 
     pub(super) async fn undelete(
         &self,
         request: api::UndeleteMailboxRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::UndeleteMailboxResponse, Problem> {
         let Known { record, token, .. } = self.find_mailbox(&request.mailbox, deadline).await?;
-        self.change(&record, UndeleteMailbox::new(record.id()), deadline).await?;
+        let begun = self
+            .begin(caller, "undelete mailbox", &record, format!("{} -> live", state(&record)))
+            .await;
+        let revived = self.revive(&record, deadline).await;
+        begun.end(&revived, deadline).await;
+        let mailbox_id = record.id().to_string();
+        revived.map(|()| api::UndeleteMailboxResponse { mailbox_id, token: Some(token.into()) })
+    }
+
+    async fn revive(&self, record: &MailboxRecord, deadline: Instant) -> Result<(), Problem> {
+        self.change(record, UndeleteMailbox::new(record.id()), deadline).await?;
         let retire = Order::Retire(Retire { mailbox: record.mailbox.clone(), kept_until_ms: 0 });
         if !record.is_live() {
             self.anywhere.directory(retire, deadline).await?;
         }
-        let mailbox_id = record.id().to_string();
-        Ok(api::UndeleteMailboxResponse { mailbox_id, token: Some(token.into()) })
+        Ok(())
     }
 
     pub(super) async fn purge_mailbox(
         &self,
         request: api::PurgeMailboxRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::PurgeMailboxResponse, Problem> {
         let Known { record, token, .. } = self.find_mailbox(&request.mailbox, deadline).await?;
+        let begun = self
+            .begin(caller, "purge mailbox", &record, format!("{} -> gone", state(&record)))
+            .await;
+        let forgotten = self.forget(&record, deadline).await;
+        begun.end(&forgotten, deadline).await;
+        let mailbox_id = record.id().to_string();
+        forgotten.map(|()| api::PurgeMailboxResponse { mailbox_id, token: Some(token.into()) })
+    }
+
+    async fn forget(&self, record: &MailboxRecord, deadline: Instant) -> Result<(), Problem> {
         // With its database its rows went, too.
         let control = self.node.control();
         while !control.as_ref().is_some_and(|state| state.was_removed(record.database())) {
-            let purged = self.change(&record, PurgeMailbox::new(record.id()), deadline).await?;
+            let purged = self.change(record, PurgeMailbox::new(record.id()), deadline).await?;
             let Outcome::MailboxPurged(purged) = purged else {
                 return Err(unexpected(record.database()));
             };
@@ -86,22 +120,40 @@ impl MailboxServer {
             }
         }
         let forget = Order::Forget(Forget { mailbox: record.mailbox.clone() });
-        self.anywhere.directory(forget, deadline).await?;
-        let mailbox_id = record.id().to_string();
-        Ok(api::PurgeMailboxResponse { mailbox_id, token: Some(token.into()) })
+        self.anywhere.directory(forget, deadline).await.map(drop)
     }
 
-    /// The database takes mail for a new address before the directory sends any, and gives an old one up
-    /// after the directory did.
     pub(super) async fn change_addresses(
         &self,
         mut request: api::ChangeMailboxAddressesRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::ChangeMailboxAddressesResponse, Problem> {
         for text in request.add.iter_mut().chain(&mut request.remove) {
             *text = stored_form(&self.node, text)?;
         }
         let Known { record, token, .. } = self.find_mailbox(&request.mailbox, deadline).await?;
+        let (had, added, removed) =
+            (record.texts().count(), request.add.len(), request.remove.len());
+        let change = format!("addresses: {had} -> {added} added, {removed} removed");
+        let begun = self.begin(caller, "change addresses", &record, change).await;
+        let addresses = self.readdress(&record, &request, deadline).await;
+        begun.end(&addresses, deadline).await;
+        Ok(api::ChangeMailboxAddressesResponse {
+            mailbox_id: record.id().to_string(),
+            addresses: addresses?,
+            token: Some(token.into()),
+        })
+    }
+
+    /// The database takes mail for a new address before the directory sends any, and gives an old one up
+    /// after the directory did. Gives all addresses.
+    async fn readdress(
+        &self,
+        record: &MailboxRecord,
+        request: &api::ChangeMailboxAddressesRequest,
+        deadline: Instant,
+    ) -> Result<Vec<String>, Problem> {
         let (mailbox, mut new) = (record.mailbox.clone(), folded(&request.add)?);
         folded(&request.remove)?;
         new.retain(|text| !record.texts().any(|own| own.eq_ignore_ascii_case(text)));
@@ -110,7 +162,7 @@ impl MailboxServer {
             mailbox::command::ChangeAddresses::new(record.id(), add, remove)
         };
         if !new.is_empty() {
-            self.change(&record, change(&new, &[]), deadline).await?;
+            self.change(record, change(&new, &[]), deadline).await?;
         }
         let order = Order::ChangeAddresses(ChangeAddresses {
             mailbox,
@@ -122,24 +174,21 @@ impl MailboxServer {
             Ok(_) => return Err(unexpected(DIRECTORY)),
             Err(problem) => {
                 if !new.is_empty() && !problem.reason.is_retryable() {
-                    self.change(&record, change(&[], &new), deadline).await?;
+                    self.change(record, change(&[], &new), deadline).await?;
                 }
                 return Err(problem);
             }
         };
         if !request.remove.is_empty() {
-            self.change(&record, change(&[], &request.remove), deadline).await?;
+            self.change(record, change(&[], &request.remove), deadline).await?;
         }
-        Ok(api::ChangeMailboxAddressesResponse {
-            mailbox_id: record.id().to_string(),
-            addresses: altered.addresses,
-            token: Some(token.into()),
-        })
+        Ok(altered.addresses)
     }
 
     pub(super) async fn move_mailbox(
         &self,
         request: api::MoveMailboxRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::MoveMailboxResponse, Problem> {
         let Known { record, moving, token } = self.find_mailbox(&request.mailbox, deadline).await?;
@@ -154,7 +203,14 @@ impl MailboxServer {
             }
             let mailbox = record.mailbox.clone();
             let order = Move { mailbox, database: database.0, ..Move::default() };
-            match self.anywhere.directory(Order::Move(order), deadline).await? {
+            let name = |id| {
+                self.node.database(id).map_or_else(|| "stays".to_owned(), |record| record.name)
+            };
+            let change = format!("database: {} -> {}", name(record.database()), name(database));
+            let begun = self.begin(caller, "move mailbox", &record, change).await;
+            let ordered = self.anywhere.directory(Order::Move(order), deadline).await;
+            begun.end(&ordered, deadline).await;
+            match ordered? {
                 directory::Outcome::Moving(moving) => Some(moving),
                 _ => return Err(unexpected(DIRECTORY)),
             }
@@ -170,6 +226,17 @@ impl MailboxServer {
             trouble: moving.trouble,
             token: Some(token.into()),
         })
+    }
+
+    /// Puts a change of a mailbox on record.
+    async fn begin(
+        &self,
+        caller: &Caller,
+        action: &str,
+        record: &MailboxRecord,
+        change: String,
+    ) -> BegunChange {
+        self.node.audit_change(caller, action, object(record.id()), change).await.in_steps()
     }
 
     /// By id or address, also a deleted one that can still be brought back.
@@ -209,6 +276,10 @@ impl MailboxServer {
             (outcome, _) => Ok(outcome),
         }
     }
+}
+
+fn state(record: &MailboxRecord) -> &'static str {
+    if record.is_live() { "live" } else { "deleted" }
 }
 
 fn address(text: &str) -> Result<Address, Problem> {

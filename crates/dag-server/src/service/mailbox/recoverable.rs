@@ -2,12 +2,14 @@
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
+use dag_node::access::Caller;
 use dag_node::text::{PageToken, email_id, folder_id, page_size, parse_folder_id};
 use mailbox::Outcome;
 use mailbox::command::{PurgeItems, RestoreItems, id_bytes};
 use mailbox::query::{self, Item};
 use tokio::time::Instant;
 
+use super::audit::object;
 use super::{Carried, MailboxServer, Place, Seen, live_mailbox, unexpected};
 
 impl MailboxServer {
@@ -74,14 +76,19 @@ impl MailboxServer {
     pub(super) async fn purge(
         &self,
         request: api::PurgeRecoverableItemsRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::PurgeRecoverableItemsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let (mailbox_id, items) = (id_bytes(place.mailbox), request.item_ids);
-        let purge = PurgeItems { mailbox_id, items };
-        let request_id = &request.request_id;
-        let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, purge, deadline);
-        let Carried { outcome, token, replayed } = carried.await?;
+        let change = format!("{} items: recoverable -> gone", items.len());
+        let begun =
+            self.node.audit_change(caller, "purge items", object(place.mailbox), change).await;
+        let (purge, request_id) = (PurgeItems { mailbox_id, items }, &request.request_id);
+        let carried =
+            self.carry_out_for(request.mailbox.as_ref(), request_id, purge, deadline).await;
+        begun.end(&carried, deadline).await;
+        let Carried { outcome, token, replayed } = carried?;
         let Outcome::ItemsPurged(purged) = outcome else {
             return Err(unexpected(place.database));
         };

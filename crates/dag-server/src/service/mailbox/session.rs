@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
+use dag_node::access::Caller;
 use dag_node::admission::{Kind, Permit};
 use dag_node::calls;
 use dag_node::deadline;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use super::audit::{AboutMail, CHANGE};
 use super::{Frames, MailboxServer};
 use crate::service::upload::{Assembler, Frame, Header, Step, Upload};
 
@@ -33,7 +35,7 @@ pub(super) trait Session: Send + 'static {
     /// What it gets.
     type Response: Send + 'static;
     /// What stands before a message.
-    type Header: Header + Send + 'static;
+    type Header: Header + AboutMail + Send + 'static;
     /// What a message that was carried out is answered with.
     type Done: Send + 'static;
     /// The session's name in the API.
@@ -60,18 +62,21 @@ pub(super) struct Deliveries;
 /// A session of appends.
 pub(super) struct Appends;
 
-/// Runs a session until the client has sent its last message and every answer is given.
+/// Runs a session until the client has sent its last message and every answer is given. The audit keeps what a
+/// `person` does in it.
 pub(super) fn run<S: Session>(
     server: MailboxServer,
+    person: Option<Caller>,
     requests: Streaming<S::Request>,
 ) -> Frames<S::Response> {
     let (answers, stream) = mpsc::channel(ANSWERS);
-    tokio::spawn(read::<S>(server, requests, answers));
+    tokio::spawn(read::<S>(server, person, requests, answers));
     Box::pin(ReceiverStream::new(stream))
 }
 
 async fn read<S: Session>(
     server: MailboxServer,
+    person: Option<Caller>,
     mut requests: Streaming<S::Request>,
     answers: mpsc::Sender<Result<S::Response, Status>>,
 ) {
@@ -116,6 +121,8 @@ async fn read<S: Session>(
                 let Ok(place) = room.clone().acquire_owned().await else { break };
                 let (server, answers) = (server.clone(), answers.clone());
                 let counted = server.node.calls.clone();
+                let audited =
+                    person.clone().map(|caller| (server.node.clone(), caller, header.objects()));
                 tokio::spawn(async move {
                     let id = header.id().to_owned();
                     let attempt = server.node.settings.attempt;
@@ -124,6 +131,10 @@ async fn read<S: Session>(
                     let work = async { work.await.inspect_err(calls::refused) };
                     let outcome = counted.measure(S::METHOD, work).await;
                     drop(permit);
+                    if let Some((node, caller, objects)) = audited.filter(|_| outcome.is_ok()) {
+                        // Boxed, or every delivery's task would have room for it.
+                        Box::pin(node.audit_done(&caller, CHANGE, &objects)).await;
+                    }
                     // A client that has gone asks again with the same id.
                     let _ = answers.send(Ok(S::answer(id, outcome))).await;
                     drop(place);

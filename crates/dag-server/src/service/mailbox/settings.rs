@@ -1,30 +1,44 @@
 //! What the operator of a mailbox decides, and what is used of it.
 
+use active_manager::control::describe::Differences;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
+use dag_node::access::Caller;
 use mailbox::command::{SettingsChange, UpdateMailbox};
 use mailbox::records::MailboxSettings;
 use mailbox::{Outcome, query};
 use tokio::time::Instant;
 
+use super::audit::object;
 use super::{Carried, MailboxServer, Seen, live_mailbox, unexpected};
 
 impl MailboxServer {
     pub(super) async fn update_settings(
         &self,
         request: api::UpdateMailboxRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::UpdateMailboxResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let settings = request.settings.ok_or_else(|| super::missing("settings"))?;
         let mask = request.update_mask.ok_or_else(|| super::missing("update_mask"))?;
+        let settings_change = change(&settings, &mask.paths)?;
         let update = UpdateMailbox {
             expected_modseq: request.expected_settings_modseq,
-            ..UpdateMailbox::new(place.mailbox, change(&settings, &mask.paths)?)
+            ..UpdateMailbox::new(place.mailbox, settings_change.clone())
         };
         let request_id = &request.request_id;
-        let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, update, deadline);
-        let Carried { outcome, token, replayed } = carried.await?;
+        let read = self.read(place.database, None, deadline, move |view| {
+            Ok(Ok(query::get_mailbox(&view, place.mailbox)?.map(|mailbox| mailbox.settings)))
+        });
+        let before = read.await?.value.unwrap_or_default();
+        let change = differences(&before, &settings_change.of(&before));
+        let begun =
+            self.node.audit_change(caller, "update mailbox", object(place.mailbox), change).await;
+        let carried =
+            self.carry_out_for(request.mailbox.as_ref(), request_id, update, deadline).await;
+        begun.end(&carried, deadline).await;
+        let Carried { outcome, token, replayed } = carried?;
         let Outcome::MailboxUpdated(updated) = outcome else {
             return Err(unexpected(place.database));
         };
@@ -61,6 +75,23 @@ fn quotas(mailbox: &query::Mailbox) -> Vec<api::Quota> {
         quota(Resource::Mailbox, mailbox.folders.into(), settings.quota_folders.into()),
         quota(Resource::Recoverable, mailbox.items_bytes, settings.quota_items_bytes),
     ]
+}
+
+/// For the audit. An owner may be a mail address, which the control log is not to know.
+fn differences(before: &MailboxSettings, after: &MailboxSettings) -> String {
+    let mut found = Differences::default();
+    found.add("litigation_hold", before.litigation_hold, after.litigation_hold);
+    found.add("retention_ms", before.retention_ms, after.retention_ms);
+    found.add("quota_bytes", before.quota_bytes, after.quota_bytes);
+    found.add("quota_messages", before.quota_messages, after.quota_messages);
+    found.add("quota_folders", before.quota_folders, after.quota_folders);
+    found.add("quota_recoverable_bytes", before.quota_items_bytes, after.quota_items_bytes);
+    found.add("append_limit_bytes", before.append_limit, after.append_limit);
+    if before.owner != after.owner {
+        let shown = |owner: &str, someone| if owner.is_empty() { "none" } else { someone };
+        found.add("owner", shown(&before.owner, "one"), shown(&after.owner, "another"));
+    }
+    found.line()
 }
 
 /// Of the settings, those that the mask names.

@@ -1,0 +1,293 @@
+//! Grants and blocks: their records, their order, and its transition.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use dag_types::{LogId, Mutant, Role, Roles, StateView};
+
+use super::apply::Verdict;
+use super::audit;
+use super::command::Command;
+use super::record::{AuditRow, text_key};
+use super::response::FailedCheck;
+use crate::access::{Grant, Name};
+use crate::change::{Change, Fault, read, read_table};
+
+pub(crate) const ACCESS: &[u8] = &[0x23];
+const GRANTS: u8 = 0x24;
+
+/// Names in one order.
+pub const ENTRIES_MAX: usize = 10_000;
+/// Names with a role or a block.
+pub const NAMES_MAX: u32 = 100_000;
+/// Of a name in UTF-8, with its authority.
+const NAME_BYTES_MAX: usize = 400;
+
+/// The check that refuses a caller who is no operator any more.
+pub const CALLER_IS_OPERATOR: &str = "caller-is-operator";
+/// The check that keeps one operator.
+pub const LAST_OPERATOR: &str = "last-operator";
+
+/// All grants in short. They may be many, so they are read only when this has changed.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct AccessRecord {
+    /// The entry of the control log that changed them last; 0: none did.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// Operators that are not blocked.
+    #[prost(uint32, tag = "2")]
+    pub operators: u32,
+    /// Names with a role or a block.
+    #[prost(uint32, tag = "3")]
+    pub names: u32,
+}
+
+impl AccessRecord {
+    /// Whether roles count. The first grants make an operator, and the last one stays.
+    pub fn is_enforced(&self) -> bool {
+        self.operators > 0
+    }
+}
+
+/// What one name may do.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct GrantRecord {
+    /// As [`Name`] writes it.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The bits of [`Roles`].
+    #[prost(uint32, tag = "2")]
+    pub roles: u32,
+    /// It may do nothing, whatever its roles.
+    #[prost(bool, tag = "3")]
+    pub blocked: bool,
+}
+
+impl GrantRecord {
+    /// Without the name.
+    pub fn grant(&self) -> Grant {
+        Grant { roles: Roles(self.roles), blocked: self.blocked }
+    }
+
+    fn is_operator(&self) -> bool {
+        !self.blocked && Roles(self.roles).contains(Role::Operator)
+    }
+
+    fn is_empty(&self) -> bool {
+        !self.blocked && self.roles == 0
+    }
+
+    fn shown(&self) -> String {
+        format!("{}{}", Roles(self.roles), if self.blocked { " (blocked)" } else { "" })
+    }
+}
+
+/// See [`Order::ChangeAccess`](super::Order::ChangeAccess). The command's `who` is the caller's name.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ChangeAccess {
+    /// What is done.
+    #[prost(enumeration = "AccessChange", tag = "1")]
+    pub change: i32,
+    /// To whom.
+    #[prost(message, repeated, tag = "2")]
+    pub entries: Vec<AccessEntry>,
+    /// The settings of the node that was asked make the caller an operator.
+    #[prost(bool, tag = "3")]
+    pub by_settings: bool,
+}
+
+/// One name of a [`ChangeAccess`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct AccessEntry {
+    /// As [`Name`] writes it.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The bits of [`Roles`]; in a revocation 0 is all.
+    #[prost(uint32, tag = "2")]
+    pub roles: u32,
+}
+
+/// What a [`ChangeAccess`] does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum AccessChange {
+    /// Never written.
+    Unspecified = 0,
+    /// Adds roles.
+    Grant = 1,
+    /// Takes roles away.
+    Revoke = 2,
+    /// The name may do nothing.
+    Block = 3,
+    /// It has its roles again.
+    Unblock = 4,
+}
+
+impl AccessChange {
+    /// As events and commands call it.
+    pub fn verb(self) -> &'static str {
+        match self {
+            Self::Unspecified => "change access",
+            Self::Grant => "grant",
+            Self::Revoke => "revoke",
+            Self::Block => "block",
+            Self::Unblock => "unblock",
+        }
+    }
+}
+
+/// What an order would do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AccessPlan {
+    /// Each name that changes, before and after.
+    pub changed: Vec<(GrantRecord, GrantRecord)>,
+    /// All grants afterwards, in short.
+    pub after: AccessRecord,
+}
+
+/// All grants, ascending by name.
+pub fn grants<V: StateView>(view: &V) -> Result<Vec<GrantRecord>, Fault<V::Error>> {
+    read_table(view, GRANTS, "a grant")
+}
+
+/// What an order of the caller `who` does to this state, or why it is refused.
+pub fn plan<V: StateView>(
+    view: &V,
+    who: &str,
+    order: &ChangeAccess,
+) -> Result<Result<AccessPlan, FailedCheck>, Fault<V::Error>> {
+    let record = |name: &str| {
+        let found = read::<V, GrantRecord>(view, &text_key(GRANTS, name), "a grant")?;
+        Ok(found.unwrap_or_else(|| GrantRecord { name: name.into(), ..GrantRecord::default() }))
+    };
+    let before = read::<V, AccessRecord>(view, ACCESS, "the grants")?.unwrap_or_default();
+    let caller = record(who)?;
+    let may_change = if before.is_enforced() { caller.is_operator() } else { !caller.blocked };
+    if !may_change && !order.by_settings {
+        let failed = FailedCheck::new(CALLER_IS_OPERATOR, who, caller.shown(), "operator");
+        return Ok(Err(failed.advice("another operator has changed it a moment ago")));
+    }
+    if let Some(failed) = malformed(order) {
+        return Ok(Err(failed));
+    }
+    let mut records: BTreeMap<&str, (GrantRecord, GrantRecord)> = BTreeMap::new();
+    for entry in &order.entries {
+        let stored = record(&entry.name)?;
+        let (_, after) = records.entry(&entry.name).or_insert((stored.clone(), stored));
+        if let Err(failed) = change_one(after, who, order.change(), Roles(entry.roles)) {
+            return Ok(Err(failed));
+        }
+    }
+    let makes_caller_operator = records.get(who).is_some_and(|(_, after)| after.is_operator());
+    if !before.is_enforced() && order.change() == AccessChange::Grant && !makes_caller_operator {
+        let (found, needed) =
+            ("no operator", "whoever makes the first grants is an operator in them");
+        let failed = FailedCheck::new("first-operator", who, found, needed);
+        return Ok(Err(failed.advice(format!("add {who}=operator to the command"))));
+    }
+    let changed: Vec<_> = records.into_values().filter(|(before, after)| before != after).collect();
+    Ok(count(before, &changed).map(|after| AccessPlan { changed, after }))
+}
+
+fn malformed(order: &ChangeAccess) -> Option<FailedCheck> {
+    let count = order.entries.len();
+    if order.change() == AccessChange::Unspecified || !(1..=ENTRIES_MAX).contains(&count) {
+        let needed = format!("one kind of change, for 1 to {ENTRIES_MAX} names");
+        return Some(FailedCheck::new("names", "access", format!("{count} names"), needed));
+    }
+    let is_unfit = |entry: &&AccessEntry| !(1..=NAME_BYTES_MAX).contains(&entry.name.len());
+    let bytes = order.entries.iter().find(is_unfit)?.name.len();
+    Some(FailedCheck::new("names", "access", format!("a name of {bytes} bytes"), "a name"))
+}
+
+fn change_one(
+    record: &mut GrantRecord,
+    who: &str,
+    change: AccessChange,
+    roles: Roles,
+) -> Result<(), FailedCheck> {
+    let name = record.name.clone();
+    let possible = Name::stored(name.clone()).possible_roles();
+    match change {
+        AccessChange::Grant if roles.is_empty() || !roles.without(possible).is_empty() => {
+            let needed = format!("some of {possible}");
+            return Err(FailedCheck::new("role-possible", name, roles.to_string(), needed));
+        }
+        AccessChange::Grant if record.blocked => {
+            let failed = FailedCheck::new("not-blocked", name, "blocked", "a name that is not");
+            return Err(failed.advice(
+                "give a new key a new name; `dagctl access unblock` lets the old key in again",
+            ));
+        }
+        AccessChange::Block if name == who => {
+            let failed = FailedCheck::new("not-oneself", name, "the caller", "another name");
+            return Err(failed.advice("grant operator to a new name, and block this one with that"));
+        }
+        AccessChange::Grant => record.roles |= roles.0,
+        AccessChange::Revoke if roles.is_empty() => record.roles = 0,
+        AccessChange::Revoke => record.roles &= !roles.0,
+        AccessChange::Block => record.blocked = true,
+        AccessChange::Unblock | AccessChange::Unspecified => record.blocked = false,
+    }
+    Ok(())
+}
+
+fn count(
+    before: AccessRecord,
+    changed: &[(GrantRecord, GrantRecord)],
+) -> Result<AccessRecord, FailedCheck> {
+    let mut after = before;
+    for (old, new) in changed {
+        after.operators =
+            after.operators + u32::from(new.is_operator()) - u32::from(old.is_operator());
+        after.names = after.names + u32::from(!new.is_empty()) - u32::from(!old.is_empty());
+    }
+    if before.is_enforced() && !after.is_enforced() && !Mutant::LastOperatorRevoked.planted() {
+        let last = changed.iter().find(|(old, _)| old.is_operator()).map(|(old, _)| &*old.name);
+        let failed = FailedCheck::new(
+            LAST_OPERATOR,
+            last.unwrap_or_default(),
+            "the last operator",
+            "one that stays",
+        );
+        return Err(failed.advice("grant operator to another name first"));
+    }
+    if after.names > NAMES_MAX.max(before.names) {
+        let (found, needed) = (format!("{} names", after.names), format!("at most {NAMES_MAX}"));
+        return Err(FailedCheck::new("names", "access", found, needed));
+    }
+    Ok(after)
+}
+
+/// Each name that changes has a row of its own in the audit.
+pub(super) fn apply<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    command: &Command,
+    order: &ChangeAccess,
+) -> Result<Verdict, Fault<V::Error>> {
+    let AccessPlan { changed, after } = match plan(change.before(), &command.who, order)? {
+        Ok(plan) if plan.changed.is_empty() => return Ok(Verdict::was_so()),
+        Ok(plan) => plan,
+        Err(failed) => return Ok(Verdict::failed(failed)),
+    };
+    change.put(ACCESS, &AccessRecord { revision: at.index, ..after });
+    for (old, new) in changed {
+        match new.is_empty() {
+            true => change.delete(text_key(GRANTS, &new.name)),
+            false => change.put(text_key(GRANTS, &new.name), &new),
+        }
+        let row = audit::row(at, command, order.change().verb(), new.name.clone(), true);
+        audit::append(
+            change,
+            &AuditRow { change: format!("{} -> {}", old.shown(), new.shown()), ..row },
+        )?;
+    }
+    Ok(Verdict::Audited)
+}
+
+#[cfg(test)]
+#[path = "access_test.rs"]
+mod tests;

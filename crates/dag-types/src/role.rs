@@ -1,0 +1,122 @@
+//! Roles: what a caller may do. Each method of the API names those that may call it.
+
+use core::fmt;
+
+/// One role. Its number is stored in grants, and never changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Role {
+    /// Everything but the steps between nodes.
+    Operator = 0,
+    /// Where a mail is, and mail in snapshots.
+    Support = 1,
+    /// What IMAP and JMAP need.
+    Mail = 2,
+    /// Locates and delivers.
+    Delivery = 3,
+    /// Mailboxes, quota, retention, hold.
+    Provisioner = 4,
+    /// Makes mailboxes.
+    Creator = 5,
+    /// Shows, and changes nothing.
+    Viewer = 6,
+    /// A member of the DAG. It follows from the certificate's addresses, and is never granted.
+    Node = 7,
+}
+
+impl Role {
+    /// Of several roles that allow a call, the first in this order is the one that it is made in.
+    pub const ALL: [Self; 8] = [
+        Self::Operator,
+        Self::Support,
+        Self::Mail,
+        Self::Delivery,
+        Self::Provisioner,
+        Self::Creator,
+        Self::Viewer,
+        Self::Node,
+    ];
+
+    /// As people write it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Operator => "operator",
+            Self::Support => "support",
+            Self::Mail => "mail",
+            Self::Delivery => "delivery",
+            Self::Provisioner => "provisioner",
+            Self::Creator => "creator",
+            Self::Viewer => "viewer",
+            Self::Node => "node",
+        }
+    }
+
+    /// The role of a name, in any case.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|role| role.name().eq_ignore_ascii_case(name.trim()))
+    }
+}
+
+/// A set of roles.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Roles(pub u32);
+
+impl Roles {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+    /// All that can be granted.
+    pub const GRANTABLE: Self = Self((1 << Role::Node as u32) - 1);
+    /// Those of programs that handle mail.
+    pub const FRONT_END: Self = Self::of(&[Role::Mail, Role::Delivery, Role::Creator]);
+
+    /// The set of these.
+    pub const fn of(roles: &[Role]) -> Self {
+        match roles {
+            [] => Self::NONE,
+            [first, rest @ ..] => Self(1 << *first as u32 | Self::of(rest).0),
+        }
+    }
+
+    /// Whether it has this one.
+    pub fn contains(self, role: Role) -> bool {
+        self.0 & 1 << role as u32 != 0
+    }
+
+    /// Whether it has none.
+    pub fn is_empty(self) -> bool {
+        self == Self::NONE
+    }
+
+    /// Those that are in either.
+    pub fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// Those that are in both.
+    pub fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
+    /// Those that are not in the other.
+    pub fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    /// In the order of [`Role::ALL`].
+    pub fn iter(self) -> impl Iterator<Item = Role> {
+        Role::ALL.into_iter().filter(move |role| self.contains(*role))
+    }
+}
+
+impl From<Role> for Roles {
+    fn from(role: Role) -> Self {
+        Self::of(&[role])
+    }
+}
+
+impl fmt::Display for Roles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut roles = self.iter();
+        f.write_str(roles.next().map_or("no role", Role::name))?;
+        roles.try_for_each(|role| write!(f, ", {}", role.name()))
+    }
+}

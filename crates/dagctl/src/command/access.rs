@@ -1,0 +1,315 @@
+//! `dagctl access`: who may do what.
+
+use std::time::Duration;
+
+use dag_api::access::v1::identity_service_client::IdentityServiceClient;
+use dag_api::access::v1::{WhoAmIRequest, WhoAmIResponse};
+use dag_api::admin::v1::{
+    AccessChange, ChangeAccessRequest, ChangedGrant, Grant, ListAccessRequest,
+};
+use serde::Serialize;
+use testkit::host_port::HostPort;
+use tonic::Status;
+
+use super::callers;
+use super::checks::{CheckLine, check, show_checks};
+use super::events::time;
+use crate::admin::{Admin, Client};
+use crate::change::{ChangeArgs, plan_result, typed_command};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::output::{Form, table};
+use crate::way::{Way, lost};
+
+const ATTEMPT: Duration = Duration::from_secs(15);
+const WHOAMI: Duration = Duration::from_millis(1_500);
+const OPEN: &str = "Roles are not enforced: there is no grant, or no TLS.";
+
+/// What can be done with access.
+#[derive(Debug, clap::Subcommand)]
+pub enum Access {
+    /// All names with their roles; any single node answers
+    List,
+    /// Give roles; from the first grants on, nobody else is let in
+    Grant {
+        /// Or one NAME and its roles. Roles: operator, viewer, support, provisioner, mail, delivery, creator
+        #[arg(required = true, value_name = "NAME=ROLE[,ROLE]")]
+        grants: Vec<String>,
+        #[command(flatten)]
+        how: AccessArgs,
+    },
+    /// Take roles away; connections that used them are closed
+    Revoke {
+        /// Or one NAME and its roles; a NAME alone loses all
+        #[arg(required = true, value_name = "NAME[=ROLE[,ROLE]]")]
+        grants: Vec<String>,
+        #[command(flatten)]
+        how: AccessArgs,
+    },
+    /// Shut names out whatever their roles, and close their connections: for stolen keys
+    Block {
+        /// As `access callers` shows them
+        #[arg(required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        how: AccessArgs,
+    },
+    /// Let blocked names in again, with every key that they have
+    Unblock {
+        /// As `access list` shows them
+        #[arg(required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        how: AccessArgs,
+    },
+    /// Your name and roles, as a node sees them
+    Whoami,
+    /// Who has called the nodes since their starts, from where, and what
+    Callers {
+        /// Only this one, with every method that it called
+        name: Option<String>,
+    },
+}
+
+/// Options of every change of access.
+#[derive(Debug, clap::Args)]
+pub struct AccessArgs {
+    /// Go on although this check fails
+    #[arg(long, value_name = "CHECK", value_parser = active_manager::access::checks::SKIPPABLE)]
+    skip: Vec<String>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct GrantLine {
+    name: String,
+    roles: Vec<String>,
+    blocked: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Listed {
+    enforced: bool,
+    grants: Vec<GrantLine>,
+}
+
+#[derive(Debug, Serialize)]
+struct Changed {
+    changed: Vec<ChangedLine>,
+    checks: Vec<CheckLine>,
+    /// Nodes that do not enforce it yet.
+    nodes_behind: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct ChangedLine {
+    before: GrantLine,
+    after: GrantLine,
+}
+
+#[derive(Debug, Serialize)]
+struct Identity {
+    name: Option<String>,
+    nameless_because: Option<String>,
+    address: String,
+    roles: Vec<String>,
+    blocked: bool,
+    enforced: bool,
+    by_settings: bool,
+    certificate_ends: Option<String>,
+    answered_by: String,
+}
+
+/// Carries a command out.
+pub async fn run(command: Access, admin: &Admin, form: Form) -> Result {
+    let bare = |names: Vec<String>| {
+        names.into_iter().map(|name| Grant { name, ..Grant::default() }).collect()
+    };
+    let (change, grants, how) = match command {
+        Access::List => return list(admin, form).await,
+        Access::Whoami => return whoami(admin, form).await,
+        Access::Callers { name } => return callers::run(name, admin, form).await,
+        Access::Grant { grants, how } => (AccessChange::Grant, read_grants(&grants, true)?, how),
+        Access::Revoke { grants, how } => (AccessChange::Revoke, read_grants(&grants, false)?, how),
+        Access::Block { names, how } => (AccessChange::Block, bare(names), how),
+        Access::Unblock { names, how } => (AccessChange::Unblock, bare(names), how),
+    };
+    admin.way().check_key()?;
+    let ChangeArgs { plan: plan_only, reason } = how.change;
+    let request =
+        ChangeAccessRequest { change: change.into(), grants, plan_only, skip: how.skip, reason };
+    let answer =
+        admin.change("Cannot change access.", ATTEMPT, &request, Client::change_access).await?;
+    let changed = |ChangedGrant { before, after }| ChangedLine {
+        before: line(before.unwrap_or_default()),
+        after: line(after.unwrap_or_default()),
+    };
+    let shown = Changed {
+        changed: answer.changed.into_iter().map(changed).collect(),
+        checks: answer.checks.iter().map(check).collect(),
+        nodes_behind: answer.nodes_behind,
+    };
+    form.print(&shown, |shown| show_changed(shown, plan_only))?;
+    match plan_only && !shown.changed.is_empty() {
+        true => Err(plan_result(&shown.checks, "Access", "be changed", &typed_command())),
+        false => Ok(()),
+    }
+}
+
+/// Reads `ann=operator bob=viewer,support`, or `bob viewer support`.
+fn read_grants(words: &[String], needs_roles: bool) -> Result<Vec<Grant>> {
+    let grant = |name: &str, roles: &str| {
+        let roles = roles.split([',', ' ']).map(str::trim).filter(|role| !role.is_empty());
+        Grant { name: name.to_owned(), roles: roles.map(str::to_owned).collect(), blocked: false }
+    };
+    let grants: Vec<Grant> = match words {
+        [name, roles @ ..] if !words.iter().any(|word| word.contains('=')) => {
+            vec![grant(name, &roles.join(","))]
+        }
+        _ => {
+            let pairs = words.iter().map(|word| word.rsplit_once('=').unwrap_or((word, "")));
+            pairs.map(|(name, roles)| grant(name, roles)).collect()
+        }
+    };
+    match grants.iter().find(|grant| needs_roles && grant.roles.is_empty()) {
+        None => Ok(grants),
+        Some(Grant { name, .. }) => {
+            Err(Failure::new(Exit::Usage, format!("`{name}` is given no role."))
+                .next(format!("dagctl access grant {name}=ROLE")))
+        }
+    }
+}
+
+fn line(Grant { name, roles, blocked }: Grant) -> GrantLine {
+    GrantLine { name, roles, blocked }
+}
+
+fn roles(roles: &[String], blocked: bool) -> String {
+    let roles = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
+    if blocked { format!("BLOCKED ({roles})") } else { roles }
+}
+
+fn show_changed(shown: &Changed, with_checks: bool) -> String {
+    let row = |ChangedLine { before, after }: &ChangedLine| {
+        [
+            after.name.clone(),
+            roles(&before.roles, before.blocked),
+            roles(&after.roles, after.blocked),
+        ]
+    };
+    let mut text = match shown.changed.is_empty() {
+        true => "Nothing changes: it is so already.".to_owned(),
+        false => table(["NAME", "BEFORE", "AFTER"], shown.changed.iter().map(row)),
+    };
+    if with_checks && !shown.checks.is_empty() {
+        text.push_str(&format!("\n\n{}", show_checks(&shown.checks)));
+    }
+    if !shown.nodes_behind.is_empty() {
+        let nodes = shown.nodes_behind.join(", ");
+        text.push_str(&format!(
+            "\n\nNot yet enforced on {nodes}: it is once the control log gets there."
+        ));
+    }
+    text
+}
+
+async fn list(admin: &Admin, form: Form) -> Result {
+    let answer =
+        admin.ask("Cannot list access.", &ListAccessRequest {}, Client::list_access).await?;
+    let shown =
+        Listed { enforced: answer.enforced, grants: answer.grants.into_iter().map(line).collect() };
+    form.print(&shown, |shown| {
+        let rows = shown
+            .grants
+            .iter()
+            .map(|grant| [grant.name.clone(), roles(&grant.roles, grant.blocked)]);
+        format!("{}\n\n{}", table(["NAME", "ROLES"], rows), if shown.enforced { "" } else { OPEN })
+    })
+}
+
+/// A front end's certificate may open only its own listener, so both are tried.
+async fn whoami(admin: &Admin, form: Form) -> Result {
+    let mut failure = Failure::new(Exit::Unreachable, "No node says who this is.");
+    let addresses = admin.nodes().iter().flat_map(|node| [&node.admin, &node.clients]);
+    let mut addresses: Vec<&HostPort> = addresses.collect();
+    addresses.dedup();
+    for address in addresses {
+        match ask_who(admin.way(), address).await {
+            Ok(answer) => {
+                form.print(&identity(answer), show_identity)?;
+                return admin.way().check_key();
+            }
+            Err(status) => failure = failure.why(format!("{address}: {}", status.message())),
+        }
+    }
+    Err(failure.next("with a front end's certificate, name a node's `listen.clients` in --nodes"))
+}
+
+async fn ask_who(way: &Way, address: &HostPort) -> Result<WhoAmIResponse, Status> {
+    let channel = way.connect(address, |to| to.connect_timeout(WHOAMI).timeout(WHOAMI)).await?;
+    let answer = IdentityServiceClient::new(channel).who_am_i(WhoAmIRequest {}).await;
+    Ok(answer.map_err(lost)?.into_inner())
+}
+
+fn identity(answer: WhoAmIResponse) -> Identity {
+    let some = |text: String| Some(text).filter(|text| !text.is_empty());
+    Identity {
+        name: some(answer.name),
+        nameless_because: some(answer.nameless_because),
+        address: answer.address,
+        roles: answer.roles,
+        blocked: answer.blocked,
+        enforced: answer.enforced,
+        by_settings: answer.by_settings,
+        certificate_ends: time(answer.certificate_end_ms),
+        answered_by: answer.answered_by,
+    }
+}
+
+fn show_identity(it: &Identity) -> String {
+    let nameless =
+        || format!("Without a name ({})", it.nameless_because.as_deref().unwrap_or_default());
+    let name = it.name.clone().unwrap_or_else(nameless);
+    let mut lines = vec![format!(
+        "{name} from {}, to {}: {}",
+        it.address,
+        it.answered_by,
+        roles(&it.roles, it.blocked)
+    )];
+    lines.extend(it.by_settings.then(|| "That node's own settings name this operator.".to_owned()));
+    lines.extend(
+        it.certificate_ends.as_ref().map(|ends| format!("The certificate ends at {ends}.")),
+    );
+    lines.extend((!it.enforced).then(|| OPEN.to_owned()));
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grants_are_read_as_people_type_them() {
+        let read = |words: &[&str], needs_roles| {
+            let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+            let grants = read_grants(&words, needs_roles).map_err(|failure| failure.exit)?;
+            Ok::<Vec<_>, Exit>(
+                grants.iter().map(|it| format!("{}:{}", it.name, it.roles.join("+"))).collect(),
+            )
+        };
+        for words in [
+            &["bob=viewer,support"][..],
+            &["bob", "viewer", "support"],
+            &["bob", "viewer,", "support\r"],
+        ] {
+            assert_eq!(read(words, true).unwrap(), ["bob:viewer+support"]);
+        }
+        assert_eq!(
+            read(&["a=b=mail", "Ann Müller=operator"], true).unwrap(),
+            ["a=b:mail", "Ann Müller:operator"]
+        );
+        assert_eq!(read(&["ann=viewer", "bob"], false).unwrap(), ["ann:viewer", "bob:"]);
+        assert_eq!(read(&["bob"], true), Err(Exit::Usage));
+    }
+}

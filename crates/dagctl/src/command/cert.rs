@@ -1,0 +1,234 @@
+//! `dagctl cert`: certificates for nodes, operators and front ends. Only files are read and written.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use active_manager::access::{Name, Signer, host_of};
+use serde::Serialize;
+use testkit::authority::{AUTHORITY, Authority, CLIENTS_AUTHORITY, TlsFiles, make_authorities};
+use testkit::host_port::HostPort;
+use testkit::shape::DagFile;
+
+use super::events::time;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::names::suggestion;
+use crate::output::{Form, table};
+use crate::target::TargetArgs;
+use crate::way::check_private;
+
+/// What can be made.
+#[derive(Debug, clap::Subcommand)]
+pub enum Cert {
+    /// The authority of the DAG, and that of its front ends; keep their keys off the nodes
+    Authority {
+        /// Where the files lie
+        #[arg(long, value_name = "FOLDER", default_value = "tls")]
+        dir: PathBuf,
+        /// How long they hold
+        #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u64).range(1..=36_500))]
+        days: u64,
+    },
+    /// Certificates of nodes, for their addresses in dag.toml
+    Node {
+        /// Their names [default: all that have none yet]
+        names: Vec<String>,
+        /// The DAG's definition [default: dag.toml here, else that of the local cluster or in /etc/holdfast]
+        #[arg(long, value_name = "FILE")]
+        from: Option<PathBuf>,
+        /// A further address or host name of the one node named, which then need not stand in dag.toml
+        #[arg(long, value_name = "HOST", value_parser = host, value_delimiter = ',')]
+        address: Vec<String>,
+        #[command(flatten)]
+        how: IssueArgs,
+    },
+    /// The certificate of a person: an operator, a viewer, support
+    Operator {
+        /// Their name in grants and events
+        name: String,
+        #[command(flatten)]
+        how: IssueArgs,
+    },
+    /// The certificate of a mail server or gateway, from the front ends' authority where there is one
+    FrontEnd {
+        /// Its name; grants and events have clients/NAME
+        name: String,
+        #[command(flatten)]
+        how: IssueArgs,
+    },
+}
+
+/// Options of every certificate that an authority signs.
+#[derive(Debug, clap::Args)]
+pub struct IssueArgs {
+    /// Where the authority's files lie, and the new ones are put
+    #[arg(long, value_name = "FOLDER", default_value = "tls")]
+    dir: PathBuf,
+    /// How long it holds
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=36_500))]
+    days: u64,
+    /// Replace the files of that name, with a new key
+    #[arg(long)]
+    renew: bool,
+}
+
+/// One pair of files.
+#[derive(Debug, Serialize)]
+struct Line {
+    /// As grants have it.
+    name: String,
+    certificate: PathBuf,
+    key: PathBuf,
+    /// False: it was there, and stays.
+    made: bool,
+    hosts: Vec<String>,
+    /// Null where it was not made now.
+    ends: Option<String>,
+}
+
+/// Carries a command out.
+pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
+    let (lines, next) = match command {
+        Cert::Authority { dir, days } => {
+            (authorities(&dir, days)?, "dagctl cert node --from dag.toml".to_owned())
+        }
+        Cert::Node { names, from, address, how } => {
+            let here = Some(PathBuf::from("dag.toml")).filter(|file| file.exists());
+            let nodes =
+                nodes(&names, &from.or(here).unwrap_or_else(|| target.definition()), &address)?;
+            let lines =
+                nodes.into_iter().map(|(name, hosts)| issue(Signer::Dag, &name, hosts, &how));
+            let next = "give each node its two files and the authorities' .pem files: docs/tls.md";
+            (lines.collect::<Result<_>>()?, next.to_owned())
+        }
+        Cert::Operator { name, how } => {
+            let line = issue(Signer::Dag, &name, Vec::new(), &how)?;
+            let next = format!(
+                "dagctl access grant {}=operator    (or: viewer, support, provisioner)",
+                quoted(&line.name)
+            );
+            (vec![line], next)
+        }
+        Cert::FrontEnd { name, how } => {
+            let has_own = TlsFiles::in_folder(&how.dir, CLIENTS_AUTHORITY).certificate.exists();
+            let signer = if has_own { Signer::Clients } else { Signer::Dag };
+            let line =
+                issue(signer, name.strip_prefix("clients/").unwrap_or(&name), Vec::new(), &how)?;
+            let next = format!(
+                "dagctl access grant {}=mail    (or: delivery, creator)",
+                quoted(&line.name)
+            );
+            (vec![line], next)
+        }
+    };
+    form.print(&lines, |lines| show(lines))?;
+    form.say(format!("\nNext: {next}"));
+    Ok(())
+}
+
+fn authorities(folder: &Path, days: u64) -> Result<Vec<Line>> {
+    let end = after(days);
+    let made = make_authorities(folder, end)?;
+    let line =
+        |name: &str| line(name.to_owned(), folder, name, made.contains(&name).then_some(end));
+    Ok(vec![line(AUTHORITY), line(CLIENTS_AUTHORITY)])
+}
+
+/// The nodes meant, each with its hosts.
+fn nodes(names: &[String], file: &Path, further: &[String]) -> Result<Vec<(String, Vec<String>)>> {
+    if !further.is_empty() && names.len() != 1 {
+        let failure = Failure::new(Exit::Usage, "An address belongs to one node.");
+        return Err(failure.next("dagctl cert node NAME --address HOST"));
+    }
+    let dag = (further.is_empty() || file.exists()).then(|| DagFile::read(file)).transpose()?;
+    let members: Vec<_> = dag.iter().flat_map(DagFile::members).map(|(node, _)| node).collect();
+    let known: Vec<&str> = members.iter().map(|node| &*node.name).collect();
+    let wanted =
+        if names.is_empty() { known.clone() } else { names.iter().map(String::as_str).collect() };
+    let node = |name: &str| {
+        let member = members.iter().find(|node| node.name.eq_ignore_ascii_case(name));
+        let listed =
+            member.iter().flat_map(|node| node.addresses()).map(|it| host_of(&it.to_string()));
+        let hosts: BTreeSet<String> = listed.chain(further.iter().cloned()).collect();
+        match hosts.is_empty() {
+            false => Ok((member.map_or(name, |node| &node.name).to_owned(), Vec::from_iter(hosts))),
+            true => {
+                Err(Failure::new(Exit::Usage, format!("{} has no node {name}.", file.display()))
+                    .why(suggestion(name, &known, "nodes"))
+                    .next(format!(
+                        "dagctl cert node {name} --address HOST    (for a node that joins)"
+                    )))
+            }
+        }
+    };
+    wanted.into_iter().map(node).collect()
+}
+
+fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Result<Line> {
+    let (file, folder) = (name.trim(), &how.dir);
+    let refused =
+        |why: String| Failure::new(Exit::Usage, format!("{file:.80?} cannot be a name.")).why(why);
+    let name =
+        Name::of_subject(signer, &[file]).map_err(|why| refused(format!("that would be {why}")))?;
+    if file.contains('/') || [AUTHORITY, CLIENTS_AUTHORITY].contains(&file) {
+        return Err(refused(
+            "its files are named after it: no `/`, and not as an authority's".into(),
+        ));
+    }
+    let signing = if signer == Signer::Clients { CLIENTS_AUTHORITY } else { AUTHORITY };
+    let key = TlsFiles::in_folder(folder, signing).key;
+    if !key.exists() {
+        let failure =
+            Failure::new(Exit::Failed, format!("There is no authority's key {}.", key.display()));
+        return Err(
+            failure.next("dagctl cert authority    (or name the folder of yours with --dir)")
+        );
+    }
+    check_private(&key)?;
+    if TlsFiles::in_folder(folder, file).certificate.exists() && !how.renew {
+        return Ok(line(name.to_string(), folder, file, None));
+    }
+    let end = after(how.days);
+    Authority::read(folder, signing)?
+        .issue_for_hosts(file, hosts.clone(), end)?
+        .write(folder, file)?;
+    Ok(Line { hosts, ..line(name.to_string(), folder, file, Some(end)) })
+}
+
+fn line(name: String, folder: &Path, file: &str, made_until: Option<SystemTime>) -> Line {
+    let TlsFiles { certificate, key, .. } = TlsFiles::in_folder(folder, file);
+    let ends = made_until
+        .and_then(|end| time(end.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis() as u64));
+    Line { name, certificate, key, made: made_until.is_some(), hosts: Vec::new(), ends }
+}
+
+fn after(days: u64) -> SystemTime {
+    SystemTime::now() + Duration::from_secs(days * 86_400)
+}
+
+/// An address or a host name, with a port or without.
+fn host(typed: &str) -> Result<String, String> {
+    if let Ok(address) = typed.trim().trim_matches(['[', ']']).parse::<IpAddr>() {
+        return Ok(address.to_canonical().to_string());
+    }
+    let with_port = typed.parse().or_else(|_| format!("{}:1", typed.trim()).parse::<HostPort>());
+    with_port
+        .map(|it: HostPort| host_of(&it.to_string()))
+        .map_err(|_| "give an address or a host name".into())
+}
+
+fn quoted(name: &str) -> String {
+    if name.contains(' ') { format!("'{name}'") } else { name.to_owned() }
+}
+
+fn show(lines: &[Line]) -> String {
+    let rows = lines.iter().map(|line| {
+        let ends = line.ends.clone().unwrap_or_else(|| "was there, and stays".to_owned());
+        let (certificate, key) =
+            (line.certificate.display().to_string(), line.key.display().to_string());
+        [line.name.clone(), certificate, key, ends, line.hosts.join(", ")]
+    });
+    table(["NAME", "CERTIFICATE", "KEY", "ENDS", ""], rows)
+}
