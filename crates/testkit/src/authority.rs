@@ -19,6 +19,7 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, date_time_ymd,
 };
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+use x509_cert::der::Decode as _;
 
 /// The folder below a cluster's folder.
 pub const FOLDER: &str = "tls";
@@ -81,7 +82,25 @@ impl Authority {
         })?;
         let own = Issued { certificate: pem::encode(&own), key: key_text };
         let issuer = Issuer::from_ca_cert_pem(&own.certificate, pair);
-        Ok(Self { issuer: issuer.with_context(|| format!("read {}", certificate.display()))?, own })
+        let issuer = issuer.with_context(|| format!("read {}", certificate.display()))?;
+        let authority = Self { issuer, own };
+        anyhow::ensure!(
+            authority.names_itself()?,
+            "the subject of {} repeats a field, such as DC or OU, which dagctl cannot sign for; \
+             issue certificates with the program that made it: docs/tls.md",
+            certificate.display()
+        );
+        Ok(authority)
+    }
+
+    /// Whether what it signs names it as the issuer: rcgen keeps one field of each kind, and nobody would take such
+    /// certificates.
+    fn names_itself(&self) -> anyhow::Result<bool> {
+        let parse = |text: &str| {
+            anyhow::Ok(x509_cert::Certificate::from_der(pem::parse(text)?.contents())?)
+        };
+        let (own, signed) = (parse(self.pem())?, parse(&self.issue("probe", &[])?.certificate)?);
+        Ok(own.tbs_certificate().subject() == signed.tbs_certificate().issuer())
     }
 
     /// Its own certificate, for those who are to trust it.
@@ -234,4 +253,32 @@ pub fn provide(cluster: &Path) -> anyhow::Result<()> {
 pub fn certify(cluster: &Path, name: &str, addresses: &[IpAddr]) -> anyhow::Result<()> {
     let folder = cluster.join(FOLDER);
     Authority::read(&folder, AUTHORITY)?.issue(name, addresses)?.write(&folder, name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_authority_is_read_again_and_its_key_is_its_owners_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let made = Authority::new("ours").unwrap();
+        made.write(folder.path(), AUTHORITY).unwrap();
+        let mode = fs::metadata(folder.path().join("authority.key")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        let read = Authority::read(folder.path(), AUTHORITY).unwrap();
+        assert_eq!(pem::parse(read.pem()).unwrap(), pem::parse(made.pem()).unwrap());
+    }
+
+    #[test]
+    fn an_authority_whose_subject_repeats_a_field_is_refused() {
+        let mut params = params("theirs", Vec::new(), SystemTime::now() + LONG).unwrap();
+        params.distinguished_name.push(DnType::OrganizationalUnitName, "a");
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 11]), "b");
+        let (key, folder) = (KeyPair::generate().unwrap(), tempfile::tempdir().unwrap());
+        let certificate = params.self_signed(&key).unwrap().pem();
+        Issued { certificate, key: key.serialize_pem() }.write(folder.path(), AUTHORITY).unwrap();
+        let error = Authority::read(folder.path(), AUTHORITY).err().unwrap();
+        assert!(error.to_string().contains("repeats a field"), "{error}");
+    }
 }

@@ -212,7 +212,8 @@ pub fn show(record: &GrantRecord) -> api::Grant {
 
 /// Gives a missing majority one reason, whether this node still takes itself for the leader or knows none.
 fn without_majority(problem: Problem) -> Problem {
-    let is_leaderless = problem.reason == Reason::NotActiveCopy && problem.active_node.is_none();
+    let is_leaderless =
+        problem.reason == Reason::NotActiveCopy && problem.facts.active_node.is_none();
     if !is_leaderless && problem.reason != Reason::DeadlineExceeded {
         return problem;
     }

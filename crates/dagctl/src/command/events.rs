@@ -60,7 +60,14 @@ pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
         after_index: cursor.unwrap_or(0),
         who: args.who.clone().unwrap_or_default(),
     };
-    let mut lines = read(&request, admin).await?;
+    let (mut lines, log_end) = read(&request, admin).await?;
+    if request.after_index > log_end {
+        eprintln!(
+            "The cursor is at {}, and this node's log ends at {log_end}: the node is behind, or the cursor is of \
+             another DAG or a lost site. Remove the file to begin with the oldest event.",
+            request.after_index
+        );
+    }
     if !args.follow && cursor.is_none() {
         return form.print(&lines, |lines| show(lines));
     }
@@ -86,14 +93,15 @@ pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
         }
         tokio::time::sleep(LOOK).await;
         // A node that does not answer now may later; what was missed meanwhile is shown then.
-        lines = read(&request, admin).await.unwrap_or_else(|failure| {
+        lines = read(&request, admin).await.map(|(lines, _)| lines).unwrap_or_else(|failure| {
             eprintln!("{}", if form == Form::Json { failure.json() } else { failure.to_string() });
             Vec::new()
         });
     }
 }
 
-async fn read(request: &ListEventsRequest, admin: &Admin) -> Result<Vec<EventLine>> {
+/// The events, and the entry up to which the node has the control log.
+async fn read(request: &ListEventsRequest, admin: &Admin) -> Result<(Vec<EventLine>, u64)> {
     let answer = admin.ask("Cannot read the events.", request, Client::list_events).await?;
     if answer.incomplete && request.after_index > 0 && !answer.events.is_empty() {
         eprintln!(
@@ -101,7 +109,8 @@ async fn read(request: &ListEventsRequest, admin: &Admin) -> Result<Vec<EventLin
             request.after_index
         );
     }
-    Ok(answer.events.iter().map(event).collect())
+    let log_end = answer.age.map_or(u64::MAX, |age| age.control_log_index);
+    Ok((answer.events.iter().map(event).collect(), log_end))
 }
 
 /// The index of the last event that was shown; 0 where there is no such file yet.
