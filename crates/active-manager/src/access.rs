@@ -174,10 +174,15 @@ impl Policy {
         }
         let is_for_nodes = allowed == Role::Node.into();
         let may_be_node = !is_node && (is_for_nodes || grant.roles.is_empty());
+        // Some programs repeat a person's name as a host in the certificate; that is no address.
+        let has_address = caller.hosts.iter().any(|host| host.contains(['.', ':']));
+        let was_node = may_be_node && has_address && allowed.contains(Role::Node);
         Err(match (self.named_by(caller).next(), &caller.name) {
             _ if grant.blocked => Refusal::Blocked,
             (Some((node, _)), _) if may_be_node => Refusal::NodeElsewhere(node),
-            (None, _) if is_for_nodes && !caller.hosts.is_empty() => Refusal::NotMember,
+            (None, _) if was_node || (is_for_nodes && !caller.hosts.is_empty()) => {
+                Refusal::NotMember
+            }
             (_, Err(why)) => Refusal::Nameless(*why),
             (_, Ok(_)) => Refusal::RoleMissing,
         })

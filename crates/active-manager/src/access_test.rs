@@ -81,6 +81,9 @@ fn a_node_is_who_shows_its_certificate_from_its_address() {
     assert_eq!(policy.admit_as(&stolen, one), Err(Refusal::NodeElsewhere(one)));
     let removed = caller("n4", &["10.0.0.4"], "10.0.0.4");
     assert_eq!(policy.admit(&removed, NODES), Err(Refusal::NotMember));
+    assert_eq!(policy.admit(&removed, NODES.union(VIEWERS)), Err(Refusal::NotMember));
+    let person = caller("zoe", &["zoe"], "10.0.0.4");
+    assert_eq!(policy.admit(&person, NODES.union(VIEWERS)), Err(Refusal::RoleMissing));
     assert_eq!(policy.admit_as(&caller("", &["fd00::3"], "fd00::3"), NodeId(3)), Ok(()));
     for (host, is_node) in [("n2.example.org", true), ("*.example.org", true), ("*.org", false)] {
         assert_eq!(policy.is_node(&caller("", &[host], "10.9.9.9")), is_node, "{host}");

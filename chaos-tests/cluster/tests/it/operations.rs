@@ -153,7 +153,9 @@ async fn a_suspended_copy_rests_until_it_is_resumed() -> anyhow::Result<()> {
         ["copy", "suspend", &format!("DB1@{rests}"), "--activation-only", "--reason", "slow"];
     cluster.dagctl(only)?;
     let told = |status: &Value| {
-        status["copies"].to_string().contains("its activation is suspended by operator: slow")
+        status["copies"]
+            .to_string()
+            .contains("its activation is suspended by (no name: no TLS): slow")
     };
     ask::wait_for(&cluster, "it says by whom", Duration::from_secs(10), told)?;
     ask::expect_equal(&cluster, "DB1", 3)
