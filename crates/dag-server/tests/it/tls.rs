@@ -216,7 +216,9 @@ async fn a_node_of_another_authority_is_no_peer() {
     let known = std::fs::read_to_string(nodes.cluster.operator().unwrap().authority).unwrap();
     let both = format!("{known}{}", foreign.pem());
     std::fs::write(folder.path().join("authority.pem"), both).unwrap();
-    let ours = nodes.cluster.folder().join("tls").to_string_lossy().into_owned();
+    let (ours, front_ends) = (nodes.cluster.folder().join("tls"), "clients-authority.pem");
+    std::fs::copy(ours.join(front_ends), folder.path().join(front_ends)).unwrap();
+    let ours = ours.to_string_lossy().into_owned();
     let theirs = folder.path().to_string_lossy().into_owned();
     let settings = std::fs::read_to_string(&node.settings).unwrap();
     let file = folder.path().join("n3.toml");

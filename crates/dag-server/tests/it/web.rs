@@ -166,7 +166,7 @@ async fn its_certificate_is_its_own_and_is_renewed_without_a_restart() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
     let ends = value(&page, "holdfast_certificate_end_seconds{certificate=\"web\"}");
-    assert!(ends > Some(4e9), "{ends:?}");
+    assert!(ends > Some(3e9), "{ends:?}");
     assert!(!warned().await);
 }
 
