@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use dag_types::Mutant;
@@ -17,8 +17,8 @@ use sim::schedule::Schedule;
 use sim::seeds::Counts;
 use sim::world::lock;
 
-/// After so many schedules a line says how far it is.
-const PROGRESS: u64 = 500;
+/// Between two lines that say how far it is.
+const PROGRESS: Duration = Duration::from_secs(60);
 
 /// Which seeds are run, and how.
 pub struct Seeds {
@@ -56,6 +56,8 @@ struct Totals {
     seeds: (Counts, u64),
     /// The least of one run.
     least: Option<(u64, usize)>,
+    /// When a line last said how far it is.
+    told: Option<Instant>,
 }
 
 impl Totals {
@@ -146,7 +148,8 @@ fn is_good(seed: u64, seeds: &Seeds, totals: &Mutex<Totals>, out: &Path) -> anyh
         let mut totals = lock(totals);
         totals.add(&outcome);
         totals.failing.extend((!outcome.is_good()).then_some(seed));
-        if totals.runs.is_multiple_of(PROGRESS) {
+        if totals.told.get_or_insert_with(Instant::now).elapsed() >= PROGRESS {
+            totals.told = Some(Instant::now());
             println!("{} schedules so far, {} failing", totals.runs, totals.failing.len());
         }
     }
