@@ -171,6 +171,7 @@ pub fn channel(
     Ok(Endpoint::from_shared(format!("https://{to}"))?
         .tls_config(tls)?
         .local_address(from)
+        .timeout(CALM)
         .connect_lazy())
 }
 

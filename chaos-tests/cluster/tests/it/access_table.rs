@@ -17,6 +17,8 @@ use tonic::{Code, Status};
 
 const ROLES: [&str; 7] =
     ["operator", "viewer", "support", "provisioner", "mail", "delivery", "creator"];
+/// How long a call waits for its answer.
+const SILENCE: Duration = Duration::from_secs(60);
 
 /// The roles of each method, as the page has them.
 fn documented() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
@@ -116,7 +118,12 @@ async fn call(channel: &Channel, method: &Method) -> Outcome {
         let requests = tonic::Request::new(tokio_stream::once(request(method)));
         grpc.streaming(requests, method.path.parse().expect("a path"), Raw).await
     };
-    let Err(status) = answer.await else { return Outcome::Admitted };
+    // The client can lose a call whose connection TLS closes at that moment, and would wait for ever. Where an
+    // answer is expected, silence is a wrong cell all the same.
+    let Ok(answer) = tokio::time::timeout(SILENCE, answer).await else {
+        return Outcome::NoConnection;
+    };
+    let Err(status) = answer else { return Outcome::Admitted };
     match (Problem::from_status(&status), status.code()) {
         (Some(problem), _) if problem.reason.is_about_caller() => Outcome::Refused(problem.reason),
         (Some(_), _) => Outcome::Admitted,
