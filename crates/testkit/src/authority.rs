@@ -96,11 +96,13 @@ impl Authority {
     /// Whether what it signs names it as the issuer: rcgen keeps one field of each kind, and nobody would take such
     /// certificates.
     fn names_itself(&self) -> anyhow::Result<bool> {
-        let parse = |text: &str| {
-            anyhow::Ok(x509_cert::Certificate::from_der(pem::parse(text)?.contents())?)
-        };
         let (own, signed) = (parse(self.pem())?, parse(&self.issue("probe", &[])?.certificate)?);
         Ok(own.tbs_certificate().subject() == signed.tbs_certificate().issuer())
+    }
+
+    /// When its own certificate ends.
+    pub fn end(&self) -> anyhow::Result<SystemTime> {
+        Ok(parse(self.pem())?.tbs_certificate().validity().not_after.to_system_time())
     }
 
     /// Its own certificate, for those who are to trust it.
@@ -158,6 +160,10 @@ impl Authority {
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         Ok(Issued { certificate, key: key.serialize_pem() })
     }
+}
+
+fn parse(text: &str) -> anyhow::Result<x509_cert::Certificate> {
+    Ok(x509_cert::Certificate::from_der(pem::parse(text)?.contents())?)
 }
 
 fn params(name: &str, hosts: Vec<String>, end: SystemTime) -> anyhow::Result<CertificateParams> {

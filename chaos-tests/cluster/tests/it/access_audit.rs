@@ -129,5 +129,11 @@ async fn looks_into_mail_are_told_also_when_no_majority_saw_them() -> anyhow::Re
             .collect::<anyhow::Result<String>>()
     };
     ensure!(collect()? == r#""trace mail""read snapshot""# && collect()?.is_empty());
+
+    // The cursor of another DAG.
+    std::fs::write(&cursor, "\u{feff}999999\r\n")?;
+    let output = cluster.try_dagctl(["events", "--cursor", &cursor])?;
+    let warns = String::from_utf8_lossy(&output.stderr).contains("The cursor is at 999999");
+    ensure!(warns && output.stdout.is_empty(), "{output:?}");
     Ok(())
 }

@@ -66,7 +66,7 @@ pub struct IssueArgs {
     /// Where the authority's files lie, and the new ones are put
     #[arg(long, value_name = "FOLDER", default_value = "tls")]
     dir: PathBuf,
-    /// How long it holds
+    /// How long it holds, at most as long as its authority
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=36_500))]
     days: u64,
     /// Replace the files of that name, with a new key
@@ -190,18 +190,29 @@ fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Res
     if TlsFiles::in_folder(folder, file).certificate.exists() && !how.renew {
         return Ok(line(name.to_string(), folder, file, None));
     }
-    let end = after(how.days);
-    Authority::read(folder, signing)?
-        .issue_for_hosts(file, hosts.clone(), end)?
-        .write(folder, file)?;
+    let authority = Authority::read(folder, signing)?;
+    // OpenSSL and others take no certificate whose authority has ended.
+    let end = after(how.days).min(authority.end()?);
+    if end <= SystemTime::now() {
+        let ended = TlsFiles::in_folder(folder, signing).certificate;
+        return Err(Failure::new(Exit::Failed, format!("{} has ended.", ended.display()))
+            .why(format!("it held until {}", date(end).unwrap_or_default()))
+            .next(
+                "dagctl cert authority --dir FOLDER    (then \"Another authority\" in docs/tls.md)",
+            ));
+    }
+    authority.issue_for_hosts(file, hosts.clone(), end)?.write(folder, file)?;
     Ok(Line { hosts, ..line(name.to_string(), folder, file, Some(end)) })
 }
 
 fn line(name: String, folder: &Path, file: &str, made_until: Option<SystemTime>) -> Line {
     let TlsFiles { certificate, key, .. } = TlsFiles::in_folder(folder, file);
-    let ends = made_until
-        .and_then(|end| time(end.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis() as u64));
+    let ends = made_until.and_then(date);
     Line { name, certificate, key, made: made_until.is_some(), hosts: Vec::new(), ends }
+}
+
+fn date(moment: SystemTime) -> Option<String> {
+    time(moment.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis() as u64)
 }
 
 fn after(days: u64) -> SystemTime {
@@ -231,4 +242,30 @@ fn show(lines: &[Line]) -> String {
         [line.name.clone(), certificate, key, ends, line.hosts.join(", ")]
     });
     table(["NAME", "CERTIFICATE", "KEY", "ENDS", ""], rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A certificate for a year, from an authority that holds until then.
+    fn issue_under(end: SystemTime) -> Result<Line> {
+        let folder = tempfile::tempdir().unwrap();
+        make_authorities(folder.path(), end).unwrap();
+        let how = IssueArgs { dir: folder.path().to_owned(), days: 365, renew: false };
+        issue(Signer::Dag, "ann", Vec::new(), &how)
+    }
+
+    #[test]
+    fn a_certificate_ends_with_its_authority() {
+        let end = after(30);
+        assert_eq!(issue_under(end).unwrap().ends, date(end));
+        assert!(issue_under(after(3650)).unwrap().ends < date(after(366)));
+    }
+
+    #[test]
+    fn an_authority_that_has_ended_signs_nothing() {
+        let failure = issue_under(SystemTime::now() - Duration::from_secs(60)).unwrap_err();
+        assert!(failure.to_string().contains("authority.pem has ended"), "{failure}");
+    }
 }
