@@ -84,7 +84,7 @@ clients: build ## Other people's mail programs against the gateway; as root (ONL
 		sh -c 'python3 -B -m unittest discover -v -s chaos-tests/clients -k "*$(ONLY)*"; exit'
 
 .PHONY: sample
-sample: build ## A small store of this version, for the test that every later version opens it
+sample: build ## Small stores of this version, for the test that every later version opens them
 	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- --ignored make_the_sample --nocapture
 
 .PHONY: lint

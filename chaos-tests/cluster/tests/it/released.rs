@@ -1,7 +1,8 @@
-//! Stores that earlier versions wrote open as they were: one small sample for each version of the DAG, kept in
-//! `releases` beside these tests. `make sample` makes the one of this version.
+//! Stores that earlier versions wrote open as they were: small samples of each version of the DAG, kept in
+//! `releases` beside these tests. `make sample` makes those of this version.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use cluster::{ask, trial};
 use dag_client::v1::SystemFlag;
 use dag_client::{Append, Client, Delivery};
 use dag_types::ReadableVersions;
+use futures::future::try_join_all;
 use serde_json::{Value, json};
 use testkit::cluster::LocalCluster;
 use testkit::mail::mixed;
@@ -24,8 +26,12 @@ const CALM: Duration = Duration::from_secs(60);
 const HOME: &str = "@HOME@";
 const ANN: &str = "ann@example.org";
 const BEN: &str = "ben@example.org";
+/// A sample's file that names a node which is started only after the mail was compared.
+const LATE: &str = "late";
+/// The number of a mail of 75 KB.
+const IN_A_BODY_FILE: u64 = 5_000;
 
-fn small(number: u64) -> Vec<u8> {
+fn numbered(number: u64) -> Vec<u8> {
     let lines = "A line of it.\r\n".repeat(number as usize + 1);
     format!("From: {BEN}\r\nTo: {ANN}\r\nSubject: Matter {number}\r\n\r\n{lines}").into()
 }
@@ -97,6 +103,7 @@ fn addresses(cluster: &ScratchCluster) -> anyhow::Result<Vec<String>> {
     Ok(listed.iter().filter_map(|line| Some(line["address"].as_str()?.to_owned())).collect())
 }
 
+/// Starts a sample's nodes but for a late one; gives what the API has to show.
 async fn open(archive: &Path) -> anyhow::Result<(ScratchCluster, Value)> {
     let folder = tempfile::Builder::new().prefix("holdfast-").tempdir()?;
     tar(&["-xJf"], archive, folder.path())?;
@@ -106,7 +113,8 @@ async fn open(archive: &Path) -> anyhow::Result<(ScratchCluster, Value)> {
     let expected = serde_json::from_slice(&fs::read(home.join("shown.json"))?)?;
     let mut cluster = LocalCluster::open(&cluster)?;
     cluster.use_daemons(&testkit::scratch::bins()?)?;
-    let names = cluster.names();
+    let late = fs::read_to_string(home.join(LATE)).unwrap_or_default();
+    let names: Vec<String> = cluster.names().into_iter().filter(|name| *name != late).collect();
     cluster.start_all(&names, Lifetime::WithParent).await?;
     Ok((ScratchCluster::over(cluster, folder)?, expected))
 }
@@ -127,16 +135,20 @@ async fn stores_of_every_version_open_as_they_were() -> anyhow::Result<()> {
 }
 
 async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
-    let (cluster, expected) = open(archive).await?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let (mut cluster, expected) = open(archive).await?;
     let client = trial::client(&cluster, CALM)?;
-    let addresses = addresses(&cluster)?;
+    let mailboxes = expected.as_object().context("mailboxes by address")?;
+    let addresses: Vec<String> = mailboxes.keys().cloned().collect();
     let found = shown(&client, &addresses).await?;
     if found != expected {
         let (found, expected) = (format!("{found:#}"), format!("{expected:#}"));
         let differ = found.lines().zip(expected.lines()).find(|(one, other)| one != other);
         anyhow::bail!("{differ:?} differ");
     }
+    let names = cluster.names();
+    cluster.restart(&names).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ensure!(self::addresses(&cluster)? == addresses, "other mailboxes than {addresses:?}");
     let listed = ask::json(&cluster, "snapshot list")?;
     let id = listed["snapshots"][0]["snapshot_id"].as_str().context("there is a snapshot")?;
     let verified = ask::json(&cluster, &format!("snapshot verify {id}"))?;
@@ -146,32 +158,46 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
         client.deliver(delivery).await?.recipients.remove(0).result?;
     }
     let databases = ask::json(&cluster, "db list")?;
+    let copies = cluster.nodes().iter().filter(|node| !node.witness).count();
     for database in databases.as_array().context("databases are listed")? {
-        ask::expect_equal(&cluster, database["name"].as_str().unwrap_or_default(), 3)?;
+        ask::expect_equal(&cluster, database["name"].as_str().unwrap_or_default(), copies)?;
     }
-    Ok(())
+    // The next sample may have the same addresses.
+    cluster.kill_all(&names)
 }
 
-/// Writes the sample of this version: a cluster with a little of everything, ended like a power cut.
+/// Writes the samples of this version: clusters with a little of everything, ended like a power cut.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "`make sample` runs it"]
 async fn make_the_sample_of_this_version() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let mut cluster = Scratch::shape("three-node").formed().await?;
+    let version = ReadableVersions::OURS.newest;
+    let (cluster, client) = filled("three-node").await?;
+    let mailboxes = shown(&client, &addresses(&cluster)?).await?;
+    write(cluster, &mailboxes, None, &format!("version-{version}"))?;
+
+    // The last mails are on n2 and, sealed, on the witness.
+    let (mut cluster, client) = filled("two-servers").await?;
+    cluster.kill("n1")?;
+    deliver(&client, ANN, 40..43).await?;
+    let mailboxes = shown(&client, &addresses(&cluster)?).await?;
+    write(cluster, &mailboxes, Some("n2"), &format!("version-{version}-witness"))
+}
+
+async fn filled(shape: &str) -> anyhow::Result<(ScratchCluster, Client)> {
+    let cluster = Scratch::shape(shape).formed().await?;
     cluster.dagctl(["db", "create", "DB1", "DB2"])?;
     ask::wait_healthy(&cluster, CALM)?;
     let client = trial::client(&cluster, CALM)?;
     for (address, database) in [(ANN, "DB1"), (BEN, "DB2")] {
         cluster.dagctl(["mailbox", "create", address, "--db", database])?;
-        for number in 0..20 {
-            let delivery = Delivery::new(format!("{address}-{number}"), [address], small(number));
-            client.deliver(delivery).await?.recipients.remove(0).result?;
-        }
+        deliver(&client, address, 0..20).await?;
+        deliver(&client, address, IN_A_BODY_FILE..IN_A_BODY_FILE + 1).await?;
         let folder = client.create_folder(address, "", "Entwürfe 日本").await?;
         for number in 20..30 {
             let append = Append {
                 folder_id: folder.folder_id.clone(),
-                content: small(number).into(),
+                content: numbered(number).into(),
                 system_flags: SystemFlag::Seen as u32,
                 keywords: vec![format!("k{}", number % 3)],
                 ..Append::default()
@@ -181,7 +207,26 @@ async fn make_the_sample_of_this_version() -> anyhow::Result<()> {
     }
     cluster.dagctl(["mailbox", "move", BEN, "--to", "DB1", "--timeout", "60"])?;
     snapshots::create(&cluster, "--protect --reason sample")?;
-    let shown = shown(&client, &addresses(&cluster)?).await?;
+    Ok((cluster, client))
+}
+
+/// All at once, so that they share entries.
+async fn deliver(client: &Client, address: &str, numbers: Range<u64>) -> anyhow::Result<()> {
+    let one = async |number| {
+        let delivery = Delivery::new(format!("{address}-{number}"), [address], numbered(number));
+        ensure!(client.deliver(delivery).await?.all_stored(), "mail {number}");
+        Ok(())
+    };
+    try_join_all(numbers.map(one)).await.map(drop)
+}
+
+/// Kills the nodes and packs their folders. `late`: the node without which all mail has to be there.
+fn write(
+    mut cluster: ScratchCluster,
+    shown: &Value,
+    late: Option<&str>,
+    name: &str,
+) -> anyhow::Result<()> {
     let names = cluster.names();
     cluster.kill_all(&names)?;
     let staged = tempfile::tempdir()?;
@@ -189,10 +234,13 @@ async fn make_the_sample_of_this_version() -> anyhow::Result<()> {
     let copied = Command::new("cp").arg("-a").arg(&folder).arg(home.join("cluster")).status()?;
     ensure!(copied.success(), "copy the cluster's folder");
     replace(&home.join("cluster"), folder.to_str().unwrap_or_default(), "@HOME@/cluster")?;
-    fs::write(home.join("shown.json"), serde_json::to_vec(&shown)?)?;
-    let archive = releases().join(format!("version-{}.tar.xz", ReadableVersions::OURS.newest));
-    let without = ["--exclude=*.log.old", "--exclude=journal.jsonl", "--exclude=n?.log"];
-    tar(&[&["-cJSf"], &without[..], &["cluster", "shown.json"]].concat(), &archive, home)?;
+    fs::write(home.join("shown.json"), serde_json::to_vec(shown)?)?;
+    late.iter().try_for_each(|node| fs::write(home.join(LATE), node))?;
+    let archive = releases().join(format!("{name}.tar.xz"));
+    let without =
+        ["*.log.old", "journal.jsonl", "n?.log", "w.log"].map(|it| format!("--exclude={it}"));
+    let arguments = ["-cJSf"].into_iter().chain(without.iter().map(String::as_str)).chain(["."]);
+    tar(&Vec::from_iter(arguments), &archive, home)?;
     eprintln!("{}: {} bytes", archive.display(), fs::metadata(&archive)?.len());
     Ok(())
 }
