@@ -118,7 +118,7 @@ async fn call(channel: &Channel, method: &Method) -> Outcome {
         let requests = tonic::Request::new(tokio_stream::once(request(method)));
         grpc.streaming(requests, method.path.parse().expect("a path"), Raw).await
     };
-    // The client can lose a call whose connection TLS closes at that moment, and would wait for ever. Where an
+    // A call on a connection that TLS refuses may never end, presumably by a race in hyper's client. Where an
     // answer is expected, silence is a wrong cell all the same.
     let Ok(answer) = tokio::time::timeout(SILENCE, answer).await else {
         return Outcome::NoConnection;
