@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use dag_node::gate::NodeGate;
+use dag_node::cluster::gate::NodeGate;
+use dag_node::cluster::peers::Peers;
 use dag_node::host::{Connection, Host, Protection, Threads, Work};
 use dag_node::journal::{Event, Journal};
 use dag_node::node::Node;
-use dag_node::peers::Peers;
 use dag_types::{DatabaseId, Generation, Lineage, LogId, Millis, ReplicaId};
 use futures::future::BoxFuture;
 use history::journal::{self, LineageText};

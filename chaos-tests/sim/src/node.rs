@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dag_node::cluster::gate::NodeGate;
 use dag_node::formation::Stage;
-use dag_node::gate::NodeGate;
 use dag_node::journal::Event;
 use dag_node::node::Node as DagNode;
 use dag_node::settings::{Budget, Listen, NodeSettings, Scrubbing, Size};

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dag_api::admin::v1 as api;
-use dag_node::machine::View;
+use dag_node::store::machine::View;
 use dag_types::DatabaseId;
 use history::event::{CopyDigest, ExpectedCopies, Phase, Run};
 use history::{History, Report, Verdict, judge};

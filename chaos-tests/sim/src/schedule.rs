@@ -5,7 +5,7 @@
 
 use active_manager::control::Timeouts;
 use dac::LeaseTimes;
-use dag_node::gate::lease_times;
+use dag_node::cluster::gate::lease_times;
 use dag_types::DatabaseId;
 use serde::{Deserialize, Serialize};
 

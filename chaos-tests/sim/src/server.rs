@@ -6,9 +6,9 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use dag_api::{Problem, Retry};
-use dag_node::admission::Kind;
-use dag_node::machine::View;
 use dag_node::node::Node;
+use dag_node::request::admission::Kind;
+use dag_node::store::machine::View;
 use dag_types::{DatabaseId, MailboxId};
 use history::op::{Seen, SeenMessage, Token};
 use mailbox::query::{self, MessageFilter};

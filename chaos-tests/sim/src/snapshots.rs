@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dag_node::access::Caller;
-use dag_node::machine::View;
+use dag_node::copies::snapshots::Wish;
 use dag_node::node::Node;
-use dag_node::snapshots::Wish;
+use dag_node::store::machine::View;
 use dag_types::{DatabaseId, Millis};
 use mailbox::query;
 use seeding::snapshot::{Kept, Shelf, SnapshotId};

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dag_node::machine::machine;
+use dag_node::store::machine::machine;
 use dag_types::{Boot, Candidacy, DatabaseId, Generation, Millis, NodeId, ReplicaId};
 use replication::peer::{KnownPeers, PeerIdentity};
 use replication::{Group, GroupSpec, Member, Offload, OpenCopy, Options, Registry};

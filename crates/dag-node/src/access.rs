@@ -7,6 +7,7 @@
 //! | [`refusal`] | a refusal in words |
 //! | [`seen`] | who has called what |
 
+pub mod audit_outbox;
 pub mod caller;
 pub mod refusal;
 pub mod seen;

@@ -4,6 +4,7 @@
 //! says how old that is. What changes goes through the control group's leader ([`crate::leader`]).
 
 mod access;
+pub(crate) mod audit;
 mod creation;
 mod listing;
 
@@ -19,12 +20,12 @@ use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::admission::Kind;
-use crate::deadline;
+use crate::cluster::reports::STALE;
 use crate::leader::{Caller, Leader};
 use crate::node::Node;
-use crate::reports::STALE;
-use crate::status;
+use crate::request::admission::Kind;
+use crate::request::deadline;
+use crate::request::status;
 
 /// The service of one node.
 #[derive(Clone)]

@@ -17,9 +17,9 @@ use tonic::body::Body;
 use tonic::codegen::{StdError, http};
 use tower::util::BoxCloneSyncService;
 
-use crate::gate::{Clock, NodeGate};
+use crate::cluster::gate::{Clock, NodeGate};
+use crate::cluster::peers::Peers;
 use crate::node::Node;
-use crate::peers::Peers;
 
 /// Work that blocks its thread.
 pub type Work = Box<dyn FnOnce() + Send>;

@@ -47,8 +47,8 @@ use replication::Role;
 use tokio::time::Instant;
 
 pub use crate::access::Caller;
+use crate::cluster::reports::STALE;
 use crate::node::Node;
-use crate::reports::STALE;
 
 /// Who moves a database in a failover.
 pub const ELECTION: &str = "election";

@@ -25,32 +25,32 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
-use crate::admission::{Admission, Kind, Permit};
-use crate::audit_outbox::Outbox;
-use crate::calls::{self, Calls, Part};
-use crate::compare::Differing;
-use crate::deadline;
-use crate::failovers::Failover;
-use crate::failures::Failures;
+use crate::access::audit_outbox::Outbox;
+use crate::cluster::failovers::Failover;
+use crate::cluster::gate::{self, NodeGate};
+use crate::cluster::notes::Notes;
+use crate::cluster::peers::Peers;
+use crate::cluster::reports::PeerReports;
+use crate::cluster::steps::Steps;
+use crate::copies::compare::Differing;
+use crate::copies::held::Held;
+use crate::copies::marks::Marks;
+use crate::copies::scrub::Scrubs;
+use crate::copies::seeds::{Seeds, giver};
+use crate::copies::snapshots::Snapshots;
 use crate::formation::{Formation, Own, Refusal, Stage};
-use crate::gate::{self, NodeGate};
-use crate::held::Held;
 use crate::host::Host;
 use crate::journal::{Acknowledged, CopyOf, Event, Journal, Role};
 use crate::leader::operation::Operations;
-use crate::marks::Marks;
-use crate::merge::Merges;
-use crate::notes::Notes;
-use crate::peers::Peers;
-use crate::reports::PeerReports;
-use crate::scrub::Scrubs;
-use crate::seeds::{Seeds, giver};
+use crate::mailboxes::merge::Merges;
+use crate::request::admission::{Admission, Kind, Permit};
+use crate::request::calls::{self, Calls, Part};
+use crate::request::deadline;
+use crate::request::status::{self, Hint};
 use crate::settings::NodeSettings;
-use crate::snapshots::Snapshots;
-use crate::status::{self, Hint};
-use crate::steps::Steps;
 use crate::store::Store;
-use crate::watchers::Watchers;
+use crate::store::failures::Failures;
+use crate::store::watchers::Watchers;
 
 /// A node.
 pub struct Node {
@@ -447,7 +447,7 @@ impl Node {
             if database == DatabaseId::CONTROL && self.is_witness() { Kind::Read } else { kind };
         let stops = kind == Kind::Write && self.store.pressure(database) == Pressure::Stop;
         let refusal = match stops {
-            true => crate::admission::Refusal::Flushing,
+            true => crate::request::admission::Refusal::Flushing,
             false => match self.admission.admit(database, kind, bytes) {
                 Ok(permit) => return Ok(permit),
                 Err(refusal) => refusal,

@@ -12,9 +12,14 @@
 //! ```
 //! Everything here blocks and is called from blocking threads, but for [`close`].
 
+pub(crate) mod acknowledged;
 mod close;
 pub mod closed;
+pub(crate) mod control_copy;
+pub mod failures;
+pub mod machine;
 pub mod paths;
+pub mod watchers;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -39,9 +44,9 @@ use storage::state::{Position, StateEngine, StateStore};
 use storage::volume::Volume;
 use thiserror::Error;
 
-use crate::acknowledged::Acknowledged;
 use crate::addresses::{self, Addresses};
 use crate::settings::NodeSettings;
+use crate::store::acknowledged::Acknowledged;
 use paths::KnownPaths;
 
 const COPIES: &str = "copies";

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
-use crate::failovers::Failover;
+use crate::cluster::failovers::Failover;
+use crate::cluster::{gate, notes};
+use crate::copies::snapshots::SnapshotEvent;
+use crate::copies::{compare, driver, marks, scrub, seeds, snapshots, tidy};
+use crate::leader;
+use crate::mailboxes::{merge, reconcile, relocation, sweep};
 use crate::node::Node;
-use crate::snapshots::SnapshotEvent;
-use crate::{
-    compare, driver, gate, leader, marks, merge, notes, reconcile, relocation, scrub, seeds,
-    snapshots, sweep, tidy,
-};
 
 /// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
 pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {

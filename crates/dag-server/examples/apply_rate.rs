@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dag_node::machine::View;
+use dag_node::store::machine::View;
 use dag_types::{Chain, LogId, MailboxId, Millis};
 use mailbox::command::{Content, CreateMailbox, Deliver, Parsed, Recipient};
 use mailbox::{Command, Operation};

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use dag_node::gate::NodeGate;
+use dag_node::cluster::gate::NodeGate;
+use dag_node::cluster::peers::Peers;
 use dag_node::host::{CallFault, Connection, Host, Protection, Threads, Work};
-use dag_node::peers::Peers;
 use dag_types::Millis;
 use futures::future::BoxFuture;
 use replication::link::grpc::{Endpoints, GrpcLink, GrpcOptions, PeerServer};

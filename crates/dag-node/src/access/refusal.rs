@@ -4,7 +4,7 @@ use active_manager::access::{Identity, Refusal};
 use dag_api::{Problem, Reason};
 use dag_types::{Role, Roles};
 
-use crate::status::WHOAMI;
+use crate::request::status::WHOAMI;
 
 /// Of a call that needs one of these roles.
 pub fn of_call(caller: &Identity, what: &str, allowed: Roles, why: Refusal) -> Problem {

@@ -6,7 +6,7 @@ use dag_api::{Problem, Reason};
 use super::AdminService;
 use crate::access::Caller;
 use crate::formation::{Own, Refusal, Stage};
-use crate::status;
+use crate::request::status;
 
 impl AdminService {
     pub(super) async fn prepare(

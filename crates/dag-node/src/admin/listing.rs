@@ -10,8 +10,8 @@ use storage::state::StateError;
 use tokio::time::Instant;
 
 use super::AdminService;
-use crate::machine::View;
-use crate::text::{PageToken, page_size};
+use crate::request::text::{PageToken, page_size};
+use crate::store::machine::View;
 
 impl AdminService {
     pub(super) async fn mailboxes(

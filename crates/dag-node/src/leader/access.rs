@@ -22,10 +22,10 @@ use tokio::time::Instant;
 use super::orders::{peer_error, refuse, show_checks};
 use super::{CONTROL, Caller, Leader, Look};
 use crate::access::caller::one_line;
-use crate::machine::View;
-use crate::peer_calls::HEARING;
-use crate::reports::STALE;
-use crate::status::{self, WHOAMI};
+use crate::cluster::peer_calls::HEARING;
+use crate::cluster::reports::STALE;
+use crate::request::status::{self, WHOAMI};
+use crate::store::machine::View;
 
 /// How long the nodes may take to enforce a change before they are named as behind.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(2);

@@ -28,9 +28,9 @@ use tokio::time::Instant;
 use super::operation::{Execution, Plan, part_of};
 use super::policies::no_change;
 use super::{CONTROL, Caller, Leader, Look};
-use crate::named::{site_named, with_names};
-use crate::reports::STALE;
-use crate::status;
+use crate::cluster::reports::STALE;
+use crate::request::named::{site_named, with_names};
+use crate::request::status;
 
 /// How long one move may take to begin.
 const STEP: Duration = Duration::from_secs(10);

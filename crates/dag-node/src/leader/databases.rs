@@ -16,12 +16,12 @@ use tokio::time::Instant;
 use super::orders::unreadable;
 use super::witness::check_choice;
 use super::{CONTROL, Caller, Leader};
-use crate::admission::Kind;
-use crate::anywhere::Anywhere;
-use crate::directory::mailboxes_in;
-use crate::named::named;
-use crate::reports::STALE;
-use crate::status;
+use crate::cluster::reports::STALE;
+use crate::mailboxes::anywhere::Anywhere;
+use crate::mailboxes::directory::mailboxes_in;
+use crate::request::admission::Kind;
+use crate::request::named::named;
+use crate::request::status;
 
 impl Leader {
     /// Makes a database.

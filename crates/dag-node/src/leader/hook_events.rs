@@ -16,9 +16,9 @@ use super::hook::{Happened, HookRun};
 use super::hook_health::{Present, Stories};
 use super::operation::Plan;
 use super::{CONTROL, Caller, Look};
-use crate::gate::show::complaint;
-use crate::machine::View;
-use crate::reports::STALE;
+use crate::cluster::gate::show::complaint;
+use crate::cluster::reports::STALE;
+use crate::store::machine::View;
 
 /// How often events are looked for.
 const LOOK: Duration = Duration::from_millis(500);

@@ -31,9 +31,9 @@ use tokio::time::Instant;
 use super::operation::{Execution, Plan, StepError, StepResult, Steps, begun_by, list, step_of};
 use super::orders::{copy_name, peer_error, refuse, unreadable};
 use super::{Caller, Leader};
-use crate::named::named;
+use crate::cluster::reports::STALE;
 use crate::node::Node;
-use crate::reports::STALE;
+use crate::request::named::named;
 use crate::store::paths::PathRefusal;
 
 /// How long a node may take to look at a folder.

@@ -12,12 +12,12 @@ use dag_types::{DagVersion, Role};
 use prost::Message as _;
 
 use super::{Caller, Leader};
-use crate::failovers::Failover;
+use crate::cluster::failovers::Failover;
+use crate::cluster::notes::{Note, Notes, answered, told};
+use crate::cluster::reports::STALE;
+use crate::copies::snapshots::SnapshotEvent;
 use crate::node::Node;
-use crate::notes::{Note, Notes, answered, told};
-use crate::reports::STALE;
-use crate::snapshots::SnapshotEvent;
-use crate::status;
+use crate::request::status;
 
 /// How long the control leader may take.
 const PATIENCE: Duration = Duration::from_secs(3);

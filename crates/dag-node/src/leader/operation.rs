@@ -39,7 +39,7 @@ use super::site::Activate;
 use super::site_return::StartSite;
 use super::switchover::Move;
 use super::{CONTROL, Caller, Leader, Look};
-use crate::status;
+use crate::request::status;
 
 /// How long the control state may take to be confirmed between two steps.
 const CONFIRM: Duration = Duration::from_secs(10);

@@ -16,9 +16,9 @@ use replication::Role;
 use tokio::time::Instant;
 
 use super::{CONTROL, Caller, ELECTION, Leader};
-use crate::admission::Kind;
-use crate::machine::View;
-use crate::status;
+use crate::request::admission::Kind;
+use crate::request::status;
+use crate::store::machine::View;
 
 /// How long one order may take.
 const PATIENCE: Duration = Duration::from_secs(5);

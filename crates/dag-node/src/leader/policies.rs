@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::orders::{copy_name, refuse, unreadable};
 use super::{Caller, Leader};
-use crate::named::named;
+use crate::cluster::reports::STALE;
 use crate::node::Node;
-use crate::reports::STALE;
-use crate::status;
+use crate::request::named::named;
+use crate::request::status;
 
 /// How long a hook may run, unless said otherwise.
 const HOOK_MS: u64 = 10_000;

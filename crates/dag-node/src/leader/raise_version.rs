@@ -24,8 +24,8 @@ use tokio::time::Instant;
 
 use super::orders::{Leadership, peer_error, refuse, show_checks};
 use super::{CONTROL, Caller, Leader, Look};
+use crate::cluster::reports::STALE;
 use crate::node::Node;
-use crate::reports::STALE;
 
 /// How long a node may take to write it down.
 const STEP: Duration = Duration::from_secs(5);

@@ -33,9 +33,9 @@ use super::operation::{Execution, Plan, StepError, StepResult, Steps, begun_by};
 use super::orders::{Leadership, peer_error, refuse, show_checks};
 use super::restore::snapshot_of;
 use super::{Caller, Leader, Look};
-use crate::named::named;
-use crate::reports::STALE;
-use crate::reports::cluster::whole;
+use crate::cluster::reports::STALE;
+use crate::cluster::reports::cluster::whole;
+use crate::request::named::named;
 
 /// How long a node may take to stop a copy.
 const HOLD: Duration = Duration::from_secs(8);

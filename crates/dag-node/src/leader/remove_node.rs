@@ -26,7 +26,7 @@ use super::members::{PATIENCE, control_voters, has_left, on_both_lists};
 use super::operation::{Execution, Plan, StepError, StepResult, Steps, begun_by, list};
 use super::orders::{Leadership, refuse, show_checks};
 use super::{Caller, Leader};
-use crate::reports::STALE;
+use crate::cluster::reports::STALE;
 
 /// A node that leaves the DAG.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

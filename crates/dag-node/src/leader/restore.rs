@@ -19,8 +19,8 @@ use super::Leader;
 use super::operation::{Execution, StepError};
 use super::orders::Leadership;
 use super::reform::{Ready, Reform, check_all};
-use crate::reports::STALE;
-use crate::status;
+use crate::cluster::reports::STALE;
+use crate::request::status;
 
 /// The snapshot that a request names; none: a database goes on from its best copy.
 pub(super) fn snapshot_of(

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 use super::orders::{copy_name, refuse, unreadable};
 use super::{Caller, Leader, Look};
-use crate::named::named;
-use crate::reports::STALE;
+use crate::cluster::reports::STALE;
+use crate::request::named::named;
 
 /// How long a comparison may take, and how long its mark may take to reach the new copy.
 const COMPARE: Duration = Duration::from_secs(20);

@@ -32,9 +32,9 @@ use super::operation::{Execution, Plan, StepError, StepResult, Steps, begun_by, 
 use super::orders::{Leadership, refuse, show_checks, unreadable};
 use super::reform::Reform;
 use super::{CONTROL, Caller, Leader};
-use crate::named::{nodes_named, site_named};
-use crate::reports::STALE;
-use crate::reports::sites::show_losses;
+use crate::cluster::reports::STALE;
+use crate::cluster::reports::sites::show_losses;
+use crate::request::named::{nodes_named, site_named};
 
 /// How long databases may take to go on, beyond the takeover wait.
 const GO_ON: Duration = Duration::from_secs(90);

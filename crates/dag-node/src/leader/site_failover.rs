@@ -8,7 +8,7 @@ use dag_types::NodeId;
 
 use super::orders::peer_error;
 use super::{Caller, Leader, Look};
-use crate::reports::PATIENCE;
+use crate::cluster::reports::PATIENCE;
 
 pub(super) fn look(look: &Look<'_>) {
     let Some(due) = failover(look.state, look.reports).filter(|_| !look.reports.is_forked()) else {

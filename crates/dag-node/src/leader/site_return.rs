@@ -1,7 +1,7 @@
 //! A site that was given up comes back, without a command. No database moves for it.
 //!
 //! ```text
-//!  its nodes answer ──► old copies merged (crate::merge), new ones built ──► started ──► votes
+//!  its nodes answer ──► old copies merged (crate::mailboxes::merge), new ones built ──► started ──► votes
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -27,8 +27,8 @@ use tokio::time::Instant;
 use super::operation::{Execution, Plan, StepResult, Steps, begun_by, list};
 use super::orders::{Leadership, peer_error, refuse, show_checks, unreadable};
 use super::{Caller, Leader};
-use crate::named::{named, site_named};
-use crate::peer_calls::HEARING;
+use crate::cluster::peer_calls::HEARING;
+use crate::request::named::{named, site_named};
 
 /// How long the end of an operation is awaited that an equal request began.
 const REPLAYED: Duration = Duration::from_secs(10);

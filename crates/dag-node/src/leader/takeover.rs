@@ -29,11 +29,11 @@ use tokio::time::Instant;
 use super::orders::{peer_error, refuse};
 use super::site::{Activate, check_accepted, last_activation};
 use super::{CONTROL, Caller, Leader};
-use crate::named::{nodes_named, site_named, with_names};
+use crate::cluster::peer_calls::HEARING;
+use crate::cluster::reports::STALE;
 use crate::node::Node;
-use crate::peer_calls::HEARING;
-use crate::reports::STALE;
-use crate::status;
+use crate::request::named::{nodes_named, site_named, with_names};
+use crate::request::status;
 
 /// How long a node may take to have its promise on disk.
 const PROMISE: Duration = Duration::from_secs(3);

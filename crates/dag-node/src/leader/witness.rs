@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::orders::{refuse, show_checks};
 use super::{Caller, Leader, Look};
-use crate::named::named;
-use crate::reports::STALE;
-use crate::status;
+use crate::cluster::reports::STALE;
+use crate::request::named::named;
+use crate::request::status;
 
 pub(super) fn look(look: &Look<'_>) {
     for database in &look.state.databases {

@@ -10,7 +10,7 @@ use storage::copy_directory::OpenFault;
 use storage::state::StateRead;
 
 use super::Store;
-use crate::machine::machine;
+use crate::store::machine::machine;
 
 /// A copy's folder.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

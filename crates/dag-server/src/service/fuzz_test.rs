@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dag_api::mailbox::v1::{self as api, BodyChunk, DeliverHeader};
-use dag_node::text::{self, PageToken};
+use dag_node::request::text::{self, PageToken};
 use dag_types::MailboxId;
 use fuzzing::{Target, all, answer};
 use prost::Message as _;

@@ -40,13 +40,13 @@ use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_server::{MailboxService, MailboxServiceServer};
 use dag_api::{Problem, Reason, Token};
 use dag_node::access::Caller;
-use dag_node::admission::Kind;
-use dag_node::anywhere::Anywhere;
-use dag_node::calls::{self, Part, Timed};
-use dag_node::deadline;
-use dag_node::machine::{ReadFault, View};
+use dag_node::mailboxes::anywhere::Anywhere;
 use dag_node::node::Node;
-use dag_node::status;
+use dag_node::request::admission::Kind;
+use dag_node::request::calls::{self, Part, Timed};
+use dag_node::request::deadline;
+use dag_node::request::status;
+use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use futures::Stream;
 use mailbox::{Command, Operation, Outcome, query};
@@ -286,7 +286,7 @@ fn moved(place: Place) -> Problem {
 }
 
 fn no_folder(place: Place, folder: u32) -> Problem {
-    let text = format!("the mailbox has no folder {}", dag_node::text::folder_id(folder));
+    let text = format!("the mailbox has no folder {}", dag_node::request::text::folder_id(folder));
     Problem::new(Reason::FolderNotFound, text).database(place.database)
 }
 

@@ -10,8 +10,8 @@ use dag_api::{Problem, Reason};
 use dag_types::{DagId, NodeId, StoreId};
 
 use super::{Join, Place, begun};
+use crate::cluster::reports::readable;
 use crate::leader::{CONTROL, Leader};
-use crate::reports::readable;
 
 /// How long a node may take to say who it is.
 pub(super) const HEARING: Duration = Duration::from_millis(1500);

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_node::machine::View;
-use dag_node::text::{PageToken, folder_id, page_size, parse_folder_id};
+use dag_node::request::text::{PageToken, folder_id, page_size, parse_folder_id};
+use dag_node::store::machine::View;
 use mailbox::query::{self, Change, ChangeKind, ChangesSince, FeedPosition, FolderChanges};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dag_api::mailbox::v1::BodyPart;
-use dag_node::machine::{ReadFault, View};
+use dag_node::store::machine::{ReadFault, View};
 use mailbox::query::{self, Email};
 
 use super::fetch::{damaged, read_body, read_stretch};

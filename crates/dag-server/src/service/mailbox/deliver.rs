@@ -2,8 +2,8 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason, limits};
-use dag_node::status;
-use dag_node::text::{email_id, folder_id, need_folder_id};
+use dag_node::request::status;
+use dag_node::request::text::{email_id, folder_id, need_folder_id};
 use dag_types::{DagVersion, DatabaseId};
 use mailbox::command::{
     Append, AppendItem, AppendMany, Content, DELIVERIES_ARE_FILED, Deliver, NUMBERS_TAKEN_OVER,

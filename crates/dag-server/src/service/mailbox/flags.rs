@@ -2,7 +2,7 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_node::text::need_folder_id;
+use dag_node::request::text::need_folder_id;
 use mailbox::Outcome;
 use mailbox::command::{Expunge, FlagAction, StoreFlags, id_bytes};
 use tokio::time::Instant;

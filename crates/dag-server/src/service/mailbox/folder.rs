@@ -2,8 +2,8 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
-use dag_node::status;
-use dag_node::text::{PageToken, folder_id, need_folder_id, page_size, parse_folder_id};
+use dag_node::request::status;
+use dag_node::request::text::{PageToken, folder_id, need_folder_id, page_size, parse_folder_id};
 use dag_types::DagVersion;
 use mailbox::command::{
     CreateFolder, DeleteFolder, NUMBERS_TAKEN_OVER, RenameInbox, SubscribeName, UpdateFolder,

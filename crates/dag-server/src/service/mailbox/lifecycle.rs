@@ -10,9 +10,9 @@ use active_manager::directory::{
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason, Token};
 use dag_node::access::Caller;
-use dag_node::audit_outbox::BegunChange;
-use dag_node::machine::View;
-use dag_node::status;
+use dag_node::access::audit_outbox::BegunChange;
+use dag_node::request::status;
+use dag_node::store::machine::View;
 use dag_types::{DatabaseId, Millis};
 use mailbox::command::{DeleteMailbox, PurgeMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome};

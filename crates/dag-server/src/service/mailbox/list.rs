@@ -3,7 +3,7 @@
 use dag_api::limits::WIRE_BYTES_MAX;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_node::text::{PageToken, need_folder_id, page_size};
+use dag_node::request::text::{PageToken, need_folder_id, page_size};
 use dag_types::DatabaseId;
 use mailbox::command::UidRange;
 use mailbox::limits::UID_RANGES_PER_COMMAND;

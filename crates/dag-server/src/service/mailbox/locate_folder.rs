@@ -3,8 +3,8 @@
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::locate_folder_request::Folder as Wanted;
 use dag_api::{Problem, Reason};
-use dag_node::machine::{ReadFault, View};
-use dag_node::text::folder_id;
+use dag_node::request::text::folder_id;
+use dag_node::store::machine::{ReadFault, View};
 use mailbox::command::{CreateFolder, UpdateFolder};
 use mailbox::{Outcome, query};
 use tokio::time::Instant;

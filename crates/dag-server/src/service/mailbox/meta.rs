@@ -2,8 +2,8 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_node::machine::{ReadFault, View};
-use dag_node::text::{email_id, thread_id};
+use dag_node::request::text::{email_id, thread_id};
+use dag_node::store::machine::{ReadFault, View};
 use mailbox::query::{self, Email, Folder, Message};
 use mailbox::rights;
 

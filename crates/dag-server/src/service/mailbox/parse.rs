@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
-use dag_node::calls::{self, Part};
+use dag_node::request::calls::{self, Part};
 use mailbox::command::{Content, Parsed};
 use mailbox::query::Email;
 use prost::Message as _;
@@ -87,7 +87,7 @@ mod tests {
         for value in [
             dag_api::limits::SINGLE_FRAME_BYTES_MAX,
             dag_api::limits::CHUNK_BYTES_MAX,
-            dag_node::watchers::WATCHED_MAX,
+            dag_node::store::watchers::WATCHED_MAX,
             mail_mime::limits::HEADER_BYTES,
             mail_mime::limits::ENVELOPE_BYTES,
             mail_mime::limits::STRUCTURE_BYTES,

@@ -3,7 +3,7 @@
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_node::access::Caller;
-use dag_node::text::{PageToken, email_id, folder_id, page_size, parse_folder_id};
+use dag_node::request::text::{PageToken, email_id, folder_id, page_size, parse_folder_id};
 use mailbox::Outcome;
 use mailbox::command::{PurgeItems, RestoreItems, id_bytes};
 use mailbox::query::{self, Item};

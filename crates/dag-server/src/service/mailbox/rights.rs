@@ -2,7 +2,7 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
-use dag_node::text::need_folder_id;
+use dag_node::request::text::need_folder_id;
 use mailbox::command::{FlagAction, SetRights, id_bytes};
 use mailbox::{Outcome, query, rights};
 use tokio::time::Instant;

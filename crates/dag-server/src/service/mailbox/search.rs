@@ -2,7 +2,9 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_node::text::{PageToken, need_folder_id, page_size, parse_email_id, parse_thread_id};
+use dag_node::request::text::{
+    PageToken, need_folder_id, page_size, parse_email_id, parse_thread_id,
+};
 use mailbox::query::{self, MessageFilter, Search};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -146,7 +148,7 @@ mod tests {
 
     #[test]
     fn an_email_of_another_mailbox_is_found_nowhere() {
-        let id = dag_node::text::email_id(MailboxId([2; 16]), 7);
+        let id = dag_node::request::text::email_id(MailboxId([2; 16]), 7);
         let wanted = api::SearchCriteria { email_id: id, ..Default::default() };
         assert_eq!(search_of(PLACE, &wanted).expect("an id"), None);
     }

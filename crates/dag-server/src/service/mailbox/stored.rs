@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
-use dag_node::machine::{ReadFault, View};
+use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use mailbox::query::{self, MessageFilter, Page};
 

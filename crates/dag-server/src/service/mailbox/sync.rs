@@ -2,8 +2,8 @@
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
-use dag_node::machine::View;
-use dag_node::text::need_folder_id;
+use dag_node::request::text::need_folder_id;
+use dag_node::store::machine::View;
 use mailbox::query::{self, ChangeKind, ChangesSince, FeedPosition, Folder};
 use prost::Message as _;
 use tokio::time::Instant;

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
-use dag_node::text::{PageToken, email_id, folder_id, page_size};
+use dag_node::request::text::{PageToken, email_id, folder_id, page_size};
 use dag_types::{DatabaseId, MailboxId};
 use mailbox::query::{self, TraceFilter, TracePosition, Traced};
 use mailbox::records::{TraceKind, TracePlace};

@@ -2,7 +2,7 @@
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
-use dag_node::text::need_folder_id;
+use dag_node::request::text::need_folder_id;
 use dag_types::DatabaseId;
 use mailbox::command::{CopyMessages, MoveMessages, Transfer, id_bytes};
 use mailbox::response::Transferred;

@@ -12,10 +12,10 @@ use std::time::Duration;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::watch_mailboxes_response::Event;
 use dag_api::{BadMessage, Problem, Reason};
-use dag_node::machine::View;
 use dag_node::node::Node;
-use dag_node::status;
-use dag_node::watchers::Watch;
+use dag_node::request::status;
+use dag_node::store::machine::View;
+use dag_node::store::watchers::Watch;
 use dag_types::{DatabaseId, MailboxId};
 use futures::stream;
 use mailbox::query::{self, ChangesSince, FeedPosition};
@@ -128,7 +128,7 @@ impl MailboxServer {
 
 pub(super) fn too_many(count: usize) -> Problem {
     let text = "this node has as many watches as it bears; try again later";
-    let limit = dag_node::watchers::WATCHED_MAX as u64;
+    let limit = dag_node::store::watchers::WATCHED_MAX as u64;
     let problem = Problem::new(Reason::Overloaded, text).check("watched_mailboxes");
     problem.limit(count as u64, limit).retry_after(Duration::from_secs(1))
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason, Token};
-use dag_node::machine::View;
 use dag_node::node::Reading;
-use dag_node::status;
+use dag_node::request::status;
+use dag_node::store::machine::View;
 use dag_types::DatabaseId;
 use mailbox::query;
 use replication::Group;
@@ -62,7 +62,8 @@ impl MailboxServer {
             self.wait_for(&group, token, deadline).await?;
         }
         let view = group.view();
-        let applied = storage::state::applied(&*view).map_err(dag_node::machine::ReadFault::from);
+        let applied =
+            storage::state::applied(&*view).map_err(dag_node::store::machine::ReadFault::from);
         let applied = applied.map_err(|fault| status::fault(&fault, database))?;
         let at = applied.map_or(0, |(at, _)| at.index);
         let token = self.node.token(&group, at);

@@ -1,0 +1,17 @@
+//! This node among the others: whom it can reach, what they report, and whether it may serve.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`peers`], [`peer_calls`] | knows the other nodes and calls them |
+//! | [`reports`] | collects what every node reports, and derives the DAG's health |
+//! | [`gate`] | holds the lease without which no database serves |
+//! | [`steps`] | executes each step of a long operation once |
+//! | [`notes`], [`failovers`] | sends events to the control leader |
+
+pub mod failovers;
+pub mod gate;
+pub mod notes;
+pub mod peer_calls;
+pub mod peers;
+pub mod reports;
+pub mod steps;

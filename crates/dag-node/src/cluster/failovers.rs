@@ -1,0 +1,52 @@
+//! Failovers to this node, for `dagctl events`: from where, to where, why, and how long mail waited.
+
+use std::time::Duration;
+
+use dag_api::admin::v1 as api;
+use dag_types::{DatabaseId, NodeId};
+
+use crate::cluster::gate::show::complaint;
+use crate::node::Node;
+
+/// A copy of this node took over by an election.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failover {
+    /// The database.
+    pub database: DatabaseId,
+    /// The node of the lost copy.
+    pub from: NodeId,
+    /// In which term.
+    pub term: u64,
+    /// How long that one was not heard until this one served; none where nobody knows.
+    pub silence: Option<Duration>,
+}
+
+impl Failover {
+    /// Why, by what the lost copy's node says now.
+    pub fn reason(&self, node: &Node) -> String {
+        let name = node
+            .control()
+            .map_or_else(|| format!("node {}", self.from), |control| control.name_of(self.from));
+        let answers = node.reports.of(self.from).filter(|report| report.at.elapsed() < HEARD);
+        let gate = node.known_gates().into_iter().find(|gate| gate.node_id == self.from.0);
+        let copy = answers.as_ref().and_then(|report| {
+            report.copies.iter().find(|copy| copy.database_id == self.database.0)
+        });
+        let failed = copy.filter(|copy| copy.status() == api::CopyStatus::Failed);
+        let starting = gate.as_ref().is_some_and(|gate| gate.starting);
+        let why = match (&answers, gate.and_then(|gate| complaint(&gate, &name)), failed) {
+            (None, _, _) => format!("{name} does not answer"),
+            _ if starting => format!("{name} was started again"),
+            (_, Some(closed), _) => closed,
+            (_, _, Some(copy)) => format!("the copy on {name} failed: {}", copy.message),
+            _ => format!("{name} answers again"),
+        };
+        match self.silence {
+            Some(silence) => format!("{why}; mail waited {:.1} s", silence.as_secs_f64()),
+            None => why,
+        }
+    }
+}
+
+/// An answer of a node that was asked a moment ago is not older.
+const HEARD: Duration = Duration::from_millis(900);

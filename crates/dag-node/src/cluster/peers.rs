@@ -1,0 +1,390 @@
+//! What this node knows of the others, and whom it listens to.
+//!
+//! Every stream between nodes opens with an identity: DAG, lineage, node, store, boot. It is
+//! checked here, against what this node's own applied control log says, before Raft sees a frame.
+//! Until there is a control log to read, what was agreed when the DAG was formed counts.
+//!
+//! A boot counter greater than the registered one passes and is remembered: after a power loss of
+//! everything, votes come before anything can be registered.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
+use std::time::Duration;
+
+use active_manager::control::ControlState;
+use dac::keeper::Heard;
+use dag_api::admin::v1::NodeAddresses;
+use dag_types::{Boot, DagId, Kinship, Lineage, LineageChain, NodeId, StoreId};
+use replication::peer::{PeerIdentity, PeerRegistry, Refusal};
+use tokio::time::Instant;
+
+use crate::addresses::Addresses;
+use crate::cluster::gate::NodeGate;
+use crate::formation::Formation;
+
+/// The other members, and this one.
+pub struct Peers {
+    known: RwLock<Known>,
+    /// Where they are now.
+    addresses: Arc<Addresses>,
+    /// Hears of newer chains.
+    gate: OnceLock<Arc<NodeGate>>,
+    /// Who said last that this node does not count, why, and when.
+    not_counted: Mutex<Option<(Instant, NodeId, String)>>,
+}
+
+/// How long that is told after it was said.
+const TOLD_FOR: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+struct Known {
+    local: PeerIdentity,
+    /// As it is on this node's disk.
+    chain: LineageChain,
+    /// As the control log says up to the entry `read_to`.
+    members: BTreeMap<NodeId, Member>,
+    read_to: u64,
+    /// The last entry that somebody was admitted for before it was read; 0: nobody.
+    admitted_for: u64,
+}
+
+/// A member as this node knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    /// What people call it.
+    pub name: String,
+    /// Where it stands.
+    pub site: String,
+    /// Votes in the control group and holds no mail.
+    pub witness: bool,
+    /// The only store that is this node.
+    pub store: StoreId,
+    /// The greatest start that was registered or seen.
+    pub boot: Boot,
+    /// host:port for the other nodes.
+    pub peer_address: String,
+    /// host:port for front ends.
+    pub client_address: String,
+    /// host:port for operators.
+    pub admin_address: String,
+}
+
+impl Member {
+    /// Puts it where it says that it is. One that joined by name is looked up by its name.
+    fn correct(&mut self, said: Option<NodeAddresses>) {
+        let Some(said) = said else { return };
+        for (known, now) in [
+            (&mut self.peer_address, said.peer_address),
+            (&mut self.client_address, said.api_address),
+            (&mut self.admin_address, said.admin_address),
+        ] {
+            if known.parse::<SocketAddr>().is_ok() && !now.is_empty() {
+                *known = now;
+            }
+        }
+    }
+}
+
+impl Peers {
+    /// The members as they were agreed when the DAG was formed, in the lineage that is on the disk.
+    pub fn founded(
+        formation: &Formation,
+        own: (NodeId, StoreId, Boot),
+        chain: LineageChain,
+        addresses: Arc<Addresses>,
+    ) -> Self {
+        let (lineage, (node, store, boot)) = (chain.last(), own);
+        let members = formation.definition().nodes.into_iter().map(|node| {
+            let member = Member {
+                name: node.name,
+                site: node.site,
+                witness: node.witness,
+                store: formation.store_of(NodeId(node.node)).unwrap_or(StoreId::NIL),
+                boot: Boot::default(),
+                peer_address: node.peer_address,
+                client_address: node.client_address,
+                admin_address: node.admin_address,
+            };
+            (NodeId(node.node), member)
+        });
+        let registered_at = 0;
+        let local =
+            PeerIdentity { dag: formation.dag(), lineage, node, store, boot, registered_at };
+        let members = members.collect();
+        let known = RwLock::new(Known { local, chain, members, read_to: 0, admitted_for: 0 });
+        Self { known, addresses, gate: OnceLock::new(), not_counted: Mutex::default() }
+    }
+
+    /// From now on this gate hears of newer chains.
+    pub fn tell_of_chains(&self, gate: Arc<NodeGate>) {
+        assert!(self.gate.set(gate).is_ok(), "a node has one gate");
+    }
+
+    /// A newer lineage is on the disk: frames and mounts carry it from here on.
+    pub fn adopt(&self, chain: LineageChain) {
+        let mut known = self.known.write().expect(UNPOISONED);
+        known.local.lineage = chain.last();
+        known.chain = chain;
+    }
+
+    /// The members as the control log says, applied up to an entry or further. Gives whether anything is
+    /// different, so that open streams are checked again.
+    pub fn learn(&self, state: &ControlState, read_to: u64) -> bool {
+        let mut known = self.known.write().expect(UNPOISONED);
+        known.read_to = read_to;
+        let own = state.node(known.local.node);
+        if own.is_some_and(|own| own.store() == known.local.store) {
+            known.local.registered_at = read_to;
+        }
+        let members: BTreeMap<NodeId, Member> = state
+            .nodes
+            .iter()
+            .map(|node| {
+                // What was seen may be ahead of what is registered, never of another store.
+                let seen = known.members.get(&node.id()).filter(|seen| seen.store == node.store());
+                let seen = seen.map_or(Boot::default(), |seen| seen.boot);
+                let boot = if seen.counter > node.boot().counter { seen } else { node.boot() };
+                let member = Member {
+                    name: node.name.clone(),
+                    site: node.site.clone(),
+                    witness: node.witness,
+                    store: node.store(),
+                    boot,
+                    peer_address: node.peer_address.clone(),
+                    client_address: node.client_address.clone(),
+                    admin_address: node.admin_address.clone(),
+                };
+                (node.id(), member)
+            })
+            .collect();
+        let changed = known.members != members;
+        known.members = members;
+        let known_now = known.admitted_for != 0 && known.admitted_for <= read_to;
+        if known_now {
+            known.admitted_for = 0;
+        }
+        changed || known_now
+    }
+
+    /// A member.
+    pub fn member(&self, node: NodeId) -> Option<Member> {
+        let mut member = self.known.read().expect(UNPOISONED).members.get(&node).cloned()?;
+        member.correct(self.addresses.of(node, member.store));
+        Some(member)
+    }
+
+    /// All members, this node too, in the order of their numbers.
+    pub fn members(&self) -> Vec<(NodeId, Member)> {
+        let known = self.known.read().expect(UNPOISONED);
+        let corrected = |(node, member): (&NodeId, &Member)| {
+            let mut member = member.clone();
+            member.correct(self.addresses.of(*node, member.store));
+            (*node, member)
+        };
+        known.members.iter().map(corrected).collect()
+    }
+
+    /// A member spoke, on whichever port: it is not silent.
+    pub fn heard(&self, node: NodeId) {
+        let is_member = self.known.read().expect(UNPOISONED).members.contains_key(&node);
+        if let Some(gate) = self.gate.get().filter(|_| is_member) {
+            gate.tell(Heard::Peer { node, lineage: self.lineage(), open_for: None });
+        }
+    }
+
+    /// What a chain is to this node's, where it stands for another control group.
+    pub fn apart(&self, theirs: &LineageChain) -> Option<Kinship> {
+        let own = &self.known.read().expect(UNPOISONED).chain;
+        let kinship = own.kinship(theirs);
+        (own.control_link() != theirs.control_link() || kinship == Kinship::Forked)
+            .then_some(kinship)
+    }
+
+    /// The newest lineage.
+    pub fn lineage(&self) -> Lineage {
+        self.known.read().expect(UNPOISONED).local.lineage
+    }
+
+    /// Who does not count this node, and why, where somebody said so a moment ago.
+    pub fn not_counted(&self) -> Option<(NodeId, String)> {
+        let said = self.not_counted.lock().expect(UNPOISONED).clone();
+        said.filter(|(at, ..)| at.elapsed() < TOLD_FOR).map(|(_, peer, why)| (peer, why))
+    }
+}
+
+impl PeerRegistry for Peers {
+    fn local(&self) -> PeerIdentity {
+        self.known.read().expect(UNPOISONED).local
+    }
+
+    fn chain(&self) -> LineageChain {
+        self.known.read().expect(UNPOISONED).chain.clone()
+    }
+
+    fn heard_chain(&self, theirs: &LineageChain) {
+        if let Some(gate) = self.gate.get() {
+            gate.tell(Heard::Chain(theirs.clone()));
+        }
+    }
+
+    fn not_counted_by(&self, peer: NodeId, why: &Refusal) {
+        let why = why.to_string();
+        let before = self.not_counted();
+        *self.not_counted.lock().expect(UNPOISONED) = Some((Instant::now(), peer, why.clone()));
+        if before.is_none() {
+            tracing::warn!(%peer, why, "this node is not counted");
+        }
+    }
+
+    fn admit(&self, peer: &PeerIdentity) -> Result<(), Refusal> {
+        self.known.write().expect(UNPOISONED).admit(peer)?;
+        self.heard(peer.node);
+        Ok(())
+    }
+}
+
+impl Known {
+    fn admit(&mut self, peer: &PeerIdentity) -> Result<(), Refusal> {
+        check_dag(self.local.dag, peer.dag)?;
+        // Of two nodes of different lineages the one that knows less learns it from the refusal or from the
+        // Hello, which carry the whole chain; until then neither hears the other.
+        if peer.lineage != self.local.lineage {
+            return Err(Refusal::OlderLineage { newest: self.chain.clone() });
+        }
+        // What registered it may be on its way, and may even come from this very peer.
+        let newer = peer.registered_at > self.read_to;
+        let member = match self.members.get_mut(&peer.node) {
+            Some(member) if member.store == peer.store => member,
+            _ if newer => {
+                self.admitted_for = self.admitted_for.max(peer.registered_at);
+                return Ok(());
+            }
+            Some(_) => return Err(Refusal::UnknownStore),
+            None => return Err(Refusal::UnknownNode { node: peer.node }),
+        };
+        let (seen, shown) = (member.boot, peer.boot);
+        if shown.counter < seen.counter || (shown.counter == seen.counter && shown.id != seen.id) {
+            return Err(Refusal::OlderBoot { newest: seen.counter });
+        }
+        member.boot = shown;
+        Ok(())
+    }
+}
+
+fn check_dag(own: DagId, other: DagId) -> Result<(), Refusal> {
+    if own == other { Ok(()) } else { Err(Refusal::OtherDag) }
+}
+
+const UNPOISONED: &str = "no holder of this lock panics";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dag_types::ActivationId;
+
+    const LINEAGE: Lineage = Lineage { epoch: 1, activation: ActivationId([9; 16]) };
+
+    fn peers() -> Peers {
+        let member = |number: u8| Member {
+            name: format!("n{number}"),
+            site: "A".into(),
+            witness: false,
+            store: StoreId([number; 16]),
+            boot: Boot { counter: 5, id: 50 },
+            peer_address: String::new(),
+            client_address: String::new(),
+            admin_address: String::new(),
+        };
+        let members = (1..=2).map(|number| (NodeId(number.into()), member(number))).collect();
+        let chain = LineageChain::first(LINEAGE.activation);
+        let known = RwLock::new(Known {
+            local: peer(1, 5, 50),
+            chain,
+            members,
+            read_to: 20,
+            admitted_for: 0,
+        });
+        let disk = Arc::new(storage::disk::SimDisk::new(1, Default::default()));
+        let addresses = Arc::new(Addresses::open(disk, "/root".as_ref()).expect("an empty disk"));
+        Peers { known, addresses, gate: OnceLock::new(), not_counted: Mutex::default() }
+    }
+
+    fn peer(number: u8, counter: u64, id: u64) -> PeerIdentity {
+        PeerIdentity {
+            dag: DagId([7; 16]),
+            lineage: LINEAGE,
+            node: NodeId(number.into()),
+            store: StoreId([number; 16]),
+            boot: Boot { counter, id },
+            registered_at: 20,
+        }
+    }
+
+    #[test]
+    fn a_member_with_its_store_and_its_boot_is_admitted() {
+        assert_eq!(peers().admit(&peer(2, 5, 50)), Ok(()));
+    }
+
+    #[test]
+    fn strangers_are_refused_with_what_is_wrong() {
+        let other_dag = PeerIdentity { dag: DagId([8; 16]), ..peer(2, 5, 50) };
+        let older = Lineage { epoch: 0, ..LINEAGE };
+        let other_lineage = PeerIdentity { lineage: older, ..peer(2, 5, 50) };
+        let other_store = PeerIdentity { store: StoreId([9; 16]), ..peer(2, 5, 50) };
+        for (identity, refusal) in [
+            (other_dag, Refusal::OtherDag),
+            (other_lineage, Refusal::OlderLineage { newest: peers().chain() }),
+            (peer(3, 1, 1), Refusal::UnknownNode { node: NodeId(3) }),
+            (other_store, Refusal::UnknownStore),
+            (peer(2, 4, 40), Refusal::OlderBoot { newest: 5 }),
+            (peer(2, 5, 51), Refusal::OlderBoot { newest: 5 }),
+        ] {
+            assert_eq!(peers().admit(&identity), Err(refusal));
+        }
+    }
+
+    #[test]
+    fn who_was_registered_by_an_entry_that_is_not_read_yet_is_heard() {
+        let peers = peers();
+        let replaced = PeerIdentity { store: StoreId([9; 16]), ..peer(2, 1, 1) };
+        for (unknown, refusal) in [
+            (replaced, Refusal::UnknownStore),
+            (peer(3, 1, 1), Refusal::UnknownNode { node: NodeId(3) }),
+        ] {
+            assert_eq!(peers.admit(&PeerIdentity { registered_at: 21, ..unknown }), Ok(()));
+            assert_eq!(peers.admit(&unknown), Err(refusal), "what registered it would be read");
+        }
+    }
+
+    #[test]
+    fn a_newer_boot_is_remembered_and_the_older_one_is_gone() {
+        let peers = peers();
+        assert_eq!(peers.admit(&peer(2, 6, 60)), Ok(()));
+        assert_eq!(peers.admit(&peer(2, 5, 50)), Err(Refusal::OlderBoot { newest: 6 }));
+        assert_eq!(peers.admit(&peer(2, 6, 61)), Err(Refusal::OlderBoot { newest: 6 }));
+        assert_eq!(peers.admit(&peer(2, 6, 60)), Ok(()));
+    }
+
+    #[test]
+    fn a_member_is_where_it_says_that_it_is_unless_it_joined_by_name() {
+        let said = NodeAddresses { peer_address: "10.1.0.2:1".into(), ..NodeAddresses::default() };
+        for (known, now) in [("10.0.0.2:1", "10.1.0.2:1"), ("n2.example.org:1", "n2.example.org:1")]
+        {
+            let mut member = peers().member(NodeId(2)).expect("a member");
+            (member.peer_address, member.client_address) = (known.into(), known.into());
+            member.correct(Some(said.clone()));
+            assert_eq!((&*member.peer_address, &*member.client_address), (now, known));
+        }
+    }
+
+    #[test]
+    fn who_does_not_count_this_node_is_told_with_the_reason() {
+        let peers = peers();
+        assert_eq!(peers.not_counted(), None);
+        peers.not_counted_by(NodeId(2), &Refusal::UnknownStore);
+        let (peer, why) = peers.not_counted().expect("said a moment ago");
+        assert_eq!(peer, NodeId(2));
+        assert!(why.contains("is not the registered one"), "{why}");
+    }
+}

@@ -1,0 +1,42 @@
+//! What a status says of who may call.
+
+use dag_api::admin::v1 as api;
+use dag_types::NodeId;
+
+use super::show::warning;
+use crate::cluster::peers::Member;
+use crate::node::Node;
+
+impl Node {
+    /// The operator that this node's settings name; empty: none.
+    pub(super) fn settings_operator(&self) -> String {
+        self.access.policy().settings_operator.as_ref().map(ToString::to_string).unwrap_or_default()
+    }
+
+    pub(super) fn access_warnings(&self, members: &[(NodeId, Member)]) -> Vec<api::Warning> {
+        let warn = |code, text: &str, node| warning(code, api::Severity::Warning, text, node, 0);
+        let open = match (self.host.protection().tls, self.access.policy().enforced) {
+            (true, false) if self.control().is_some() => Some(
+                "there is no grant, so a certificate allows everything on the listeners that take it; `dagctl access \
+                 callers` shows who calls, `dagctl access grant` gives roles",
+            ),
+            (false, true) => Some(
+                "there are grants, and without TLS nobody has a name: everybody may do everything",
+            ),
+            _ => None,
+        };
+        let named = members.iter().filter_map(|(id, member)| {
+            let operator = match *id == self.id() {
+                true => self.settings_operator(),
+                false => self.reports.of(*id)?.facts.as_ref()?.settings_operator.clone(),
+            };
+            let text = format!(
+                "{}: its settings make {operator} an operator; once the grants are mended, take `tls.operator` out and \
+                 reload it",
+                member.name
+            );
+            (!operator.is_empty()).then(|| warn("OPERATOR_IN_SETTINGS", &text, id.0))
+        });
+        open.map(|text| warn("ACCESS_OPEN", text, 0)).into_iter().chain(named).collect()
+    }
+}

@@ -1,0 +1,499 @@
+//! What this node says of itself and of the DAG, from its own state, with its age.
+
+use std::net::SocketAddr;
+
+use active_manager::control::{ActivationPolicy, ControlState, DatabaseRecord};
+use active_manager::health::{self, Code};
+use dag_api::Problem;
+use dag_api::admin::v1 as api;
+use dag_format::links;
+use dag_types::{DatabaseId, Millis, NodeId, ReadableVersions};
+use prost::Message as _;
+use replication::peer::PeerRegistry as _;
+
+use super::copies::{FOLLOWED, known_copies};
+use super::{STALE, gates, seeds};
+use crate::cluster::peers;
+use crate::formation::Stage;
+use crate::host::Protection;
+use crate::node::{Member, Node};
+use crate::request::status;
+use crate::store::machine::View;
+
+/// The version of this program.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+impl Node {
+    /// This node.
+    pub fn identity(&self) -> api::NodeIdentity {
+        let site = self.stage().formation().and_then(|formation| {
+            let nodes = formation.definition().nodes;
+            nodes.into_iter().find(|found| found.node == self.id().0).map(|found| found.site)
+        });
+        api::NodeIdentity {
+            node_id: self.id().0,
+            name: self.settings.name.clone(),
+            site: site.unwrap_or_default(),
+            store_id: self.store_id().0.to_vec().into(),
+            boot_counter: self.boot().counter,
+            boot_id: self.boot().id,
+        }
+    }
+
+    /// How far it is with belonging to a DAG.
+    pub fn state(&self) -> api::NodeState {
+        match self.stage() {
+            Stage::Unprovisioned => api::NodeState::Unprovisioned,
+            Stage::Prepared(_) => api::NodeState::Prepared,
+            Stage::Member(_) => api::NodeState::Member,
+        }
+    }
+
+    /// Who this node is and how it stands, for whoever may not know it yet.
+    pub fn describe_node(&self) -> api::GetNodeResponse {
+        let stage = self.stage();
+        let formation = stage.formation();
+        let member = matches!(stage, Stage::Member(_));
+        let definition = formation.map(|formation| formation.api_definition());
+        let members = formation.filter(|_| member).map(|formation| formation.members().to_vec());
+        api::GetNodeResponse {
+            node: Some(self.identity()),
+            state: self.state().into(),
+            dag_id: formation.map(|f| f.dag().0.to_vec().into()).unwrap_or_default(),
+            dag_name: definition.as_ref().map(|d| d.name.clone()).unwrap_or_default(),
+            definition_digest: definition.map(|d| d.digest().to_vec().into()).unwrap_or_default(),
+            lineage: member.then(|| self.lineage().into()),
+            listeners: self.listeners(),
+            insecure: self.is_insecure(),
+            message: self.message(&stage),
+            version: VERSION.to_owned(),
+            start_time: Some(dag_api::convert::timestamp(self.started_at)),
+            founding_members: members.unwrap_or_default(),
+            oldest_dag_version: ReadableVersions::OURS.oldest.0,
+            newest_dag_version: ReadableVersions::OURS.newest.0,
+            commit: self.settings.commit.to_owned(),
+        }
+    }
+
+    fn listeners(&self) -> Vec<api::Listener> {
+        let listen = &self.settings.listen;
+        let tls = self.host.protection().tls;
+        let listener = |role: api::ListenerRole, address: SocketAddr| api::Listener {
+            role: role.into(),
+            address: address.to_string(),
+            tls,
+        };
+        vec![
+            listener(api::ListenerRole::Api, listen.clients),
+            listener(api::ListenerRole::Admin, listen.admin),
+            listener(api::ListenerRole::Peer, listen.peers),
+        ]
+    }
+
+    /// A listener is open to others without TLS.
+    pub fn is_insecure(&self) -> bool {
+        let listen = &self.settings.listen;
+        let open = |address: SocketAddr| !address.ip().is_loopback();
+        let mut all = [listen.peers, listen.clients, listen.admin].into_iter();
+        let Protection { tls, web, .. } = self.host.protection();
+        let web = listen.web.filter(|_| !web);
+        (!tls && all.any(open)) || web.is_some_and(open)
+    }
+
+    /// How the node stands, in words, and the command that helps.
+    fn message(&self, stage: &Stage) -> String {
+        if let Some((peer, why)) = self.not_counted() {
+            return format!("Member by its own disk, and not counted: node {peer} says: {why}.");
+        }
+        match stage {
+            Stage::Unprovisioned => format!(
+                "This node's store is empty and belongs to no DAG. A new DAG: {}. Into a DAG that \
+                 there is: dagctl node join. If this node was a member, its disk was lost or \
+                 exchanged: do not create anything; dagctl node replace brings it back.",
+                status::CREATE
+            ),
+            Stage::Prepared(_) => {
+                format!("Creation was begun and not finished. Repeat it: {}.", status::CREATE)
+            }
+            Stage::Member(_) if self.is_leaving() => {
+                "Member, and leaving: once it is removed, stop it and remove its root folder."
+                    .into()
+            }
+            Stage::Member(_) if self.control().is_none() => {
+                "Member; the control group has not told its state yet.".into()
+            }
+            Stage::Member(_) => "Member.".into(),
+        }
+    }
+
+    fn not_counted(&self) -> Option<(NodeId, String)> {
+        self.member().ok()?.peers.not_counted()
+    }
+
+    fn is_leaving(&self) -> bool {
+        let state = self.control();
+        let own = state.as_ref().and_then(|state| state.node(self.id()));
+        own.is_some_and(active_manager::control::NodeRecord::is_leaving)
+    }
+
+    /// How old what this node says of the DAG is.
+    pub fn age(&self) -> api::StateAge {
+        let Ok(member) = self.member() else { return api::StateAge::default() };
+        let control = member.registry.get(DatabaseId::CONTROL).map(|group| group.status());
+        let leader = control.as_ref().and_then(|status| status.leader);
+        let heard = leader.and_then(|leader| match leader.node {
+            id if id == self.id() => Some(0),
+            id => self.reports.of(id).map(|report| report.age_ms()),
+        });
+        let age_ms = heard.unwrap_or_else(|| self.started.elapsed().as_millis() as u64);
+        let applied = control.and_then(|status| status.applied);
+        api::StateAge { age_ms, control_log_index: applied.map_or(0, |at| at.index) }
+    }
+
+    /// All databases, by this node's control log.
+    pub fn databases(&self) -> Result<api::ListDatabasesResponse, Problem> {
+        self.member()?;
+        let control = self.control();
+        let records = control.iter().flat_map(|state| &state.databases);
+        let records = records.filter(|record| record.is_mailbox_database());
+        let databases = records.map(|record| self.api_database(record)).collect();
+        Ok(api::ListDatabasesResponse { databases, age: Some(self.age()) })
+    }
+
+    /// A database, as operators see it.
+    pub fn api_database(&self, record: &DatabaseRecord) -> api::Database {
+        // Its copies go by their last leader for as long as they elect no other, over restarts too.
+        let group = self.member().ok().and_then(|member| member.registry.get(record.id()));
+        let is_led = group.is_some_and(|group| group.status().leader_silent < FOLLOWED);
+        let lives = |active: &NodeId| {
+            let fresh = self.reports.of(*active).is_none_or(|report| report.is_fresh());
+            let says_so = self.reports.active(record.id()) == Some(*active);
+            *active == self.id() || (fresh && (is_led || says_so))
+        };
+        let active = self.active_node(record.id()).filter(lives);
+        let endpoint = active.and_then(|active| self.endpoint(active, record.id()));
+        api::Database {
+            survive: record.survive,
+            database_id: record.database,
+            name: record.name.clone(),
+            generation: record.generation,
+            active_node: active.map_or(0, |node| node.0),
+            active_endpoint: endpoint.unwrap_or_default(),
+            copy_nodes: record.replicas.iter().map(|copy| copy.node).collect(),
+            voters: record.voters().map(|voter| voter.node).collect(),
+            mailboxes: self.mailboxes_in(record.id()),
+        }
+    }
+
+    /// By this node's own copy of the database; 0 where it has none.
+    fn mailboxes_in(&self, database: DatabaseId) -> u64 {
+        let group = self.member().ok().and_then(|member| member.registry.get(database));
+        let Some(group) = group.filter(|_| database >= DatabaseId::FIRST_MAILBOX_DATABASE) else {
+            return 0;
+        };
+        mailbox::query::get_database(&View(&*group.view())).map_or(0, |found| found.mailboxes)
+    }
+
+    /// The copies that are asked for, with facts of this node.
+    pub fn copies(
+        &self,
+        request: &api::ListCopiesRequest,
+    ) -> Result<api::ListCopiesResponse, Problem> {
+        let (asking, sent) = (NodeId(request.asking_node), Millis(request.sent_ms));
+        let marks = self.member().map(|member| self.marks_for(member, asking, sent));
+        let marks = marks.unwrap_or_default();
+        if request.only_marks {
+            return Ok(api::ListCopiesResponse { marks, ..Default::default() });
+        }
+        let mut copies = self.explained_copies();
+        let name = &request.database_name;
+        copies.retain(|copy| {
+            (name.is_empty() || copy.database_name.eq_ignore_ascii_case(name))
+                && (request.node_id == 0 || copy.node_id == request.node_id)
+        });
+        let peers = self.member().map(|member| &member.peers);
+        peers.iter().for_each(|peers| peers.heard(asking));
+        let facts = api::NodeFacts {
+            version: VERSION.to_owned(),
+            insecure: self.is_insecure(),
+            disk_low: self.admission.disk_is_low(),
+            time_ms: self.wall().0,
+            mail_to_restore: self.snapshots.to_restore().iter().map(|id| id.0).collect(),
+            oldest_dag_version: ReadableVersions::OURS.oldest.0,
+            newest_dag_version: ReadableVersions::OURS.newest.0,
+            running_ms: self.running().0,
+            round_trips_us: self
+                .reports
+                .round_trips_us()
+                .into_iter()
+                .map(|(node, us)| (node.0, us))
+                .collect(),
+            links: peers.map(|peers| links::beside(&peers.chain())).unwrap_or_default(),
+            merged: self.merges.ended().map(|end| end.encode_to_vec().into()).unwrap_or_default(),
+            commit: self.settings.commit.to_owned(),
+            access_revision: self.access.revision(),
+            settings_operator: self.settings_operator(),
+        };
+        let acknowledged = self.store.acknowledged.of(asking);
+        let (age, gate) = (Some(self.age()), self.own_gate());
+        self.store.addresses.learn(request.addresses.iter().cloned());
+        Ok(api::ListCopiesResponse {
+            copies,
+            age,
+            gate,
+            facts: Some(facts),
+            acknowledged,
+            addresses: self.store.addresses.all(),
+            witness_logs: if self.is_witness() { self.witness_logs() } else { Vec::new() },
+            marks,
+            node_hosts: self.access.node_hosts(),
+        })
+    }
+
+    /// Every copy that this node can tell of, and what those wait for that are built.
+    pub fn explained_copies(&self) -> Vec<api::DatabaseCopy> {
+        let copies = known_copies(self);
+        match self.control().filter(|_| copies.iter().any(|it| seeds::built(it).is_some())) {
+            Some(state) => seeds::explain(&state, &self.cluster_reports(STALE), copies),
+            None => copies,
+        }
+    }
+
+    /// The status of the DAG, as far as this node knows it.
+    pub fn status(&self) -> api::GetStatusResponse {
+        let stage = self.stage();
+        let mut response = api::GetStatusResponse {
+            answered_by: Some(self.identity()),
+            state: self.state().into(),
+            message: self.message(&stage),
+            ..api::GetStatusResponse::default()
+        };
+        if let Some(formation) = stage.formation() {
+            response.dag_id = formation.dag().0.to_vec().into();
+            response.dag_name = formation.api_definition().name;
+        }
+        let Ok(member) = self.member() else {
+            response.warnings = self.own_warnings();
+            return response;
+        };
+        response.age = Some(self.age());
+        response.lineage = Some(self.lineage().into());
+        response.control = self.control_status();
+        response.copies = self.explained_copies();
+        if let Some(state) = self.control() {
+            response.dag_version = state.dag.version().0;
+            let databases = state.databases.iter().filter(|record| record.is_mailbox_database());
+            response.databases = databases.map(|record| self.api_database(record)).collect();
+            self.show_sites(member, &state, &mut response);
+        }
+        let members = member.peers.members();
+        let nodes = members.iter().map(|(id, peer)| self.node_status(*id, peer, &response.copies));
+        response.nodes = nodes.collect();
+        response.gates = self.gates(member);
+        response.witness_logs = self.explained_witness_logs(member, &response);
+        response.warnings = self.warnings(member, &response.copies, &response.gates);
+        response
+    }
+
+    /// How this node's copies stand, and everything that is wrong, by what it knows without asking anybody.
+    pub fn survey(&self) -> Survey {
+        let Ok(member) = self.member() else {
+            return Survey { copies: Vec::new(), warnings: self.own_warnings() };
+        };
+        let (mut copies, gates) = (known_copies(self), self.gates(member));
+        let warnings = self.warnings(member, &copies, &gates);
+        copies.retain(|copy| copy.node_id == self.id().0);
+        Survey { copies, warnings }
+    }
+
+    /// Everything that is wrong.
+    fn warnings(
+        &self,
+        member: &Member,
+        copies: &[api::DatabaseCopy],
+        gates: &[api::GateStatus],
+    ) -> Vec<api::Warning> {
+        let members = member.peers.members();
+        let name = |id| {
+            let known = members.iter().find(|(member, _)| *member == id);
+            known.map_or_else(|| format!("node {id}"), |(_, peer)| peer.name.clone())
+        };
+        let mut warnings = self.own_warnings();
+        warnings.extend(gates::warnings(gates, name));
+        warnings.extend(self.access_warnings(&members));
+        let found = self.findings(member, copies, gates, &warnings);
+        warnings.extend(found);
+        warnings
+    }
+
+    fn control_status(&self) -> Option<api::ControlGroupStatus> {
+        let group = self.member().ok()?.registry.get(DatabaseId::CONTROL)?;
+        let status = group.status();
+        let voters = status.members.iter().filter(|member| member.voter);
+        Some(api::ControlGroupStatus {
+            leader_node: status.leader.map_or(0, |leader| leader.node.0),
+            term: status.term,
+            applied_index: status.applied.map_or(0, |at| at.index),
+            voters: voters.map(|member| member.node.0).collect(),
+        })
+    }
+
+    fn node_status(
+        &self,
+        id: NodeId,
+        peer: &peers::Member,
+        copies: &[api::DatabaseCopy],
+    ) -> api::NodeStatus {
+        let own = id == self.id();
+        let report = self.reports.of(id);
+        let here = |copy: &&api::DatabaseCopy| copy.node_id == id.0;
+        let mounted =
+            |copy: &&api::DatabaseCopy| here(copy) && copy.status() == api::CopyStatus::Mounted;
+        let unheard = self.started.elapsed().as_millis() as u64;
+        let said = report.as_ref().and_then(|report| report.facts.as_ref());
+        let insecure = if own { self.is_insecure() } else { said.is_some_and(|f| f.insecure) };
+        let (version, commit) = match own {
+            true => (VERSION.to_owned(), self.settings.commit.to_owned()),
+            false => {
+                said.map(|said| (said.version.clone(), said.commit.clone())).unwrap_or_default()
+            }
+        };
+        api::NodeStatus {
+            node: Some(api::NodeIdentity {
+                node_id: id.0,
+                name: peer.name.clone(),
+                site: peer.site.clone(),
+                store_id: peer.store.0.to_vec().into(),
+                boot_counter: if own { self.boot().counter } else { peer.boot.counter },
+                boot_id: if own { self.boot().id } else { peer.boot.id },
+            }),
+            api_address: peer.client_address.clone(),
+            peer_address: peer.peer_address.clone(),
+            admin_address: peer.admin_address.clone(),
+            witness: peer.witness,
+            reachable: own || report.as_ref().is_some_and(|report| report.is_fresh()),
+            last_heard_ms: if own { 0 } else { report.map_or(unheard, |r| r.age_ms()) },
+            active_copies: copies.iter().filter(mounted).count() as u32,
+            copies: copies.iter().filter(here).count() as u32,
+            insecure,
+            maintenance: self.maintenance(id).to_owned(),
+            version,
+            commit,
+        }
+    }
+
+    /// What keeps active copies away from a node by a person's wish.
+    fn maintenance(&self, id: NodeId) -> &'static str {
+        let Some(policy) = self.control().map(|state| state.node_policy(id)) else {
+            return "";
+        };
+        match ActivationPolicy::try_from(policy.policy) {
+            _ if policy.maintenance.is_some() => "drained",
+            Ok(ActivationPolicy::Blocked) => "blocked",
+            _ => "",
+        }
+    }
+
+    /// What is wrong with this node itself.
+    fn own_warnings(&self) -> Vec<api::Warning> {
+        let (mut warnings, own) = (Vec::new(), self.id().0);
+        let name = self.identity().name;
+        let warning = |code: &str, severity, text: &str, node, database| {
+            warning(code, severity, &format!("{name}: {text}"), node, database)
+        };
+        if self.is_insecure() {
+            let text = "a listener is open to other machines without TLS; anybody on the way can \
+                        read mail (insecure = true)";
+            warnings.push(warning("INSECURE_LISTENER", api::Severity::Warning, text, own, 0));
+        }
+        for (code, text) in self.host.protection().warnings {
+            warnings.push(warning(code, api::Severity::Warning, &text, own, 0));
+        }
+        if self.admission.disk_is_low() {
+            let text = "the disk is nearly full and writes are refused; free space, or move \
+                        databases away";
+            warnings.push(warning(Code::DiskLow.name(), api::Severity::Error, text, own, 0));
+        }
+        warnings
+    }
+
+    /// What is wrong with the DAG as this node knows it.
+    fn findings(
+        &self,
+        member: &Member,
+        copies: &[api::DatabaseCopy],
+        gates: &[api::GateStatus],
+        told: &[api::Warning],
+    ) -> Vec<api::Warning> {
+        let control = self.control();
+        let name = |id| control.as_ref().map_or_else(|| format!("node {id}"), |it| it.name_of(id));
+        let failed = copies.iter().filter_map(|copy| failure(copy, name));
+        let Some(state) = &control else { return failed.collect() };
+        let reports = self.reports_of(member, STALE, copies, gates);
+        let found = health::findings(state, &reports).into_iter();
+        let found = found.filter(|found| !is_told_better(found, gates, told));
+        failed.chain(found.map(|found| shown(state, found))).collect()
+    }
+}
+
+/// What a node knows at one moment.
+pub struct Survey {
+    /// Its own copies.
+    pub copies: Vec<api::DatabaseCopy>,
+    /// Everything that is wrong in the DAG.
+    pub warnings: Vec<api::Warning>,
+}
+
+/// A copy that has failed, with its own words.
+fn failure(copy: &api::DatabaseCopy, name: impl Fn(NodeId) -> String) -> Option<api::Warning> {
+    let failed = [api::CopyStatus::Failed, api::CopyStatus::FailedAndSuspended];
+    if !failed.contains(&copy.status()) {
+        return None;
+    }
+    let (node, database) = (copy.node_id, copy.database_id);
+    let text = format!("{} on {}: {}", copy.database_name, name(NodeId(node)), copy.message);
+    Some(warning(Code::CopyFailed.name(), api::Severity::Error, &text, node, database))
+}
+
+/// Failed copies and closed gates are told in their own words, and what a node has not said of its
+/// lineage is nothing to judge it by.
+fn is_told_better(
+    found: &health::Finding,
+    gates: &[api::GateStatus],
+    told: &[api::Warning],
+) -> bool {
+    let node = found.node.map_or(0, |node| node.0);
+    match found.code {
+        Code::CopyFailed | Code::GateClosed => true,
+        Code::DiskLow => {
+            told.iter().any(|told| told.code == Code::DiskLow.name() && told.node_id == node)
+        }
+        Code::LineageDiffers => {
+            let gate = gates.iter().find(|gate| gate.node_id == node);
+            gate.is_none_or(|gate| gate.lineage.is_none())
+        }
+        _ => false,
+    }
+}
+
+fn shown(state: &ControlState, found: health::Finding) -> api::Warning {
+    let severity = match found.code.is_error() {
+        true => api::Severity::Error,
+        false => api::Severity::Warning,
+    };
+    let text = format!("{}; {}", found.message, found.advice(state));
+    let (node, database) =
+        (found.node.map_or(0, |node| node.0), found.database.map_or(0, |id| id.0));
+    warning(found.code.name(), severity, &text, node, database)
+}
+
+pub(super) fn warning(
+    code: &str,
+    severity: api::Severity,
+    message: &str,
+    node_id: u64,
+    database_id: u64,
+) -> api::Warning {
+    let (code, message) = (code.to_owned(), message.to_owned());
+    api::Warning { code, severity: severity.into(), message, node_id, database_id }
+}

@@ -1,0 +1,72 @@
+//! The sites, for people: which count, what a loss left missing, and what came back.
+
+use active_manager::control::{
+    Conflicts, ControlState, LossRecord, MergeRecord, SiteRecord, voters,
+};
+use active_manager::directory::query;
+use dag_api::admin::v1 as api;
+use dag_types::{DatabaseId, MailboxId, NodeId};
+
+use crate::node::{Member, Node};
+use crate::store::machine::View;
+
+impl Node {
+    pub(super) fn show_sites(
+        &self,
+        member: &Member,
+        state: &ControlState,
+        status: &mut api::GetStatusResponse,
+    ) {
+        let voters = state.database(DatabaseId::CONTROL).map(voters).unwrap_or_default();
+        let times = member.lease_times();
+        let site = |site: &SiteRecord| {
+            let votes = voters.iter().filter(|node| state.site_of(**node) == site.name).count();
+            let holds_control_majority = 2 * votes >= voters.len();
+            let wait = if holds_control_majority { times.promise() } else { times.takeover_wait() };
+            api::SiteStatus {
+                name: site.name.clone(),
+                started: site.started,
+                primary: site.name == state.dag.primary_site,
+                holds_control_majority,
+                takeover_ms: wait.0 + 2 * times.control_election_max.0,
+            }
+        };
+        status.sites = state.sites.iter().map(site).collect();
+        for database in &state.databases {
+            status
+                .open_losses
+                .extend(show_losses(&database.name, &state.open_losses(database.id())));
+        }
+        status.merges = state.merges.iter().map(|merge| self.show_merge(state, merge)).collect();
+    }
+
+    fn show_merge(&self, state: &ControlState, merge: &MergeRecord) -> api::MergeStatus {
+        let result = merge.result.clone().unwrap_or_default();
+        let directory = self.group(DatabaseId::DIRECTORY).ok().map(|group| group.view());
+        let conflicts = |known: &Conflicts| {
+            let id = MailboxId::from_slice(&known.mailbox).unwrap_or_default();
+            let record = directory.as_ref().and_then(|it| query::by_id(&View(&**it), id).ok()?);
+            let address = record.map(|record| record.address).unwrap_or_default();
+            api::MergeConflicts { mailbox_id: id.to_string(), address, changes: known.changes }
+        };
+        api::MergeStatus {
+            node_id: merge.node,
+            pending: state.pending_merge(NodeId(merge.node)).is_some(),
+            messages: result.messages,
+            changes: result.changes,
+            conflicts: result.conflicts.iter().map(conflicts).collect(),
+            unlisted_mailboxes: result.unlisted,
+            unreadable: result.unreadable,
+        }
+    }
+}
+
+/// What is missing of a database.
+pub fn show_losses(name: &str, losses: &[LossRecord]) -> Vec<api::OpenLoss> {
+    let shown = |loss: &LossRecord| api::OpenLoss {
+        database_name: name.to_owned(),
+        after_ms: loss.after_ms,
+        until_ms: loss.until_ms,
+    };
+    losses.iter().map(shown).collect()
+}

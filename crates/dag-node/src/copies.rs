@@ -1,0 +1,20 @@
+//! The life of this node's copies: they are opened, seeded, checked, compared and removed here.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`driver`] | starts and stops copies, and changes voters, as the control log requires |
+//! | [`seeds`], [`snapshots`] | builds a copy from another, and keeps earlier states |
+//! | [`scrub`], [`compare`], [`tidy`] | finds corrupt and divergent copies, and reclaims space |
+//! | [`held`], [`marks`] | holds a copy still for a recovery, and bounds what a lost site takes with it |
+//! | [`leave`], [`turned_back`] | hands over before a shutdown, and detects a disk that was rolled back |
+
+pub mod compare;
+pub mod driver;
+pub mod held;
+pub mod leave;
+pub mod marks;
+pub mod scrub;
+pub mod seeds;
+pub mod snapshots;
+pub mod tidy;
+pub mod turned_back;

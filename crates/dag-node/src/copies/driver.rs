@@ -1,0 +1,631 @@
+//! The one loop that makes a node do what the control log says.
+//!
+//! ```text
+//!  something happened ──► look (read the applied control log, see what runs)
+//!                           ──► decide (plan.rs, pure) ──► act ──► wait for the next
+//! ```
+//! What needs a quorum is asked for by a task of its own, so that one group without a majority does
+//! not hold up the others; each such step is under way at most once.
+
+pub mod plan;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use active_manager::control::access::grants;
+use active_manager::control::command::Founder;
+use active_manager::control::{
+    Command, ControlState, CreateDag, Order, Outcome, RegisterBoot, Response,
+};
+use dac::keeper::Heard;
+use dag_api::admin::v1::ListCopiesRequest;
+use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaId, StoreId};
+use futures::{StreamExt, stream};
+use prost::Message as _;
+use replication::peer::PeerRegistry as _;
+use replication::{Group, GroupSpec, Role};
+use seeding::SeedFault;
+use tokio::time::Instant;
+
+use crate::cluster::gate::keeper::settle;
+use crate::cluster::reports::{INTERVAL, PATIENCE, SEEDING, Word};
+use crate::copies::turned_back;
+use crate::formation::Formation;
+use crate::journal::{CopyOf, Event};
+use crate::node::{Member, Node, journal_opening};
+use crate::store::Opened;
+use crate::store::closed::passes;
+use crate::store::machine::{View, machine};
+use plan::{Action, Origin, Place, Running, Situation};
+
+/// How long nothing is looked at while nothing happens.
+const LOOK: Duration = Duration::from_millis(500);
+/// How long a step that needs a quorum may take.
+const STEP: Duration = Duration::from_secs(5);
+/// Copies that are opened side by side.
+const OPENING: usize = 4;
+/// How long a copy that could not be opened for a passing reason is left alone.
+const AGAIN: Duration = Duration::from_secs(2);
+
+/// A node that left the DAG learns it from the control group alone, and openraft ends a member's stream
+/// as soon as the leader has the change without it. For so many heartbeats it stays a member, so that
+/// its gate closes now and not when its lease ends.
+const FAREWELL_HEARTBEATS: u32 = 3;
+
+/// Drives a node until it is stopped.
+pub async fn run(node: Arc<Node>) {
+    let mut driver = Driver {
+        node: node.clone(),
+        applied: None,
+        under_way: Arc::default(),
+        not_before: BTreeMap::new(),
+    };
+    while !node.stopping.is_cancelled() {
+        if let Ok(member) = node.member() {
+            driver.look(member);
+            driver.settle_limits(member);
+            driver.act(member).await;
+            driver.tell_served(member);
+        }
+        tokio::select! {
+            () = node.wake.notified() => {}
+            () = tokio::time::sleep(LOOK) => {}
+            () = node.stopping.cancelled() => {}
+        }
+    }
+}
+
+/// Asks the others for their copies, once a second, and more often while a copy is built: its next step
+/// waits for what is heard.
+pub async fn collect_reports(node: Arc<Node>) {
+    while !node.stopping.is_cancelled() {
+        if let Ok(member) = node.member() {
+            node.store.addresses.learn([node.store.own_addresses(&node.settings)]);
+            let addresses = node.store.addresses.all();
+            let others = member.peers.members().into_iter().filter(|(id, _)| *id != node.id());
+            let asking = others.map(|(id, _)| {
+                let (asking_node, addresses) = (node.id().0, addresses.clone());
+                let request =
+                    ListCopiesRequest { asking_node, addresses, ..ListCopiesRequest::default() };
+                let word = node.ask(id, request, PATIENCE);
+                hear(&node, member, id, word)
+            });
+            futures::future::join_all(asking.collect::<Vec<_>>()).await;
+            for group in member.registry.status() {
+                node.store.acknowledged.note(&group);
+                turned_back::keep_mail(&node, &group);
+                turned_back::follow(&node, member, &group).await;
+            }
+        }
+        node.pause(if node.is_seeding() { SEEDING } else { INTERVAL }).await;
+    }
+}
+
+/// Takes a node's word.
+async fn hear(
+    node: &Arc<Node>,
+    member: &Member,
+    id: NodeId,
+    word: impl Future<Output = Option<Word>>,
+) {
+    let Some(word) = word.await else { return };
+    node.store.addresses.learn(word.answer.addresses.clone());
+    node.access.hear(&word.answer);
+    turned_back::hear(node, member, id, word.answer.acknowledged.clone());
+    node.reports.heard(id, word);
+}
+
+/// Measures the volume, and writes down what was acknowledged.
+pub async fn keep_house(node: Arc<Node>) {
+    const MEASURE: Duration = Duration::from_millis(500);
+    /// Rounds between two writes.
+    const SAVE: u32 = 10;
+    let mut rounds = 0_u32;
+    loop {
+        let measured = node.clone();
+        match node.blocking(move || measured.store.free_bytes()).await {
+            Some(Ok(free)) => node.admission.measured(free),
+            Some(Err(error)) => tracing::warn!(%error, "measure the volume"),
+            None => {}
+        }
+        if rounds.is_multiple_of(SAVE) {
+            let saving = node.clone();
+            let saved = node
+                .blocking(move || saving.store.acknowledged.save().and(saving.save_marks()))
+                .await;
+            if let Some(Err(error)) = saved {
+                tracing::warn!(%error, "note what was acknowledged");
+            }
+        }
+        rounds = rounds.wrapping_add(1);
+        if !node.pause(MEASURE).await {
+            return;
+        }
+    }
+}
+
+/// A copy that this store was given.
+#[derive(Debug, Clone)]
+struct CopyPlace {
+    database: DatabaseId,
+    generation: Generation,
+    replica: ReplicaId,
+    /// It was built from another copy, and is never made of nothing.
+    seeded: bool,
+    /// The database's folder; empty: the one below the root.
+    path: String,
+    /// What it is made of, where it is the first of its generation.
+    from: Option<Origin>,
+    /// It is the witness's log.
+    log_only: bool,
+}
+
+/// Opens a copy on a thread that may wait for the disk; nothing where the runtime is ending.
+async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFault>> {
+    let CopyPlace { database, generation, replica, seeded, path, from, log_only } = place;
+    let machine = machine(database, &node.watchers);
+    let (host, random) = (node.clone(), node.random() as u32);
+    let opening = move || match (from, seeded) {
+        (Some(Origin::Snapshot(snapshot)), _) => {
+            let made = (generation, replica);
+            let made_of = (snapshot, random, node.wall());
+            node.store.open_restored(database, made, &path, made_of, &*machine)
+        }
+        (Some(Origin::Copy(before, from)), _) => {
+            let loss = node.loss(database, before, random);
+            let (made, own) = ((generation, replica), (replica, node.id()));
+            node.store.open_reformed(database, made, &path, (before, from), |log, state| {
+                replication::reform::level(&*machine, log, state, own, loss)
+            })
+        }
+        (Some(Origin::Takeover), _) => node.open_control(generation, replica),
+        (None, true) => node.store.open_seeded(database, generation, replica, &path),
+        (None, false) if log_only => {
+            Ok(node.store.open_witness_log(database, generation, replica)?)
+        }
+        (None, false) => Ok(node.store.open_copy(database, generation, replica)?),
+    };
+    host.blocking(opening).await
+}
+
+/// The databases whose copies on a node rest because somebody said so.
+fn suspended(state: &ControlState, node: NodeId) -> impl Iterator<Item = DatabaseId> {
+    let rest = state.copy_policies.iter().filter(move |copy| copy.suspended && copy.node == node.0);
+    rest.map(|copy| DatabaseId(copy.database))
+}
+
+struct Driver {
+    node: Arc<Node>,
+    /// Up to where the control log was read last.
+    applied: Option<LogId>,
+    /// Steps that a task is asking a quorum for.
+    under_way: Arc<Mutex<HashSet<Step>>>,
+    /// When a copy is tried again.
+    not_before: BTreeMap<DatabaseId, Instant>,
+}
+
+/// A step that is under way at most once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Step {
+    CreateDag,
+    RegisterBoot(NodeId),
+    /// One change of a group's members at a time.
+    Members(DatabaseId),
+}
+
+impl Driver {
+    /// Reads the applied control log where it went on.
+    fn look(&mut self, member: &Member) {
+        let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
+        let applied = group.status().applied;
+        let Some(at) = applied.filter(|_| applied != self.applied) else { return };
+        let view = group.view();
+        let with_access = |state: ControlState| {
+            self.node.learn_access(&state, at.index, || grants(&View(&*view))).map(|()| state)
+        };
+        match ControlState::read(&View(&*view)).and_then(|state| state.map(with_access).transpose())
+        {
+            Ok(Some(state)) => self.learn(member, state, at),
+            Ok(None) => {}
+            Err(fault) => {
+                tracing::error!(%fault, "the control group's state cannot be read");
+                return;
+            }
+        }
+        self.applied = applied;
+    }
+
+    /// How many databases are led here changes without the control log: where it is limited, every
+    /// change of a leadership is looked at.
+    fn settle_limits(&self, member: &Member) {
+        let control = self.node.control();
+        let limited =
+            control.is_some_and(|state| state.node_policy(self.node.id()).maximum_active != 0);
+        if limited {
+            member.registry.groups().iter().for_each(|group| settle(&self.node, group));
+        }
+    }
+
+    fn learn(&self, member: &Member, state: ControlState, at: LogId) {
+        let (version, node) = (state.dag.version(), self.node.clone());
+        node.store.use_formats_of(version);
+        if version > node.store.root.dag_version() {
+            let noting = node.clone();
+            node.spawn(async move {
+                let root = noting.store.root.clone();
+                if let Some(Err(fault)) =
+                    noting.blocking(move || root.require_version(version)).await
+                {
+                    tracing::error!(%fault, "note the DAG's version");
+                }
+                noting.store.use_formats_of(version);
+            });
+        }
+        match state.registry() {
+            Ok(registry) => member.gate.tell(Heard::Applied(registry)),
+            Err(error) => tracing::error!(%error, "the lineage of the control log is no chain"),
+        }
+        if member.peers.learn(&state, at.index) {
+            member.registry.recheck_peers();
+        }
+        let seeded: BTreeSet<DatabaseId> =
+            state.seeds.iter().map(active_manager::control::SeedRecord::database).collect();
+        self.node.publish(state);
+        for group in member.registry.groups() {
+            settle(&self.node, &group);
+            group.keep_log(seeded.contains(&group.spec().database));
+        }
+    }
+
+    /// Says which mailbox databases are mounted here, to whoever listens.
+    fn tell_served(&self, member: &Member) {
+        let Some(control) = self.node.control() else { return };
+        let mail = control.databases.iter().filter(|database| database.is_mailbox_database());
+        let served = mail.map(|database| {
+            let group = member.registry.get(database.id());
+            (database.name.clone(), group.is_some_and(|group| group.serving().is_ok()))
+        });
+        let served: BTreeMap<String, bool> = served.collect();
+        self.node.served.send_if_modified(|known| {
+            let changed = *known != served;
+            *known = served;
+            changed
+        });
+    }
+
+    async fn act(&mut self, member: &Member) {
+        let control = self.node.control();
+        let running = running(member, &self.node);
+        let failed = self.node.failed.replicas();
+        let mut held = self.node.held.databases(control.as_deref());
+        held.extend(control.iter().flat_map(|state| suspended(state, self.node.id())));
+        let actions = plan::decide(&Situation {
+            node: self.node.id(),
+            store: self.node.store_id(),
+            formation: &member.formation,
+            chain: &member.peers.chain(),
+            control: control.as_deref(),
+            read_in: self.applied.map_or(0, |at| at.term),
+            running: &running,
+            failed: &failed,
+            held: &held,
+            seen: &seen(member, &self.node),
+        });
+        let (starts, others): (Vec<Action>, Vec<Action>) =
+            actions.into_iter().partition(|action| matches!(action, Action::Start { .. }));
+        self.start_all(member, starts).await;
+        for action in others {
+            self.perform(member, action).await;
+        }
+    }
+
+    /// Opens copies side by side, because opening mostly waits for the disk, and starts each group
+    /// as soon as its copy is open.
+    async fn start_all(&mut self, member: &Member, starts: Vec<Action>) {
+        let now = Instant::now();
+        let due = |database: &DatabaseId| self.not_before.get(database).is_none_or(|at| *at <= now);
+        let places = starts.into_iter().filter_map(|action| match action {
+            Action::Start { database, generation, replica, seeded, path, from }
+                if due(&database) =>
+            {
+                let log_only = database != DatabaseId::CONTROL && self.node.is_witness();
+                Some(CopyPlace { database, generation, replica, seeded, path, from, log_only })
+            }
+            _ => None,
+        });
+        let places: Vec<CopyPlace> = places.collect();
+        let node = self.node.clone();
+        let mut opening = stream::iter(places)
+            .map(|place| {
+                let node = node.clone();
+                node.note_generation(place.database, place.generation);
+                async move { (place.clone(), open(node, place).await) }
+            })
+            .buffer_unordered(OPENING);
+        while let Some((place, opened)) = opening.next().await {
+            match opened {
+                Some(Ok(opened)) => self.start(member, place, opened).await,
+                Some(Err(fault)) => self.not_opened(place, &fault),
+                None => {}
+            }
+        }
+    }
+
+    async fn perform(&mut self, member: &Member, action: Action) {
+        match action {
+            Action::Start { .. } => unreachable!("started before all others"),
+            Action::Initialize { database, voters } => {
+                initialize(member, database, &voters).await;
+            }
+            Action::AddLearners { database, learners } => {
+                self.add_learners(member, database, learners);
+            }
+            Action::ChangeVoters { database, voters } => {
+                self.change_voters(member, database, voters);
+            }
+            Action::RemoveLearners { database, learners } => {
+                self.remove_learners(member, database, learners);
+            }
+            Action::Stop { database } => self.stop(member, database).await,
+            Action::LeftBehind { database, generation, replica, why } => {
+                self.fail(database, generation, replica, &why);
+            }
+            Action::CreateDag => {
+                let order = Order::CreateDag(creation(member));
+                self.order(member, Step::CreateDag, order);
+            }
+            Action::RegisterBoot { node, store, boot } => {
+                let order = Order::RegisterBoot(RegisterBoot {
+                    node: node.0,
+                    store: store.0.to_vec().into(),
+                    boot_counter: boot.counter,
+                    boot_id: boot.id,
+                });
+                self.order(member, Step::RegisterBoot(node), order);
+            }
+        }
+    }
+
+    async fn start(&mut self, member: &Member, place: CopyPlace, opened: Opened) {
+        let CopyPlace { database, generation, replica, .. } = place;
+        let copy = CopyOf::new(database, generation, replica);
+        journal_opening(&self.node, copy, &opened.path, opened.born);
+        // The gate says more once the group is there.
+        let may_mount = database == DatabaseId::CONTROL;
+        let candidacy = if may_mount { Candidacy::Freely } else { Candidacy::Never };
+        let spec = GroupSpec {
+            database,
+            generation,
+            replica,
+            candidacy,
+            may_mount,
+            log_only: place.log_only,
+        };
+        self.node.store.acknowledged.recall(database, opened.copy.log());
+        match member.registry.start(spec, opened.copy, machine(database, &self.node.watchers)).await
+        {
+            Ok(group) => {
+                if database == DatabaseId::CONTROL && generation > Generation::FIRST {
+                    self.begin_control(member, &group).await;
+                }
+                self.node.failed.forget(database);
+                turned_back::check(&self.node, member, database);
+                settle(&self.node, &group);
+                tracing::info!(db = %database, %replica, born = opened.born.is_some(), "copy started");
+                self.node.wake.notify_one();
+            }
+            Err(error) => self.fail(database, generation, replica, &error.to_string()),
+        }
+    }
+
+    /// A copy of a control group that was formed anew has started: it may end where the old one did, or be empty.
+    async fn begin_control(&mut self, member: &Member, group: &Group) {
+        self.applied = None;
+        let is_empty = matches!(ControlState::read(&View(&*group.view())), Ok(None));
+        if is_empty
+            && self.node.control().is_none()
+            && let Some(state) = self.node.control_before(group.spec().generation).await
+        {
+            member.peers.learn(&state, 0);
+            self.node.publish(state);
+        }
+    }
+
+    /// A passing reason is tried again; any other fault fails the copy for good.
+    fn not_opened(&mut self, place: CopyPlace, fault: &SeedFault) {
+        let CopyPlace { database, generation, replica, .. } = place;
+        if passes(fault) {
+            tracing::warn!(db = %database, %replica, %fault, "copy not opened; tried again");
+            self.not_before.insert(database, Instant::now() + AGAIN);
+            return;
+        }
+        self.fail(database, generation, replica, &fault.to_string());
+    }
+
+    fn fail(&self, database: DatabaseId, generation: Generation, replica: ReplicaId, why: &str) {
+        let copy = CopyOf::new(database, generation, replica);
+        self.node.failed.note(database, replica, why);
+        tracing::error!(db = %database, why, "the copy is Failed");
+        self.node.journal.write(&Event::ReplicaFailed { copy, why });
+    }
+
+    fn add_learners(&self, member: &Member, database: DatabaseId, learners: Vec<Place>) {
+        let Some(group) = member.registry.get(database) else { return };
+        let key = learners.iter().any(|learner| learner.log_only).then(|| seal_key(&self.node));
+        self.once(Step::Members(database), async move {
+            if let Some(key) = key
+                && let Err(error) = group.ensure_seal_key(key, Instant::now() + STEP).await
+            {
+                return tracing::debug!(db = %database, %error, "no seal key yet");
+            }
+            let added = group.add_learners(&members(&learners), Instant::now() + STEP).await;
+            match added {
+                Ok(()) => tracing::info!(db = %database, ?learners, "learners added"),
+                Err(error) => tracing::debug!(db = %database, %error, "learners not added"),
+            }
+        });
+    }
+
+    fn change_voters(&self, member: &Member, database: DatabaseId, voters: BTreeSet<ReplicaId>) {
+        let Some(group) = member.registry.get(database) else { return };
+        self.once(Step::Members(database), async move {
+            match group.change_voters(&voters, Instant::now() + STEP).await {
+                Ok(()) => tracing::info!(db = %database, ?voters, "voters changed"),
+                Err(error) => tracing::debug!(db = %database, %error, "voters not changed"),
+            }
+        });
+    }
+
+    fn remove_learners(
+        &self,
+        member: &Member,
+        database: DatabaseId,
+        learners: BTreeSet<ReplicaId>,
+    ) {
+        let Some(group) = member.registry.get(database) else { return };
+        let farewell = match database {
+            DatabaseId::CONTROL => heartbeat(&member.formation) * FAREWELL_HEARTBEATS,
+            _ => Duration::ZERO,
+        };
+        self.once(Step::Members(database), async move {
+            tokio::time::sleep(farewell).await;
+            match group.remove_learners(&learners, Instant::now() + STEP).await {
+                Ok(()) => tracing::info!(db = %database, ?learners, "copies left the group"),
+                Err(error) => tracing::debug!(db = %database, %error, "copies not removed"),
+            }
+        });
+    }
+
+    /// Stops and closes a copy that was replaced or taken away.
+    async fn stop(&self, member: &Member, database: DatabaseId) {
+        let Some(group) = member.registry.get(database) else { return };
+        let spec = group.spec();
+        drop(group);
+        member.registry.stop(database).await;
+        let node = self.node.clone();
+        node.seeds.close_source(database);
+        if let Some(path) = node.close_copy(database).await {
+            let copy = CopyOf::new(database, spec.generation, spec.replica);
+            self.node.journal.write(&Event::ReplicaClosed { copy, path: &path });
+        }
+        self.node.failed.forget(database);
+        tracing::info!(db = %database, replica = %spec.replica, "copy stopped: it left its place");
+        self.node.wake.notify_one();
+    }
+
+    /// Proposes an order of the node itself to the control group, which is led here.
+    fn order(&self, member: &Member, step: Step, order: Order) {
+        let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
+        let node = self.node.clone();
+        self.once(step, async move { propose_order(&node, &group, order).await });
+    }
+
+    fn once(&self, step: Step, work: impl Future<Output = ()> + Send + 'static) {
+        if !self.under_way.lock().expect(UNPOISONED).insert(step) {
+            return;
+        }
+        let (under_way, wake) = (self.under_way.clone(), self.node.wake.clone());
+        self.node.spawn(async move {
+            work.await;
+            // A refused step is decided anew, and not faster than this.
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            under_way.lock().expect(UNPOISONED).remove(&step);
+            wake.notify_one();
+        });
+    }
+}
+
+fn seal_key(node: &Node) -> [u8; 32] {
+    blake3::derive_key(
+        "holdfast seal key",
+        [(); 3].map(|()| node.random().to_le_bytes()).as_flattened(),
+    )
+}
+
+fn heartbeat(formation: &Formation) -> Duration {
+    let timeouts = formation.definition().database_timeouts.unwrap_or_default();
+    Duration::from_millis(timeouts.heartbeat_ms.into())
+}
+
+async fn propose_order(node: &Node, group: &Group, order: Order) {
+    let (at_ms, who) = (node.wall().0, format!("node {}", node.id()));
+    let command = Command { at_ms, who, order: Some(order), ..Command::default() };
+    let proposed = group.propose(replication::Command::of(command), Instant::now() + STEP).await;
+    let response = match proposed {
+        Ok(committed) => Response::decode(committed.reply),
+        Err(error) => return tracing::debug!(%error, "an order of this node was not carried out"),
+    };
+    if let Ok(Response { outcome: Some(Outcome::Rejected(rejected)) }) = response
+        && let Some(reason) = rejected.reason
+    {
+        tracing::warn!(%reason, "the control group refused an order of this node");
+    }
+}
+
+async fn initialize(member: &Member, database: DatabaseId, voters: &[Place]) {
+    let Some(group) = member.registry.get(database) else { return };
+    match group.initialize(&members(voters)).await {
+        Ok(()) => tracing::info!(db = %database, ?voters, "group initialised"),
+        Err(error) => tracing::warn!(db = %database, %error, "group not initialised"),
+    }
+}
+
+fn members(places: &[Place]) -> BTreeMap<ReplicaId, replication::Member> {
+    let member = |place: &Place| {
+        (place.replica, replication::Member { node: place.node, log_only: place.log_only })
+    };
+    places.iter().map(member).collect()
+}
+
+fn creation(member: &Member) -> CreateDag {
+    let formation = &member.formation;
+    let founder = |founder: &dag_api::admin::v1::FoundingMember| Founder {
+        node: founder.node_id,
+        store: founder.store_id.clone(),
+    };
+    CreateDag {
+        dag: formation.dag().0.to_vec().into(),
+        definition: Some(formation.definition()),
+        founders: formation.members().iter().map(founder).collect(),
+        activation: formation.lineage().activation.0.to_vec().into(),
+        version: formation.version(),
+    }
+}
+
+/// The copies that run here, and those that a fault has stopped.
+fn running(member: &Member, node: &Node) -> BTreeMap<DatabaseId, Running> {
+    let mut running = BTreeMap::new();
+    for status in member.registry.status() {
+        if let Some(reason) = &status.failed {
+            node.failed.note(status.database, status.replica, reason);
+        }
+        let vote = node.store.copy(status.database).and_then(|copy| copy.log().vote());
+        let voters = status.members.iter().filter(|member| member.voter);
+        running.insert(
+            status.database,
+            Running {
+                replica: status.replica,
+                generation: status.generation,
+                blank: status.last.is_none() && vote.is_none(),
+                leads: status.role == Role::Leader,
+                term: status.term,
+                members: status.members.iter().map(|member| member.replica).collect(),
+                voters: voters.map(|member| member.replica).collect(),
+                joint: status.joint,
+            },
+        );
+    }
+    running
+}
+
+/// The starts that this node has seen, its own included.
+fn seen(member: &Member, node: &Node) -> BTreeMap<NodeId, (StoreId, Boot)> {
+    let peers = member.peers.members().into_iter();
+    let mut seen: BTreeMap<NodeId, (StoreId, Boot)> =
+        peers.map(|(id, peer)| (id, (peer.store, peer.boot))).collect();
+    seen.insert(node.id(), (node.store_id(), node.boot()));
+    seen
+}
+
+const UNPOISONED: &str = "no holder of this lock panics";

@@ -1,0 +1,188 @@
+//! Copies that are stopped while it is decided which one a database goes on from.
+//!
+//! A database that lost its majority is formed anew from the copy whose log ends last. Which one that
+//! is can only be said of copies that stand still, so the control leader has each of them stopped
+//! first. A hold ends with its operation, with the generation that it was about, or with the process:
+//! then the gate is closed, and its next opening is on record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use active_manager::control::ControlState;
+use active_manager::reform::Survivor;
+use dag_api::admin::v1 as api;
+use dag_api::{Problem, Reason};
+use dag_types::{DatabaseId, Generation, LogId};
+use replication::reform::Loss;
+
+use crate::cluster::reports::cluster::whole;
+use crate::cluster::steps::is_over;
+use crate::journal::{CopyOf, Event};
+use crate::node::Node;
+
+/// The holds of a node.
+#[derive(Debug, Default)]
+pub struct Held {
+    holds: Mutex<BTreeMap<DatabaseId, Hold>>,
+}
+
+/// A copy that is stopped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hold {
+    /// For which operation.
+    pub operation: u64,
+    /// The incarnation of its group.
+    pub generation: Generation,
+    /// Where its log ends; none while it is being stopped.
+    pub stands: Option<Survivor>,
+}
+
+impl Held {
+    /// The databases whose copies are held, as the applied control log has it.
+    pub fn databases(&self, control: Option<&ControlState>) -> BTreeSet<DatabaseId> {
+        let mut held = self.held();
+        held.retain(|database, hold| control.is_none_or(|state| holds(state, *database, hold)));
+        held.keys().copied().collect()
+    }
+
+    /// How a copy stands that is held for an operation.
+    pub fn of(&self, database: DatabaseId, operation: u64) -> Option<Hold> {
+        self.held().get(&database).filter(|hold| hold.operation == operation).cloned()
+    }
+
+    /// Holds a copy from now on.
+    pub fn hold(&self, database: DatabaseId, hold: Hold) {
+        self.held().insert(database, hold);
+    }
+
+    fn held(&self) -> MutexGuard<'_, BTreeMap<DatabaseId, Hold>> {
+        self.holds.lock().expect("no panic while the holds are held")
+    }
+}
+
+/// The root's file with the request that chose the copy here. It outlives the hold and the process: without it
+/// the last acknowledged messages would get other UIDs.
+fn choice_file(database: DatabaseId) -> String {
+    format!("chosen-{database}")
+}
+
+fn holds(state: &ControlState, database: DatabaseId, hold: &Hold) -> bool {
+    let same = state.database(database).is_some_and(|known| known.generation() == hold.generation);
+    same && !is_over(state, hold.operation)
+}
+
+impl Node {
+    /// What the generation after this one may lack; blocks. Where no choice can be read, it may lack something.
+    pub(crate) fn loss(
+        &self,
+        database: DatabaseId,
+        generation: Generation,
+        random: u32,
+    ) -> Option<Loss> {
+        let saved = self.store.read_record::<api::HoldCopyRequest>(&choice_file(database));
+        let saved = saved.ok().flatten().filter(|saved| saved.generation == generation.0);
+        let chosen = saved.and_then(|saved| saved.chosen).unwrap_or_default();
+        (!chosen.lossless).then(|| Loss { committed: chosen.committed.map(LogId::from), random })
+    }
+
+    /// Stops the copy of this node and says where its log ends. Repeating it says the same.
+    pub async fn hold_copy(
+        self: &Arc<Self>,
+        request: api::HoldCopyRequest,
+    ) -> Result<api::HoldCopyResponse, Problem> {
+        let member = self.member()?;
+        let refused = |check, text: String| Problem::new(Reason::CheckFailed, text).check(check);
+        let (_, known) = self.group(DatabaseId::CONTROL)?.role();
+        if request.control_term < known {
+            let text = format!("term {known} is known here, {} asks", request.control_term);
+            return Err(refused("control-term", text));
+        }
+        let (database, operation) = (DatabaseId(request.database_id), request.operation);
+        let generation = Generation(request.generation);
+        let record = self.database(database);
+        if record.as_ref().is_none_or(|record| record.generation() != generation) {
+            let text =
+                format!("generation {} of database {database} is not known here", generation);
+            return Err(refused("generation", text));
+        }
+        let control = self.control();
+        if control.is_some_and(|state| is_over(&state, operation)) {
+            return Err(refused("operation-running", format!("operation {operation} is over")));
+        }
+        if let Some(stands) = self.held.of(database, operation).and_then(|hold| hold.stands) {
+            if request.chosen.is_some() {
+                let node = self.clone();
+                let save = move || node.store.write_record(&choice_file(database), &request);
+                let saved =
+                    self.blocking(save).await.ok_or_else(crate::request::status::shutting_down)?;
+                saved.map_err(|fault| {
+                    Problem::new(Reason::Internal, format!("note the chosen copy: {fault}"))
+                })?;
+            }
+            return Ok(answer(&stands));
+        }
+        let own = record.and_then(|record| record.replica_on(self.id()).cloned());
+        let group = member.registry.get(database);
+        let group = group.filter(|group| own.is_some_and(|own| own.id() == group.replica()));
+        let Some(group) = group else {
+            return Err(refused("copy-runs", format!("no copy of {database} runs here")));
+        };
+        let (status, spec) = (group.status(), group.spec());
+        drop(group);
+        let open = self.store.copy(database);
+        let Some(log) = open.map(|copy| copy.log().clone()) else {
+            return Err(refused("copy-runs", format!("no copy of {database} is open here")));
+        };
+        if status.failed.is_some() {
+            return Err(refused("copy-runs", format!("the copy of {database} here is Failed")));
+        }
+        self.held.hold(database, Hold { operation, generation, stands: None });
+        member.registry.stop(database).await;
+        let (last, terms) = (log.bounds().last, log.terms());
+        let committed = log.committed().max(status.committed);
+        let whole = self.whole_until(&status, &log).and_then(whole);
+        drop(log);
+        self.close_held(database, CopyOf::new(database, generation, spec.replica)).await;
+        let last = last.ok_or_else(|| {
+            refused("copy-runs", format!("the copy of {database} here holds nothing"))
+        })?;
+        let stands = Survivor {
+            node: self.id(),
+            replica: spec.replica,
+            last,
+            committed,
+            terms,
+            voters: status.members.iter().filter(|m| m.voter).map(|m| m.replica).collect(),
+            joint: status.joint,
+            whole,
+        };
+        tracing::info!(db = %database, op = operation, %last, "the copy stands still");
+        let answer = answer(&stands);
+        self.held.hold(database, Hold { operation, generation, stands: Some(stands) });
+        Ok(answer)
+    }
+
+    async fn close_held(self: &Arc<Self>, database: DatabaseId, copy: CopyOf) {
+        self.seeds.close_source(database);
+        if let Some(path) = self.close_copy(database).await {
+            self.journal.write(&Event::ReplicaClosed { copy, path: &path });
+        }
+    }
+}
+
+fn answer(stands: &Survivor) -> api::HoldCopyResponse {
+    api::HoldCopyResponse {
+        replica_id: stands.replica.0,
+        last_log_term: stands.last.term,
+        last_log_index: stands.last.index,
+        voters: stands.voters.iter().map(|replica| replica.0).collect(),
+        joint: stands.joint,
+        committed: stands.committed.map(Into::into),
+        terms: stands.terms.iter().copied().map(Into::into).collect(),
+        whole_until: stands.whole.map(|(time, entry)| api::WholeUntil {
+            time_ms: time.0,
+            entry: Some(entry.into()),
+            ago_ms: 0,
+        }),
+    }
+}

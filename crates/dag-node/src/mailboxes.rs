@@ -1,0 +1,17 @@
+//! Mailboxes across databases: where each one is, and how it moves.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`directory`], `register`, `reconcile` | keeps the directory of addresses in step with the databases |
+//! | [`relocation`] | moves a mailbox to another database |
+//! | [`merge`] | brings back the mail of a site that was lost |
+//! | `sweep` | removes what has expired |
+//! | [`anywhere`] | reaches a database on whichever node has its active copy |
+
+pub mod anywhere;
+pub mod directory;
+pub mod merge;
+pub(crate) mod reconcile;
+pub(crate) mod register;
+pub mod relocation;
+pub(crate) mod sweep;

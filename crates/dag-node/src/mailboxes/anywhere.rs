@@ -1,0 +1,175 @@
+//! Commands for databases that may be active on another node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use active_manager::directory;
+use bytes::Bytes;
+use dag_api::admin::v1::ProposeCommandRequest;
+use dag_api::{Problem, Reason, Retry};
+use dag_types::{DagVersion, DatabaseId};
+use mailbox::{Operation, Outcome, Response};
+use prost::Message as _;
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::request::admission::Kind;
+use crate::request::status;
+
+/// Between two questions to nodes that do not know who is active.
+const PAUSE: Duration = Duration::from_millis(50);
+/// How long a node may take after its start until it knows the control log.
+const HEARD: Duration = Duration::from_millis(1_500);
+/// How long one node may work on a command.
+const ATTEMPT: Duration = Duration::from_secs(5);
+
+/// Proposes commands wherever their databases are active.
+#[derive(Clone)]
+pub struct Anywhere {
+    node: Arc<Node>,
+}
+
+/// What a command answered, and its entry.
+struct Answer {
+    reply: Bytes,
+    log_index: u64,
+}
+
+impl Anywhere {
+    /// For commands of this node.
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+
+    /// Changes a mailbox database. Gives the entry's index too. A refusal is an outcome like others.
+    pub async fn mailbox(
+        &self,
+        database: DatabaseId,
+        operation: Operation,
+        deadline: Instant,
+    ) -> Result<(Outcome, u64), Problem> {
+        // All attempts are one request.
+        let request_id = self.node.new_id();
+        let command = mailbox::Command::new(request_id, self.node.wall(), operation);
+        let command = command.by_rules_of(|| self.node.mailbox_commands());
+        let answer = self.propose(database, command.encode_to_bytes(), deadline).await?;
+        let response = Response::decode_from(answer.reply).ok();
+        let outcome = response.and_then(|response| response.outcome);
+        let outcome = outcome.ok_or_else(|| unreadable(database))?;
+        Ok((outcome, answer.log_index))
+    }
+
+    /// Changes the directory. A refusal is a problem.
+    pub async fn directory(
+        &self,
+        order: directory::Order,
+        deadline: Instant,
+    ) -> Result<directory::Outcome, Problem> {
+        self.ask_directory(order, deadline).await?.map_err(|reason| status::directory(&reason))
+    }
+
+    /// The same, where a refusal is an answer.
+    pub async fn ask_directory(
+        &self,
+        order: directory::Order,
+        deadline: Instant,
+    ) -> Result<Result<directory::Outcome, directory::Rejection>, Problem> {
+        let database = DatabaseId::DIRECTORY;
+        let command = directory::Command { at_ms: self.node.wall().0, order: Some(order) };
+        let answer = self.propose(database, command.encode_to_vec().into(), deadline).await?;
+        let response = directory::Response::decode(answer.reply).ok();
+        let answer = response.and_then(|response| match response.outcome? {
+            directory::Outcome::Rejected(rejected) => rejected.reason.map(Err),
+            outcome => Some(Ok(outcome)),
+        });
+        answer.ok_or_else(|| unreadable(database))
+    }
+
+    /// Refuses where a node could not read commands and orders that change mailboxes as a whole.
+    pub async fn check_versions(&self) -> Result<(), Problem> {
+        let end = Instant::now() + HEARD;
+        while self.node.control().is_none() && Instant::now() < end {
+            tokio::time::sleep(PAUSE).await;
+        }
+        let found = self.node.dag_version();
+        if found < DagVersion::MAILBOXES_CHANGE {
+            return Err(status::older_nodes(found, DagVersion::MAILBOXES_CHANGE));
+        }
+        Ok(())
+    }
+
+    /// Waits until this node's copy of the directory has all that was acknowledged before.
+    pub async fn level_directory(&self, deadline: Instant) -> Result<(), Problem> {
+        let database = DatabaseId::DIRECTORY;
+        // There is no such mailbox: nothing changes, and the entry is the youngest.
+        let order = directory::Order::Forget(directory::Forget::default());
+        let command = directory::Command { at_ms: self.node.wall().0, order: Some(order) };
+        let marked = self.propose(database, command.encode_to_vec().into(), deadline).await?;
+        let group = self.node.group(database)?;
+        while group.status().applied.is_none_or(|at| at.index < marked.log_index) {
+            if Instant::now() + PAUSE >= deadline {
+                let text = "this node's copy of the directory is behind; ask again in a moment";
+                return Err(Problem::new(Reason::DeadlineExceeded, text).database(database));
+            }
+            tokio::time::sleep(PAUSE / 5).await;
+        }
+        Ok(())
+    }
+
+    /// Every command given here may be carried out twice, so one whose outcome is unknown is repeated.
+    async fn propose(
+        &self,
+        database: DatabaseId,
+        command: Bytes,
+        deadline: Instant,
+    ) -> Result<Answer, Problem> {
+        loop {
+            match self.attempt(database, command.clone(), deadline).await {
+                Ok(answer) => return Ok(answer),
+                Err(problem) => {
+                    let again = matches!(
+                        problem.reason.retry(),
+                        Retry::Elsewhere | Retry::Later | Retry::SameId
+                    );
+                    if !again || Instant::now() + PAUSE >= deadline {
+                        return Err(problem);
+                    }
+                }
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn attempt(
+        &self,
+        database: DatabaseId,
+        command: Bytes,
+        deadline: Instant,
+    ) -> Result<Answer, Problem> {
+        let (node, by) = (&self.node, deadline.min(Instant::now() + ATTEMPT));
+        let active = node.active_node(database).filter(|active| *active != node.id());
+        let Some(active) = active else {
+            let _permit = node.admit(database, Kind::Write, command.len() as u64)?;
+            let answer = node.propose(database, "", command, by).await?;
+            return Ok(Answer { reply: answer.reply, log_index: answer.token.log_index });
+        };
+        let database_id = database.0;
+        let mut request = tonic::Request::new(ProposeCommandRequest { database_id, command });
+        request.set_timeout(by.saturating_duration_since(Instant::now()));
+        match node.admin_client(active)?.propose_command(request).await {
+            Ok(answer) => {
+                let answer = answer.into_inner();
+                Ok(Answer { reply: answer.reply, log_index: answer.log_index })
+            }
+            Err(status) => Err(Problem::from_status(&status).unwrap_or_else(|| {
+                let text = format!("node {active} did not answer: {}", status.message());
+                Problem::new(Reason::OutcomeUnknown, text).database(database)
+            })),
+        }
+    }
+}
+
+fn unreadable(database: DatabaseId) -> Problem {
+    let text = "it was carried out, and its answer cannot be read";
+    Problem::new(Reason::Internal, text).database(database)
+}

@@ -1,0 +1,43 @@
+//! What the directory says of databases, by this node's own copy of it.
+
+use std::collections::BTreeSet;
+
+use active_manager::directory::{moves, query};
+use bytes::Bytes;
+use dag_api::{Problem, Reason};
+use dag_types::DatabaseId;
+
+use crate::node::Node;
+use crate::store::machine::View;
+
+/// Mailboxes that the directory has in a database, each with whether it is ordered back, and what is in the way
+/// of one.
+pub fn mailboxes_in(
+    node: &Node,
+    database: DatabaseId,
+) -> Result<(Vec<(Bytes, bool)>, String), Problem> {
+    const PAGE: usize = 1_000;
+    let view = node.group(DatabaseId::DIRECTORY)?.view();
+    let unreadable =
+        |fault: &dyn std::fmt::Display| Problem::new(Reason::RecordCorrupt, fault.to_string());
+    let moves = moves::all(&View(&*view)).map_err(|fault| unreadable(&fault))?;
+    let (mut waiting, mut after, mut trouble) = (Vec::new(), String::new(), String::new());
+    let mut seen = BTreeSet::new();
+    loop {
+        let page = query::page(&View(&*view), &after, PAGE).map_err(|fault| unreadable(&fault))?;
+        for (address, record) in &page {
+            after.clone_from(address);
+            // A mailbox with several addresses is met once for each.
+            let is_there = record.database() == database && record.is_live();
+            if is_there && seen.insert(record.mailbox.clone()) {
+                let coming = moves.iter().find(|moving| moving.mailbox == record.mailbox);
+                let coming = coming.filter(|moving| !moving.snapshot.is_empty());
+                coming.iter().for_each(|moving| trouble.clone_from(&moving.trouble));
+                waiting.push((record.mailbox.clone(), coming.is_some()));
+            }
+        }
+        if page.len() < PAGE {
+            return Ok((waiting, trouble));
+        }
+    }
+}

@@ -1,0 +1,352 @@
+//! What only this node's old copies have comes back, after a site was given up. `mailbox::query::OldMailbox` makes
+//! the commands, and the database that serves decides on each.
+//!
+//! ```text
+//!  the control log: this node's merge is pending, so no old copy goes to the trash
+//!    each old copy, with its whole log ──► where did each mailbox part from the one that serves? ──► what came behind
+//!  the result, in this node's answers ──► the control leader notes it
+//! ```
+//! Nothing is written down on the way: after a start it begins again, and what was merged is known to the database.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use active_manager::control::command::EndMerge;
+use active_manager::control::{Conflicts, ControlState, MergeResult, OperationKind};
+use dag_api::{Problem, Reason};
+use dag_types::{DatabaseId, MailboxId};
+use futures::{StreamExt as _, stream};
+use mailbox::command::{CreateMailbox, ReadHistories, id_bytes};
+use mailbox::query::{self, MergeCount, OldMailbox};
+use mailbox::response::{History, Presence};
+use mailbox::{Operation, Outcome};
+use tokio::time::Instant;
+
+use crate::mailboxes::anywhere::Anywhere;
+use crate::mailboxes::register::Place;
+use crate::node::Node;
+use crate::request::status;
+use crate::store::closed::{CopyFolder, passes};
+use crate::store::machine::{ReadFault, View};
+
+const LOOK: Duration = Duration::from_secs(1);
+/// After an attempt that did not get through.
+const AGAIN: Duration = Duration::from_secs(5);
+/// How long one command may take.
+const STEP: Duration = Duration::from_secs(10);
+/// Mailboxes of one question, and those that are merged side by side.
+const PAGE: usize = 500;
+const AT_A_TIME: usize = 8;
+/// Where an old copy is read, beside it.
+const FOLDER: &str = "merge";
+
+/// The order that ends this node's merge, from when all is merged until the control log has it.
+#[derive(Debug, Default)]
+pub struct Merges(Mutex<Option<EndMerge>>);
+
+impl Merges {
+    /// That order.
+    pub fn ended(&self) -> Option<EndMerge> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<EndMerge>> {
+        self.0.lock().expect("no panic while it is held")
+    }
+}
+
+/// Why a copy or a mailbox was not merged.
+#[derive(Debug, thiserror::Error)]
+enum MergeError {
+    /// It is tried again.
+    #[error(transparent)]
+    Passing(#[from] Problem),
+    /// It never will be.
+    #[error("{0}")]
+    Unreadable(String),
+}
+
+impl From<ReadFault> for MergeError {
+    fn from(fault: ReadFault) -> Self {
+        Self::Unreadable(fault.to_string())
+    }
+}
+
+/// What came back so far.
+#[derive(Default)]
+struct Progress {
+    /// A later round may follow a loss of what was merged in this one.
+    round: u64,
+    done: BTreeSet<CopyFolder>,
+    result: MergeResult,
+    conflicts: BTreeMap<MailboxId, u64>,
+    unreadable: BTreeMap<CopyFolder, String>,
+}
+
+impl Progress {
+    fn count(&mut self, mailbox: MailboxId, count: MergeCount) {
+        self.result.messages += count.messages;
+        self.result.changes += count.changes;
+        if count.conflicts > 0 {
+            self.conflicts.insert(mailbox, count.conflicts);
+        }
+    }
+
+    fn result(&self) -> MergeResult {
+        let listed = |(id, changes): (&MailboxId, &u64)| Conflicts {
+            mailbox: id_bytes(*id),
+            changes: *changes,
+        };
+        let unreadable =
+            |(copy, why): (&CopyFolder, _)| format!("database {}: {why}", copy.database);
+        MergeResult {
+            conflicts: self.conflicts.iter().take(MergeResult::LISTED).map(listed).collect(),
+            unlisted: self.conflicts.len().saturating_sub(MergeResult::LISTED) as u64,
+            unreadable: self.unreadable.iter().map(unreadable).collect(),
+            ..self.result.clone()
+        }
+    }
+}
+
+/// Merges whenever the control log waits for it, until the node is stopped. Blocks its thread at times.
+pub async fn run(node: Arc<Node>) {
+    let mut progress = Progress::default();
+    while node.pause(LOOK).await {
+        let Some(state) = node.control() else { continue };
+        let Some(round) = state.pending_merge(node.id()) else {
+            (progress, *node.merges.lock()) = (Progress::default(), None);
+            continue;
+        };
+        if !is_due(&node, &state) {
+            continue;
+        }
+        if std::mem::replace(&mut progress.round, round) != round {
+            progress.done.clear();
+        }
+        match node.stopping.run_until_cancelled(merge_all(&node, &state, &mut progress)).await {
+            Some(true) => {
+                let (own, result) = (node.id().0, progress.result());
+                *node.merges.lock() = Some(EndMerge { node: own, round, result });
+            }
+            _ => drop(node.pause(AGAIN).await),
+        }
+    }
+}
+
+/// Databases go on first. In the site that serves, their second copies are built first, too.
+fn is_due(node: &Node, state: &ControlState) -> bool {
+    let is_started = |node| state.is_started(state.site_of(node));
+    let builds =
+        is_started(node.id()) && state.seeds.iter().any(|it| it.returns && is_started(it.node()));
+    state.last_lineage() == node.lineage()
+        && !state.running().any(|known| known.kind() == OperationKind::ActivateSite)
+        && !builds
+        && !node.admission.disk_is_low()
+}
+
+/// Whether no old copy is left to merge. One that has to wait keeps no other waiting.
+async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progress) -> bool {
+    let Ok(mut copies) = old_copies(node, state) else { return false };
+    copies.retain(|copy| !progress.done.contains(copy));
+    for copy in &copies {
+        let db = copy.database;
+        if state.database(db).is_some_and(|record| record.reforming != 0) {
+            continue;
+        }
+        let merged = merge_copy(node, state, copy, progress).await;
+        if let Err(error) = node.store.disk.remove_dir_all(&copy.within.join(FOLDER)) {
+            tracing::warn!(%db, %error, "remove what was read of an old copy");
+        }
+        match merged {
+            Ok(()) => tracing::info!(%db, replica = %copy.replica, "an old copy is merged"),
+            Err(MergeError::Passing(problem)) => {
+                tracing::warn!(%db, why = problem.reason.as_str(), "an old copy is not merged yet");
+                continue;
+            }
+            Err(MergeError::Unreadable(why)) => {
+                tracing::error!(%db, why, "an old copy cannot be read: what only it had is lost");
+                progress.unreadable.insert(copy.clone(), why);
+            }
+        }
+        progress.done.insert(copy.clone());
+    }
+    copies.iter().all(|copy| progress.done.contains(copy))
+}
+
+fn old_copies(node: &Node, state: &ControlState) -> std::io::Result<Vec<CopyFolder>> {
+    let mut copies = Vec::new();
+    for (database, folder) in node.store.folders()? {
+        copies.extend(node.store.copies_in(database, &folder)?);
+    }
+    copies.retain(|copy| {
+        copy.replica.0 < state.next_replica
+            && state.awaits_copy(node.id(), copy.database, copy.generation)
+    });
+    Ok(copies)
+}
+
+async fn merge_copy(
+    node: &Arc<Node>,
+    state: &ControlState,
+    copy: &CopyFolder,
+    progress: &mut Progress,
+) -> Result<(), MergeError> {
+    let rows = node.store.read_closed(copy, &copy.within.join(FOLDER)).await;
+    let rows = rows.map_err(|fault| match passes(&fault) {
+        true => Problem::new(Reason::Overloaded, fault.to_string()).into(),
+        false => MergeError::Unreadable(fault.to_string()),
+    })?;
+    let anywhere = Anywhere::new(node.clone());
+    let old = OldCopy { view: View(&*rows), database: copy.database, state, anywhere };
+    let mailboxes = old.compare().await?;
+    let parted_ms = old.parted_ms(&mailboxes);
+    let old = &old;
+    let merging = stream::iter(mailboxes).map(|mailbox| async move {
+        let (id, mut count) = (mailbox.id, MergeCount::default());
+        let merged = old.merge(mailbox, parted_ms, &mut count).await;
+        (id, count, merged)
+    });
+    let (mut merging, mut unreadable) = (merging.buffer_unordered(AT_A_TIME), Ok(()));
+    let mut passing = Ok(());
+    while let Some((id, count, merged)) = merging.next().await {
+        progress.count(id, count);
+        match merged {
+            Ok(()) => {}
+            Err(MergeError::Unreadable(_)) => unreadable = merged,
+            Err(MergeError::Passing(_)) => passing = merged,
+        }
+    }
+    passing.and(unreadable)
+}
+
+/// A mailbox in the old copy, and in the database that serves.
+struct Compared {
+    id: MailboxId,
+    old: History,
+    now: History,
+}
+
+/// An old copy, open for reading.
+struct OldCopy<'a> {
+    view: View<'a>,
+    database: DatabaseId,
+    state: &'a ControlState,
+    anywhere: Anywhere,
+}
+
+impl OldCopy<'_> {
+    async fn compare(&self) -> Result<Vec<Compared>, MergeError> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let page = query::list_mailboxes(&self.view, after, PAGE)?;
+            let ids: Vec<MailboxId> = page.items.iter().map(|mailbox| mailbox.id).collect();
+            for (id, now) in ids.iter().copied().zip(self.histories(self.database, &ids).await?) {
+                all.push(Compared { id, old: query::history(&self.view, id)?, now });
+            }
+            after = page.next;
+            if after.is_none() {
+                all.retain(|mailbox| mailbox.old.presence() != Presence::Absent);
+                return Ok(all);
+            }
+        }
+    }
+
+    async fn histories(
+        &self,
+        database: DatabaseId,
+        ids: &[MailboxId],
+    ) -> Result<Vec<History>, Problem> {
+        // Only the lost site knew the database, or it was removed since.
+        if ids.is_empty() || (database == self.database && self.state.database(database).is_none())
+        {
+            return Ok(vec![History::default(); ids.len()]);
+        }
+        let mailbox_ids = ids.iter().copied().map(id_bytes).collect();
+        match self.propose(database, ReadHistories { mailbox_ids }.into()).await? {
+            Outcome::Histories(found) if found.mailboxes.len() == ids.len() => Ok(found.mailboxes),
+            _ => Err(Problem::new(Reason::Internal, "the histories of mailboxes were refused")),
+        }
+    }
+
+    /// A mailbox that was made before this stamp and is nowhere now was purged. A later one was lost.
+    fn parted_ms(&self, mailboxes: &[Compared]) -> u64 {
+        let both = mailboxes.iter().filter(|it| it.old.created_ms == it.now.created_ms);
+        let losses = both.filter_map(|it| it.old.first_difference(&it.now));
+        let recorded = || self.state.open_losses(self.database).first().map(|loss| loss.after_ms);
+        losses.map(|loss| loss.stamp_ms).min().or_else(recorded).unwrap_or(0)
+    }
+
+    async fn merge(
+        &self,
+        Compared { id, old, mut now }: Compared,
+        parted_ms: u64,
+        count: &mut MergeCount,
+    ) -> Result<(), MergeError> {
+        let (mut into, mut database) = (id, self.database);
+        if now.presence() == Presence::Absent {
+            let is_lost = old.presence() == Presence::Live && old.created_ms >= parted_ms;
+            let Some(place) = self.find(id, is_lost).await? else {
+                count.conflicts = u64::from(is_lost);
+                return Ok(());
+            };
+            (into, database) = place;
+            now = self.histories(database, &[into]).await?.remove(0);
+            if now.presence() == Presence::Absent {
+                // The directory remembers a mailbox whose rows have expired, or it has just moved on.
+                let stays = self.find(id, is_lost).await? == Some(place);
+                let moved = Problem::new(Reason::MailboxMoved, "it moved meanwhile");
+                return if stays { Ok(()) } else { Err(moved.into()) };
+            }
+        }
+        let Some(common) = old.common_past(&now) else { return Ok(()) };
+        let mut mailbox = OldMailbox::read(&self.view, (id, into), common)?;
+        let deleted_there = (old.presence(), now.presence()) == (Presence::Deleted, Presence::Live);
+        mailbox.count.conflicts += u64::from(deleted_there);
+        loop {
+            *count = mailbox.count;
+            let Some(operation) = mailbox.next(&self.view)? else { return Ok(()) };
+            mailbox.answered(&self.view, &self.propose(database, operation).await?)?;
+        }
+    }
+
+    /// Where a mailbox lives that its database does not have. One that `is_lost` is made again.
+    async fn find(&self, id: MailboxId, is_lost: bool) -> Result<Option<Place>, MergeError> {
+        let by = Instant::now() + STEP;
+        let mut place = self.anywhere.locate(id, by).await?;
+        let Some(old) = query::get_mailbox(&self.view, id)?.filter(|_| is_lost) else {
+            return Ok(place);
+        };
+        if place.is_none() {
+            let all = self.state.databases.iter().filter(|record| record.is_mailbox_database());
+            let is_gone = self.state.database(self.database).is_none();
+            let ids = all.map(|record| record.id()).filter(|id| is_gone || *id == self.database);
+            place =
+                self.anywhere.register(id, &old.addresses, &ids.collect::<Vec<_>>(), by).await?;
+        }
+        if let Some((into, database)) = place {
+            let settings = Some(old.settings);
+            let create = CreateMailbox { settings, ..CreateMailbox::new(into, old.addresses) };
+            // Refused where it is there already.
+            self.propose(database, create.into()).await?;
+        }
+        Ok(place)
+    }
+
+    /// A refusal that will pass is an error, any other one an outcome.
+    async fn propose(
+        &self,
+        database: DatabaseId,
+        operation: Operation,
+    ) -> Result<Outcome, Problem> {
+        use mailbox::Reason::{BodyNotStaged, MailboxMoving, MailboxNotFound};
+        match self.anywhere.mailbox(database, operation, Instant::now() + STEP).await?.0 {
+            Outcome::Rejected(refused)
+                if [BodyNotStaged, MailboxMoving, MailboxNotFound].contains(&refused.reason()) =>
+            {
+                Err(status::mailbox(&refused, database))
+            }
+            outcome => Ok(outcome),
+        }
+    }
+}

@@ -1,0 +1,317 @@
+//! A database that went on from an older state gets the mailboxes that the directory knows.
+//!
+//! After `dagctl db restore` or `dagctl db reform` its state may be older than the directory: a mailbox that was
+//! made since is not there, one that was deleted or moved away is there again, addresses differ. The active
+//! copy compares both after each start, for databases in a later generation than their first.
+//!
+//! | the directory | the database | what is done |
+//! | --- | --- | --- |
+//! | lives here | not there | made, empty |
+//! | lives here | lacks an address | it gets it |
+//! | lives here | deleted | brought back |
+//! | deleted, unknown, or lives elsewhere | lives here | deleted, for as long as retention keeps it |
+//! | unknown, and the directory went on from an older state | lives here | entered there |
+//!
+//! What is under way differs for a moment as well, so deletions and their reversal are done only where they are seen twice. And
+//! nothing is deleted where the directory itself went on from an older state: it may not know who lives here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use active_manager::control::{ControlState, DatabaseRecord};
+use active_manager::directory::{self, MailboxRecord, moves};
+use dag_api::{Problem, Reason};
+use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
+use mailbox::command::{ChangeAddresses, CreateMailbox, DeleteMailbox, UndeleteMailbox};
+use mailbox::{Operation, Outcome, query};
+use replication::Group;
+use storage::state::StateError;
+use tokio::time::Instant;
+
+use crate::mailboxes::anywhere::Anywhere;
+use crate::node::Node;
+use crate::request::status;
+use crate::store::machine::{ReadFault, View};
+
+/// Between two looks for databases that were not compared yet.
+const LOOK: Duration = Duration::from_secs(1);
+/// Between the two looks that a deletion needs: longer than a call that changes both sides takes.
+const DOUBT: Duration = Duration::from_secs(60);
+/// How long one step may take.
+const STEP: Duration = Duration::from_secs(30);
+const PAGE: usize = 1_000;
+
+/// Something that a database lacks, or has too much.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Difference {
+    Missing { addresses: Vec<String> },
+    Addresses { add: Vec<String> },
+    Unlisted { addresses: Vec<String> },
+    Deleted,
+    Stranger,
+}
+
+impl Difference {
+    /// Whether it could be a change that is under way.
+    fn is_doubtful(&self) -> bool {
+        matches!(self, Self::Deleted | Self::Stranger)
+    }
+}
+
+type Differences = BTreeMap<MailboxId, Difference>;
+
+/// A mailbox as its database has it.
+struct Here {
+    addresses: Vec<String>,
+    deleted: bool,
+}
+
+/// How far the comparison of a generation is.
+enum Course {
+    /// These were seen once.
+    Doubtful(Differences, Instant),
+    Done,
+}
+
+/// Compares the databases that are mounted here, until the node is stopped.
+pub async fn run(node: Arc<Node>) {
+    let anywhere = Anywhere::new(node.clone());
+    let mut known: BTreeMap<(DatabaseId, Generation, Generation), Course> = BTreeMap::new();
+    while !node.stopping.is_cancelled() {
+        if !node.pause(LOOK).await {
+            return;
+        }
+        let Some(control) = node.control() else { continue };
+        let directory = directory_generation(&control);
+        let anew = |record: &&DatabaseRecord| {
+            record.is_mailbox_database() && record.generation().max(directory) > Generation::FIRST
+        };
+        for record in control.databases.iter().filter(anew) {
+            let which = (record.id(), record.generation(), directory);
+            let Some(group) = serving(&node, record.id()) else {
+                // Whoever mounts it next compares it anew.
+                known.remove(&which);
+                continue;
+            };
+            let before = match known.get(&which) {
+                Some(Course::Done) => continue,
+                Some(Course::Doubtful(_, since)) if since.elapsed() < DOUBT => continue,
+                Some(Course::Doubtful(seen, _)) => Some(seen),
+                None => None,
+            };
+            let deletes = deletes(&control, record);
+            match compare(&anywhere, &node, &group, (before, deletes)).await {
+                Ok(doubtful) if before.is_some() || doubtful.is_empty() => {
+                    known.insert(which, Course::Done);
+                }
+                Ok(doubtful) => {
+                    known.insert(which, Course::Doubtful(doubtful, Instant::now()));
+                }
+                Err(problem) => {
+                    tracing::debug!(db = %record.id(), %problem, "mailboxes are not compared yet");
+                }
+            }
+        }
+    }
+}
+
+fn serving(node: &Node, database: DatabaseId) -> Option<Group> {
+    node.group(database).ok().filter(|group| group.serving().is_ok())
+}
+
+fn directory_generation(control: &ControlState) -> Generation {
+    control.database(DatabaseId::DIRECTORY).map_or(Generation::FIRST, DatabaseRecord::generation)
+}
+
+/// Whether the directory is surely younger than the database.
+fn deletes(control: &ControlState, record: &DatabaseRecord) -> bool {
+    let is_whole = directory_generation(control) == Generation::FIRST;
+    is_whole && record.replicas.iter().any(|copy| !copy.from_snapshot.is_empty())
+}
+
+/// Mends what differs; gives what has to be seen once more.
+async fn compare(
+    anywhere: &Anywhere,
+    node: &Arc<Node>,
+    group: &Group,
+    (before, deletes): (Option<&Differences>, bool),
+) -> Result<Differences, Problem> {
+    let database = group.spec().database;
+    let view = group.view();
+    // What the database has is read first: what comes to it later the directory knows before.
+    anywhere.level_directory(Instant::now() + STEP).await?;
+    let directory = node.group(DatabaseId::DIRECTORY)?.view();
+    let may_lack = node.control().is_some_and(|state| {
+        directory_generation(&state) > Generation::FIRST
+            && state.dag.version() >= DagVersion::SITES_CHANGE
+    });
+    let found = node.blocking(move || {
+        let view = View(&*view);
+        let here = all_here(&view).map_err(|fault| status::fault(&fault, database))?;
+        let unreadable = |fault: active_manager::Fault<StateError>| {
+            Problem::new(Reason::RecordCorrupt, fault.to_string()).database(DatabaseId::DIRECTORY)
+        };
+        let records = directory::query::all(&View(&*directory)).map_err(unreadable)?;
+        let moving = moves::all(&View(&*directory)).map_err(unreadable)?;
+        let moving = moving.iter().filter_map(|moving| MailboxId::from_slice(&moving.mailbox));
+        let mut found = differences(database, &here, &records, &moving.collect());
+        found.extend(unlisted(&here, &records).filter(|_| may_lack));
+        Ok(found)
+    });
+    let found: Result<Differences, Problem> = found.await.ok_or_else(|| {
+        Problem::new(Reason::Internal, "the comparison of mailboxes ended without an answer")
+    })?;
+    let (doubtful, certain): (Differences, Differences) =
+        found?.into_iter().partition(|(_, difference)| difference.is_doubtful());
+    let again = doubtful.iter().filter(|(mailbox, difference)| {
+        let seen = before.and_then(|before| before.get(*mailbox));
+        seen == Some(*difference) && (deletes || **difference != Difference::Stranger)
+    });
+    for (mailbox, difference) in certain.iter().chain(again) {
+        mend(anywhere, database, *mailbox, difference).await?;
+    }
+    Ok(doubtful)
+}
+
+fn all_here(view: &View<'_>) -> Result<BTreeMap<MailboxId, Here>, ReadFault> {
+    let (mut here, mut after) = (BTreeMap::new(), None);
+    loop {
+        let page = query::list_mailboxes(view, after, PAGE)?;
+        for mailbox in page.items {
+            let whole = query::get_mailbox(view, mailbox.id)?;
+            let addresses = whole.map(|whole| whole.addresses).unwrap_or_default();
+            here.insert(mailbox.id, Here { addresses, deleted: mailbox.deleted.is_some() });
+        }
+        match page.next {
+            Some(last) => after = Some(last),
+            None => return Ok(here),
+        }
+    }
+}
+
+/// Mailboxes that move are left to their moves, and reserved ones to whoever makes them.
+fn differences(
+    database: DatabaseId,
+    here: &BTreeMap<MailboxId, Here>,
+    records: &[MailboxRecord],
+    moving: &BTreeSet<MailboxId>,
+) -> Differences {
+    let mut found = Differences::new();
+    let mut known = moving.clone();
+    for record in records.iter().filter(|record| record.database() == database) {
+        let id = record.id();
+        if record.is_live() || !record.confirmed {
+            known.insert(id);
+        }
+        if !record.is_live() || moving.contains(&id) {
+            continue;
+        }
+        let addresses: Vec<String> = record.texts().map(str::to_ascii_lowercase).collect();
+        let difference = match here.get(&id) {
+            None => Difference::Missing { addresses },
+            Some(Here { deleted: true, .. }) => Difference::Deleted,
+            Some(mailbox) => {
+                let lacks = |address: &String| !mailbox.addresses.contains(address);
+                let add: Vec<String> = addresses.into_iter().filter(lacks).collect();
+                if add.is_empty() {
+                    continue;
+                }
+                Difference::Addresses { add }
+            }
+        };
+        found.insert(id, difference);
+    }
+    let strangers = here.iter().filter(|(id, mailbox)| !mailbox.deleted && !known.contains(id));
+    found.extend(strangers.map(|(id, _)| (*id, Difference::Stranger)));
+    found
+}
+
+/// Mailboxes that live here, and whose making the directory has not seen to its end.
+fn unlisted<'a>(
+    here: &'a BTreeMap<MailboxId, Here>,
+    records: &[MailboxRecord],
+) -> impl Iterator<Item = (MailboxId, Difference)> + use<'a> {
+    let confirmed = records.iter().filter(|record| record.confirmed);
+    let listed: BTreeSet<MailboxId> = confirmed.map(MailboxRecord::id).collect();
+    let others = here.iter().filter(move |(id, mailbox)| !mailbox.deleted && !listed.contains(id));
+    others.map(|(id, mailbox)| (*id, Difference::Unlisted { addresses: mailbox.addresses.clone() }))
+}
+
+async fn mend(
+    anywhere: &Anywhere,
+    database: DatabaseId,
+    mailbox: MailboxId,
+    difference: &Difference,
+) -> Result<(), Problem> {
+    let operation: Operation = match difference {
+        Difference::Missing { addresses } => CreateMailbox::new(mailbox, addresses.clone()).into(),
+        Difference::Addresses { add } => {
+            ChangeAddresses::new(mailbox, add.clone(), Vec::new()).into()
+        }
+        Difference::Unlisted { addresses } => {
+            let by = Instant::now() + STEP;
+            return anywhere.register(mailbox, addresses, &[database], by).await.map(drop);
+        }
+        Difference::Deleted => UndeleteMailbox::new(mailbox).into(),
+        Difference::Stranger => DeleteMailbox::new(mailbox).into(),
+    };
+    let (outcome, _) = anywhere.mailbox(database, operation, Instant::now() + STEP).await?;
+    match outcome {
+        // One on hold stays, and what somebody else did meanwhile is as good.
+        Outcome::Rejected(refused) => {
+            let why = status::mailbox(&refused, database).message;
+            tracing::debug!(db = %database, %mailbox, ?difference, why, "a mailbox stays as it is");
+        }
+        _ => {
+            tracing::debug!(db = %database, %mailbox, ?difference, "a mailbox is as the directory has it");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DB1: DatabaseId = DatabaseId(16);
+
+    fn record(id: u8, database: u64) -> MailboxRecord {
+        MailboxRecord {
+            mailbox: vec![id; 16].into(),
+            database,
+            address: format!("U{id}@example.org"),
+            confirmed: true,
+            ..MailboxRecord::default()
+        }
+    }
+
+    fn here(ids: &[u8]) -> BTreeMap<MailboxId, Here> {
+        let here = |id: &u8| {
+            let addresses = vec![format!("u{id}@example.org")];
+            (MailboxId([*id; 16]), Here { addresses, deleted: false })
+        };
+        ids.iter().map(here).collect()
+    }
+
+    #[test]
+    fn a_restored_database_gets_what_was_made_since_and_loses_what_went() {
+        let mut then = here(&[1, 2, 3, 4, 5, 7]);
+        then.get_mut(&MailboxId([2; 16])).unwrap().deleted = true;
+        let mut now = vec![record(1, 16), record(2, 16), record(3, 16), record(4, 17)];
+        now[2].other_addresses.push("Three@example.org".into());
+        now.push(MailboxRecord { deleted_until_ms: 9, ..record(5, 16) });
+        now.push(record(6, 16));
+        now.push(MailboxRecord { confirmed: false, ..record(8, 16) });
+        let found = differences(DB1, &then, &now, &BTreeSet::from([MailboxId([7; 16])]));
+        let expected = [
+            (2, Difference::Deleted),
+            (3, Difference::Addresses { add: vec!["three@example.org".into()] }),
+            (4, Difference::Stranger),
+            (5, Difference::Stranger),
+            (6, Difference::Missing { addresses: vec!["u6@example.org".into()] }),
+        ];
+        let expected = expected.map(|(id, difference)| (MailboxId([id; 16]), difference));
+        assert_eq!(found, BTreeMap::from(expected));
+    }
+}

@@ -1,0 +1,454 @@
+//! Mailboxes move to other databases: carried on by the node where the mailbox still is.
+//!
+//! | step | where | what |
+//! | --- | --- | --- |
+//! | claim | directory | earlier attempts can end nothing any more |
+//! | clear | target | what an earlier attempt brought goes |
+//! | copy | target | all rows, while mail flows; then those that changed meanwhile |
+//! | seal | source | nothing changes the mailbox; calls are told to locate it again |
+//! | adopt | target | the last changes, and the mailbox is whole |
+//! | relocate | directory | it lives there |
+//! | leave | source | when a copy in each site has it: the rows here go |
+//!
+//! A mailbox whose database is lost comes from a snapshot instead, carried on by the node that has it: nothing
+//! is sealed or left then, and the mailbox's counters jump over what was lost.
+//!
+//! Undone by opening the mailbox here again and clearing the target: so begins each attempt, and so ends a
+//! cancelled move. Nothing is kept in this process: whoever is active next goes on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use active_manager::directory::{self, Claim, EndMove, MoveRecord, Order, Relocate, moves};
+use bytes::Bytes;
+use dag_api::{Problem, Reason};
+use dag_types::{DatabaseId, MailboxId};
+use mailbox::command::{
+    AdoptMailbox, AdoptRows, ChangeAddresses, CreateMailbox, LeaveMailbox, PurgeMailbox,
+    SealMailbox, id_bytes,
+};
+use mailbox::query::{self, ChangedRows, Shipment};
+use mailbox::{Operation, Outcome, keys};
+use replication::Group;
+use seeding::snapshot::SnapshotId;
+use storage::state::StateRead;
+use tokio::time::Instant;
+
+use crate::mailboxes::anywhere::Anywhere;
+use crate::node::Node;
+use crate::request::status;
+use crate::store::machine::{ReadFault, View};
+
+/// Between two looks for moves.
+const LOOK: Duration = Duration::from_secs(1);
+/// How long one command may take, a failover included.
+const STEP: Duration = Duration::from_secs(60);
+/// Rows that are compared at a time.
+const ROWS: usize = 500;
+/// The mailbox is sealed when at most so many rows changed while the last ones were sent.
+const FEW_ROWS: u64 = 500;
+/// Rounds of copying what changed, at most: a busy mailbox is sealed after them all the same.
+const ROUNDS: u32 = 5;
+
+type Rows = Arc<dyn StateRead>;
+
+/// Carries on what moves away from databases that are mounted here, until the node is stopped.
+pub async fn run(node: Arc<Node>) {
+    let anywhere = Anywhere::new(node.clone());
+    while !node.stopping.is_cancelled() {
+        if !node.pause(LOOK).await {
+            return;
+        }
+        for moving in pending(&node) {
+            let Some(source) = source(&node, &moving).await else { continue };
+            let relocation = Relocation::new(&node, &anywhere, source, &moving);
+            if let Err(problem) = relocation.carry_on().await {
+                tracing::warn!(db = %relocation.from, %problem, "a mailbox did not move yet");
+                relocation.tell_trouble(&problem).await;
+            }
+        }
+    }
+}
+
+/// By this node's copy of the directory: a move that it does not know yet is found at the next look.
+fn pending(node: &Node) -> Vec<MoveRecord> {
+    let Ok(group) = node.group(DatabaseId::DIRECTORY) else { return Vec::new() };
+    moves::all(&View(&*group.view())).unwrap_or_default()
+}
+
+/// What the mailbox is read from.
+enum Source {
+    /// The active copy of its database.
+    Copy(Group),
+    /// A snapshot, because its database has no copy any more.
+    Snapshot(Rows),
+}
+
+/// None: another node carries this move on.
+async fn source(node: &Arc<Node>, moving: &MoveRecord) -> Option<Source> {
+    if moving.snapshot.is_empty() {
+        let group = node.group(DatabaseId(moving.from)).ok()?;
+        return group.serving().is_ok().then_some(Source::Copy(group));
+    }
+    if moving.node != node.id().0 {
+        return None;
+    }
+    let id = SnapshotId(u128::from_be_bytes(moving.snapshot.as_ref().try_into().ok()?));
+    let opened = node.clone();
+    let opened = node.blocking(move || opened.snapshots.open(&opened, id)).await?;
+    match opened {
+        Ok((_, rows)) => Some(Source::Snapshot(rows)),
+        Err(problem) => {
+            tracing::warn!(snapshot = %id, %problem, "mailboxes cannot come from a snapshot");
+            None
+        }
+    }
+}
+
+/// One attempt.
+struct Relocation<'a> {
+    node: &'a Arc<Node>,
+    anywhere: &'a Anywhere,
+    source: Source,
+    mailbox: MailboxId,
+    from: DatabaseId,
+    to: DatabaseId,
+    /// Of this attempt.
+    id: u64,
+    /// Commands that brought rows so far.
+    steps: AtomicU64,
+}
+
+impl<'a> Relocation<'a> {
+    fn new(
+        node: &'a Arc<Node>,
+        anywhere: &'a Anywhere,
+        source: Source,
+        moving: &MoveRecord,
+    ) -> Self {
+        let id = node.random() as u64;
+        let mailbox = MailboxId::from_slice(&moving.mailbox).unwrap_or(MailboxId::NIL);
+        let (from, to) = (DatabaseId(moving.from), DatabaseId(moving.to));
+        Self { node, anywhere, source, mailbox, from, to, id, steps: AtomicU64::new(0) }
+    }
+
+    async fn carry_on(&self) -> Result<(), Problem> {
+        let moving = self.claim(0, Progress::default()).await?;
+        if moving.is_relocated {
+            return self.leave().await;
+        }
+        if matches!(self.source, Source::Copy(_)) {
+            // Nobody was sent to the other database, and with the claim nobody will be.
+            let open = SealMailbox::new(self.mailbox, 0);
+            self.change(self.from, SealMailbox { attempt: moving.attempt, ..open }).await?;
+        }
+        self.clear().await?;
+        if moving.is_cancelled {
+            self.purge(self.to, 0).await?;
+            return self.end().await;
+        }
+        match &self.source {
+            Source::Copy(group) => self.copy(group, moving.attempt).await?,
+            Source::Snapshot(rows) => self.restore(rows).await?,
+        }
+        let relocate = Relocate { mailbox: id_bytes(self.mailbox), move_id: self.id };
+        self.anywhere.directory(Order::Relocate(relocate), by()).await?;
+        tracing::info!(db = %self.from, "a mailbox moved to another database");
+        self.leave().await
+    }
+
+    /// Says that this attempt goes on, and how far it is. Refused where another one took over.
+    async fn claim(&self, expected: u64, progress: Progress) -> Result<MoveRecord, Problem> {
+        let order = Claim {
+            mailbox: id_bytes(self.mailbox),
+            move_id: self.id,
+            expected,
+            messages: progress.messages,
+            copied: progress.copied,
+            trouble: String::new(),
+        };
+        match self.anywhere.directory(Order::Claim(order), by()).await? {
+            directory::Outcome::Moving(moving) => Ok(moving),
+            _ => Err(Problem::new(Reason::Internal, "the directory answered something else")),
+        }
+    }
+
+    async fn tell_trouble(&self, problem: &Problem) {
+        let order = Claim {
+            mailbox: id_bytes(self.mailbox),
+            move_id: self.id,
+            expected: self.id,
+            trouble: problem.message.clone(),
+            ..Claim::default()
+        };
+        // What is in the way of a move is often in the way of this.
+        drop(self.anywhere.directory(Order::Claim(order), Instant::now() + LOOK).await);
+    }
+
+    /// Removes what earlier attempts left in the target, until it takes rows of this one.
+    async fn clear(&self) -> Result<(), Problem> {
+        loop {
+            let nothing = AdoptRows {
+                mailbox_id: id_bytes(self.mailbox),
+                move_id: self.id,
+                ..AdoptRows::default()
+            };
+            let (outcome, _) = self.anywhere.mailbox(self.to, nothing.into(), by()).await?;
+            match outcome {
+                Outcome::Rejected(refused)
+                    if refused.reason() == mailbox::Reason::MailboxExists =>
+                {
+                    // As long as the claim holds, nobody lives where another attempt ended.
+                    self.claim(self.id, Progress::default()).await?;
+                    self.purge(self.to, refused.value).await?;
+                }
+                Outcome::Rejected(refused) => return Err(status::mailbox(&refused, self.to)),
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    async fn purge(&self, database: DatabaseId, move_id: u64) -> Result<(), Problem> {
+        let purge = PurgeMailbox { mailbox_id: id_bytes(self.mailbox), move_id };
+        loop {
+            match self.change(database, purge.clone()).await? {
+                Outcome::MailboxPurged(purged) if purged.more => {}
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    async fn copy(&self, group: &Group, attempt: u64) -> Result<(), Problem> {
+        let messages = self.messages(&group.view())?;
+        let mut progress = Progress { messages, copied: 0 };
+        self.claim(self.id, progress).await?;
+        let mut sent: Option<Rows> = None;
+        for _ in 0..ROUNDS {
+            let now = group.view();
+            let rows = self.send(sent.as_ref(), &now, &mut progress).await?;
+            sent = Some(now);
+            if rows <= FEW_ROWS {
+                break;
+            }
+        }
+        let seal = SealMailbox { attempt, ..SealMailbox::new(self.mailbox, self.to.0) };
+        let (_, sealed) = self.change_at(self.from, seal).await?;
+        // Another copy may have become active meanwhile, and this one be behind it.
+        let until = by();
+        while group.status().applied.is_none_or(|at| at.index < sealed) {
+            if Instant::now() >= until {
+                let text = "this node's copy does not have the last changes of the mailbox";
+                return Err(Problem::new(Reason::CheckFailed, text).check("copy-level"));
+            }
+            tokio::time::sleep(LOOK / 100).await;
+        }
+        let last = group.view();
+        self.send(sent.as_ref(), &last, &mut progress).await?;
+        self.adopt(&last, 0).await
+    }
+
+    /// A mailbox that is younger than the snapshot comes back empty.
+    async fn restore(&self, rows: &Rows) -> Result<(), Problem> {
+        let then = query::get_mailbox(&View(&**rows), self.mailbox);
+        let then = then.map_err(|fault| status::fault(&fault, self.from))?;
+        let directory = self.node.group(DatabaseId::DIRECTORY)?;
+        let known = directory::query::by_id(&View(&*directory.view()), self.mailbox);
+        let known = known.ok().flatten().unwrap_or_default();
+        let addresses = known.texts().map(|text| text.to_ascii_lowercase()).collect();
+        match then.filter(|mailbox| mailbox.deleted.is_none()) {
+            None => {
+                self.purge(self.to, 0).await?;
+                let create = CreateMailbox::new(self.mailbox, addresses);
+                let create = CreateMailbox { move_id: self.id, ..create };
+                match self.anywhere.mailbox(self.to, create.into(), by()).await? {
+                    (Outcome::Rejected(refused), _)
+                        if refused.reason() != mailbox::Reason::MailboxExists =>
+                    {
+                        return Err(status::mailbox(&refused, self.to));
+                    }
+                    _ => {}
+                }
+            }
+            Some(mailbox) => {
+                let mut progress = Progress { messages: mailbox.messages, copied: 0 };
+                self.send(None, rows, &mut progress).await?;
+                self.adopt(rows, self.id as u32 | 1).await?;
+                let receives = ChangeAddresses::new(self.mailbox, addresses, Vec::new());
+                self.change(self.to, receives).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// All rows are there: with its record the mailbox is whole.
+    async fn adopt(&self, rows: &Rows, jump: u32) -> Result<(), Problem> {
+        let record = rows.get(&keys::mailbox(self.mailbox)).map_err(ReadFault::Store);
+        let record = record.map_err(|fault| status::fault(&fault, self.from))?;
+        let database = query::get_database(&View(&**rows));
+        let database = database.map_err(|fault| status::fault(&fault, self.from))?;
+        let adopt = AdoptMailbox {
+            mailbox_id: id_bytes(self.mailbox),
+            record: record.unwrap_or_default(),
+            last_uid_validity: database.last_uid_validity,
+            move_id: self.id,
+            jump,
+        };
+        self.change(self.to, adopt).await.map(drop)
+    }
+
+    fn messages(&self, view: &Rows) -> Result<u64, Problem> {
+        let mailbox = query::get_mailbox(&View(&**view), self.mailbox);
+        let mailbox = mailbox.map_err(|fault| status::fault(&fault, self.from))?;
+        Ok(mailbox.map_or(0, |mailbox| mailbox.messages))
+    }
+
+    /// Sends what changed between two views; gives how many rows.
+    async fn send(
+        &self,
+        before: Option<&Rows>,
+        now: &Rows,
+        progress: &mut Progress,
+    ) -> Result<u64, Problem> {
+        let (mut next, mut sent): (Option<Bytes>, u64) = (None, 0);
+        let mut told = Instant::now();
+        loop {
+            let (old, new, mailbox) = (before.cloned(), now.clone(), self.mailbox);
+            let read = move || {
+                let old = old.as_ref().map(|old| View(&**old));
+                query::changed_rows(old.as_ref(), &View(&*new), mailbox, next, ROWS)
+            };
+            let ChangedRows { rows, next: following } = self.on_disk(read).await?;
+            sent += rows.len() as u64;
+            let bodies = rows.iter().filter(|row| row.key.first() == Some(&keys::table::EMAIL));
+            progress.copied = (progress.copied + bodies.count() as u64).min(progress.messages);
+            self.ship(rows, now).await?;
+            if told.elapsed() > LOOK {
+                self.claim(self.id, *progress).await?;
+                told = Instant::now();
+            }
+            match following {
+                Some(from) => next = Some(from),
+                None => return Ok(sent),
+            }
+        }
+    }
+
+    async fn ship(
+        &self,
+        rows: Vec<mailbox::command::AdoptedRow>,
+        now: &Rows,
+    ) -> Result<(), Problem> {
+        let mut shipment = Shipment::of(rows);
+        loop {
+            let view = now.clone();
+            let read = move || {
+                let part = shipment.next(&View(&*view))?;
+                Ok((part, shipment))
+            };
+            let (part, rest) = self.on_disk(read).await?;
+            let Some(part) = part else { return Ok(()) };
+            shipment = rest;
+            let mailbox_id = id_bytes(self.mailbox);
+            let step = self.steps.fetch_add(1, Ordering::Relaxed) + 1;
+            let rows = AdoptRows { mailbox_id, move_id: self.id, step, ..part };
+            self.change(self.to, rows).await?;
+        }
+    }
+
+    /// Reads on a thread that may wait for the disk.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> Result<T, ReadFault> + Send + 'static,
+    ) -> Result<T, Problem> {
+        match self.node.blocking(read).await {
+            Some(result) => result.map_err(|fault| status::fault(&fault, self.from)),
+            None => Err(Problem::new(Reason::Internal, "a read ended without an answer")),
+        }
+    }
+
+    /// Lets the rows here go, once the loss of a site cannot take the others.
+    async fn leave(&self) -> Result<(), Problem> {
+        if matches!(self.source, Source::Snapshot(_)) {
+            return self.end().await;
+        }
+        // Changes nothing, and is the youngest entry: whoever has applied it has the whole mailbox.
+        let mark = ChangeAddresses::new(self.mailbox, Vec::new(), Vec::new());
+        let (_, index) = self.anywhere.mailbox(self.to, mark.into(), by()).await?;
+        let until = by();
+        while !self.is_in_each_site(index) {
+            if Instant::now() >= until {
+                let text = format!(
+                    "the mailbox lives in {} now; its rows stay in {} as well until a copy in each \
+                     site has them",
+                    self.to, self.from
+                );
+                return Err(Problem::new(Reason::CheckFailed, text).check("copy-in-each-site"));
+            }
+            tokio::time::sleep(LOOK / 5).await;
+        }
+        self.change(self.from, LeaveMailbox::new(self.mailbox)).await?;
+        self.purge(self.from, 0).await?;
+        self.end().await
+    }
+
+    fn is_in_each_site(&self, index: u64) -> bool {
+        let Some(control) = self.node.control() else { return false };
+        let Some(record) = control.database(self.to) else { return false };
+        let mut sites: BTreeMap<&str, bool> = BTreeMap::new();
+        for replica in &record.replicas {
+            let Some(node) = control.nodes.iter().find(|node| node.id() == replica.node()) else {
+                continue;
+            };
+            let applied = if node.id() == self.node.id() {
+                let own = self.node.group(self.to).ok().and_then(|group| group.status().applied);
+                own.map_or(0, |at| at.index)
+            } else {
+                let report = self.node.reports.of(node.id());
+                let copies = report.iter().flat_map(|report| &report.copies);
+                let mut of_it = copies.filter(|copy| copy.database_id == self.to.0);
+                of_it.next().map_or(0, |copy| copy.applied_index)
+            };
+            *sites.entry(&node.site).or_default() |= applied >= index;
+        }
+        !sites.is_empty() && sites.values().all(|has| *has)
+    }
+
+    async fn end(&self) -> Result<(), Problem> {
+        let order = EndMove { mailbox: id_bytes(self.mailbox), move_id: self.id };
+        self.anywhere.directory(Order::EndMove(order), by()).await.map(drop)
+    }
+
+    /// Changes one of the two databases. A refusal is a problem.
+    async fn change(
+        &self,
+        database: DatabaseId,
+        operation: impl Into<Operation>,
+    ) -> Result<Outcome, Problem> {
+        self.change_at(database, operation).await.map(|(outcome, _)| outcome)
+    }
+
+    /// The same, with the entry's index.
+    async fn change_at(
+        &self,
+        database: DatabaseId,
+        operation: impl Into<Operation>,
+    ) -> Result<(Outcome, u64), Problem> {
+        match self.anywhere.mailbox(database, operation.into(), by()).await? {
+            (Outcome::Rejected(refused), _) => Err(status::mailbox(&refused, database)),
+            changed => Ok(changed),
+        }
+    }
+}
+
+/// How far an attempt is.
+#[derive(Debug, Clone, Copy, Default)]
+struct Progress {
+    messages: u64,
+    copied: u64,
+}
+
+fn by() -> Instant {
+    Instant::now() + STEP
+}

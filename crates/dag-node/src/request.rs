@@ -1,0 +1,16 @@
+//! What every request passes through, whichever service it is for.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`admission`], [`deadline`] | limits the memory and the time that a request may take |
+//! | [`calls`] | measures calls |
+//! | [`text`], [`named`] | parses identifiers, page tokens and names |
+//! | [`status`], [`absence`] | turns a failure into a gRPC status with its reason |
+
+pub mod absence;
+pub mod admission;
+pub mod calls;
+pub mod deadline;
+pub mod named;
+pub mod status;
+pub mod text;
