@@ -5,7 +5,7 @@ use dag_api::admin::v1::MoveCheck;
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::command::checks::{CheckLine, check, refused, show_checks};
+use crate::checks::{CheckLine, check, refused, show_checks};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::operation::{OperationLine, follow};

@@ -7,9 +7,10 @@ use clap::{Parser, Subcommand};
 
 use crate::admin::Admin;
 use crate::command::mailbox::MailboxCommand;
+use crate::command::node::members;
 use crate::command::{
     access, cert, completion, copies, dag, db, events, gate, lint, local, mail, mailbox, manual,
-    members, node as nodes, ops, site, snapshot, status,
+    node as nodes, ops, site, snapshot, status,
 };
 use crate::demo;
 use crate::exit;

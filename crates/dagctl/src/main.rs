@@ -17,6 +17,7 @@
 
 mod admin;
 mod change;
+mod checks;
 mod cli;
 mod command;
 mod connect;
@@ -31,6 +32,7 @@ mod output;
 mod snapshots;
 mod span;
 mod target;
+mod time;
 mod usage;
 mod waiting;
 mod way;

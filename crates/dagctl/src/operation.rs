@@ -15,10 +15,10 @@ use dag_api::admin::v1::{
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::command::events::time;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
+use crate::time::time;
 
 /// How long one attempt to begin or end an operation may take.
 pub const ATTEMPT: Duration = Duration::from_secs(6);

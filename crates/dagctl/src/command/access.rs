@@ -1,5 +1,7 @@
 //! `dagctl access`: who may do what.
 
+mod callers;
+
 use std::time::Duration;
 
 use dag_api::access::v1::identity_service_client::IdentityServiceClient;
@@ -11,14 +13,13 @@ use serde::Serialize;
 use testkit::host_port::HostPort;
 use tonic::Status;
 
-use super::callers;
-use super::checks::{CheckLine, check, show_checks};
-use super::events::time;
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, plan_result, typed_command};
+use crate::checks::{CheckLine, check, show_checks};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};
+use crate::time::time;
 use crate::way::{Way, lost};
 
 const ATTEMPT: Duration = Duration::from_secs(15);

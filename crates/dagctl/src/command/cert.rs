@@ -11,12 +11,12 @@ use testkit::authority::{AUTHORITY, Authority, CLIENTS_AUTHORITY, TlsFiles, make
 use testkit::host_port::HostPort;
 use testkit::shape::DagFile;
 
-use super::events::time;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::suggestion;
 use crate::output::{Form, table};
 use crate::target::TargetArgs;
+use crate::time::time;
 use crate::way::check_private;
 
 /// What can be made.

@@ -4,6 +4,8 @@
 //! any of them become a member. So an interrupted creation is finished by the same command, and a
 //! node that lost its disk is never mistaken for one that was not reached yet.
 
+mod version;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -19,8 +21,8 @@ use tonic::{Response, Status};
 
 use crate::admin::{Admin, Client, PATIENCE, attempt, get_node};
 use crate::change::{ChangeArgs, show_plan};
+use crate::command::dag::version::VersionArgs;
 use crate::command::local::node_state;
-use crate::command::version::{self, VersionArgs};
 use crate::definition::definition;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};

@@ -1,5 +1,13 @@
 //! `dagctl db`: mailbox databases.
 
+mod deep;
+pub mod moves;
+mod paths;
+mod reform;
+mod reform_all;
+mod restore_db;
+mod survive;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -12,13 +20,13 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, show_plan};
-use crate::command::checks::CheckLine;
-use crate::command::deep::{self, Deep};
-use crate::command::moves::{self, MoveArgs};
-use crate::command::paths::{self, MovePathArgs};
-use crate::command::reform::{self, ReformArgs};
-use crate::command::restore_db::{self, RestoreArgs};
-use crate::command::survive::{self, SetArgs, Survive};
+use crate::checks::CheckLine;
+use crate::command::db::deep::Deep;
+use crate::command::db::moves::MoveArgs;
+use crate::command::db::paths::MovePathArgs;
+use crate::command::db::reform::ReformArgs;
+use crate::command::db::restore_db::RestoreArgs;
+use crate::command::db::survive::{SetArgs, Survive};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{self, Names};

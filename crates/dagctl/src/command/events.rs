@@ -12,6 +12,7 @@ use crate::admin::{Admin, Client};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};
+use crate::time::time;
 
 /// How often it is looked for new events.
 const LOOK: Duration = Duration::from_millis(500);
@@ -179,16 +180,4 @@ fn event(event: &DagEvent) -> EventLine {
         change: event.change.clone(),
         outcome_unknown: event.outcome_unknown,
     }
-}
-
-/// Milliseconds since 1970 as people write a moment; none for none.
-pub fn time(millis: u64) -> Option<String> {
-    let moment = jiff::Timestamp::from_millisecond(i64::try_from(millis).ok()?).ok()?;
-    (millis > 0).then(|| format!("{moment:.0}"))
-}
-
-/// The same with tenths of a second.
-pub fn moment(millis: u64) -> Option<String> {
-    let moment = jiff::Timestamp::from_millisecond(i64::try_from(millis).ok()?).ok()?;
-    (millis > 0).then(|| format!("{moment:.1}"))
 }

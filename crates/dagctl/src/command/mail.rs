@@ -1,5 +1,10 @@
 //! `dagctl mail`: mails in, mails out.
 
+mod accounts;
+mod export;
+mod import;
+mod trace;
+
 use std::io::Write as _;
 use std::time::Duration;
 
@@ -9,9 +14,9 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
-use crate::command::export::{self, ExportArgs};
-use crate::command::import::{self, ImportArgs};
-use crate::command::trace::{self, TraceArgs};
+use crate::command::mail::export::ExportArgs;
+use crate::command::mail::import::ImportArgs;
+use crate::command::mail::trace::TraceArgs;
 use crate::connect::{cannot, connect};
 use crate::failure::Result;
 use crate::mail::export::{flag_names, internal_date};

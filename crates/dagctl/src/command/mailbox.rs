@@ -1,5 +1,7 @@
 //! `dagctl mailbox`: addresses and the databases that hold their mail.
 
+mod lifecycle;
+
 use dag_api::admin::v1::{ListMailboxesRequest, MailboxEntry};
 use dag_client::FieldMask;
 use dag_client::v1::{
@@ -8,15 +10,16 @@ use dag_client::v1::{
 use dag_types::DatabaseId;
 use serde::Serialize;
 
-use super::lifecycle::{self, MoveArgs};
 use crate::admin::{Admin, Client};
 use crate::change::show_plan;
-use crate::command::events::time;
+use crate::command::mailbox::lifecycle::MoveArgs;
 use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::mail::folders::path;
 use crate::names;
 use crate::output::{Form, bytes, table};
+use crate::time::time;
 
 /// What can be done with mailboxes.
 #[derive(Debug, clap::Subcommand)]
@@ -343,27 +346,6 @@ fn shown_folder(folder: &Folder, all: &[Folder]) -> ShownFolder {
         uid_validity: folder.uid_validity,
         uid_next: folder.uid_next,
     }
-}
-
-/// Levels joined by `/`.
-pub fn path(folder: &Folder, all: &[Folder]) -> String {
-    levels(folder, all).join("/")
-}
-
-/// The names from the top level down to a folder.
-pub fn levels<'f>(folder: &'f Folder, all: &'f [Folder]) -> Vec<&'f str> {
-    let mut levels = vec![folder.display_name.as_str()];
-    let mut above = folder.parent_id.as_str();
-    while let Some(parent) = all.iter().find(|folder| folder.folder_id == above) {
-        levels.push(&parent.display_name);
-        // Pages are read one after the other: a move between them must not lead in a circle.
-        if levels.len() > all.len() {
-            break;
-        }
-        above = &parent.parent_id;
-    }
-    levels.reverse();
-    levels
 }
 
 fn page(shown: &Shown) -> String {

@@ -1,41 +1,22 @@
-//! One file per noun of the command line.
+//! One module for each noun of the command line; a noun's larger commands are in its folder.
 
 pub mod access;
-pub mod accounts;
-pub mod callers;
 pub mod cert;
-pub mod checks;
 pub mod completion;
 pub mod copies;
 pub mod dag;
 pub mod db;
-pub mod deep;
 pub mod events;
-pub mod export;
 pub mod gate;
-pub mod import;
-pub mod lifecycle;
 pub mod lint;
 pub mod local;
 pub mod mail;
 pub mod mailbox;
 pub mod manual;
-pub mod members;
-pub mod moves;
 pub mod node;
 pub mod ops;
-pub mod paths;
-pub mod reconnect;
-pub mod reform;
-pub mod reform_all;
-pub mod restore_db;
 pub mod seed;
 pub mod site;
-mod site_loss;
-mod site_status;
 pub mod snapshot;
 pub mod status;
-pub mod survive;
-pub mod trace;
-pub mod version;
 pub mod witness_logs;

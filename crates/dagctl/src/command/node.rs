@@ -1,5 +1,8 @@
 //! `dagctl node` and `dagctl copy`: where databases may become active.
 
+pub mod members;
+mod reconnect;
+
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{
@@ -10,8 +13,9 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, show_plan};
+use crate::command::db::moves;
 use crate::command::ops::show_all;
-use crate::command::{members, moves, reconnect, seed, status};
+use crate::command::{seed, status};
 use crate::failure::Result;
 use crate::names::Names;
 use crate::operation::{ATTEMPT, OperationLine, run_on_many};

@@ -4,7 +4,7 @@ use dag_api::admin::v1::{CancelOperationRequest, Operation};
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, show_plan};
-use crate::command::checks::CheckLine;
+use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::operation::{ATTEMPT, OperationLine, follow, list};

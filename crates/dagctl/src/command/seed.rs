@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, show_plan};
-use crate::command::checks::CheckLine;
+use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{self, Names};

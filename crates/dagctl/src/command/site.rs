@@ -1,5 +1,8 @@
 //! `dagctl site activate`: a site becomes the one that serves.
 
+mod site_loss;
+mod site_status;
+
 use std::time::Instant;
 
 use dag_api::admin::v1::{
@@ -9,12 +12,12 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
-use crate::command::events::moment;
-use crate::command::site_status::{self, Missing};
+use crate::command::site::site_status::Missing;
 use crate::failure::Result;
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::{Form, span, table};
+use crate::time::moment;
 
 /// Between two looks at sites that are not settled.
 const LOOK: std::time::Duration = std::time::Duration::from_millis(500);

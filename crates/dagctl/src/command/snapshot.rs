@@ -9,11 +9,11 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, show_plan};
-use crate::command::checks::CheckLine;
-use crate::command::mailbox::path;
+use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{flag_names, internal_date};
+use crate::mail::folders::path;
 use crate::mail::headline;
 use crate::mail::progress::Progress;
 use crate::mail::reader::named;

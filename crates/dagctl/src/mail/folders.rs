@@ -4,8 +4,6 @@ use dag_client::Client;
 use dag_client::v1::{CreateFolderRequest, Folder, SpecialUse};
 use unicode_normalization::UnicodeNormalization as _;
 
-use crate::command::mailbox::levels;
-
 /// The folders of one mailbox.
 pub struct Folders<'a> {
     client: &'a Client,
@@ -112,4 +110,25 @@ pub fn usual_use(name: &str) -> SpecialUse {
 
 fn is_there(error: &dag_client::Error) -> bool {
     error.problem().is_some_and(|problem| problem.reason == dag_client::Reason::FolderExists)
+}
+
+/// Levels joined by `/`.
+pub fn path(folder: &Folder, all: &[Folder]) -> String {
+    levels(folder, all).join("/")
+}
+
+/// The names from the top level down to a folder.
+pub fn levels<'f>(folder: &'f Folder, all: &'f [Folder]) -> Vec<&'f str> {
+    let mut levels = vec![folder.display_name.as_str()];
+    let mut above = folder.parent_id.as_str();
+    while let Some(parent) = all.iter().find(|folder| folder.folder_id == above) {
+        levels.push(&parent.display_name);
+        // Pages are read one after the other: a move between them must not lead in a circle.
+        if levels.len() > all.len() {
+            break;
+        }
+        above = &parent.parent_id;
+    }
+    levels.reverse();
+    levels
 }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use dag_client::v1::Folder;
 
-use crate::command::mailbox::levels;
+use crate::mail::folders::levels;
 
 /// Bytes of one name; file systems take 255, and an ending is added to some.
 const NAME_MAX: usize = 200;

@@ -4,11 +4,11 @@ use dag_client::v1::{Folder, ListMessagesRequest, MessageMeta, MessageView};
 use dag_client::{Client, Fetched};
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 
-use crate::command::mailbox::path;
 use crate::connect::cannot;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::folders::is_same;
+use crate::mail::folders::path;
 use crate::names::suggestion;
 
 /// Messages that are fetched at the same time.

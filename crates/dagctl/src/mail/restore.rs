@@ -19,11 +19,11 @@ use dag_client::{Append, Client};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
-use crate::command::mailbox::path;
 use crate::connect::failure;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::folders::Folders;
+use crate::mail::folders::path;
 use crate::mail::reader::named;
 use crate::snapshots::Reader;
 

@@ -10,9 +10,9 @@ use dag_client::{Client, Error, FieldMask};
 use mail_files::Numbers;
 
 use super::known::{Content, Known};
-use crate::command::mailbox::levels;
 use crate::connect::failure;
 use crate::failure::Result;
+use crate::mail::folders::levels;
 use crate::mail::folders::{Folders, usual_use};
 
 /// Messages that one request may copy.

@@ -8,13 +8,13 @@ use dag_client::v1::{
 use dag_types::DatabaseId;
 use serde::Serialize;
 
-use super::mailbox::{database_id, database_name};
 use crate::admin::Admin;
 use crate::change::plan_result;
-use crate::command::events::time;
+use crate::command::mailbox::{database_id, database_name};
 use crate::connect::{cannot, connect, failure};
 use crate::failure::Result;
 use crate::output::Form;
+use crate::time::time;
 use crate::waiting::wait_until_over;
 
 /// Where a mailbox goes.

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, plan_result, plan_results, typed_command};
-use crate::command::checks::{CheckLine, check, show_checks};
+use crate::checks::{CheckLine, check, show_checks};
 use crate::command::ops::show_all;
 use crate::failure::Result;
 use crate::names::Names;

@@ -9,11 +9,11 @@ use dag_client::{Client, Fetched};
 use mail_files::INDEX_ENDING;
 
 use crate::admin::Admin;
-use crate::command::mailbox::path;
 use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{ExportForm, Target};
+use crate::mail::folders::path;
 use crate::mail::{places, reader};
 use crate::output::{Form, bytes};
 use crate::snapshots::Reader;

@@ -8,10 +8,10 @@ use dag_api::admin::v1::{ListCallersRequest, SeenCaller};
 use dag_types::{Role, Roles};
 use serde::Serialize;
 
-use super::events::time;
 use crate::admin::{Admin, Client};
 use crate::failure::Result;
 use crate::output::{Form, span, table};
+use crate::time::time;
 
 /// From the role that allows least to the one that allows most.
 const MODEST_FIRST: [Role; 7] = [

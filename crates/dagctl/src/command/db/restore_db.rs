@@ -8,13 +8,13 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, plan_result};
-use crate::command::events::time;
-use crate::command::reform;
+use crate::command::db::reform;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::Form;
 use crate::snapshots::{CALL, Client, Holder, find, millis};
+use crate::time::time;
 use crate::waiting::wait_until_over;
 
 /// What comes back, from where, to where.

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
-use crate::command::accounts::{Account, ServerArgs};
+use crate::command::mail::accounts::{Account, ServerArgs};
 use crate::command::mailbox::{check_is_database, database_id};
 use crate::connect::{connect, failure};
 use crate::exit::Exit;

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, plan_result, typed_command};
-use crate::command::checks::{CheckLine, check};
+use crate::checks::{CheckLine, check};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;

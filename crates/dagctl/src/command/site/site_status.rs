@@ -6,11 +6,11 @@ use dag_api::admin::v1::{CopyStatus, GetStatusResponse, MergeStatus, OpenLoss, S
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::command::events::moment;
-use crate::command::site_loss::Loss;
+use crate::command::site::site_loss::Loss;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::{Form, table};
+use crate::time::moment;
 
 /// Of a list, so many lines are shown to people.
 const SHOWN: usize = 10;

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, plan_result};
-use crate::command::checks::{CheckLine, check, show_checks};
+use crate::checks::{CheckLine, check, show_checks};
 use crate::failure::Result;
 use crate::names::Names;
 use crate::output::{Form, table};

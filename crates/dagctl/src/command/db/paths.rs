@@ -5,9 +5,9 @@ use std::time::Duration;
 use dag_api::admin::v1::{MovePathRequest, MovePathResponse};
 use serde::Serialize;
 
-use super::seed::{Rate, see};
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, plan_result, typed_command};
+use crate::command::seed::{Rate, see};
 use crate::failure::Result;
 use crate::names::Names;
 use crate::output::{Form, bytes};

@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{Change, plan_results};
-use crate::command::checks::CheckLine;
-use crate::command::reform::{Forming, ReformArgs, ask, change};
+use crate::checks::CheckLine;
+use crate::command::db::reform::{Forming, ReformArgs, ask, change};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
@@ -278,7 +278,7 @@ mod tests {
 
     use super::*;
     use crate::change::ChangeArgs;
-    use crate::command::reform::tests::plan;
+    use crate::command::db::reform::tests::plan;
 
     fn line(database: &str, passed: bool) -> Line {
         let mut change = plan(passed);

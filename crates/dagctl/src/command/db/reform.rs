@@ -6,12 +6,12 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
-use crate::command::events::moment;
-use crate::command::reform_all;
+use crate::command::db::reform_all;
 use crate::failure::Result;
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::Form;
+use crate::time::moment;
 
 /// Which databases, and what is accepted.
 #[derive(Debug, clap::Args)]

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use dag_api::admin::v1::{CompareMailboxesRequest, DifferingMailbox};
 use serde::Serialize;
 
-use super::db::Verdict;
-use super::mailbox::entries;
 use crate::admin::{Admin, Client};
+use crate::command::db::Verdict;
+use crate::command::mailbox::entries;
 use crate::failure::Result;
 use crate::output::{hex, table};
 

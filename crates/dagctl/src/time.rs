@@ -1,0 +1,13 @@
+//! Points in time as `dagctl` shows them.
+
+/// Milliseconds since 1970 as people write a moment; none for none.
+pub fn time(millis: u64) -> Option<String> {
+    let moment = jiff::Timestamp::from_millisecond(i64::try_from(millis).ok()?).ok()?;
+    (millis > 0).then(|| format!("{moment:.0}"))
+}
+
+/// The same with tenths of a second.
+pub fn moment(millis: u64) -> Option<String> {
+    let moment = jiff::Timestamp::from_millisecond(i64::try_from(millis).ok()?).ok()?;
+    (millis > 0).then(|| format!("{moment:.1}"))
+}
