@@ -1,17 +1,15 @@
 //! What a node's own settings tell it: who it is, where it listens, what it may use.
 //!
-//! Sizes are written `"64MiB"` (units B, KiB, MiB, GiB, TiB), spans `"150ms"` (ms, s, m, h). The file itself is read
-//! by `holdfastd`.
+//! [`units`] parses sizes and durations. The file itself is read by `holdfastd`.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 use dag_types::NodeId;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
+pub use units::{Size, Span};
 
 /// What a node is told.
 #[derive(Debug, Clone)]
@@ -196,82 +194,3 @@ impl Budget {
         });
     }
 }
-
-/// A number of bytes, written `"64MiB"`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Size(pub u64);
-
-const SIZE_UNITS: [(&str, u64); 5] =
-    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
-
-impl Size {
-    /// So many times 1,048,576 bytes.
-    pub const fn mib(count: u64) -> Self {
-        Self(count << 20)
-    }
-}
-
-impl FromStr for Size {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        parse_quantity(text, &SIZE_UNITS)
-            .map(Self)
-            .ok_or_else(|| format!("{text:?} is no size; write it like \"64MiB\""))
-    }
-}
-
-impl fmt::Display for Size {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        show_quantity(self.0, &SIZE_UNITS, f)
-    }
-}
-
-/// A span of time, written `"150ms"`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Span(pub Duration);
-
-const SPAN_UNITS: [(&str, u64); 4] = [("ms", 1), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
-
-impl FromStr for Span {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        parse_quantity(text, &SPAN_UNITS)
-            .map(|millis| Self(Duration::from_millis(millis)))
-            .ok_or_else(|| format!("{text:?} is no span; write it like \"150ms\" or \"2s\""))
-    }
-}
-
-impl fmt::Display for Span {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}ms", self.0.as_millis())
-    }
-}
-
-/// Digits, then one of the units; the first unit that ends the text counts.
-fn parse_quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let (digits, factor) =
-        units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, factor)))?;
-    let plain = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
-    plain.then(|| digits.parse::<u64>().ok()?.checked_mul(*factor)).flatten()
-}
-
-fn show_quantity(amount: u64, units: &[(&str, u64)], f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let (unit, factor) = units
-        .iter()
-        .find(|(_, factor)| amount >= *factor && amount.is_multiple_of(*factor))
-        .unwrap_or(&units[units.len() - 1]);
-    write!(f, "{}{unit}", amount / factor)
-}
-
-macro_rules! deserialize_from_text {
-    ($name:ident) => {
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-                let text = String::deserialize(source)?;
-                text.parse().map_err(serde::de::Error::custom)
-            }
-        }
-    };
-}
-deserialize_from_text!(Size);
-deserialize_from_text!(Span);

@@ -48,7 +48,12 @@ const PROGRAM: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HOLDFAST_CO
 #[command(name = "holdfastd", version = PROGRAM)]
 struct Arguments {
     /// The node's settings file
-    #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/holdfast.toml")]
+    #[arg(
+        long,
+        visible_alias = "config",
+        value_name = "FILE",
+        default_value = "/etc/holdfast/holdfast.toml"
+    )]
     settings: PathBuf,
     /// Check the settings and end
     #[arg(long)]

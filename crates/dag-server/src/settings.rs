@@ -5,7 +5,6 @@
 //! timeouts) is replicated in the control group and changed by `dagctl`; it never stands here, so
 //! that two nodes cannot disagree about it.
 //!
-//! Sizes are written `"64MiB"` (units B, KiB, MiB, GiB, TiB), spans `"150ms"` (ms, s, m, h).
 //! Unknown keys are refused, and [`Settings::problems`] names everything that is wrong at once.
 
 use std::path::{Path, PathBuf};

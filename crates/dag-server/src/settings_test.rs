@@ -106,24 +106,12 @@ fn files_of_tls_that_are_missing_are_named_with_everything_else() {
 }
 
 #[test]
-fn sizes_and_spans_read_as_written() {
-    for (text, bytes) in [("0B", 0), ("17B", 17), ("4KiB", 4096), ("64MiB", 64 << 20)] {
-        assert_eq!(text.parse(), Ok(Size(bytes)), "{text}");
-        assert_eq!(Size(bytes).to_string(), text);
-    }
-    for (text, millis) in [("150ms", 150), ("2s", 2000), ("3m", 180_000), ("1h", 3_600_000)] {
-        assert_eq!(text.parse(), Ok(Span(Duration::from_millis(millis))), "{text}");
-    }
-}
-
-#[test]
-fn what_is_no_size_and_no_span_is_refused() {
-    for text in ["", "64", "MiB", "-1MiB", "+1MiB", "1.5GiB", "64 MiB", "99999999999TiB", "64mb"] {
-        assert!(text.parse::<Size>().is_err(), "{text}");
-    }
-    for text in ["", "150", "ms", "1d", "-1s", "0.5s"] {
-        assert!(text.parse::<Span>().is_err(), "{text}");
-    }
+fn sizes_and_durations_are_accepted_as_people_write_them() {
+    let written = "budget.disk_reserve = \"5GB\"\nbudget.cache = \"1G\"\nscrub.every = \"7d\"\n";
+    let settings = parse(&format!("{written}{LEAST}")).unwrap();
+    assert_eq!(settings.budget.disk_reserve, Size(5_000_000_000));
+    assert_eq!(settings.budget.cache, Size(1 << 30));
+    assert_eq!(settings.scrub.every, Span(Duration::from_secs(604_800)));
 }
 
 #[test]

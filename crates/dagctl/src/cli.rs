@@ -16,12 +16,14 @@ use crate::demo;
 use crate::exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, print};
-use crate::span;
 use crate::target::TargetArgs;
 use crate::waiting;
 
 /// Version and commit; tools/commit.rs finds it out.
 pub const PROGRAM: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HOLDFAST_COMMIT"), ")");
+
+/// The heading of the options that every command takes; help lists them after the command's own.
+pub const GLOBAL: &str = "Global options";
 
 /// Administers a Holdfast DAG.
 ///
@@ -31,10 +33,10 @@ pub const PROGRAM: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HOLDFAS
 #[command(name = "dagctl", version = PROGRAM, about, disable_help_subcommand = true, max_term_width = 100)]
 pub struct Cli {
     /// Form of the answer
-    #[arg(short, long, global = true, value_enum, default_value_t)]
+    #[arg(short, long, global = true, help_heading = GLOBAL, value_enum, default_value_t)]
     pub output: Form,
     /// How long to keep trying before giving up: 90s, 5m; a bare number is seconds [default: 30s]
-    #[arg(long, global = true, value_name = "TIME", value_parser = span::seconds)]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = units::duration::seconds)]
     pub timeout: Option<Duration>,
     #[command(flatten)]
     pub target: TargetArgs,
@@ -245,6 +247,17 @@ mod tests {
     }
 
     #[test]
+    fn help_lists_the_options_of_a_command_before_the_global_ones() {
+        let help = Cli::try_parse_from(["dagctl", "db", "move", "--help"]).unwrap_err().to_string();
+        let (own, global) = help.split_once("Global options:").unwrap();
+        let shared = "output timeout nodes cluster tls-authority tls-certificate tls-key";
+        for option in shared.split(' ').map(|name| format!("--{name} <")) {
+            assert!(global.contains(&option) && !own.contains(&option), "{option} in {help}");
+        }
+        assert!(own.contains("--to <") && !global.contains("--to <"), "{help}");
+    }
+
+    #[test]
     fn the_usual_commands_are_understood() {
         for line in [
             "dagctl local up three-node --set budget.requests=64 --timeouts fast",
@@ -314,6 +327,7 @@ mod tests {
             "dagctl snapshot messages 0123abcd a@example.org INBOX",
             "dagctl mailbox show a@example.org",
             "dagctl mailbox set-quota a@example.org --storage 2GiB --hold true",
+            "dagctl mailbox set-quota a@example.org --storage 5GB --append-limit 1G --retention-days 7d",
             "dagctl mailbox set-quota a@example.org --hold false --reason settled",
             "dagctl access grant ann=operator clients/webmail=mail,creator --plan",
             "dagctl access block clients/webmail --reason stolen",

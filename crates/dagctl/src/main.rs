@@ -30,7 +30,6 @@ mod names;
 mod operation;
 mod output;
 mod snapshots;
-mod span;
 mod target;
 mod time;
 mod usage;

@@ -10,6 +10,7 @@ use testkit::LocalCluster;
 use testkit::host_port::HostPort;
 use testkit::record::FILE;
 
+use crate::cli::GLOBAL;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::way::{TlsArgs, Way};
@@ -48,10 +49,10 @@ pub struct Known {
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TargetArgs {
     /// Nodes to ask, as HOST:PORT of their `listen.admin`, separated by commas
-    #[arg(long, global = true, value_delimiter = ',', env = "HOLDFAST_NODES")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_delimiter = ',', env = "HOLDFAST_NODES")]
     pub nodes: Vec<HostPort>,
     /// Folder of the local cluster to ask [default: data/local]
-    #[arg(long, global = true, env = "HOLDFAST_CLUSTER")]
+    #[arg(long, global = true, help_heading = GLOBAL, env = "HOLDFAST_CLUSTER")]
     pub cluster: Option<PathBuf>,
     #[command(flatten)]
     pub tls: TlsArgs,

@@ -11,6 +11,7 @@ use testkit::record::FILE;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
+use crate::cli::GLOBAL;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
@@ -18,13 +19,13 @@ use crate::failure::{Failure, Result};
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TlsArgs {
     /// Whose nodes to trust (PEM); with it, TLS is spoken
-    #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_TLS_AUTHORITY")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_TLS_AUTHORITY")]
     pub tls_authority: Option<PathBuf>,
     /// The certificate to show to the nodes (PEM)
-    #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_TLS_CERTIFICATE")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_TLS_CERTIFICATE")]
     pub tls_certificate: Option<PathBuf>,
     /// The private key of that certificate (PEM)
-    #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_TLS_KEY")]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_TLS_KEY")]
     pub tls_key: Option<PathBuf>,
 }
 

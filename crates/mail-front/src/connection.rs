@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use server_tls::ServerCertificate;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::certificate::Certificate;
+use tokio_rustls::TlsAcceptor;
 
 /// Answers beyond this wait for the client to read.
 const OUTPUT_BYTES: usize = 64 << 10;
@@ -47,12 +47,16 @@ impl Connection {
     }
 
     /// What came unprotected behind the command counts for nothing (RFC 9051 6.2.1).
-    pub async fn start_tls(&mut self, certificate: &Certificate) -> io::Result<()> {
+    pub async fn start_tls(&mut self, certificate: &ServerCertificate) -> io::Result<()> {
         self.flush().await?;
         self.input.clear();
         let plain = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         self.stream = Box::new(
-            timeout(self.read_timeout, Box::pin(certificate.acceptor().accept(plain))).await??,
+            timeout(
+                self.read_timeout,
+                Box::pin(TlsAcceptor::from(certificate.config()).accept(plain)),
+            )
+            .await??,
         );
         self.has_tls = true;
         Ok(())

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dag_client::{Client, Error, Notifications, Options, Place, Reason, Tls};
+use server_tls::ServerCertificate;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::Authenticator;
-use crate::certificate::Certificate;
 use crate::metrics::Metrics;
-use crate::settings::Settings;
+use crate::settings::{KeyPair, Settings};
 use crate::slots::Slots;
 
 pub struct Gateway {
@@ -19,7 +19,7 @@ pub struct Gateway {
     pub client: Client,
     pub deliveries: dag_client::Session,
     pub notifications: Notifications,
-    pub certificate: Option<Certificate>,
+    pub certificate: Option<ServerCertificate>,
     pub authenticator: Authenticator,
     pub metrics: Metrics,
     /// Connections that have not logged in; this bounds how fast an address can guess.
@@ -37,7 +37,7 @@ impl Gateway {
             .as_ref()
             .map(|it| Tls::read(&it.authority, Some((&it.certificate, &it.key))));
         let options = Options {
-            patience: Duration::from_secs(settings.patience_seconds.into()),
+            patience: settings.patience_seconds,
             pause_max: Duration::from_millis(100),
             session_bytes: 256 << 20,
             tls: tls.transpose().context("[nodes_tls]")?,
@@ -53,7 +53,7 @@ impl Gateway {
             deliveries: client.session(),
             notifications: Notifications::new(client.clone()),
             client,
-            certificate: settings.tls.clone().map(Certificate::open).transpose()?,
+            certificate: settings.tls.as_ref().map(KeyPair::open).transpose()?,
             authenticator: Authenticator::new(&settings.auth)?,
             metrics: Metrics::new(),
             guests: Slots::new(100),

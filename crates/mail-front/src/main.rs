@@ -3,7 +3,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | [`settings`], [`run`], [`gateway`] | the file; listeners and signals; what sessions share |
-//! | [`connection`], [`certificate`] | lines and bytes of one client, with TLS or without |
+//! | [`connection`] | lines and bytes of one client, with TLS or without |
 //! | [`lmtp`], [`imap`] | the protocols |
 //! | [`auth`] | who logs in |
 //! | [`folders`], [`delivery_id`] | what both protocols need of a mailbox |
@@ -11,7 +11,6 @@
 #![forbid(unsafe_code)]
 
 mod auth;
-mod certificate;
 mod connection;
 mod delivery_id;
 mod folders;

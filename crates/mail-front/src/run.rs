@@ -76,8 +76,8 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
 }
 
 async fn refresh(gateway: &Gateway) {
-    if let Some(Err(error)) = gateway.certificate.as_ref().map(|it| it.refresh()) {
-        tracing::error!(error = format!("{error:#}"), "the certificate that was read before stays");
+    if let Some(certificate) = &gateway.certificate {
+        certificate.reload();
     }
     gateway.authenticator.refresh().await;
 }

@@ -3,10 +3,13 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use ipnet::IpNet;
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use server_tls::{ServerCertificate, Source};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -14,7 +17,8 @@ pub struct Settings {
     pub nodes: Vec<String>,
     pub hostname: String,
     pub log_level: String,
-    pub patience_seconds: u32,
+    #[serde(deserialize_with = "seconds")]
+    pub patience_seconds: Duration,
     pub insecure: bool,
     pub listen: Listen,
     pub tls: Option<KeyPair>,
@@ -39,6 +43,15 @@ pub struct Listen {
 pub struct KeyPair {
     pub certificate: PathBuf,
     pub key: PathBuf,
+}
+
+impl KeyPair {
+    /// Loads the certificate that mail clients are shown.
+    pub fn open(&self) -> anyhow::Result<ServerCertificate> {
+        let Self { certificate, key } = self.clone();
+        ServerCertificate::open(Source { section: "tls", certificate, key, protocols: &[] })
+            .map_err(|problems| anyhow!(problems.join("; ")))
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -107,7 +120,7 @@ impl Default for Settings {
             nodes: Vec::new(),
             hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             log_level: "info".into(),
-            patience_seconds: 60,
+            patience_seconds: Duration::from_secs(60),
             insecure: false,
             listen: Listen::default(),
             tls: None,
@@ -169,7 +182,7 @@ impl Settings {
             has_users || !has_logins,
             "nobody could log in: [auth] needs passwd_file or dovecot_socket"
         );
-        ensure!(settings.patience_seconds > 0, "patience_seconds is at least 1");
+        ensure!(settings.patience_seconds.as_secs() > 0, "patience_seconds is at least 1");
         ensure!(
             settings.hostname.bytes().all(|it| it.is_ascii_graphic()),
             "hostname is one word of ASCII"
@@ -196,6 +209,15 @@ impl Settings {
             ..Self::default()
         })
     }
+}
+
+/// Reads a number of seconds, or a duration with its unit.
+fn seconds<'de, D: Deserializer<'de>>(source: D) -> Result<Duration, D::Error> {
+    let text = match toml::Value::deserialize(source)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    units::duration::seconds(&text).map_err(D::Error::custom)
 }
 
 /// A file as editors save it.

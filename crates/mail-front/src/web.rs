@@ -45,7 +45,10 @@ async fn ready(State(gateway): State<Arc<Gateway>>) -> (StatusCode, &'static str
 
 async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
     let mut text = String::new();
-    gateway.metrics.certificate_ends.set(gateway.certificate.as_ref().map_or(0, |it| it.ends()));
+    gateway
+        .metrics
+        .certificate_ends
+        .set(gateway.certificate.as_ref().map_or(0, |it| it.expiry().as_secs() as i64));
     prometheus_client::encoding::text::encode(&mut text, &gateway.metrics.registry)
         .expect("a string takes all");
     ([("content-type", "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)

@@ -19,7 +19,8 @@ const PURE: [&str; 5] = ["dag-types", "mailbox", "active-manager", "dac", "imap-
 const PURE_MAY_USE: [&str; 5] = ["blake3", "bytes", "prost", "thiserror", "xxhash-rust"];
 
 /// Outside crates that only some of ours may name, so that they can be exchanged there alone.
-const OWNERS: [(&str, &[&str]); 4] = [
+const OWNERS: [(&str, &[&str]); 5] = [
+    ("bytesize", &["units"]),
     ("rocksdb", &["storage"]),
     ("openraft", &["replication", "sim"]),
     (
@@ -41,7 +42,7 @@ const OWNERS: [(&str, &[&str]); 4] = [
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 19] = [
+const EDGES: [(&str, &[&str]); 21] = [
     ("dag-types", &[]),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
@@ -52,7 +53,12 @@ const EDGES: [(&str, &[&str]); 19] = [
     ("mail-imap", &["mail-files"]),
     ("mail-mime", &["dag-api"]),
     ("imap-state", &[]),
-    ("mail-front", &["dag-api", "dag-client", "imap-state", "mail-files", "mail-mime"]),
+    ("server-tls", &[]),
+    ("units", &[]),
+    (
+        "mail-front",
+        &["dag-api", "dag-client", "imap-state", "mail-files", "mail-mime", "server-tls", "units"],
+    ),
     ("storage", &["dag-format", "dag-types"]),
     ("seeding", &["dag-format", "dag-types", "storage"]),
     ("replication", &["dac", "dag-api", "dag-format", "dag-types", "storage"]),
@@ -67,6 +73,7 @@ const EDGES: [(&str, &[&str]); 19] = [
             "mail-files",
             "mail-imap",
             "testkit",
+            "units",
         ],
     ),
     (
@@ -81,6 +88,7 @@ const EDGES: [(&str, &[&str]); 19] = [
             "replication",
             "seeding",
             "storage",
+            "units",
         ],
     ),
     (
@@ -94,6 +102,7 @@ const EDGES: [(&str, &[&str]); 19] = [
             "mailbox",
             "replication",
             "seeding",
+            "server-tls",
             "storage",
         ],
     ),

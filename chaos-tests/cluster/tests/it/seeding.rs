@@ -335,7 +335,7 @@ async fn seeds_that_make_no_sense_are_refused_by_check_value_and_limit() -> anyh
         (format!("copy remove DB1@{active}"), "not-active"),
         (format!("copy reseed DB2@{passive}"), "perhaps DB1"),
         ("copy reseed DB1@n9".to_owned(), "known nodes: n1, n2, n3"),
-        (format!("copy reseed DB1@{passive} --limit 0MB/s"), "is no rate"),
+        (format!("copy reseed DB1@{passive} --limit 0MB/s"), "invalid rate"),
         ("copy reseed DB1".to_owned(), "DATABASE@NODE"),
     ] {
         let words = ask::refused(&cluster, &command)?;

@@ -14,17 +14,16 @@ use std::time::Duration;
 use active_manager::access::{Name, Signer};
 use dag_types::Millis;
 use serde::Deserialize;
+use server_tls::pem::{self, Loaded, chain, key, load};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore, ServerConfig};
-use x509_cert::der::Decode as _;
 
 use super::identity::AnyoneVerifier;
 use crate::clock;
@@ -241,9 +240,6 @@ pub fn ends_soon(certificate: &Path, ends: Millis) -> Option<Warning> {
         .then_some(Warning { code: "TLS_CERTIFICATE_ENDS", text })
 }
 
-/// A file, and what is in it.
-type Loaded<T> = (Vec<u8>, T);
-
 /// Who may come in through a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guests {
@@ -338,57 +334,9 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Reads a file and what is in it; the error names the setting.
-pub fn load<T>(
-    name: &str,
-    path: &Path,
-    parse: impl FnOnce(&[u8]) -> Result<T, String>,
-) -> Result<Loaded<T>, String> {
-    let text =
-        std::fs::read(path).map_err(|error| format!("{name}: read {}: {error}", path.display()))?;
-    let parsed = parse(&text).map_err(|problem| format!("{name}: {} {problem}", path.display()))?;
-    Ok((text, parsed))
-}
-
-/// Certificates, the end one first.
-pub fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
-    match chain {
-        Ok(chain) if !chain.is_empty() => Ok(chain),
-        Ok(_) => Err("holds no certificate in PEM (-----BEGIN CERTIFICATE-----)".into()),
-        Err(error) => Err(format!("is damaged: {error}")),
-    }
-}
-
-/// A private key.
-pub fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_slice(text).map_err(|_| {
-        "holds no private key in PEM (-----BEGIN PRIVATE KEY-----, without a passphrase)".into()
-    })
-}
-
 /// When a certificate ends; since 1970.
 pub fn end_of(certificate: &CertificateDer<'_>) -> Result<Millis, String> {
-    let certificate = x509_cert::Certificate::from_der(certificate)
-        .map_err(|error| format!("holds no certificate that can be read: {error}"))?;
-    let end = certificate.tbs_certificate().validity().not_after.to_unix_duration();
-    Ok(Millis(end.as_millis() as u64))
-}
-
-/// What whoever comes is shown that is asked for nothing: browsers, and programs of any age.
-pub fn for_anyone(
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-) -> Result<Arc<ServerConfig>, String> {
-    let builder =
-        ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?.with_no_client_auth();
-    let mut server = builder.with_single_cert(chain, key).map_err(|error| match error {
-        Error::InconsistentKeys(_) => "is not the key of the certificate beside it".to_owned(),
-        error => format!("cannot be used: {error}"),
-    })?;
-    server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(Arc::new(server))
+    pem::expiry(certificate).map(|expiry| Millis(expiry.as_millis() as u64))
 }
 
 fn roots(text: &[u8]) -> Result<RootCertStore, String> {

@@ -4,13 +4,13 @@
 //! over keeps no node from serving mail: whoever asks sees it, and every status warns of it.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 
 use dag_types::Millis;
 use serde::Deserialize;
+use server_tls::{ServerCertificate, Source};
 use tokio_rustls::rustls::ServerConfig;
 
-use super::UNPOISONED;
 use super::files::{self, Warning};
 
 /// The settings `[web]`. A relative path starts at the node's `root`.
@@ -24,20 +24,7 @@ pub struct WebSettings {
 }
 
 /// What `listen.web` shows, as of now.
-pub struct WebTls {
-    certificate: PathBuf,
-    key: PathBuf,
-    current: RwLock<Current>,
-    /// Why the files that lie there now are not the ones in use.
-    trouble: Mutex<Option<String>>,
-}
-
-#[derive(Clone)]
-struct Current {
-    texts: [Vec<u8>; 2],
-    server: Arc<ServerConfig>,
-    ends: Millis,
-}
+pub struct WebTls(ServerCertificate);
 
 impl WebTls {
     /// Reads the files that the settings name; `None` where they name none.
@@ -46,69 +33,41 @@ impl WebTls {
         root: &Path,
     ) -> Result<Option<Arc<Self>>, Vec<String>> {
         let Some(wanted) = wanted else { return Ok(None) };
-        let (certificate, key) = (root.join(&wanted.certificate), root.join(&wanted.key));
-        let current = RwLock::new(read(&certificate, &key)?);
-        Ok(Some(Arc::new(Self { certificate, key, current, trouble: Mutex::default() })))
+        let certificate = ServerCertificate::open(Source {
+            section: "web",
+            certificate: root.join(&wanted.certificate),
+            key: root.join(&wanted.key),
+            protocols: &["h2", "http/1.1"],
+        })?;
+        Ok(Some(Arc::new(Self(certificate))))
     }
 
     /// What the next connection is shown.
     pub fn server(&self) -> Arc<ServerConfig> {
-        self.current.read().expect(UNPOISONED).server.clone()
+        self.0.config()
     }
 
     /// When the certificate ends; since 1970.
     pub fn ends(&self) -> Millis {
-        self.current.read().expect(UNPOISONED).ends
+        Millis(self.0.expiry().as_millis() as u64)
     }
 
     /// Reads the files again. What cannot be used is said, and what is in use stays.
     pub fn refresh(&self) {
-        let trouble = match read(&self.certificate, &self.key) {
-            Ok(new) => {
-                let mut current = self.current.write().expect(UNPOISONED);
-                if current.texts != new.texts {
-                    tracing::info!(
-                        "the files of listen.web were read again; new connections use them"
-                    );
-                    *current = new;
-                }
-                None
-            }
-            Err(problems) => Some(problems.join("; ")),
-        };
-        let mut known = self.trouble.lock().expect(UNPOISONED);
-        if let Some(trouble) = trouble.as_ref().filter(|trouble| known.as_ref() != Some(*trouble)) {
-            tracing::error!(%trouble, "the files of listen.web cannot be used; those read before stay");
-        }
-        *known = trouble;
+        self.0.reload();
     }
 
     /// What an operator should do something about.
     pub fn warnings(&self) -> Vec<Warning> {
+        let source = self.0.source();
         let mut warnings: Vec<Warning> =
-            files::ends_soon(&self.certificate, self.ends()).into_iter().collect();
-        warnings.extend(files::exposed(&self.key));
-        if let Some(trouble) = &*self.trouble.lock().expect(UNPOISONED) {
+            files::ends_soon(&source.certificate, self.ends()).into_iter().collect();
+        warnings.extend(files::exposed(&source.key));
+        if let Some(trouble) = self.0.reload_failure() {
             let text =
                 format!("the files of listen.web were changed and cannot be used: {trouble}");
             warnings.push(Warning { code: "TLS_FILES_UNUSABLE", text });
         }
         warnings
     }
-}
-
-fn read(certificate: &Path, key: &Path) -> Result<Current, Vec<String>> {
-    let chain = files::load("web.certificate", certificate, files::chain);
-    let private = files::load("web.key", key, files::key);
-    let ((first, chain), (second, private)) = match (chain, private) {
-        (Ok(chain), Ok(private)) => (chain, private),
-        (chain, private) => {
-            return Err([chain.err(), private.err()].into_iter().flatten().collect());
-        }
-    };
-    let ends = files::end_of(&chain[0])
-        .map_err(|problem| vec![format!("web.certificate: {} {problem}", certificate.display())])?;
-    let server = files::for_anyone(chain, private)
-        .map_err(|problem| vec![format!("web.key: {} {problem}", key.display())])?;
-    Ok(Current { texts: [first, second], server, ends })
 }

@@ -28,7 +28,7 @@ pub enum Cert {
         #[arg(long, value_name = "FOLDER", default_value = "tls")]
         dir: PathBuf,
         /// How long they hold
-        #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u64).range(1..=36_500))]
+        #[arg(long, default_value_t = 3650, value_parser = validity_days)]
         days: u64,
     },
     /// Certificates of nodes, for their addresses in dag.toml
@@ -67,7 +67,7 @@ pub struct IssueArgs {
     #[arg(long, value_name = "FOLDER", default_value = "tls")]
     dir: PathBuf,
     /// How long it holds, at most as long as its authority
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=36_500))]
+    #[arg(long, default_value_t = 365, value_parser = validity_days)]
     days: u64,
     /// Replace the files of that name, with a new key
     #[arg(long)]
@@ -217,6 +217,14 @@ fn date(moment: SystemTime) -> Option<String> {
 
 fn after(days: u64) -> SystemTime {
     SystemTime::now() + Duration::from_secs(days * 86_400)
+}
+
+/// Parses for how many days a certificate is valid.
+fn validity_days(text: &str) -> std::result::Result<u64, String> {
+    match units::duration::days(text).map_err(|error| error.to_string())? {
+        days @ 1..=36_500 => Ok(days),
+        _ => Err("a certificate must be valid for 1 to 36500 days".to_owned()),
+    }
 }
 
 /// An address or a host name, with a port or without.

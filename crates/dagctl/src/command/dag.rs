@@ -27,7 +27,6 @@ use crate::definition::definition;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, hex, table};
-use crate::span;
 use crate::target::TargetArgs;
 use crate::way::Way;
 
@@ -64,7 +63,7 @@ pub enum HookCommand {
         /// Its name in the folder `hooks` of each node's settings
         program: String,
         /// How long it may run before it is killed: 30s, 5m; a bare number is seconds
-        #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span::seconds)]
+        #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::duration::seconds)]
         limit: Duration,
         #[command(flatten)]
         how: ChangeArgs,
@@ -100,11 +99,11 @@ pub async fn hook(command: HookCommand, admin: &Admin, form: Form) -> Result {
 pub struct SetArgs {
     /// Time between two moves of one database for balance or to another site: 10m; a bare number is
     /// seconds
-    #[arg(long, value_name = "TIME", value_parser = span::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     move_block: Option<Duration>,
     /// Time after which maintenance and suspensions are named in every status: 3d; a bare number is
     /// seconds
-    #[arg(long, value_name = "TIME", value_parser = span::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     nag_after: Option<Duration>,
     /// Entries that a copy may miss and still be moved to
     #[arg(long)]
@@ -117,14 +116,14 @@ pub struct SetArgs {
     auto_balance: Option<bool>,
     /// Time between two snapshots of a database: 24h; a bare number is seconds; 0: none are taken by
     /// schedule
-    #[arg(long, value_name = "TIME", value_parser = span::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     snapshot_every: Option<Duration>,
     /// How many of those that were taken by schedule are kept
     #[arg(long)]
     snapshots_kept: Option<u32>,
     /// Give a site up by itself after so long a silence, where a witness in a third place agrees and at most 5 s of
     /// mail are missing; 0: by hand only
-    #[arg(long, value_name = "TIME", value_parser = span::seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     site_failover: Option<Duration>,
     #[command(flatten)]
     how: ChangeArgs,

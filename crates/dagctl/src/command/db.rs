@@ -31,7 +31,6 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{self, Names};
 use crate::output::{Form, hex, state_name, table};
-use crate::span;
 
 /// What can be done with databases.
 #[derive(Debug, clap::Subcommand)]
@@ -84,7 +83,7 @@ pub enum Db {
         name: Option<String>,
         /// How long to wait for copies that are behind, all databases together: 90s, 5m; a bare number
         /// is seconds
-        #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span::seconds)]
+        #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::duration::seconds)]
         wait: Duration,
         /// Read every mailbox of every copy there, and name those that differ
         #[arg(long)]

@@ -109,7 +109,7 @@ pub struct SetQuotaArgs {
     /// The mailbox's address
     address: String,
     /// Of all messages, such as 500MiB or 2GiB
-    #[arg(long, value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = units::size::bytes)]
     storage: Option<u64>,
     /// In all folders
     #[arg(long)]
@@ -118,13 +118,13 @@ pub struct SetQuotaArgs {
     #[arg(long)]
     folders: Option<u32>,
     /// Of what was expunged and can be restored
-    #[arg(long, value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = units::size::bytes)]
     recoverable: Option<u64>,
     /// Of one message
-    #[arg(long, value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = units::size::bytes)]
     append_limit: Option<u64>,
     /// How long an expunged message can be restored
-    #[arg(long)]
+    #[arg(long, value_name = "DAYS", value_parser = units::duration::days)]
     retention_days: Option<u64>,
     /// Nothing is removed for good
     #[arg(long)]
@@ -132,22 +132,6 @@ pub struct SetQuotaArgs {
     /// Only show what would be done; nothing is changed
     #[arg(long)]
     plan: bool,
-}
-
-/// Reads bytes with a unit.
-fn size(text: &str) -> Result<u64, String> {
-    let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let shift = match unit {
-        "" | "B" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        "TiB" => 40,
-        _ => return Err("give bytes, or a number with KiB, MiB, GiB or TiB".to_owned()),
-    };
-    let number: u64 = number.parse().map_err(|_| "give a number first".to_owned())?;
-    number.checked_mul(1 << shift).ok_or_else(|| "too large".to_owned())
 }
 
 impl MailboxCommand {
@@ -494,16 +478,6 @@ pub fn show(lines: &[MailboxLine]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_read_with_their_units() {
-        assert_eq!(size("0"), Ok(0));
-        assert_eq!(size("2GiB"), Ok(2 << 30));
-        assert_eq!(size("512KiB"), Ok(512 << 10));
-        for text in ["", "GiB", "2GB", "2 GiB", "99999999999TiB", "-1"] {
-            assert!(size(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn a_folders_path_is_that_of_all_above_it() {

@@ -9,6 +9,7 @@ use dag_api::admin::v1::{
     GetStatusResponse, RemoveCopyRequest, SeedCopyRequest, SeedKind, SeedProgress, SeedWay,
 };
 use serde::Serialize;
+use units::Rate;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, show_plan};
@@ -103,34 +104,6 @@ impl CopyName {
 impl std::fmt::Display for CopyName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}@{}", self.database, self.node)
-    }
-}
-
-/// Bytes per second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rate(pub u64);
-
-const UNITS: [(&str, u64); 7] = [
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("KB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("B", 1),
-];
-
-impl std::str::FromStr for Rate {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let amount = text.strip_suffix("/s").unwrap_or(text);
-        let found = UNITS.iter().find_map(|(unit, factor)| {
-            Some((amount.strip_suffix(unit)?.parse::<u64>().ok()?, factor))
-        });
-        let rate = found.and_then(|(number, factor)| number.checked_mul(*factor));
-        rate.filter(|rate| *rate > 0)
-            .map(Self)
-            .ok_or_else(|| format!("{text:?} is no rate; write it like 100MB/s"))
     }
 }
 
@@ -276,14 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_and_copies_are_read_as_people_write_them() {
-        let rate = |text: &str| text.parse::<Rate>().ok().map(|rate| rate.0);
-        assert_eq!(rate("100MB/s"), Some(100_000_000));
-        assert_eq!(rate("4MiB"), Some(4 << 20));
-        assert_eq!(rate("512B/s"), Some(512));
-        for bad in ["", "MB", "0MB/s", "fast", "10", "99999999999GB"] {
-            assert_eq!(rate(bad), None, "{bad}");
-        }
+    fn copies_are_read_as_people_write_them() {
         let copy: CopyName = "DB1@n2".parse().unwrap();
         assert_eq!((copy.database.as_str(), copy.node.as_str()), ("DB1", "n2"));
         for bad in ["DB1", "@n2", "DB1@", ""] {

@@ -41,7 +41,7 @@ pub struct StatusArgs {
         value_name = "TIME",
         num_args = 0..=1,
         default_missing_value = "2s",
-        value_parser = crate::span::seconds
+        value_parser = units::duration::seconds
     )]
     watch: Option<Duration>,
     /// End with code 0 as soon as all is well; give up at --timeout

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, plan_result, typed_command};
-use crate::command::seed::{Rate, see};
+use crate::command::seed::see;
 use crate::failure::Result;
 use crate::names::Names;
 use crate::output::{Form, bytes};
@@ -27,7 +27,7 @@ pub struct MovePathArgs {
     node: Vec<String>,
     /// Where files have to be copied: at most so much, such as 100MB/s
     #[arg(long)]
-    limit: Option<Rate>,
+    limit: Option<units::Rate>,
     /// Show how it goes on until it is over; interrupting this harms nothing
     #[arg(short, long)]
     follow: bool,

@@ -13,7 +13,6 @@ use crate::connect::cannot;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};
-use crate::span;
 
 /// What is looked for; all that is given must be equal.
 #[derive(Debug, clap::Args)]
@@ -34,7 +33,7 @@ pub struct TraceArgs {
     #[arg(long)]
     mailbox: Option<String>,
     /// Only what happened in this time until now: 90m, 2d; a bare number is hours
-    #[arg(long, value_name = "TIME", value_parser = span::hours)]
+    #[arg(long, value_name = "TIME", value_parser = units::duration::hours)]
     hours: Option<Duration>,
     /// Only this database [default: the one of --mailbox or --to, else all]
     #[arg(long)]

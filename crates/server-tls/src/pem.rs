@@ -1,0 +1,51 @@
+//! Certificates and keys in PEM files. A parser's error continues a sentence that begins with the file's name.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_cert::der::Decode as _;
+
+/// A file's text, and what was parsed from it.
+pub type Loaded<T> = (Vec<u8>, T);
+
+/// Reads and parses a file. The error begins with `name`, the configuration key that points to the file.
+pub fn load<T>(
+    name: &str,
+    path: &Path,
+    parse: impl FnOnce(&[u8]) -> Result<T, String>,
+) -> Result<Loaded<T>, String> {
+    let mut text =
+        std::fs::read(path).map_err(|error| format!("{name}: read {}: {error}", path.display()))?;
+    // The PEM parser would skip the first section if a byte order mark stood before it.
+    if let Some(rest) = text.strip_prefix("\u{feff}".as_bytes()) {
+        text = rest.to_vec();
+    }
+    let parsed = parse(&text).map_err(|problem| format!("{name}: {} {problem}", path.display()))?;
+    Ok((text, parsed))
+}
+
+/// Parses one or more certificates.
+pub fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
+    match chain {
+        Ok(chain) if !chain.is_empty() => Ok(chain),
+        Ok(_) => Err("holds no certificate in PEM (-----BEGIN CERTIFICATE-----)".into()),
+        Err(error) => Err(format!("is corrupt: {error}")),
+    }
+}
+
+/// Parses a private key.
+pub fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+    PrivateKeyDer::from_pem_slice(text).map_err(|_| {
+        "holds no private key in PEM (-----BEGIN PRIVATE KEY-----, without a passphrase)".into()
+    })
+}
+
+/// Returns when a certificate expires, as the time since 1970.
+pub fn expiry(certificate: &CertificateDer<'_>) -> Result<Duration, String> {
+    let certificate = x509_cert::Certificate::from_der(certificate)
+        .map_err(|error| format!("holds no certificate that can be read: {error}"))?;
+    Ok(certificate.tbs_certificate().validity().not_after.to_unix_duration())
+}
