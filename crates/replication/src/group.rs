@@ -15,6 +15,7 @@
 //! a [`Group`], which does not know `R`; what its methods promise is written there.
 
 mod handle;
+mod heartbeat;
 mod members;
 mod reads;
 mod rounds;

@@ -39,6 +39,8 @@
 //! | `pre_vote` grants by default | `network.rs` sends it | `cut::a_cut_copy_does_not_raise_the_term` |
 //! | a restarted leader leads again without a vote | `enable_leader_restore: false` | `restart::*` |
 //! | heartbeats wait behind mail | `new_heartbeat_client`: the control stream | `stall::*` |
+//! | heartbeats wait for the follower's disk | `group/heartbeat.rs` | `stalled_disks_of_followers_delay_no_read` |
+//! | an old stream can carry a later term's commit | `wire.rs`: `commit_known_to` | `a_commit_of_a_later_term_does_not_travel_with_an_old_leaders_entry` |
 //! | a hung follower freezes the core | deadlines on every call, keep-alive, sessions with credit | `stall::*` |
 //! | chance decides who campaigns first | `standing.rs`: each in its turn | `a_copy_waits_for_its_turn_after_the_last_word_of_a_leader` |
 //! | an old ack that comes again answers a young request (`drain_acked`) | `mux/append.rs`: such an ack waits for the next one | `an_ack_from_before_an_empty_request_does_not_answer_it` |

@@ -132,6 +132,16 @@ pub(crate) fn vote_from_wire(vote: Option<&pb::Vote>) -> Result<RaftVote, WireEr
     Ok(raft_vote(vote.term, vote.replica, vote.committed))
 }
 
+/// The commit position that a leader with this vote may tell.
+///
+/// openraft checks that a stream's leader is current, and then reads the commit position. If its thread pauses
+/// between the two while the copy is elected again, an old stream carries the new term's position with an entry
+/// that was replaced, and the follower would apply that entry. Such a position is always of a later term than the
+/// request. Both ends drop it, because the other end may run an older release.
+fn commit_known_to(vote: &RaftVote, commit: Option<RaftLogId>) -> Option<RaftLogId> {
+    commit.filter(|commit| commit.leader_id.term <= vote.leader_id().term)
+}
+
 /// An append request; session, seq and group are filled in by the session.
 pub(crate) fn append_to_wire<R: AsyncRuntime>(
     request: &AppendEntriesRequest<Types<R>>,
@@ -143,7 +153,7 @@ pub(crate) fn append_to_wire<R: AsyncRuntime>(
         group: None,
         vote: Some(vote_to_wire(&request.vote)),
         prev: ids_to_wire(request.prev_log_id.as_ref()),
-        leader_commit: ids_to_wire(request.leader_commit.as_ref()),
+        leader_commit: ids_to_wire(commit_known_to(&request.vote, request.leader_commit).as_ref()),
         entries: request.entries.iter().map(|entry| entry_to_wire(entry, checksums)).collect(),
     }
 }
@@ -151,10 +161,11 @@ pub(crate) fn append_to_wire<R: AsyncRuntime>(
 pub(crate) fn append_from_wire<R: AsyncRuntime>(
     call: pb::AppendCall,
 ) -> Result<AppendEntriesRequest<Types<R>>, WireError> {
+    let vote = vote_from_wire(call.vote.as_ref())?;
     Ok(AppendEntriesRequest {
-        vote: vote_from_wire(call.vote.as_ref())?,
+        vote,
         prev_log_id: ids_from_wire(call.prev.as_ref()),
-        leader_commit: ids_from_wire(call.leader_commit.as_ref()),
+        leader_commit: commit_known_to(&vote, ids_from_wire(call.leader_commit.as_ref())),
         entries: call.entries.into_iter().map(entry_from_wire).collect::<Result<_, _>>()?,
     })
 }
@@ -321,6 +332,25 @@ mod tests {
             panic!("a normal entry");
         };
         assert_eq!(back.as_ptr(), body.as_ptr());
+    }
+
+    #[test]
+    fn a_commit_of_a_later_term_does_not_travel_with_an_old_leaders_entry() {
+        for (term, is_kept) in [(2, true), (3, true), (4, false)] {
+            let commit = raft_log_id(LogId { term, index: 7 });
+            let request = AppendEntriesRequest::<Types<openraft::impls::TokioRuntime>> {
+                vote: raft_vote(3, 101, true),
+                prev_log_id: Some(raft_log_id(LogId { term: 2, index: 6 })),
+                leader_commit: Some(commit),
+                entries: vec![entry()],
+            };
+            let sent = append_to_wire(&request, &Checksums::default());
+            assert_eq!(sent.leader_commit.is_some(), is_kept, "sent, term {term}");
+            let unchecked = pb::AppendCall { leader_commit: Some(id_to_wire(&commit)), ..sent };
+            let received = append_from_wire::<openraft::impls::TokioRuntime>(unchecked).unwrap();
+            assert_eq!(received.leader_commit, is_kept.then_some(commit), "received, term {term}");
+            assert_eq!(received.entries.len(), 1);
+        }
     }
 
     #[test]

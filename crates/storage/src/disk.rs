@@ -21,7 +21,7 @@ pub use aligned::AlignedBuffer;
 pub use behind::WriteBehind;
 pub use durable::{copy_file, link_or_copy, read_whole, replace_whole, sync_above, take_lock};
 pub use real::RealDisk;
-pub use sim::{SimDisk, SimDiskImage, SimDiskOptions};
+pub use sim::{SimDisk, SimDiskImage, SimDiskOptions, SyncStall};
 
 /// Alignment, in bytes, of every offset, length and buffer of a file opened with `direct`.
 pub const BLOCK: usize = 4096;

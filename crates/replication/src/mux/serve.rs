@@ -168,10 +168,7 @@ async fn heartbeat<R: AsyncRuntime>(
 ) -> Result<Answer, Refusal> {
     use pb::append_result::Result as Wire;
     let request = wire::heartbeat_from_wire(beat)?;
-    let instance = group.running()?;
-    let answer = instance.unless_ended(instance.raft.append_entries(request)).await;
-    let answer = answer.and_then(Result::ok).ok_or_else(|| group.why_stopped())?;
-    let result = match answer {
+    let result = match group.answer_heartbeat(request).await? {
         AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
             group.heard_leader(from);
             group.release(beat.released);

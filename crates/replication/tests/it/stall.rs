@@ -110,3 +110,43 @@ async fn a_held_leader_holds_up_no_other_group() {
     waiting.await.expect("no panic").expect("committed");
     cluster.stop().await;
 }
+
+/// Both followers have accepted an entry that their disks cannot sync. Reads need only their heartbeats.
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_disks_of_followers_delay_no_read() {
+    let mut cluster = Cluster::new(3, Ground::Simulated, crate::cluster::options()).await;
+    cluster.create_database(DB, 3, 3).await;
+    for follower in [2, 3] {
+        cluster.group(follower, DB).stand(Candidacy::Never);
+    }
+    until("node 1 serves", || cluster.group(1, DB).serving().is_ok()).await;
+    let before = cluster.put("before", b"1").await;
+    let level = |id: u64| cluster.status(id).last.is_some_and(|last| last.index >= before);
+    let acknowledged = || {
+        let followers = cluster.status(1).followers;
+        followers.iter().all(|it| it.matched.is_some_and(|at| at.index >= before))
+    };
+    until("all have it", || level(1) && acknowledged()).await;
+
+    let stalls = [2, 3].map(|id| cluster.nodes[&id].sim.as_ref().expect("simulated").stall_syncs());
+    let leader = cluster.group(1, DB);
+    let writer = leader.clone();
+    let write = tokio::spawn(async move { put_surely(&writer, "stalled", b"2").await });
+    let accepted = |id: u64| cluster.status(id).last.is_some_and(|last| last.index > before);
+    until("both followers accept it", || accepted(2) && accepted(3)).await;
+
+    let limit = patience();
+    for _ in 0..3 {
+        while let Err(error) = leader.read_barrier(patience()).await {
+            assert!(tokio::time::Instant::now() < limit, "never read: {error}");
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    }
+    assert!(!write.is_finished(), "a heartbeat acknowledges no entry");
+    assert!(value(&*leader.view(), "stalled").is_none());
+
+    drop(stalls);
+    write.await.expect("no panic");
+    cluster.digests_are_equal().await;
+    cluster.stop().await;
+}

@@ -22,7 +22,7 @@ mod rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use self::file::{Content, SimFile};
@@ -65,6 +65,18 @@ impl Default for SimDiskOptions {
 #[derive(Clone)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
+    /// Notified when a [`SyncStall`] ends.
+    stall_ended: Arc<Condvar>,
+}
+
+/// While it exists, every sync of a file blocks its thread.
+pub struct SyncStall(SimDisk);
+
+impl Drop for SyncStall {
+    fn drop(&mut self) {
+        self.0.state().stalls -= 1;
+        self.0.stall_ended.notify_all();
+    }
 }
 
 /// What a disk held at some moment.
@@ -83,6 +95,8 @@ struct State {
     life: u64,
     latency: Duration,
     faults: fault::Faults,
+    /// How many [`SyncStall`]s exist.
+    stalls: u32,
 }
 
 impl SimDisk {
@@ -97,8 +111,9 @@ impl SimDisk {
             life: 0,
             latency: Duration::ZERO,
             faults: fault::Faults::default(),
+            stalls: 0,
         };
-        Self { state: Arc::new(Mutex::new(state)) }
+        Self { state: Arc::new(Mutex::new(state)), stall_ended: Arc::default() }
     }
 
     /// The power goes and comes back: unsynced writes are torn or lost, unsynced names are lost in
@@ -139,6 +154,16 @@ impl SimDisk {
     /// Every file that is there, sorted.
     pub fn files(&self) -> Vec<PathBuf> {
         self.state().names.paths().into_iter().map(|(path, _)| path).collect()
+    }
+
+    /// Stalls the disk until the result is dropped. For tests with real threads only.
+    pub fn stall_syncs(&self) -> SyncStall {
+        self.state().stalls += 1;
+        SyncStall(self.clone())
+    }
+
+    fn wait_while_stalled(&self) {
+        drop(self.stall_ended.wait_while(self.state(), |state| state.stalls > 0));
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -211,6 +211,7 @@ impl DiskFile for SimFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.disk.wait_while_stalled();
         self.with(|state| {
             state.spend_sync();
             if let Err(fault) = state.faults.check_sync(&self.path) {
