@@ -95,6 +95,28 @@ fn reads_that(state: &ControlState, heard: &[&NodeReport], to: DagVersion) -> Ch
         .advice("install the release between the two first, on every node")
 }
 
+/// A raise that a node has noted on its disk, and that the leader who asked for it may still withdraw.
+///
+/// Nobody else may lower the note. After a site activation the control log can be older than the databases, so a
+/// leader may ask for a version below the one in which this node's copies are written already.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct TentativeRaise {
+    /// The control term that asked, and the version that was noted before.
+    last: Option<(u64, DagVersion)>,
+}
+
+impl TentativeRaise {
+    /// Returns the version to note when the leader of `term` asks for `asked` and `noted` is on disk.
+    pub fn decide(&mut self, noted: DagVersion, asked: DagVersion, term: u64) -> DagVersion {
+        let own = self.last.filter(|(asker, _)| *asker == term).map(|(_, before)| before);
+        if asked > noted {
+            self.last = Some((term, noted));
+            return asked;
+        }
+        asked.max(own.unwrap_or(noted))
+    }
+}
+
 /// Whether all nodes have run the newer program for long enough.
 pub fn is_due(state: &ControlState, reports: &Reports) -> bool {
     let long = |report: &NodeReport| report.running >= BY_ITSELF;

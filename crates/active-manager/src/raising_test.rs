@@ -4,7 +4,9 @@ use dag_types::ReadableVersions;
 
 use super::*;
 use crate::check::refusal;
-use crate::scene::Scene;
+use crate::control::Order;
+use crate::control::command::RaiseVersion;
+use crate::scene::{Scene, TERM};
 
 const OLD: ReadableVersions =
     ReadableVersions { oldest: DagVersion::FIRST, newest: DagVersion::FIRST };
@@ -44,7 +46,7 @@ fn a_node_that_is_away_may_come_back_with_the_old_program() {
 #[test]
 fn programs_that_are_two_releases_apart_have_no_version_in_common() {
     let mut scene = scene();
-    scene.node(1).reads = ReadableVersions { oldest: DagVersion(3), newest: DagVersion(4) };
+    scene.node(1).reads = ReadableVersions { oldest: DagVersion(8), newest: DagVersion(9) };
     assert!(fails(&scene).contains(&"versions-meet"));
 }
 
@@ -57,4 +59,28 @@ fn it_is_raised_by_itself_after_a_day_of_all_nodes() {
         scene.node(node).running = BY_ITSELF;
     }
     assert!(is_due(&scene.control, &scene.reports));
+}
+
+#[test]
+fn a_node_of_the_last_release_keeps_every_older_dag_at_its_version() {
+    let mut scene = scene();
+    scene.node(2).reads = ReadableVersions { oldest: DagVersion::FIRST, newest: DagVersion(2) };
+    assert_eq!(fails(&scene), ["newer-program"]);
+    scene.done(Order::RaiseVersion(RaiseVersion { version: 2, term: TERM }));
+    let plan = plan_raising(&scene.control, &scene.reports);
+    assert_eq!((plan.from, plan.to, plan.is_possible()), (DagVersion(2), DagVersion(2), false));
+    scene.node(2).reads = ReadableVersions::OURS;
+    let plan = plan_raising(&scene.control, &scene.reports);
+    assert_eq!((plan.from, plan.to, plan.is_possible()), (DagVersion(2), DagVersion(3), true));
+}
+
+#[test]
+fn only_the_leader_that_asked_for_a_raise_withdraws_it() {
+    let [first, second, third] = [1, 2, 3].map(DagVersion);
+    let mut raise = TentativeRaise::default();
+    assert_eq!(raise.decide(third, second, 7), third, "it was noted before this start");
+    assert_eq!(raise.decide(second, third, 7), third);
+    assert_eq!(raise.decide(third, third, 7), third, "a retry");
+    assert_eq!(raise.decide(third, second, 8), third, "a later leader may lack the raise");
+    assert_eq!(raise.decide(third, first, 7), second, "no further back than it was");
 }

@@ -51,8 +51,9 @@ impl Scene {
         let mut state = State::default();
         let command =
             Command { at_ms: NOW, order: Some(Order::CreateDag(creation)), ..Command::default() };
-        let applied = apply(&state, LogId { term: TERM, index: 1 }, &command).unwrap();
-        state.write(applied.writes);
+        let at = LogId { term: TERM, index: 1 };
+        let applied = apply(&state, at, &command).unwrap();
+        state.write_step(recorded::Machine::Control, at, &command, applied.writes);
         let control = ControlState::read(&state).unwrap().unwrap();
         let reports = Reports::default();
         let mut scene = Self { state, index: 1, now: NOW, term: TERM, control, reports };
@@ -87,7 +88,7 @@ impl Scene {
         let at = LogId { term: self.term, index: self.index };
         let applied = apply(&self.state, at, &command).unwrap();
         assert_eq!(apply(&self.state, at, &command).unwrap(), applied);
-        self.state.write(applied.writes);
+        self.state.write_step(recorded::Machine::Control, at, &command, applied.writes);
         self.state.check_digest();
         self.control = ControlState::read(&self.state).unwrap().unwrap();
         applied.response.outcome.unwrap()

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use core::convert::Infallible;
 
 use bytes::Bytes;
-use dag_types::{StateView, Write};
+use dag_types::{LogId, StateView, Write};
+use recorded::Machine;
 
 use crate::change::{Digest, read_digest};
 
@@ -22,6 +23,18 @@ impl State {
                 Write::Delete { key } => self.rows.remove(&key),
             };
         }
+    }
+
+    /// Writes what a command gave, and keeps the step for the recording of a release.
+    pub(crate) fn write_step(
+        &mut self,
+        machine: Machine,
+        at: LogId,
+        command: &impl prost::Message,
+        writes: Vec<Write>,
+    ) {
+        recorded::record(machine, &self.rows, at, command, &writes);
+        self.write(writes);
     }
 
     /// The kept digest must be the one that counting from nothing gives.

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use active_manager::control::{ControlState, DatabaseRecord};
 use active_manager::pace::Pace;
+use active_manager::raising::TentativeRaise;
 use bytes::Bytes;
 use dac::LeaseTimes;
 use dac::gate::Saved;
@@ -88,6 +89,8 @@ pub struct Node {
     pub operations: Operations,
     /// Steps of long operations that it took.
     pub steps: Steps,
+    /// The raise of the DAG's version that its leader may still withdraw.
+    pub(crate) tentative_raise: Mutex<TentativeRaise>,
     /// Copies that are stopped while it is decided which one their database goes on from.
     pub held: Held,
     /// Why copies of this node have failed.
@@ -189,6 +192,7 @@ impl Node {
             stopping: CancellationToken::new(),
             operations: Operations::default(),
             steps: Steps::of(&store.root),
+            tentative_raise: Mutex::default(),
             held: Held::default(),
             failed: Failures::default(),
             scrubs: Scrubs::default(),

@@ -8,6 +8,10 @@
 //! | --- | --- |
 //! | 1 | the release 0.1 |
 //! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases; grants, and an audit with roles |
+//! | 3 | nothing yet; every new command, field, rule and format belongs here |
+//!
+//! Versions 1 and 2 are released and frozen: `chaos-tests/recorded` fails when a command of theirs writes other
+//! rows, and the `upgrade` test when a node writes something before the raise that the last release cannot open.
 
 use core::fmt;
 
@@ -57,7 +61,7 @@ pub struct ReadableVersions {
 
 impl ReadableVersions {
     /// Those of this program.
-    pub const OURS: Self = Self { oldest: DagVersion::FIRST, newest: DagVersion(2) };
+    pub const OURS: Self = Self { oldest: DagVersion::FIRST, newest: DagVersion(3) };
 
     /// Whether a DAG of this version can be read.
     pub fn includes(&self, version: DagVersion) -> bool {

@@ -61,6 +61,8 @@ pub const DELIVERIES_ARE_FILED: u32 = 10;
 pub fn version_in(dag: DagVersion) -> u32 {
     match dag.0 {
         0 | 1 if !Mutant::VersionNotAsked.planted() => 4,
+        // Released: its nodes read nothing newer, whatever this program can write.
+        0..=2 => 10,
         _ => COMMAND_VERSION,
     }
 }

@@ -294,12 +294,18 @@ impl NodeRoot {
         self.held().meta.dag_version
     }
 
-    /// Lets only programs that read this version be this node from now on. Durable on return.
+    /// Lets only programs that read this version be this node from now on. Durable on return. A newer version
+    /// that is required already stays required.
     pub fn require_version(&self, version: DagVersion) -> Result<(), RootFault> {
-        if self.dag_version() == version {
+        if self.dag_version() >= version {
             return Ok(());
         }
-        self.change(|meta| meta.dag_version = version)
+        self.change(|meta| meta.dag_version = meta.dag_version.max(version))
+    }
+
+    /// Goes back to requiring `version`, after a raise that did not happen. Durable on return.
+    pub fn withdraw_version(&self, version: DagVersion) -> Result<(), RootFault> {
+        self.change(|meta| meta.dag_version = meta.dag_version.min(version))
     }
 
     /// The highest step of each long operation that this node took.

@@ -177,8 +177,11 @@ async fn the_gateway_files_mail_with_the_role_delivery() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_dag_gets_its_first_grants_under_load() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let mut cluster =
-        Secured::up(Scratch::shape("three-node").daemons(&crate::upgrade::released()?)).await?;
+    let mut cluster = Secured::up(
+        Scratch::shape("three-node")
+            .daemons(&crate::upgrade::released(crate::upgrade::FIRST_RELEASE)?),
+    )
+    .await?;
     cluster.certify("front-end", &["mx"])?;
     cluster.certify("operator", &["webmail"])?;
     let senders = [

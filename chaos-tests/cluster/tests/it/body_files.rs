@@ -13,7 +13,7 @@ use testkit::mail::{Template, mixed};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::damage::files_of;
-use crate::upgrade::released;
+use crate::upgrade::{FIRST_RELEASE, released};
 
 const ADDRESS: &str = "reader@example.org";
 const CALM: Duration = Duration::from_secs(120);
@@ -119,7 +119,7 @@ async fn each_mail_of_a_round_has_its_own_position_and_trace_and_outlasts_reseed
 async fn a_released_store_changes_to_body_files_under_load() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let (mut cluster, client) =
-        with_mailbox(Scratch::shape("three-node").daemons(&released()?)).await?;
+        with_mailbox(Scratch::shape("three-node").daemons(&released(FIRST_RELEASE)?)).await?;
     let (nodes, new) = (cluster.names(), cluster.bins().to_path_buf());
     let step = |step: u64| step * 2_000..(step + 1) * 2_000;
     let beside_mail = |bytes: u64, numbers: Range<u64>| {

@@ -162,6 +162,12 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
     for database in databases.as_array().context("databases are listed")? {
         ask::expect_equal(&cluster, database["name"].as_str().unwrap_or_default(), copies)?;
     }
+    let before = shown(&client, &addresses).await?;
+    let raised = ask::json(&cluster, "dag version --raise")?;
+    ensure!(raised["dag_version"] == ReadableVersions::OURS.newest.0, "{raised}");
+    cluster.kill_all(&names)?;
+    cluster.restart(&names).await?;
+    ensure!(shown(&client, &addresses).await? == before, "the raise changed what is shown");
     // The next sample may have the same addresses.
     cluster.kill_all(&names)
 }

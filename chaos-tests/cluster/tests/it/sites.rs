@@ -257,7 +257,7 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
 async fn a_lost_site_with_the_released_program_stays_closed_until_it_is_upgraded()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let released = crate::upgrade::released()?;
+    let released = crate::upgrade::released(crate::upgrade::FIRST_RELEASE)?;
     let mut cluster = cluster(Scratch::shape("two-site").daemons(&released)).await?;
     cluster.kill_all(&BETA.names())?;
     ALPHA.deliver(&cluster, &["only alpha"]).await?;

@@ -220,7 +220,8 @@ async fn a_released_database_gets_the_witness_by_one_command() -> anyhow::Result
         faults: &["killed"],
         acknowledged_min: 50,
     };
-    let scratch = Scratch::shape(SHAPE).daemons(&crate::upgrade::released()?);
+    let scratch =
+        Scratch::shape(SHAPE).daemons(&crate::upgrade::released(crate::upgrade::FIRST_RELEASE)?);
     let (mut trial, work) = Trial::begin(scratch, &["DB1"], promise).await?.load().await?;
     let cluster = &mut trial.cluster;
     cluster.use_daemons(&bins()?)?;

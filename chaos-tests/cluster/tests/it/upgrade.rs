@@ -11,22 +11,25 @@ use cluster::ask;
 use cluster::trial::{Promise, Trial, client, now};
 use cluster::work::{Load, Work};
 use dag_client::Delivery;
+use dag_types::ReadableVersions;
 use history::event::Phase;
 use testkit::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::snapshots;
 
-/// The first release.
-const RELEASED: &str = "5eecefc";
+/// The release that writes version 1.
+pub const FIRST_RELEASE: &str = "5eecefc";
+/// The release that writes version 2.
+const LAST_RELEASE: &str = "6445618";
 const CALM: Duration = Duration::from_secs(120);
 const DATABASES: [&str; 3] = ["DB1", "DB2", "DB3"];
 const CATHY: &str = "cathy@example.org";
 
 /// The programs of a release; built where this machine has none yet.
-pub fn released() -> anyhow::Result<PathBuf> {
+pub fn released(commit: &str) -> anyhow::Result<PathBuf> {
     let tool = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tools/released");
-    let output = Command::new(tool).arg(RELEASED).output().context("run tools/released")?;
+    let output = Command::new(tool).arg(commit).output().context("run tools/released")?;
     let words = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.success(), "{words}");
     Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim()))
@@ -86,10 +89,20 @@ async fn move_to(cluster: &ScratchCluster, database: &str, node: &str) -> anyhow
     }
 }
 
+/// Run this after every change of what is stored: it proves that the last release still opens it before the raise.
 #[tokio::test(flavor = "multi_thread")]
 async fn upgrade() -> anyhow::Result<()> {
+    upgrade_from(LAST_RELEASE).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upgrade_from_the_first_release() -> anyhow::Result<()> {
+    upgrade_from(FIRST_RELEASE).await
+}
+
+async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let old = released()?;
+    let old = released(release)?;
     let promise = Promise {
         reproduce: "make chaos ONLY=upgrade",
         faults: &["upgrade", "killed"],
@@ -112,10 +125,6 @@ async fn upgrade() -> anyhow::Result<()> {
     work.progress(100, Duration::from_secs(60)).await?;
     let refused = ask::refused(&trial.cluster, "dag version --raise")?;
     ensure!(refused.contains("an older program runs"), "{refused}");
-    // It is not to be kept: the older one goes on with the same disk, and then the newer one again.
-    exchange(&mut trial, &nodes[0], &old).await?;
-    work.progress(50, Duration::from_secs(60)).await?;
-    exchange(&mut trial, &nodes[0], &new).await?;
     exchange(&mut trial, &nodes[1], &new).await?;
     // Half way: a snapshot, and a copy that is built by one program from the other's.
     snapshots::create(&trial.cluster, "--protect --reason half-way")?;
@@ -140,18 +149,33 @@ async fn upgrade() -> anyhow::Result<()> {
     for node in &nodes[2..] {
         exchange(&mut trial, node, &new).await?;
     }
+    // Every node writes with the new program, and then every node is rolled back and upgraded again.
+    work.progress(100, Duration::from_secs(60)).await?;
+    let (snapshot, _) = snapshots::create(&trial.cluster, "--protect --reason upgraded")?;
+    for node in &nodes {
+        exchange(&mut trial, node, &old).await?;
+    }
+    work.progress(100, Duration::from_secs(60)).await?;
+    let verified = ask::json(&trial.cluster, &format!("snapshot verify {snapshot}"))?;
+    ensure!(verified["state"] == "Good", "the old program reads a new snapshot: {verified}");
+    for node in &nodes {
+        exchange(&mut trial, node, &new).await?;
+    }
     trial.fault("upgrade", &nodes, from, Some(now()))?;
 
-    let refused = ask::refused(&trial.cluster, &format!("mailbox delete {CATHY}"))?;
-    ensure!(refused.contains("dag version --raise"), "{refused}");
+    if release == FIRST_RELEASE {
+        let refused = ask::refused(&trial.cluster, &format!("mailbox delete {CATHY}"))?;
+        ensure!(refused.contains("dag version --raise"), "{refused}");
+    }
+    let newest = ReadableVersions::OURS.newest.0;
     trial.cluster.stop(&nodes[3])?;
     ask::refused_by_check(&trial.cluster, "dag version --raise", "nodes-answer")?;
     trial.cluster.restart(&nodes[3..4]).await?;
     ask::wait_healthy(&trial.cluster, CALM)?;
     let raised = ask::json(&trial.cluster, "dag version --raise")?;
-    ensure!(raised["raised"] == true && raised["dag_version"] == 2, "{raised}");
+    ensure!(raised["raised"] == true && raised["dag_version"] == newest, "{raised}");
     let again = ask::json(&trial.cluster, "dag version --raise")?;
-    ensure!(again["raised"] == false && again["dag_version"] == 2, "{again}");
+    ensure!(again["raised"] == false && again["dag_version"] == newest, "{again}");
     trial.cluster.dagctl(["mailbox", "delete", CATHY])?;
 
     // The older program opens nothing any more.
@@ -160,7 +184,9 @@ async fn upgrade() -> anyhow::Result<()> {
     let started = trial.cluster.restart(&nodes[..1]).await;
     ensure!(started.is_err(), "the released program runs on a store that was raised");
     let log = trial.cluster.log_tail(&nodes[0])?;
-    ensure!(log.contains("use a newer Holdfast"), "{log}");
+    let advice =
+        if release == FIRST_RELEASE { "use a newer Holdfast" } else { "start the newer program" };
+    ensure!(log.contains(advice), "{log}");
     trial.cluster.use_daemons(&new)?;
     trial.cluster.restart(&nodes[..1]).await?;
 

@@ -38,7 +38,7 @@ impl Group {
         let at = LogId { term: 1, index: self.index };
         let applied = apply(&self.state, at, &command).unwrap();
         assert_eq!(apply(&self.state, at, &command).unwrap(), applied);
-        self.state.write(applied.writes);
+        self.state.write_step(recorded::Machine::Control, at, &command, applied.writes);
         self.state.check_digest();
         applied.response.outcome.unwrap()
     }

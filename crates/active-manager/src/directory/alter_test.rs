@@ -22,7 +22,12 @@ impl Directory {
     fn run(&mut self, order: Order) -> Outcome {
         let command = Command { at_ms: NOW + self.now_ms, order: Some(order) };
         let applied = apply(&self.state, LogId::default(), &command).unwrap();
-        self.state.write(applied.writes);
+        self.state.write_step(
+            recorded::Machine::Directory,
+            LogId::default(),
+            &command,
+            applied.writes,
+        );
         self.state.check_digest();
         applied.response.outcome.unwrap()
     }

@@ -26,7 +26,12 @@ impl Directory {
         let command = Command { at_ms: self.now, order: Some(order) };
         let applied = apply(&self.state, LogId::default(), &command).unwrap();
         assert_eq!(apply(&self.state, LogId::default(), &command).unwrap(), applied);
-        self.state.write(applied.writes);
+        self.state.write_step(
+            recorded::Machine::Directory,
+            LogId::default(),
+            &command,
+            applied.writes,
+        );
         self.state.check_digest();
         applied.response.outcome.unwrap()
     }

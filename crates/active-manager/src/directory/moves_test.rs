@@ -16,7 +16,7 @@ impl Directory {
     fn run(&mut self, order: Order) -> Outcome {
         let command = Command { at_ms: 1, order: Some(order) };
         let applied = apply(&self.0, LogId::default(), &command).unwrap();
-        self.0.write(applied.writes);
+        self.0.write_step(recorded::Machine::Directory, LogId::default(), &command, applied.writes);
         self.0.check_digest();
         applied.response.outcome.unwrap()
     }

@@ -58,7 +58,7 @@ impl Leader {
         let caller = Caller::node(&self.node, "every node has run the newer program for a day");
         let nodes = lead.state.nodes.iter().map(|node| node.id()).collect();
         match self.raise(&lead, nodes, plan.to, &caller).await {
-            Ok(()) => tracing::info!(version = %plan.to, "the DAG's version is raised"),
+            Ok(()) => tracing::info!(version = %plan.to, "raised the DAG's version"),
             Err(problem) => {
                 tracing::warn!(problem = problem.message, "the DAG's version was not raised");
             }
@@ -134,7 +134,15 @@ impl Node {
             return Err(refused("dag-version", text));
         }
         let node = self.clone();
-        let noted = self.blocking(move || node.store.root.require_version(version));
+        let noted = self.blocking(move || {
+            let root = &node.store.root;
+            let mut raise = node.tentative_raise.lock().expect("no panic while held");
+            let noted = root.dag_version();
+            match raise.decide(noted, version, request.control_term) {
+                lower if lower < noted => root.withdraw_version(lower),
+                version => root.require_version(version),
+            }
+        });
         match noted.await {
             Some(Ok(())) => Ok(api::RequireDagVersionResponse {}),
             Some(Err(fault)) => Err(Problem::new(Reason::Internal, fault.to_string())),

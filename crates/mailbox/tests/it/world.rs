@@ -151,6 +151,13 @@ impl World {
         assert_eq!(applied, again, "the same command writes the same");
         let answer = Response::decode_from(applied.response.encode_to_bytes());
         assert_eq!(answer.expect("what was encoded"), applied.response, "an answer survives");
+        recorded::record(
+            recorded::Machine::Mailbox,
+            self.view.rows(),
+            at,
+            command,
+            &applied.writes,
+        );
         self.view.write(applied.writes.clone());
         (applied.response, applied.writes)
     }

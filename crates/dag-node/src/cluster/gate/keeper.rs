@@ -189,7 +189,7 @@ impl Keeper {
         let saving = move || {
             // An older program would run the old control group again.
             if forms {
-                root.require_version(root.dag_version().max(DagVersion::SITES_CHANGE))?;
+                root.require_version(DagVersion::SITES_CHANGE)?;
             }
             root.save_lineage(last, beside)
         };

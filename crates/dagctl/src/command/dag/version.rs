@@ -59,12 +59,17 @@ pub async fn run(args: VersionArgs, admin: &Admin, form: Form) -> Result {
         let apply = "dagctl dag version --raise";
         return Err(plan_result(&shown.checks, "The DAG's version", "be raised", apply));
     }
-    if !args.raise && can_rise {
-        form.say(
-            "\nNext: dagctl dag version --raise    (then no node can go back to the older program)",
-        );
+    if !args.raise && shown.can_be_raised() {
+        form.say("\nNext: dagctl dag version --raise    (after that, no node can be downgraded)");
     }
     Ok(())
+}
+
+impl Versions {
+    /// Whether `--raise` would succeed now. All nodes may read a newer version while some still await their upgrade.
+    fn can_be_raised(&self) -> bool {
+        self.newest_dag_version > self.dag_version && self.checks.iter().all(|check| check.passed)
+    }
 }
 
 fn shown(answer: &RaiseDagVersionResponse, names: &Names) -> Versions {
@@ -86,7 +91,7 @@ fn shown(answer: &RaiseDagVersionResponse, names: &Names) -> Versions {
 
 fn page(shown: &Versions, with_checks: bool) -> String {
     let Versions { dag_version, newest_dag_version, raised, nodes, checks } = shown;
-    let mut text = match (raised, newest_dag_version > dag_version) {
+    let mut text = match (raised, shown.can_be_raised()) {
         (true, _) => format!("The DAG has version {dag_version} now\n\n"),
         (false, true) => {
             format!("The DAG has version {dag_version}; {newest_dag_version} is possible\n\n")
