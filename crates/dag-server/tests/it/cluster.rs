@@ -41,25 +41,19 @@ pub fn shape(name: &str) -> PathBuf {
 impl Nodes {
     /// Nodes that belong to nothing yet.
     pub async fn up(name: &str, settings: &[&str]) -> Self {
-        Self::start_new(name, settings, false, Timeouts::Fast).await
-    }
-
-    /// [`Self::with_database`] with timeouts that a busy machine keeps: nothing changes its leader
-    /// only because others had the processor.
-    pub async fn unhurried(name: &str) -> (Self, u64) {
-        let nodes = Self::start_new(name, &[], false, Timeouts::Default).await;
-        let database = nodes.form().await.first_database().await;
-        (nodes, database)
+        Self::start_new(name, settings, false).await
     }
 
     /// A DAG whose nodes speak TLS, with one mounted database; gives its number.
     pub async fn with_tls(name: &str, settings: &[&str]) -> (Self, u64) {
-        let nodes = Self::start_new(name, settings, true, Timeouts::Fast).await;
+        let nodes = Self::start_new(name, settings, true).await;
         let database = nodes.form().await.first_database().await;
         (nodes, database)
     }
 
-    async fn start_new(name: &str, settings: &[&str], tls: bool, timeouts: Timeouts) -> Self {
+    /// The nodes have the timeouts of production. With the fast ones a busy machine changes leaders in the middle
+    /// of a test, only because other programs had the processor.
+    async fn start_new(name: &str, settings: &[&str], tls: bool) -> Self {
         let folder = tempfile::Builder::new().prefix("holdfast-it-").tempdir().unwrap();
         let cluster = LocalCluster::up(UpOptions {
             shape: Shape::read(&shape(name)).unwrap(),
@@ -67,7 +61,7 @@ impl Nodes {
             bins: bins(),
             lifetime: Lifetime::WithParent,
             settings: JOURNAL.iter().chain(settings).map(|text| text.parse().unwrap()).collect(),
-            timeouts: Some(timeouts),
+            timeouts: Some(Timeouts::Default),
             tls,
         });
         Self { cluster: cluster.await.unwrap(), folder: Some(folder) }

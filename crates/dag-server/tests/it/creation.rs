@@ -86,7 +86,7 @@ async fn wiped_nodes_wait_and_what_is_left_mounts_nothing() {
     let names = nodes.names();
     nodes.start(&names).await;
     // Several election timeouts.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
     for name in &wiped {
         let node = nodes.get_node(name).await;
         assert_eq!(node.state(), admin::NodeState::Unprovisioned);

@@ -70,7 +70,7 @@ async fn deliver(
 
 #[tokio::test]
 async fn a_message_of_64_mebibytes_comes_back_whole_and_in_stretches() {
-    let (nodes, _) = Nodes::unhurried("three-node").await;
+    let (nodes, _) = Nodes::with_database("three-node", &[]).await;
     let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
     let large = body(LARGE);
     let delivered = deliver(&nodes, &mailbox, "d1", &large).await;
@@ -113,7 +113,7 @@ async fn one_byte_more_than_64_mebibytes_is_refused_before_it_is_sent() {
 /// attempt, and the message is there once.
 #[tokio::test]
 async fn the_active_node_dies_between_the_chunks_of_a_message() {
-    let (mut nodes, database) = Nodes::unhurried("three-node").await;
+    let (mut nodes, database) = Nodes::with_database("three-node", &[]).await;
     let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
     let active = nodes.until_mounted("DB1").await;
     let large = body(LARGE);

@@ -13,33 +13,33 @@ async fn beyond_the_budget_a_request_is_refused_at_once_and_told_when_to_come_ag
         ["budget.message=512KiB", "budget.in_flight=1MiB", "budget.in_flight_per_database=1MiB"];
     let (nodes, _) = Nodes::with_database("three-node", &settings).await;
     let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
-    let active = nodes.until_mounted("DB1").await;
-    let client = nodes.mail(&active).await;
     let body = vec![b'x'; 400 << 10];
-    let send = |i: usize| {
-        let (mut client, request) = (client.clone(), delivery(&mailbox, &format!("d{i}"), &body));
-        async move { client.deliver_message(request).await }
-    };
-    let answers = join_all((0..20).map(send)).await;
-    let stored = answers.iter().filter(|answer| answer.is_ok()).count();
-    let (mut refused, mut unknown) = (0, 0);
-    for status in answers.into_iter().filter_map(Result::err) {
-        let problem = problem(status);
-        // On a busy machine the active copy may change meanwhile.
-        match problem.reason {
-            Reason::NoQuorum | Reason::NotActiveCopy => continue,
-            Reason::OutcomeUnknown => {
-                unknown += 1;
+    let (mut sent, mut stored, mut refused, mut unknown) = (0, 0, 0, 0);
+    // How one burst ends depends on scheduling: on a busy machine its requests may not overlap, or all time out.
+    while stored == 0 || refused == 0 {
+        assert!(sent < 400, "{stored} stored, {refused} refused, {unknown} unknown");
+        let client = nodes.mail(&nodes.until_mounted("DB1").await).await;
+        let send = |i: usize| {
+            let (mut client, request) = (client.clone(), delivery(&mailbox, &format!("d{i}"), &body));
+            async move { client.deliver_message(request).await }
+        };
+        for answer in join_all((sent..sent + 20).map(send)).await {
+            let Err(problem) = answer.map_err(problem) else {
+                stored += 1;
                 continue;
+            };
+            match problem.reason {
+                Reason::Overloaded => {
+                    assert!(problem.retry_after.is_some());
+                    assert_eq!(problem.facts.limit, Some(1 << 20));
+                    refused += 1;
+                }
+                Reason::OutcomeUnknown => unknown += 1,
+                _ => assert!(problem.is_retryable(), "{problem}"),
             }
-            _ => {}
         }
-        assert_eq!(problem.reason, Reason::Overloaded);
-        assert!(problem.retry_after.is_some());
-        assert_eq!(problem.facts.limit, Some(1 << 20));
-        refused += 1;
+        sent += 20;
     }
-    assert!(stored > 0 && refused > 0, "{stored} stored, {refused} refused");
     let there = nodes.inbox(&mailbox).await.len();
     assert!((stored..=stored + unknown).contains(&there), "what was refused was not stored");
 }

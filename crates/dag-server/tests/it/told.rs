@@ -38,7 +38,7 @@ async fn move_away(nodes: &Nodes, from: &str) -> String {
 
 #[tokio::test]
 async fn the_node_that_takes_a_step_journals_it_and_why_it_serves_no_more() {
-    let (nodes, _) = Nodes::unhurried("three-node").await;
+    let (nodes, _) = Nodes::with_database("three-node", &[]).await;
     let from = nodes.until_mounted("DB1").await;
     let to = move_away(&nodes, &from).await;
     assert_eq!(nodes.until_mounted("DB1").await, to);

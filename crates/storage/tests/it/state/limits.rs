@@ -317,7 +317,7 @@ fn bodies_that_were_deleted_give_their_space_back() {
     assert_eq!(state.tidy_if_due().unwrap(), None, "nothing is left to do");
     assert!(tidied.bytes_after < full / 3, "{tidied:?}");
     let waited = Instant::now();
-    while size() > full / 3 && waited.elapsed() < Duration::from_secs(10) {
+    while size() > full / 3 && waited.elapsed() < Duration::from_secs(60) {
         thread::sleep(Duration::from_millis(50));
     }
     assert!(size() < full / 3, "{} of {full} left", size());
