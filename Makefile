@@ -15,6 +15,9 @@ N     ?= 200
 MINUTES ?= 30
 SECS  ?= 30
 ONLY  ?=
+SHARD ?=
+# CI passes --skip-unchanged.
+TEST_OPTIONS :=
 
 .PHONY: help
 help: ## What can be made
@@ -54,8 +57,8 @@ demo: build ## A two-site DAG: mails in, its active node killed, every mail back
 
 .PHONY: test
 test: build ## Every test of one machine's code; no root, no network, no fixed port
-	HOLDFAST_PROGRESS=9 $(BIN)/xtask test 9>&2
-	@tools/no-planted-faults "$(MARKER)" $(BIN)/sim
+	HOLDFAST_PROGRESS=9 $(BIN)/xtask test $(TEST_OPTIONS) 9>&2
+	@tools/no-planted-faults "$(MARKER)" $(BIN)/holdfastd
 
 .PHONY: fuzz
 fuzz: prepare ## Inputs that nobody wrote, for every parser and frame: N=1000000 each
@@ -66,17 +69,22 @@ fuzz: prepare ## Inputs that nobody wrote, for every parser and frame: N=1000000
 examples: build ## The example front ends against a local cluster; the Python one where grpcio is
 	tools/examples $(BIN)
 
-.PHONY: faults
-faults: build ## Real processes under a dozen kinds of real faults, in a few minutes
-	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- access:: access_table:: access_audit:: faults:: failover:: front_imap:: front_lmtp:: front_rfc9051:: sources:: inverse:: released:: --nocapture
-
 .PHONY: faults-built
 faults-built: build
-	$(BUILD) test --locked --workspace --test cluster --no-run 9>&2
+	$(BUILD) test --locked --workspace --test cluster --no-run --message-format json-render-diagnostics 9>&2 >target/process-tests.json
+	@ln -sf "$$(sed -n 's/.*"executable":"\([^"]*\/deps\/cluster-[^"]*\)".*/\1/p' target/process-tests.json)" $(BIN)/process-tests
+
+.PHONY: faults
+faults: faults-built ## Real processes under a dozen kinds of real faults, in a few minutes
+	tools/process-tests faults
+
+.PHONY: shard
+shard: faults-built ## One part of the other tests with real processes, as CI runs it: SHARD=3
+	tools/process-tests shard $(SHARD)
 
 .PHONY: chaos
-chaos: build ## Everything with real processes under real faults: an hour (ONLY=part of a test's name)
-	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- --test-threads 1 $(ONLY)
+chaos: faults-built ## Everything with real processes under real faults: an hour (ONLY=part of a test's name)
+	tools/process-tests all $(ONLY)
 
 .PHONY: clients
 clients: build ## Other people's mail programs against the gateway; as root (ONLY=part of a test's name)
@@ -86,6 +94,14 @@ clients: build ## Other people's mail programs against the gateway; as root (ONL
 .PHONY: sample
 sample: build ## Small stores of this version, for the test that every later version opens them
 	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- --ignored make_the_sample --nocapture
+
+.PHONY: recording
+recording: prepare ## At a release: what the commands of its DAG version write, for the test that this never changes: VERSION=3
+	@test -n "$(VERSION)" || { echo "Give the DAG version that is released: make recording VERSION=3"; exit 2; }
+	@! test -e chaos-tests/recorded/version-$(VERSION).gz || { echo "Version $(VERSION) is recorded already, and is frozen."; exit 2; }
+	rm -rf target/recording && mkdir -p target/recording
+	HOLDFAST_RECORD=$(CURDIR)/target/recording $(BUILD) test --locked -p mailbox -p active-manager --tests 9>&2
+	cat target/recording/* | gzip -9n >chaos-tests/recorded/version-$(VERSION).gz
 
 .PHONY: lint
 lint: build ## Formatting, clippy, and the rules of ARCHITECTURE.md

@@ -47,6 +47,9 @@ enum Command {
         /// Leaves failing schedules as they are, which is quicker.
         #[arg(long)]
         whole: bool,
+        /// Limits the runs that making one failing schedule smaller may take.
+        #[arg(long, default_value_t = search::MINIMISING_RUNS, conflicts_with = "whole")]
+        minimising_runs: usize,
         /// Short schedules, each of which damages body files.
         #[arg(long)]
         body_files: bool,
@@ -150,19 +153,39 @@ fn main() -> ExitCode {
 
 fn carry_out(command: Command) -> anyhow::Result<bool> {
     match command {
-        Command::Run { seed, count, jobs, keep_going, out, whole, body_files, witness, plant } => {
+        Command::Run {
+            seed,
+            count,
+            jobs,
+            keep_going,
+            out,
+            whole,
+            minimising_runs,
+            body_files,
+            witness,
+            plant,
+        } => {
             let draw = match (body_files, witness) {
                 (true, _) => sim::body_files::draw,
                 (_, true) => sim::witness::draw,
                 _ => Schedule::draw,
             };
             let planted = planted(plant.as_deref())?;
-            let seeds = Seeds { draw, first: seed, count, until: None, keep_going, whole, planted };
+            let minimising_runs = if whole { 0 } else { minimising_runs };
+            let seeds = Seeds {
+                draw,
+                first: seed,
+                count,
+                until: None,
+                keep_going,
+                minimising_runs,
+                planted,
+            };
             search(&seeds, jobs, &out)
         }
         Command::Soak { minutes, seed, jobs, out } => {
             let until = Some(Instant::now() + Duration::from_secs(minutes * 60));
-            let (count, keep_going, whole, planted) = (u64::MAX, true, false, None);
+            let (count, keep_going, planted) = (u64::MAX, true, None);
             search(
                 &Seeds {
                     draw: Schedule::draw,
@@ -170,7 +193,7 @@ fn carry_out(command: Command) -> anyhow::Result<bool> {
                     count,
                     until,
                     keep_going,
-                    whole,
+                    minimising_runs: search::MINIMISING_RUNS,
                     planted,
                 },
                 jobs,

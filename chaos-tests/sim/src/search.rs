@@ -32,8 +32,8 @@ pub struct Seeds {
     pub until: Option<Instant>,
     /// Goes on after a failing one.
     pub keep_going: bool,
-    /// Leaves failing schedules as they are.
-    pub whole: bool,
+    /// Runs that making one failing schedule smaller may take; 0 leaves it as it is.
+    pub minimising_runs: usize,
     /// The fault that is planted.
     pub planted: Option<Mutant>,
 }
@@ -159,11 +159,11 @@ fn is_good(seed: u64, seeds: &Seeds, totals: &Mutex<Totals>, out: &Path) -> anyh
     println!("seed {seed}: {}", outcome.words().join("\n  "));
     // Whoever ends the search while it is made smaller has the whole one.
     keep(&schedule, &out.join(format!("seed-{seed}-whole.json")))?;
-    if seeds.whole {
+    if seeds.minimising_runs == 0 {
         return Ok(false);
     }
     let kind = outcome.kind().context("a failing run has a finding")?;
-    let small = minimise::minimise(&schedule, &kind, MINIMISING_RUNS);
+    let small = minimise::minimise(&schedule, &kind, seeds.minimising_runs);
     let file = out.join(format!("seed-{seed}.json"));
     keep(&small, &file)?;
     // In one piece, beside whatever another job says.
@@ -173,8 +173,8 @@ fn is_good(seed: u64, seeds: &Seeds, totals: &Mutex<Totals>, out: &Path) -> anyh
     Ok(false)
 }
 
-/// Runs that making one schedule smaller may take.
-const MINIMISING_RUNS: usize = 60;
+/// The default of [`Seeds::minimising_runs`].
+pub const MINIMISING_RUNS: usize = 60;
 
 /// Stores a schedule, so that it outlives the version that drew it.
 fn keep(schedule: &Schedule, file: &Path) -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
-//! Planted faults of rules that only a whole cluster can break: each scene is clean without the
-//! fault and finds it when it is planted.
+//! Planted faults of rules that only a whole cluster can break: each scene finds its fault when it is
+//! planted. The program `schedules` runs the same scenes and seeds without a fault.
 //!
 //! One test, because a fault is planted for the whole process.
 
@@ -28,14 +28,11 @@ fn every_planted_fault_breaks_its_scene() {
     ];
     for (mutant, scene, rule) in scenes {
         for seed in 1..=3 {
-            Mutant::plant(None);
-            let clean = scene(seed);
             Mutant::plant(Some(mutant));
             let found = scene(seed);
             Mutant::plant(None);
             // Panics are kept for the simulation, so their words are printed here.
-            println!("{mutant:?}, seed {seed}: without {clean:?}, with {found:?}");
-            assert!(clean.is_empty());
+            println!("{mutant:?}, seed {seed}: {found:?}");
             assert!(found.iter().any(|what| what.starts_with(rule)));
         }
     }

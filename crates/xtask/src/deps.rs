@@ -122,8 +122,12 @@ pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
         problems.extend(foreign_use(package, &ours));
         problems.extend(unlisted_edges(package, &ours));
     }
-    for name in layers::LAYERED {
-        problems.extend(layers::circles(&root.join("crates").join(name).join("src"), name)?);
+    for (name, order) in layers::LAYERED {
+        problems.extend(layers::problems(
+            &root.join("crates").join(name).join("src"),
+            name,
+            order,
+        )?);
     }
     for name in PURE {
         problems.extend(impure_source(&root.join("crates").join(name).join("src"), name)?);

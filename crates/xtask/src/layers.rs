@@ -3,19 +3,60 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Crates of which that is asked.
-pub const LAYERED: [&str; 2] = ["dag-node", "dag-server"];
+/// Crates of which that is asked, each with the folders that have a fixed order, the highest first.
+pub const LAYERED: [(&str, &[&str]); 2] = [
+    (
+        "dag-node",
+        &["admin", "leader", "copies", "mailboxes", "cluster", "access", "request", "store"],
+    ),
+    ("dag-server", &[]),
+];
 
 /// What the modules of such a crate share, and what names them all.
 const SHARED: [&str; 2] = ["node", "host"];
 
+/// The names from the crate's root down to a module or an item.
+type ModulePath = Vec<String>;
+
+/// Which modules each module of one folder imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// Says which modules import each other in a circle. Tests may.
-pub fn circles(folder: &Path, name: &str) -> anyhow::Result<Option<String>> {
+/// Says which modules import each other in a circle, at the top of the crate and inside each ordered folder, and
+/// which folder imports one above it. Tests may do both.
+pub fn problems(source: &Path, name: &str, order: &[&str]) -> anyhow::Result<Vec<String>> {
+    let mut uses = Vec::new();
+    read(source, &[], &mut uses)?;
+    let mut top = imports_among(&uses, &[]);
+    top.retain(|module, _| !SHARED.contains(&module.as_str()));
+    let mut problems = Vec::new();
+    for (level, folder) in order.iter().enumerate() {
+        let Some(used) = top.get(*folder) else {
+            problems.push(format!("{name} has no folder {folder}"));
+            continue;
+        };
+        for above in order[..level].iter().filter(|above| used.contains(**above)) {
+            problems.push(format!("{name}: {folder} imports {above}, which is above it"));
+        }
+        let inside = imports_among(&uses, &[(*folder).to_owned()]);
+        problems.extend(circle(inside, &format!("{name}/{folder}")));
+    }
+    problems.extend(circle(top, name));
+    Ok(problems)
+}
+
+/// Reduces all imports to those between the children of `parent`.
+fn imports_among(uses: &[(ModulePath, ModulePath)], parent: &[String]) -> Imports {
+    let child = |path: &ModulePath| path.strip_prefix(parent)?.first().cloned();
     let mut imports = Imports::new();
-    read(folder, None, &mut imports)?;
-    imports.retain(|module, _| !SHARED.contains(&module.as_str()));
+    for (user, used) in uses {
+        if let Some(user) = child(user) {
+            imports.entry(user).or_default().extend(child(used));
+        }
+    }
+    imports
+}
+
+fn circle(mut imports: Imports, place: &str) -> Option<String> {
     loop {
         let left: BTreeSet<String> = imports.keys().cloned().collect();
         let used: BTreeSet<String> = imports
@@ -31,68 +72,109 @@ pub fn circles(folder: &Path, name: &str) -> anyhow::Result<Option<String>> {
         }
     }
     let modules = imports.into_keys().collect::<Vec<_>>().join(", ");
-    Ok((!modules.is_empty()).then(|| format!("{name}: these modules import each other: {modules}")))
+    (!modules.is_empty()).then(|| format!("{place}: these modules import each other: {modules}"))
 }
 
-/// Notes what each top-level module imports; `within`: the one that the folder belongs to.
-fn read(folder: &Path, within: Option<&str>, imports: &mut Imports) -> anyhow::Result<()> {
+/// Collects each module below `folder` with every path of its own crate that it names.
+fn read(
+    folder: &Path,
+    parent: &[String],
+    uses: &mut Vec<(ModulePath, ModulePath)>,
+) -> anyhow::Result<()> {
     for entry in folder.read_dir()? {
         let path = entry?.path();
         let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let module = within.unwrap_or(&stem);
+        let module = [parent, std::slice::from_ref(&stem)].concat();
         if path.is_dir() {
-            read(&path, Some(module), imports)?;
+            read(&path, &module, uses)?;
         } else if !stem.ends_with("_test") {
             let text = std::fs::read_to_string(&path)?;
             let code = text.split("#[cfg(test)]").next().unwrap_or_default();
             let code: Vec<&str> =
                 code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-            imports.entry(module.to_owned()).or_default().extend(named(&code.join(" ")));
+            let code = code.join(" ");
+            let mut named = vec![module.clone()];
+            for (keyword, base) in [("crate::", &[][..]), ("super::", parent)] {
+                for (at, _) in code.match_indices(keyword) {
+                    // The second `super` of `super::super::` is read with the first.
+                    if !code[..at].ends_with("::") {
+                        expand(&code[at + keyword.len()..], base.to_vec(), &mut named);
+                    }
+                }
+            }
+            uses.extend(named.into_iter().map(|used| (module.clone(), used)));
         }
     }
     Ok(())
 }
 
-/// The modules of its own crate that some code names.
-fn named(code: &str) -> Vec<String> {
-    let word = |text: &str| -> String {
-        text.trim_start().chars().take_while(|c| c.is_ascii_lowercase() || *c == '_').collect()
-    };
-    let paths = code.split("crate::").skip(1);
-    paths
-        .flat_map(|path| {
-            let Some(group) = path.strip_prefix('{') else { return vec![word(path)] };
-            let (mut depth, mut names) = (0, vec![word(group)]);
-            for (at, letter) in group.char_indices() {
-                match letter {
-                    '{' => depth += 1,
-                    '}' if depth == 0 => break,
-                    '}' => depth -= 1,
-                    ',' if depth == 0 => names.push(word(&group[at + 1..])),
-                    _ => {}
-                }
+/// Appends the paths of the tree at the start of `text`, such as `a::{b, c::d}`, and returns the text after it.
+fn expand<'t>(text: &'t str, mut path: ModulePath, paths: &mut Vec<ModulePath>) -> &'t str {
+    let text = text.trim_start();
+    if let Some(mut rest) = text.strip_prefix('{') {
+        loop {
+            rest = expand(rest, path.clone(), paths);
+            let Some(end) = rest.find([',', '}']) else { return "" };
+            if rest[end..].starts_with('}') {
+                return &rest[end + 1..];
             }
-            names
-        })
-        .collect()
+            rest = &rest[end + 1..];
+        }
+    }
+    let rest = text.trim_start_matches(|letter: char| letter.is_alphanumeric() || letter == '_');
+    match &text[..text.len() - rest.len()] {
+        "super" => drop(path.pop()),
+        "" | "self" => {}
+        word => path.push(word.to_owned()),
+    }
+    if let Some(below) = rest.strip_prefix("::") {
+        return expand(below, path, paths);
+    }
+    paths.push(path);
+    rest
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn problems_of(files: &[(&str, &str)], order: &[&str]) -> Vec<String> {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            let path = folder.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        problems(folder.path(), "it", order).unwrap()
+    }
+
     #[test]
     fn a_circle_is_named_and_what_stands_above_or_below_it_is_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let write =
-            |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
-        write("top.rs", "use crate::one::One;");
-        write("one.rs", "use crate::{ground, two::{Two, Other}};");
-        write("two.rs", "// crate::top is not meant\nuse crate::ground;\nuse crate::one::One;");
-        write("ground.rs", "#[cfg(test)]\nuse crate::top;");
-        let found = circles(folder.path(), "it").unwrap();
-        assert_eq!(found.as_deref(), Some("it: these modules import each other: one, two"));
-        write("two.rs", "use crate::ground;");
-        assert_eq!(circles(folder.path(), "it").unwrap(), None);
+        let mut files = [
+            ("top.rs", "use crate::one::One;"),
+            ("one.rs", "use crate::{ground, two::{Two, Other}};"),
+            ("two.rs", "// crate::top is not meant\nuse crate::ground;\nuse crate::one::One;"),
+            ("ground.rs", "#[cfg(test)]\nuse crate::top;"),
+        ];
+        assert_eq!(problems_of(&files, &[]), ["it: these modules import each other: one, two"]);
+        files[2].1 = "use crate::ground;";
+        assert_eq!(problems_of(&files, &[]), [""; 0]);
+    }
+
+    #[test]
+    fn a_circle_inside_a_folder_is_named() {
+        let files = [
+            ("copies/one.rs", "use crate::copies::{self as all, two::Two};"),
+            ("copies/two/deep.rs", "use super::super::one::One;"),
+        ];
+        let expected = ["it/copies: these modules import each other: one, two"];
+        assert_eq!(problems_of(&files, &["copies"]), expected);
+    }
+
+    #[test]
+    fn a_folder_imports_no_folder_above_it() {
+        let files = [("high.rs", ""), ("low/part.rs", "fn run() { crate::high::run() }")];
+        let expected = ["it: low imports high, which is above it"];
+        assert_eq!(problems_of(&files, &["high", "low"]), expected);
     }
 }

@@ -9,6 +9,7 @@ mod deps;
 mod docs;
 mod layers;
 mod logs;
+mod passed;
 mod tests;
 
 use std::path::PathBuf;
@@ -33,7 +34,14 @@ enum Check {
     /// What a node logs has one name each, and shows no mail.
     Logs,
     /// Every test of one machine's code passes; outputs stay in target/tests.
-    Test,
+    Test {
+        /// Skip the simulation and the model checker if they have passed here with the same inputs.
+        #[arg(long)]
+        skip_unchanged: bool,
+        /// Only build the tests.
+        #[arg(long)]
+        no_run: bool,
+    },
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -46,7 +54,9 @@ fn main() -> anyhow::Result<ExitCode> {
             ("docs", problems)
         }
         Check::Logs => ("logs", logs::problems(&root)?),
-        Check::Test => ("test", tests::failures(&root)?),
+        Check::Test { skip_unchanged, no_run } => {
+            ("test", tests::failures(&root, tests::Options { skip_unchanged, no_run })?)
+        }
     };
     for problem in &problems {
         eprintln!("{what}: {problem}");

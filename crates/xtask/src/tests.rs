@@ -9,7 +9,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cargo_metadata::Message;
+use cargo_metadata::{Message, MetadataCommand};
+
+use crate::passed::{Inputs, SEARCHES};
 
 const BUILD: &str = "test --locked --workspace --exclude cluster --tests --no-run \
                      --message-format json-render-diagnostics";
@@ -25,10 +27,51 @@ struct Program {
     folder: PathBuf,
 }
 
+/// What to leave out.
+#[derive(Clone, Copy)]
+pub struct Options {
+    /// Skips the searches whose inputs have passed on this machine.
+    pub skip_unchanged: bool,
+    /// Builds the tests and runs none.
+    pub no_run: bool,
+}
+
 /// Builds and runs them; gives those that failed.
-pub fn failures(root: &Path) -> anyhow::Result<Vec<String>> {
-    let mut waiting = build(root)?;
-    ensure!(!waiting.is_empty(), "cargo built no test program");
+pub fn failures(root: &Path, options: Options) -> anyhow::Result<Vec<String>> {
+    let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
+    let mut skipped = Vec::new();
+    let mut searches = Vec::new();
+    for package in SEARCHES {
+        let inputs = Inputs::of(root, &metadata, package)?;
+        if options.skip_unchanged && inputs.have_passed() {
+            println!(
+                "SKIPPED: the tests of {package}, which passed here with the same inputs. Run them with: make test"
+            );
+            skipped.push(package);
+        } else {
+            searches.push((package, inputs));
+        }
+    }
+    let programs = build(root, &skipped)?;
+    ensure!(!programs.is_empty(), "cargo built no test program");
+    if options.no_run {
+        return Ok(Vec::new());
+    }
+    let failures = run_all(root, programs)?;
+    for (package, inputs) in searches {
+        let failed = failures.iter().any(|failure| failure.split(' ').next() == Some(package));
+        // A file that was edited meanwhile may or may not have been built.
+        if !failed
+            && Inputs::of(root, &metadata, package)? == inputs
+            && let Err(error) = inputs.note_passed()
+        {
+            eprintln!("cannot remember that the tests of {package} passed: {error:#}");
+        }
+    }
+    Ok(failures)
+}
+
+fn run_all(root: &Path, mut waiting: Vec<Program>) -> anyhow::Result<Vec<String>> {
     // The last one is begun first.
     waiting.sort_by_key(|program| LONGEST.iter().any(|long| program.name.ends_with(long)));
     let outputs = root.join("target/tests");
@@ -54,9 +97,10 @@ pub fn failures(root: &Path) -> anyhow::Result<Vec<String>> {
     Ok(failures.into_inner().unwrap_or_else(PoisonError::into_inner))
 }
 
-fn build(root: &Path) -> anyhow::Result<Vec<Program>> {
+fn build(root: &Path, skipped: &[&str]) -> anyhow::Result<Vec<Program>> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(BUILD.split_whitespace()).current_dir(root).stdout(Stdio::piped());
+    cargo.args(skipped.iter().flat_map(|package| ["--exclude", package]));
     let mut running = cargo.spawn().context("run cargo")?;
     let messages = BufReader::new(running.stdout.take().context("its output is a pipe")?);
     let mut programs = Vec::new();

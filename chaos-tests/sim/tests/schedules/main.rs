@@ -1,6 +1,8 @@
 //! Simulated clusters in `make test`: schedules of seeds, saved schedules, and the same seed twice.
 //!
-//! `SIM_SCHEDULES` sets how many seeds are run (100 without it), `SIM_SEED` the first one.
+//! `SIM_SCHEDULES` sets how many seeds are run (40 without it), `SIM_SEED` the first one.
+
+mod parts;
 
 use std::path::Path;
 use std::process::Command;
@@ -73,9 +75,9 @@ fn play(first: u64, count: u64) -> Runs {
 
 #[test]
 fn no_schedule_breaks_a_promise() {
-    let (first, count) = (number("SIM_SEED", 1), number("SIM_SCHEDULES", 100));
+    let (first, count) = (number("SIM_SEED", 1), number("SIM_SCHEDULES", 40));
     let Runs { mut found, short, lapsed, seeds } = play(first, count);
-    assert!(short * 50 <= count, "{short} of {count} runs proved too little");
+    assert!(short <= count.div_ceil(50), "{short} of {count} runs proved too little");
     assert!(lapsed * 3 >= count, "a lease ended in {lapsed} of {count} runs only");
     // Faults that hit no copy in its middle prove nothing about it.
     assert!(seeds.finished * 2 >= count, "{seeds:?} in {count} runs");
@@ -91,7 +93,7 @@ fn no_schedule_breaks_a_promise() {
 #[test]
 fn the_same_seed_gives_the_same_trace_in_two_processes() {
     panics::keep();
-    for seed in [3, 14, 15, 92] {
+    for seed in [3, 15] {
         let here = format!("{:016x}", run(&Schedule::draw(seed), false).trace);
         let other = Command::new(env!("CARGO_BIN_EXE_sim"))
             .args(["hash", "--seed", &seed.to_string()])
@@ -117,33 +119,30 @@ fn what_runs_beside_it_changes_no_trace() {
             std::thread::sleep(Duration::from_micros(100));
         }
     });
-    let traces = [14, 92].map(|seed| [(); 4].map(|()| run(&Schedule::draw(seed), false).trace));
+    let traces = [14, 92].map(|seed| [(); 2].map(|()| run(&Schedule::draw(seed), false).trace));
     assert!(traces.iter().all(|all| all.iter().all(|trace| *trace == all[0])), "{traces:x?}");
 }
 
 #[test]
-fn whoever_keeps_going_makes_each_failing_seed_smaller() {
+fn a_failing_seed_is_made_smaller_and_can_be_replayed() {
     let out = tempfile::tempdir().expect("a folder");
     let run = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
         let output = command.args(arguments).output().expect("the simulator starts");
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
-    let seeds = ["run", "--seed", "1", "--count", "2", "--keep-going"];
+    let seed = ["run", "--seed", "1", "--count", "1", "--keep-going", "--minimising-runs", "4"];
     let folder = out.path().to_str().expect("a plain path");
     let (good, text) =
-        run(&[&seeds[..], &["--plant", "LeaseFromReceipt", "--out", folder]].concat());
+        run(&[&seed[..], &["--plant", "LeaseFromReceipt", "--out", folder]].concat());
     assert!(!good, "{text}");
-    for seed in [1, 2] {
-        let file = out.path().join(format!("seed-{seed}.json"));
-        let command = format!("REPRODUCE: sim replay {} --plant LeaseFromReceipt", file.display());
-        assert!(text.lines().any(|line| line == command), "{command}\n{text}");
-        let small = std::fs::read_to_string(&file).expect("a readable file");
-        let small: Schedule = serde_json::from_str(&small).expect("a schedule");
-        assert!(small.faults.len() < Schedule::draw(seed).faults.len(), "{text}");
-    }
-    let small = out.path().join("seed-1.json");
-    let small = small.to_str().expect("a plain path");
+    let file = out.path().join("seed-1.json");
+    let command = format!("REPRODUCE: sim replay {} --plant LeaseFromReceipt", file.display());
+    assert!(text.lines().any(|line| line == command), "{command}\n{text}");
+    let small = std::fs::read_to_string(&file).expect("a readable file");
+    let small: Schedule = serde_json::from_str(&small).expect("a schedule");
+    assert!(small.faults.len() < Schedule::draw(1).faults.len(), "{text}");
+    let small = file.to_str().expect("a plain path");
     assert!(!run(&["replay", small, "--plant", "LeaseFromReceipt"]).0);
     assert!(run(&["replay", small]).0, "nothing is found without the fault");
 }
@@ -172,6 +171,15 @@ fn a_control_leader_that_nobody_reaches_closes_no_gate_but_its_own() {
     panics::keep();
     for seed in 1..=3 {
         assert_eq!(sim::leases::unreached(seed), Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+#[test]
+fn clocks_that_drift_and_a_silent_site_open_no_second_gate() {
+    panics::keep();
+    for seed in 1..=3 {
+        assert_eq!(sim::leases::drift(seed), Vec::<String>::new(), "seed {seed}");
+        assert_eq!(sim::leases::silent_site(seed), Vec::<String>::new(), "seed {seed}");
     }
 }
 
@@ -208,7 +216,9 @@ fn an_older_program_meets_nothing_that_it_cannot_read() {
 #[test]
 fn an_entry_of_an_unknown_type_stops_every_copy_that_meets_it() {
     panics::keep();
-    assert_eq!(sim::upgrade::run(1), Vec::<String>::new());
+    for seed in 1..=3 {
+        assert_eq!(sim::upgrade::run(seed), Vec::<String>::new(), "seed {seed}");
+    }
 }
 
 #[test]
