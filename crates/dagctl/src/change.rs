@@ -14,11 +14,11 @@ use crate::output::Form;
 /// Options of every command that changes something.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ChangeArgs {
-    /// Only show what would be done; nothing is changed
+    /// Show what would be done without changing anything
     #[arg(long)]
     pub plan: bool,
-    /// Why, for the audit
-    #[arg(long, default_value = "")]
+    /// Reason for the change, recorded in the audit log
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub reason: String,
 }
 

@@ -29,20 +29,20 @@ use crate::way::Way;
 /// What the demonstration does.
 #[derive(Debug, clap::Args)]
 pub struct DemoArgs {
-    /// Mails to use: a folder, an mbox, a Maildir [default: mails that are generated]
-    #[arg(long)]
+    /// Mail to import: a directory, an mbox file or a Maildir [default: generated messages]
+    #[arg(long, value_name = "PATH")]
     mail: Option<PathBuf>,
-    /// How many mails are generated
+    /// Number of messages to generate
     #[arg(long, default_value_t = 5_000)]
     count: u64,
-    /// Where the cluster lives while it runs [default: a temporary folder]
-    #[arg(long)]
+    /// Directory for the cluster's files [default: a temporary directory]
+    #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
-    /// Leave the cluster running at the end
+    /// Leave the cluster running afterwards. Requires --folder
     #[arg(long, requires = "folder")]
     keep: bool,
-    /// Folder of the programs [default: that of dagctl itself]
-    #[arg(long)]
+    /// Directory that contains the Holdfast binaries [default: the directory of dagctl]
+    #[arg(long, value_name = "DIR")]
     bins: Option<PathBuf>,
 }
 

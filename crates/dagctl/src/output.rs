@@ -14,10 +14,10 @@ use crate::failure::Result;
 /// The form of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Form {
-    /// For people.
+    /// Text and tables for people
     #[default]
     Table,
-    /// For programs: one JSON document.
+    /// One JSON document for scripts
     Json,
     /// For a command that is part of another: nothing.
     #[value(skip)]

@@ -48,10 +48,10 @@ pub struct Known {
 /// How the nodes were named.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TargetArgs {
-    /// Nodes to ask, as HOST:PORT of their `listen.admin`, separated by commas
+    /// Admin addresses (`listen.admin`) of the nodes to contact, as comma-separated HOST:PORT
     #[arg(long, global = true, help_heading = GLOBAL, value_delimiter = ',', env = "HOLDFAST_NODES")]
     pub nodes: Vec<HostPort>,
-    /// Folder of the local cluster to ask [default: data/local]
+    /// Directory of the local cluster to contact [default: data/local]
     #[arg(long, global = true, help_heading = GLOBAL, env = "HOLDFAST_CLUSTER")]
     pub cluster: Option<PathBuf>,
     #[command(flatten)]

@@ -18,13 +18,13 @@ use crate::failure::{Failure, Result};
 /// Certificates on the command line.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TlsArgs {
-    /// Whose nodes to trust (PEM); with it, TLS is spoken
+    /// CA certificate (PEM) used to verify the nodes. Enables TLS
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_TLS_AUTHORITY")]
     pub tls_authority: Option<PathBuf>,
-    /// The certificate to show to the nodes (PEM)
+    /// Client certificate (PEM) to present to the nodes
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_TLS_CERTIFICATE")]
     pub tls_certificate: Option<PathBuf>,
-    /// The private key of that certificate (PEM)
+    /// Private key (PEM) of the client certificate
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "HOLDFAST_TLS_KEY")]
     pub tls_key: Option<PathBuf>,
 }

@@ -29,45 +29,55 @@ const OPEN: &str = "Roles are not enforced: there is no grant, or no TLS.";
 /// What can be done with access.
 #[derive(Debug, clap::Subcommand)]
 pub enum Access {
-    /// All names with their roles; any single node answers
+    /// List all names and their roles. Works without quorum
     List,
-    /// Give roles; from the first grants on, nobody else is let in
+    /// Grant roles to names
+    ///
+    /// A name is the common name of a TLS certificate. The first grant turns access control on:
+    /// from then on, callers without a role are denied. Include all initial grants in one command.
     Grant {
-        /// Or one NAME and its roles. Roles: operator, viewer, support, provisioner, mail, delivery, creator
+        /// Names and the roles to grant. A single NAME followed by its roles also works. Roles:
+        /// operator, viewer, support, provisioner, mail, delivery, creator
         #[arg(required = true, value_name = "NAME=ROLE[,ROLE]")]
         grants: Vec<String>,
         #[command(flatten)]
         how: AccessArgs,
     },
-    /// Take roles away; connections that used them are closed
+    /// Revoke roles and close the connections that used them
     Revoke {
-        /// Or one NAME and its roles; a NAME alone loses all
+        /// Names and the roles to revoke. A single NAME followed by its roles also works. A NAME
+        /// without roles loses all of them
         #[arg(required = true, value_name = "NAME[=ROLE[,ROLE]]")]
         grants: Vec<String>,
         #[command(flatten)]
         how: AccessArgs,
     },
-    /// Shut names out whatever their roles, and close their connections: for stolen keys
+    /// Block names regardless of their roles and close their connections
+    ///
+    /// Use this command when a private key has been stolen.
     Block {
-        /// As `access callers` shows them
+        /// Names to block, as shown by `dagctl access callers`
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
         how: AccessArgs,
     },
-    /// Let blocked names in again, with every key that they have
+    /// Unblock names
+    ///
+    /// Every valid certificate for these names is accepted again, including one whose key was
+    /// stolen.
     Unblock {
-        /// As `access list` shows them
+        /// Names to unblock, as shown by `dagctl access list`
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
         how: AccessArgs,
     },
-    /// Your name and roles, as a node sees them
+    /// Show your name and roles as a node sees them
     Whoami,
-    /// Who has called the nodes since their starts, from where, and what
+    /// Show who has called each node since it started, from which address, and what they called
     Callers {
-        /// Only this one, with every method that it called
+        /// Show only this caller, with every method that it called
         name: Option<String>,
     },
 }
@@ -75,7 +85,7 @@ pub enum Access {
 /// Options of every change of access.
 #[derive(Debug, clap::Args)]
 pub struct AccessArgs {
-    /// Go on although this check fails
+    /// Proceed even if this check fails. Can be repeated
     #[arg(long, value_name = "CHECK", value_parser = active_manager::access::checks::SKIPPABLE)]
     skip: Vec<String>,
     #[command(flatten)]

@@ -22,38 +22,45 @@ use crate::way::check_private;
 /// What can be made.
 #[derive(Debug, clap::Subcommand)]
 pub enum Cert {
-    /// The authority of the DAG, and that of its front ends; keep their keys off the nodes
+    /// Create two certificate authorities (CAs): one for the DAG and one for its front ends
+    ///
+    /// Do not copy the CAs' private keys to the nodes.
     Authority {
-        /// Where the files lie
-        #[arg(long, value_name = "FOLDER", default_value = "tls")]
+        /// Directory in which to write the CA certificates and keys
+        #[arg(long, value_name = "DIR", default_value = "tls")]
         dir: PathBuf,
-        /// How long they hold
+        /// Validity period, in days or with a unit such as 52w
         #[arg(long, default_value_t = 3650, value_parser = validity_days)]
         days: u64,
     },
-    /// Certificates of nodes, for their addresses in dag.toml
+    /// Issue node certificates for the addresses in dag.toml
     Node {
-        /// Their names [default: all that have none yet]
+        /// Node names [default: all nodes that have no certificate yet]
         names: Vec<String>,
-        /// The DAG's definition [default: dag.toml here, else that of the local cluster or in /etc/holdfast]
+        /// DAG definition file [default: dag.toml in the current directory, otherwise in the local
+        /// cluster's directory or /etc/holdfast]
         #[arg(long, value_name = "FILE")]
         from: Option<PathBuf>,
-        /// A further address or host name of the one node named, which then need not stand in dag.toml
+        /// Additional IP address or host name for the certificate. Requires exactly one node name,
+        /// which then does not have to be in dag.toml
         #[arg(long, value_name = "HOST", value_parser = host, value_delimiter = ',')]
         address: Vec<String>,
         #[command(flatten)]
         how: IssueArgs,
     },
-    /// The certificate of a person: an operator, a viewer, support
+    /// Issue a certificate for a person, such as an operator, a viewer or support staff
     Operator {
-        /// Their name in grants and events
+        /// The person's name, as used in grants and the audit log
         name: String,
         #[command(flatten)]
         how: IssueArgs,
     },
-    /// The certificate of a mail server or gateway, from the front ends' authority where there is one
+    /// Issue a certificate for a front end, such as a mail server or the gateway
+    ///
+    /// The certificate is signed by the front ends' CA if there is one, and otherwise by the DAG's
+    /// CA.
     FrontEnd {
-        /// Its name; grants and events have clients/NAME
+        /// The front end's name. It appears as clients/NAME in grants and the audit log
         name: String,
         #[command(flatten)]
         how: IssueArgs,
@@ -63,13 +70,14 @@ pub enum Cert {
 /// Options of every certificate that an authority signs.
 #[derive(Debug, clap::Args)]
 pub struct IssueArgs {
-    /// Where the authority's files lie, and the new ones are put
-    #[arg(long, value_name = "FOLDER", default_value = "tls")]
+    /// Directory that contains the CA files and receives the new files
+    #[arg(long, value_name = "DIR", default_value = "tls")]
     dir: PathBuf,
-    /// How long it holds, at most as long as its authority
+    /// Validity period, in days or with a unit such as 52w. Limited to the remaining validity of
+    /// the CA
     #[arg(long, default_value_t = 365, value_parser = validity_days)]
     days: u64,
-    /// Replace the files of that name, with a new key
+    /// Replace an existing certificate of the same name, and generate a new key
     #[arg(long)]
     renew: bool,
 }

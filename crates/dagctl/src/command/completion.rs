@@ -17,9 +17,9 @@ use crate::output::print;
 /// A shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Shell {
-    /// source <(dagctl completion bash)
+    /// GNU Bash
     Bash,
-    /// source <(dagctl completion zsh)
+    /// Z shell
     Zsh,
 }
 

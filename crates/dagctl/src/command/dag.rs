@@ -33,46 +33,55 @@ use crate::way::Way;
 /// What can be done with a DAG as a whole.
 #[derive(Debug, clap::Subcommand)]
 pub enum Dag {
-    /// Make a DAG of empty nodes; may be repeated after an interruption
+    /// Create a DAG from running nodes with empty data directories
+    ///
+    /// If the command is interrupted, run it again to resume.
     Create {
-        /// The definition [default: dag.toml of the local cluster, else the one in /etc/holdfast]
-        #[arg(long)]
+        /// DAG definition file [default: dag.toml in the local cluster's directory, otherwise in
+        /// /etc/holdfast]
+        #[arg(long, value_name = "FILE")]
         from: Option<PathBuf>,
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// The settings of the whole DAG; any single node answers
+    /// Show the DAG-wide settings and hooks. Works without quorum
     Settings,
-    /// Change settings of the whole DAG
+    /// Change DAG-wide settings
+    ///
+    /// Settings that you do not specify keep their values.
     Set(SetArgs),
-    /// Executables that are run when something happens
+    /// Manage hooks: executables that run when an event occurs
     #[command(subcommand)]
     Hook(HookCommand),
-    /// What all nodes can read; raise it once every node runs the new program
+    /// Show or raise the DAG version, which determines the formats and features in use
+    ///
+    /// Raise the version after every node has been upgraded.
     Version(VersionArgs),
 }
 
 /// What can be done with hooks.
 #[derive(Debug, Clone, clap::Subcommand)]
 pub enum HookCommand {
-    /// Run an executable when something happens
+    /// Run an executable whenever an event occurs
     Add {
-        /// Such as database-moved, gate-closed
+        /// Event name, such as database-moved, gate-closed or health-error
         event: String,
-        /// Its name in the folder `hooks` of each node's settings
+        /// File name of the executable, in the directory that `hooks` specifies in each node's
+        /// holdfast.toml
         program: String,
-        /// How long it may run before it is killed: 30s, 5m; a bare number is seconds
+        /// Kill the executable after this time, for example 30s or 5m. A number without a unit
+        /// means seconds
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::duration::seconds)]
         limit: Duration,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Do not run it any more
+    /// Remove a hook
     Remove {
-        /// The event
+        /// Event name
         event: String,
-        /// The executable
+        /// File name of the executable
         program: String,
         #[command(flatten)]
         how: ChangeArgs,
@@ -97,32 +106,35 @@ pub async fn hook(command: HookCommand, admin: &Admin, form: Form) -> Result {
 /// What is left out stays as it is.
 #[derive(Debug, Clone, clap::Args)]
 pub struct SetArgs {
-    /// Time between two moves of one database for balance or to another site: 10m; a bare number is
-    /// seconds
+    /// Minimum time between two moves of a database for rebalancing or to another site, for example
+    /// 10m. A number without a unit means seconds
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     move_block: Option<Duration>,
-    /// Time after which maintenance and suspensions are named in every status: 3d; a bare number is
-    /// seconds
+    /// Report drained nodes and suspended copies in every status after this time, for example 3d. A
+    /// number without a unit means seconds
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     nag_after: Option<Duration>,
-    /// Entries that a copy may miss and still be moved to
-    #[arg(long)]
+    /// Maximum number of log entries that the target copy of a move may be missing
+    #[arg(long, value_name = "ENTRIES")]
     copy_queue_max: Option<u64>,
-    /// Entries that a copy may have to apply and still be moved to
-    #[arg(long)]
+    /// Maximum number of log entries that the target copy of a move may still have to apply
+    #[arg(long, value_name = "ENTRIES")]
     replay_queue_max: Option<u64>,
-    /// Whether databases go back to their preferred copies by themselves
-    #[arg(long)]
+    /// Whether databases automatically move back to their preferred copies
+    #[arg(long, value_name = "BOOL")]
     auto_balance: Option<bool>,
-    /// Time between two snapshots of a database: 24h; a bare number is seconds; 0: none are taken by
-    /// schedule
+    /// Interval between scheduled snapshots of each database, for example 24h. A number without a
+    /// unit means seconds. 0 disables scheduled snapshots
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     snapshot_every: Option<Duration>,
-    /// How many of those that were taken by schedule are kept
-    #[arg(long)]
+    /// Number of scheduled snapshots to keep for each database
+    #[arg(long, value_name = "COUNT")]
     snapshots_kept: Option<u32>,
-    /// Give a site up by itself after so long a silence, where a witness in a third place agrees and at most 5 s of
-    /// mail are missing; 0: by hand only
+    /// Fail over to the other site automatically after the active site has been unreachable for
+    /// this time, for example 60s. A number without a unit means seconds. 0 disables this
+    ///
+    /// A witness at a third site must confirm the outage, and at most 5 seconds of mail may be
+    /// missing at the surviving site.
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     site_failover: Option<Duration>,
     #[command(flatten)]

@@ -35,57 +35,77 @@ use crate::output::{Form, hex, state_name, table};
 /// What can be done with databases.
 #[derive(Debug, clap::Subcommand)]
 pub enum Db {
-    /// Make databases
+    /// Create databases
     Create {
-        /// Their names: letters, digits, '-' and '_'
+        /// Database names, consisting of letters, digits, '-' and '_'
         #[arg(required = true)]
         names: Vec<String>,
-        /// Nodes that get a copy, by preference; or how many there shall be [default: the placement rule]
-        #[arg(long, value_delimiter = ',')]
+        /// Nodes that get a copy, comma-separated in order of activation preference, or the number
+        /// of copies [default: chosen automatically]
+        #[arg(long, value_name = "NODES|COUNT", value_delimiter = ',')]
         copies: Vec<String>,
-        /// The loss that takes no mail and no command [default: site where the active one has one server; else node]
-        #[arg(long, value_enum, ignore_case = true)]
+        /// Failure to survive without data loss or operator action [default: site if the active
+        /// site has only one server, otherwise node]
+        #[arg(long, value_name = "FAILURE", value_enum, ignore_case = true)]
         survive: Option<Survive>,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Choose whether databases survive the loss of a node or of a site
+    /// Set whether databases survive the loss of a node or of a whole site
     Set(SetArgs),
-    /// All databases, and where they are active
+    /// List all databases and the nodes on which they are active
     List,
-    /// Remove empty databases; their copies lie in the trash for a while (Exchange: Remove-MailboxDatabase)
+    /// Remove empty databases
+    ///
+    /// Each node moves its copy to its trash, from which it is deleted later.
+    ///
+    /// Exchange equivalent: Remove-MailboxDatabase.
     Remove {
-        /// Their names
+        /// Databases to remove
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Make a database active on another copy (Exchange: Move-ActiveMailboxDatabase)
+    /// Switch a database over to another copy
+    ///
+    /// Exchange equivalent: Move-ActiveMailboxDatabase.
     Move(MoveArgs),
-    /// Move a database to another folder while it goes on (Exchange: Move-DatabasePath)
+    /// Move a database's files to another directory while it stays online
+    ///
+    /// Exchange equivalent: Move-DatabasePath.
     MovePath(MovePathArgs),
-    /// Let a database that lost its majority go on from the best copy that is left
+    /// Recover a database that has lost quorum from its best surviving copy. May lose recent
+    /// messages
+    ///
+    /// Run the command with --plan to see what may be lost, then with --apply and the plan's token.
     Reform(ReformArgs),
-    /// Let a database that no copy is left of go on from a snapshot
+    /// Restore a database that has no usable copy left from a snapshot
+    ///
+    /// Changes made after the snapshot are lost. Without --apply, the command only shows what it
+    /// would do.
     Restore(RestoreArgs),
-    /// Move databases back to their preferred copies (Exchange: RedistributeActiveDatabases)
+    /// Move databases back to their preferred copies
+    ///
+    /// Exchange equivalent: RedistributeActiveDatabases.ps1.
     Rebalance {
-        /// Only show it, as --plan does, and end with exit code 0
+        /// Show the moves without making them. Unlike --plan, exits with code 0 even if there are
+        /// moves to make
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Compare the content of all copies at one point of the log
+    /// Verify that all copies of a database have the same content at the same log position
     Verify {
-        /// Its name; all databases when left out
+        /// Database to verify [default: all databases]
+        #[arg(value_name = "DATABASE")]
         name: Option<String>,
-        /// How long to wait for copies that are behind, all databases together: 90s, 5m; a bare number
-        /// is seconds
+        /// Total time to wait for lagging copies, for example 90s or 5m. A number without a unit
+        /// means seconds
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::duration::seconds)]
         wait: Duration,
-        /// Read every mailbox of every copy there, and name those that differ
+        /// Also read every mailbox of every copy, and list the mailboxes that differ
         #[arg(long)]
         deep: bool,
     },

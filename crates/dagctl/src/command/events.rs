@@ -22,16 +22,17 @@ const AT_ONCE: u32 = 10_000;
 /// Which events.
 #[derive(Debug, Clone, clap::Args)]
 pub struct EventsArgs {
-    /// How many
-    #[arg(long, default_value_t = 50)]
+    /// Number of recent events to show
+    #[arg(long, value_name = "COUNT", default_value_t = 50)]
     last: u32,
-    /// Go on showing new ones, one a line, until interrupted
+    /// Keep printing new events, one per line, until interrupted
     #[arg(short, long)]
     follow: bool,
-    /// Only those of this name
+    /// Show only events caused by this caller
     #[arg(long, value_name = "NAME")]
     who: Option<String>,
-    /// For collectors: all since the last run with this file, one a line
+    /// Print all events since the last run with this cursor file, one per line. Intended for log
+    /// collectors
     #[arg(long, value_name = "FILE", conflicts_with = "last")]
     cursor: Option<PathBuf>,
 }

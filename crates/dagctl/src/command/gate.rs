@@ -12,9 +12,9 @@ use crate::output::{Form, span};
 /// The gates.
 #[derive(Debug, clap::Subcommand)]
 pub enum Gate {
-    /// Why a gate is open or closed, and the command that helps
+    /// Explain why each node's gate is open or closed, and what to do about it
     Explain {
-        /// Only that of this node
+        /// Explain only this node's gate
         node: Option<String>,
     },
 }

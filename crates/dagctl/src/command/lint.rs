@@ -12,7 +12,8 @@ use crate::output::{Form, span};
 /// What is judged as a choice.
 #[derive(Debug, clap::Args)]
 pub struct LintArgs {
-    /// A code that is a choice here: its findings are shown, and do not count
+    /// Accept findings with this code: they are shown, but do not affect the exit code. Can be
+    /// repeated
     #[arg(long, value_name = "CODE")]
     allow: Vec<String>,
 }

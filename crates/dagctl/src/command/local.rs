@@ -22,43 +22,43 @@ use crate::way::Way;
 /// What can be done with a local cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Local {
-    /// Start the nodes of a shape: single-node, two-servers, three-node, two-site, two-site-witness,
-    /// many-databases, or a folder
+    /// Start a local cluster, or restart the one that was stopped
     Up(UpArgs),
-    /// End all nodes and give their addresses back
+    /// Stop all nodes and release their addresses
     Down {
-        /// Also delete the nodes' data, settings and logs
+        /// Also delete the nodes' data, configuration and logs
         #[arg(long)]
         wipe: bool,
     },
-    /// Which nodes run, and what they say of themselves
+    /// Show which nodes are running and the state that each reports
     Status,
-    /// Kill nodes with SIGKILL, as a power cut would
+    /// Kill nodes with SIGKILL to simulate a crash
     Kill(Nodes),
-    /// Start nodes again; those that run are asked to stop first
+    /// Restart nodes, stopping them gracefully first if they are running
     Restart(Nodes),
-    /// Stop nodes' processes where they stand (SIGSTOP)
+    /// Freeze nodes with SIGSTOP to simulate a hang
     Pause(Nodes),
-    /// Let paused nodes go on (SIGCONT)
+    /// Resume paused nodes with SIGCONT
     Resume(Nodes),
 }
 
 /// How a local cluster is started.
 #[derive(Debug, clap::Args)]
 pub struct UpArgs {
-    /// A shape's name, or a folder with dag.toml and a settings file per node [default: the cluster that
-    /// `local down` ended here]
+    /// Topology: single-node, two-servers, three-node, two-site, two-site-witness, many-databases,
+    /// or a directory with dag.toml and one configuration file per node [default: the cluster that
+    /// `dagctl local down` stopped]
     shape: Option<String>,
-    /// Folder of the programs [default: that of dagctl itself]
-    #[arg(long)]
+    /// Directory that contains the Holdfast binaries [default: the directory of dagctl]
+    #[arg(long, value_name = "DIR")]
     bins: Option<PathBuf>,
-    /// Change a setting of every node, for instance --set budget.requests=64
+    /// Override a configuration key on every node, for example budget.requests=64. Can be repeated
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<Setting>,
-    /// Raft's timeouts: fast, default or wan [default: the shape's]
-    #[arg(long, value_parser = parse_timeouts)]
+    /// Raft timeout profile: fast, default or wan [default: the topology's profile]
+    #[arg(long, value_name = "PROFILE", value_parser = parse_timeouts)]
     timeouts: Option<Timeouts>,
-    /// Make certificates for the nodes, and have them speak TLS
+    /// Create certificates for the nodes and enable TLS
     #[arg(long)]
     tls: bool,
 }
@@ -66,10 +66,10 @@ pub struct UpArgs {
 /// Nodes by name.
 #[derive(Debug, clap::Args)]
 pub struct Nodes {
-    /// Names as `dagctl local status` shows them
+    /// Node names, as shown by `dagctl local status`
     #[arg(required_unless_present = "all")]
     names: Vec<String>,
-    /// All nodes at the same moment
+    /// Act on all nodes at the same time
     #[arg(long, conflicts_with = "names")]
     all: bool,
 }

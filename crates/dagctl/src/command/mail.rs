@@ -29,55 +29,62 @@ use crate::snapshots::Reader;
 /// What can be done with mail.
 #[derive(Debug, clap::Subcommand)]
 pub enum MailCommand {
-    /// Mails from files or an IMAP server, with folders, flags and dates; twice adds nothing
+    /// Import mail from files or an IMAP server, with folders, flags and dates
+    ///
+    /// Running the same import again does not create duplicates.
     Import(ImportArgs),
-    /// What is in a folder
+    /// List the messages in a folder
     List {
-        /// The mailbox's address
+        /// Address of the mailbox
         address: String,
-        /// The folder [default: INBOX]
+        /// Folder to list [default: INBOX]
         #[arg(long)]
         folder: Option<String>,
     },
-    /// One message, byte for byte, to standard output
+    /// Write one message, unmodified, to standard output
     Fetch {
-        /// The mailbox's address
+        /// Address of the mailbox
         address: String,
-        /// As `mail list` shows it
+        /// UID of the message, as shown by `dagctl mail list`
         uid: u32,
-        /// The folder [default: INBOX]
+        /// Folder that contains the message [default: INBOX]
         #[arg(long)]
         folder: Option<String>,
     },
-    /// What became of messages, by id, sender or recipient
+    /// Trace what happened to messages, by ID, sender or recipient
+    ///
+    /// A message must match all the filters that you specify.
     Trace(TraceArgs),
-    /// All messages of a folder, or of all folders, into files, with flags and dates
+    /// Export one folder or all folders to files, with flags and dates
     Export(ExportArgs),
-    /// Bring messages back out of a snapshot, each once; they get new UIDs
+    /// Restore messages from a snapshot
+    ///
+    /// Restored messages get new UIDs. Running the same restore again does not create duplicates.
     Restore(RestoreArgs),
 }
 
 /// What comes back, and where to.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
-    /// The mailbox's address
+    /// Address of the mailbox
     address: String,
-    /// The snapshot's id, or how that begins
+    /// Snapshot ID, or a unique prefix of it
     #[arg(long, value_name = "ID")]
     from_snapshot: String,
-    /// Only this folder of the snapshot [default: the whole mailbox]
+    /// Restore only this folder [default: the whole mailbox]
     #[arg(long)]
     folder: Option<String>,
-    /// Only this message, as `snapshot messages` shows it
+    /// Restore only this message, as shown by `dagctl snapshot messages`
     #[arg(long, value_name = "EMAILID")]
     message: Option<String>,
-    /// Into this folder; a whole mailbox: below it. Or into the mailbox of this address [default: where they were]
+    /// Destination folder (the parent folder when restoring a whole mailbox), or the address of
+    /// another mailbox [default: the original location]
     #[arg(long, value_name = "FOLDER|ADDRESS")]
     to: Option<String>,
-    /// What is in its folder already too
+    /// Also restore messages that are already in the destination folder
     #[arg(long)]
     again: bool,
-    /// Show what would come back, and do nothing
+    /// Show what would be restored without changing anything
     #[arg(long)]
     plan: bool,
 }

@@ -24,81 +24,87 @@ use crate::time::time;
 /// What can be done with mailboxes.
 #[derive(Debug, clap::Subcommand)]
 pub enum MailboxCommand {
-    /// Make mailboxes
+    /// Create mailboxes
     Create {
-        /// Their addresses
+        /// Email addresses. One mailbox is created for each
         #[arg(required = true)]
         addresses: Vec<String>,
-        /// The database [default: the directory chooses]
-        #[arg(long)]
+        /// Database in which to create the mailboxes [default: chosen automatically]
+        #[arg(long, value_name = "DATABASE")]
         db: Option<String>,
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// One mailbox: settings, quota, folders
+    /// Show a mailbox's settings, quota and folders
     Show {
-        /// Its address
+        /// Address of the mailbox
         address: String,
     },
-    /// Change quota, retention and hold; what is not named stays
+    /// Set a mailbox's quotas, retention period and litigation hold
+    ///
+    /// Settings that you do not specify keep their values. A quota of 0 means no limit. In sizes,
+    /// KB, MB, GB and TB are powers of 1000; K, M, G, T, KiB, MiB, GiB and TiB are powers of 1024;
+    /// a number without a unit means bytes.
     SetQuota(SetQuotaArgs),
-    /// Delete mailboxes; for 30 days or more each can be brought back
+    /// Delete mailboxes. They can be undeleted for at least 30 days
     Delete {
-        /// Their addresses, or ids
+        /// Addresses or IDs of the mailboxes
         #[arg(required = true)]
         mailboxes: Vec<String>,
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// Bring a deleted mailbox back, with all its mail
+    /// Restore a deleted mailbox with all its mail
     Undelete {
-        /// One of its addresses, or its id
+        /// Address or ID of the mailbox
         mailbox: String,
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// Remove a deleted mailbox for good; its addresses are free then
+    /// Permanently remove a deleted mailbox and release its addresses
+    ///
+    /// This cannot be undone, and requires --apply. Existing snapshots still contain the mail.
     Purge {
-        /// One of its addresses, or its id
+        /// Address or ID of the mailbox
         mailbox: String,
-        /// Do it
+        /// Perform the purge
         #[arg(long, conflicts_with = "plan")]
         apply: bool,
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// Let a mailbox receive for further addresses
+    /// Add addresses (aliases) to a mailbox
     AddAddress {
-        /// One of its addresses, or its id
+        /// Address or ID of the mailbox
         mailbox: String,
-        /// The new ones
+        /// Addresses to add
         #[arg(required = true)]
         addresses: Vec<String>,
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// Take addresses from a mailbox
+    /// Remove addresses from a mailbox
     RemoveAddress {
-        /// Another of its addresses, or its id
+        /// An address that the mailbox keeps, or its ID
         mailbox: String,
-        /// Those that it loses
+        /// Addresses to remove
         #[arg(required = true)]
         addresses: Vec<String>,
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// Move a mailbox to another database while mail flows
+    /// Move a mailbox to another database while it stays online
     Move(MoveArgs),
-    /// All addresses
+    /// List all mailbox addresses
     List {
-        /// Only those in this database
-        #[arg(long)]
+        /// List only the mailboxes in this database
+        #[arg(long, value_name = "DATABASE")]
         db: Option<String>,
     },
 }
@@ -106,30 +112,32 @@ pub enum MailboxCommand {
 /// What changes. 0 is "no bound".
 #[derive(Debug, clap::Args)]
 pub struct SetQuotaArgs {
-    /// The mailbox's address
+    /// Address of the mailbox
     address: String,
-    /// Of all messages, such as 500MiB or 2GiB
+    /// Maximum total size of all messages, for example 500MiB or 5GB
     #[arg(long, value_name = "SIZE", value_parser = units::size::bytes)]
     storage: Option<u64>,
-    /// In all folders
-    #[arg(long)]
+    /// Maximum number of messages in all folders
+    #[arg(long, value_name = "COUNT")]
     messages: Option<u64>,
-    /// INBOX included
-    #[arg(long)]
+    /// Maximum number of folders, including INBOX
+    #[arg(long, value_name = "COUNT")]
     folders: Option<u32>,
-    /// Of what was expunged and can be restored
+    /// Maximum total size of expunged messages kept for recovery, for example 1G. The oldest are
+    /// purged first
     #[arg(long, value_name = "SIZE", value_parser = units::size::bytes)]
     recoverable: Option<u64>,
-    /// Of one message
+    /// Maximum size of one message, for example 25MB
     #[arg(long, value_name = "SIZE", value_parser = units::size::bytes)]
     append_limit: Option<u64>,
-    /// How long an expunged message can be restored
+    /// How long expunged messages remain recoverable, for example 30, 30d or 2w. 0 disables
+    /// retention
     #[arg(long, value_name = "DAYS", value_parser = units::duration::days)]
     retention_days: Option<u64>,
-    /// Nothing is removed for good
-    #[arg(long)]
+    /// Litigation hold: while it is true, nothing is permanently removed
+    #[arg(long, value_name = "BOOL")]
     hold: Option<bool>,
-    /// Only show what would be done; nothing is changed
+    /// Show what would be done without changing anything
     #[arg(long)]
     plan: bool,
 }

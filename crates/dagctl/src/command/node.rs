@@ -24,55 +24,73 @@ use crate::output::Form;
 /// What can be done with nodes.
 #[derive(Debug, clap::Subcommand)]
 pub enum Node {
-    /// Which nodes there are, and how they stand
+    /// List the nodes and their state
     List,
-    /// Begin maintenance: nothing becomes active there any more, and what is active is moved away
+    /// Start maintenance: move a node's active databases away and prevent new activations
+    ///
+    /// Exchange equivalent: StartDagServerMaintenance.ps1.
     Drain {
-        /// The node
+        /// Node name
         node: String,
-        /// Move although this check fails
+        /// Proceed even if this check fails. Can be repeated. Checks that can be skipped:
+        /// node-policy, database-policy, site-policy, activation-suspended, copy-queue,
+        /// replay-queue, preferred-active, move-block-time, redundancy
         #[arg(long, value_name = "CHECK")]
         skip: Vec<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// End maintenance: the policy from before holds again
+    /// End maintenance and restore the node's previous activation policy
+    ///
+    /// Exchange equivalent: StopDagServerMaintenance.ps1.
     Undrain(NodeArgs),
-    /// Nothing becomes active there by itself; what is active stays
+    /// Block automatic activation of databases on a node
+    ///
+    /// Databases that are already active on the node stay active.
     Block(NodeArgs),
-    /// At most so many databases are active there (Exchange: MaximumActiveDatabases)
+    /// Limit the number of active databases on a node
+    ///
+    /// Exchange equivalent: Set-MailboxServer -MaximumActiveDatabases.
     Limit {
-        /// The node
+        /// Node name
         node: String,
-        /// Whatever happens, failovers too; 0: no limit
-        #[arg(long, required_unless_present = "preferred_active")]
+        /// Hard limit, which also applies during failover. 0 means no limit
+        #[arg(long, value_name = "COUNT", required_unless_present = "preferred_active")]
         maximum_active: Option<u32>,
-        /// More only where no other copy can serve; 0: no limit
-        #[arg(long)]
+        /// Soft limit, exceeded only if no other copy can be activated. 0 means no limit
+        #[arg(long, value_name = "COUNT")]
         preferred_active: Option<u32>,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Take a node out of the DAG for good; it holds no copies any more, and may be dead
+    /// Permanently remove a node from the DAG
+    ///
+    /// Remove the node's database copies first. The node does not have to be reachable.
     Remove(members::RemoveArgs),
-    /// Let a new node join; it runs with an empty root folder (Exchange: Add-DatabaseAvailabilityGroupServer)
+    /// Add a new node to the DAG
+    ///
+    /// The node must be running with an empty data directory.
+    ///
+    /// Exchange equivalent: Add-DatabaseAvailabilityGroupServer.
     Join(members::JoinArgs),
-    /// Let a new, empty machine take the place of a node that is lost for good
+    /// Replace a permanently lost node with a new, empty server
     Replace(members::ReplaceArgs),
-    /// Tell the nodes that --nodes names where the others are now: all of them got new addresses
+    /// Reconnect the nodes to each other after all their addresses have changed
+    ///
+    /// Specify the new admin address of every node with --nodes.
     Reconnect {
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// Databases may become active there again
+    /// Allow databases to be activated on a blocked node again
     Allow(NodeArgs),
 }
 
 /// Which node.
 #[derive(Debug, Clone, clap::Args)]
 pub struct NodeArgs {
-    /// The node
+    /// Node name
     node: String,
     #[command(flatten)]
     how: ChangeArgs,
@@ -81,9 +99,13 @@ pub struct NodeArgs {
 /// What can be done with copies.
 #[derive(Debug, clap::Subcommand)]
 pub enum Copy {
-    /// Let a copy rest: it takes no log, costs nothing, and is not made active (Exchange: Suspend-MailboxDatabaseCopy)
+    /// Suspend replication to a copy and prevent its activation
+    ///
+    /// Exchange equivalent: Suspend-MailboxDatabaseCopy.
     Suspend(CopyArgs),
-    /// The copy takes log again, and may be made active (Exchange: Resume-MailboxDatabaseCopy)
+    /// Resume replication to a copy and allow its activation
+    ///
+    /// Exchange equivalent: Resume-MailboxDatabaseCopy.
     Resume(CopyArgs),
     #[command(flatten)]
     Build(seed::Build),
@@ -92,9 +114,9 @@ pub enum Copy {
 /// Which copy.
 #[derive(Debug, clap::Args)]
 pub struct CopyArgs {
-    /// The copy, as DATABASE@NODE
+    /// Database copy, as DATABASE@NODE
     copy: seed::CopyName,
-    /// Only whether it may be made active; it takes log all the same
+    /// Change only whether the copy can be activated. Replication is not affected
     #[arg(long)]
     activation_only: bool,
     #[command(flatten)]

@@ -13,21 +13,23 @@ use crate::output::{Form, table};
 /// Long operations.
 #[derive(Debug, clap::Subcommand)]
 pub enum Ops {
-    /// Running operations, and the last that are over
+    /// List running and recently finished operations
     List,
-    /// One operation with its steps
+    /// Show an operation and its steps
     Show {
-        /// Its number
+        /// Operation number, as shown by `dagctl ops list`
         operation: u64,
     },
-    /// Wait until an operation is over, --timeout at most
+    /// Wait for an operation to finish, for at most --timeout
     Wait {
-        /// Its number
+        /// Operation number, as shown by `dagctl ops list`
         operation: u64,
     },
-    /// End an operation: no further step is begun, and what was done half way is taken back
+    /// Cancel an operation
+    ///
+    /// No further steps are started, and a partly completed step is undone.
     Cancel {
-        /// Its number
+        /// Operation number, as shown by `dagctl ops list`
         operation: u64,
         #[command(flatten)]
         how: ChangeArgs,

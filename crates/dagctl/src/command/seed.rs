@@ -25,15 +25,23 @@ const ATTEMPT: Duration = Duration::from_secs(8);
 /// What can be done about copies as a whole.
 #[derive(Debug, clap::Subcommand)]
 pub enum Build {
-    /// Fill a copy that failed or is missing from another one
+    /// Seed a failed or missing copy: fill it with the data of another copy
     Seed(SeedArgs),
-    /// Build a copy anew, sound or not; the old one goes on until the new one is built
+    /// Rebuild a copy from another copy, even if it is healthy
+    ///
+    /// The old copy stays in use until the new one is complete.
+    ///
+    /// Exchange equivalent: Update-MailboxDatabaseCopy.
     Reseed(SeedArgs),
-    /// Make one copy more (Exchange: Add-MailboxDatabaseCopy)
+    /// Add a copy of a database to a node and seed it
+    ///
+    /// Exchange equivalent: Add-MailboxDatabaseCopy.
     Add(SeedArgs),
-    /// Take a copy away; its node keeps it in its trash for seven days
+    /// Remove a copy. Its node keeps the files in its trash for seven days
+    ///
+    /// Exchange equivalent: Remove-MailboxDatabaseCopy.
     Remove {
-        /// The copy, as DATABASE@NODE
+        /// Database copy, as DATABASE@NODE
         copy: CopyName,
         #[command(flatten)]
         how: ChangeArgs,
@@ -43,21 +51,22 @@ pub enum Build {
 /// Which copy, and how.
 #[derive(Debug, clap::Args)]
 pub struct SeedArgs {
-    /// The copy, as DATABASE@NODE
+    /// Database copy, as DATABASE@NODE
     copy: CopyName,
-    /// From the copy on this node [default: a passive copy of the same site]
-    #[arg(long)]
+    /// Seed from the copy on this node [default: a passive copy in the same site]
+    #[arg(long, value_name = "NODE")]
     from: Option<String>,
-    /// At most so much, such as 100MB/s
-    #[arg(long)]
+    /// Maximum transfer rate, for example 100MB/s
+    #[arg(long, value_name = "RATE")]
     limit: Option<Rate>,
-    /// In this folder of the node, which is the database's from then on
-    #[arg(long)]
+    /// Directory on the node in which to store the copy from now on
+    #[arg(long, value_name = "DIR")]
     path: Option<String>,
-    /// Send everything, also what the old copy there has and could give
+    /// Transfer all data instead of reusing what the old copy already has
     #[arg(long)]
     whole: bool,
-    /// Show how it goes on until it is over; interrupting this harms nothing
+    /// Show progress until the operation finishes. Interrupting the command does not stop the
+    /// operation
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]

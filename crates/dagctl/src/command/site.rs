@@ -25,21 +25,27 @@ const LOOK: std::time::Duration = std::time::Duration::from_millis(500);
 /// What can be done with sites.
 #[derive(Debug, clap::Subcommand)]
 pub enum Site {
-    /// Make a site the one that serves: everything moves there, and a site that is silent is given up
+    /// Move all databases to a site, for a site switchover or disaster recovery
+    ///
+    /// An unreachable site is declared lost. Messages that only that site holds are unavailable
+    /// until it returns, and are lost if it never does. Run the command with --plan first to see
+    /// what may be missing.
     Activate(ActivateArgs),
-    /// Which site serves, what its loss would take, and what came back from a lost one
+    /// Show the active site, what its loss would cost, and what was recovered from a lost site
     Status,
 }
 
 /// Which site serves, and what is accepted for it.
 #[derive(Debug, clap::Args)]
 pub struct ActivateArgs {
-    /// The site that shall serve
+    /// Site to activate
     site: String,
-    /// Silent sites or nodes that are surely switched off; needed only where a plan asks for it
+    /// Confirm that these unreachable sites or nodes are powered off. Required only if the plan
+    /// asks for it
     #[arg(long, value_name = "SITE|NODE", value_delimiter = ',')]
     lost: Vec<String>,
-    /// Do what was planned under this token, and accept what it says is missing
+    /// Execute the plan that --plan printed with this token, and accept the possible data loss that
+    /// it reported
     #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
     apply: Option<String>,
     #[command(flatten)]

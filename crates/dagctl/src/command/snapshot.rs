@@ -24,67 +24,69 @@ use crate::snapshots::{CALL, Client, Holder, Listed, Reader, find, holders, list
 /// What can be done with snapshots.
 #[derive(Debug, clap::Subcommand)]
 pub enum SnapshotCommand {
-    /// Every snapshot, asked of every node; needs no quorum
+    /// List the snapshots on all nodes. Works without quorum
     List {
-        /// Only those of this database
+        /// List only the snapshots of this database
         database: Option<String>,
     },
-    /// Take one now, of a passive copy
+    /// Take a snapshot of a database now
     Create {
-        /// The database
+        /// Database name
         database: String,
-        /// Of the copy on this node [default: the last passive one by preference]
+        /// Take the snapshot of the copy on this node [default: the least preferred passive copy]
         #[arg(long)]
         node: Option<String>,
-        /// Keep it until somebody deletes it
+        /// Keep the snapshot until it is deleted explicitly
         #[arg(long)]
         protect: bool,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Put one into the trash of its node, where it lies for seven days
+    /// Delete a snapshot. Its node keeps it in its trash for seven days
     Delete {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
-        /// Do it in spite of this check: snapshot-protected
-        #[arg(long, value_parser = ["snapshot-protected"])]
+        /// Proceed even if this check fails
+        #[arg(long, value_name = "CHECK", value_parser = ["snapshot-protected"])]
         skip: Option<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Read every byte of one; a damaged one is never used again
+    /// Read a whole snapshot to check it for corruption
+    ///
+    /// A corrupt snapshot is never used again.
     Verify {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
     },
-    /// The mailboxes in it
+    /// List the mailboxes in a snapshot
     Mailboxes {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
     },
-    /// The folders of a mailbox in it
+    /// List a mailbox's folders in a snapshot
     Folders {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
-        /// An address that the mailbox had, or its id
+        /// Address that the mailbox had when the snapshot was taken, or its ID
         address: String,
     },
-    /// The messages of a folder in it
+    /// List a folder's messages in a snapshot
     Messages {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
-        /// An address that the mailbox had, or its id
+        /// Address that the mailbox had when the snapshot was taken, or its ID
         address: String,
-        /// The folder's path, levels joined by /
+        /// Folder path, with levels separated by /
         folder: String,
     },
-    /// One message of it, byte for byte, to standard output
+    /// Write one message from a snapshot, unmodified, to standard output
     Fetch {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
-        /// An address that the mailbox had, or its id
+        /// Address that the mailbox had when the snapshot was taken, or its ID
         address: String,
-        /// As `snapshot messages` shows it
+        /// Email ID of the message, as shown by `dagctl snapshot messages`
         email_id: String,
     },
 }

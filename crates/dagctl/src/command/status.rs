@@ -34,7 +34,8 @@ const OF_A_START: [&str; 9] = [
 /// How the status is shown.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct StatusArgs {
-    /// Show it again after this time: 10s, 1m; a bare number is seconds
+    /// Refresh the status at this interval, for example 10s or 1m, or every 2s if no value is
+    /// given. A number without a unit means seconds
     #[arg(
         short,
         long,
@@ -44,7 +45,7 @@ pub struct StatusArgs {
         value_parser = units::duration::seconds
     )]
     watch: Option<Duration>,
-    /// End with code 0 as soon as all is well; give up at --timeout
+    /// Wait until the DAG is healthy, for at most --timeout, and then exit with code 0
     #[arg(long, alias = "exit-when-healthy")]
     wait_healthy: bool,
 }

@@ -19,12 +19,12 @@ use crate::failure::Result;
 /// The form of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum ExportForm {
-    /// UID.eml in a folder.
+    /// A directory with one UID.eml file per message
     #[default]
     Eml,
-    /// One file.
+    /// One file with all messages
     Mbox,
-    /// A folder with cur, new and tmp; flags are kept.
+    /// A directory with cur, new and tmp. Preserves flags
     Maildir,
 }
 

@@ -17,7 +17,8 @@ const ATTEMPT: Duration = Duration::from_secs(15);
 /// What is done.
 #[derive(Debug, clap::Args)]
 pub struct VersionArgs {
-    /// Use what came with the new program; no node can go back to the older one then
+    /// Raise the DAG version to enable the new release's features. Afterwards, nodes cannot be
+    /// downgraded
     #[arg(long)]
     raise: bool,
     #[command(flatten)]

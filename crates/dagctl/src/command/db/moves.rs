@@ -27,25 +27,29 @@ const LOOK: Duration = Duration::from_millis(200);
 /// A database that is to be moved, and how.
 #[derive(Debug, Clone, clap::Args)]
 pub struct MoveArgs {
-    /// The database
+    /// Database to move
     #[arg(required_unless_present_any = ["from_node", "all"], conflicts_with = "from_node")]
     database: Option<String>,
-    /// To the copy on this node [default: the best copy]
-    #[arg(long)]
+    /// Activate the copy on this node [default: the best copy]
+    #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// To the best copy in this site; its copies become the majority of the voters first
-    #[arg(long, conflicts_with = "to")]
+    /// Activate the best copy in this site, after giving that site's copies the majority of the
+    /// votes
+    #[arg(long, value_name = "SITE", conflicts_with = "to")]
     to_site: Option<String>,
-    /// Every database that is active in another site
+    /// With --to-site, move every database that is active in another site
     #[arg(long, requires = "to_site", conflicts_with_all = ["database", "apply"])]
     all: bool,
-    /// Every database that is active on this node
-    #[arg(long, conflicts_with_all = ["to", "to_site", "apply"])]
+    /// Move every database that is active on this node
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["to", "to_site", "apply"])]
     from_node: Option<String>,
-    /// Do what was planned under this token; refused when the world moved since
+    /// Execute the plan that --plan printed with this token. Rejected if the state has changed
+    /// since then
     #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
     apply: Option<String>,
-    /// Move although this check fails
+    /// Proceed even if this check fails. Can be repeated. Checks that can be skipped: node-policy,
+    /// database-policy, site-policy, activation-suspended, copy-queue, replay-queue,
+    /// preferred-active, move-block-time, redundancy
     #[arg(long, value_name = "CHECK")]
     skip: Vec<String>,
     #[command(flatten)]

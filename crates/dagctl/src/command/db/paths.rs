@@ -17,18 +17,19 @@ const ATTEMPT: Duration = Duration::from_secs(10);
 /// Where a database goes.
 #[derive(Debug, clap::Args)]
 pub struct MovePathArgs {
-    /// The database
+    /// Database to move
     database: String,
-    /// Its folder from then on, absolute, and of this database alone
+    /// New directory: an absolute path that only this database uses
     #[arg(long, value_name = "DIR")]
     to: String,
-    /// Only the copy on this node; may be repeated [default: all copies]
+    /// Move only the copy on this node. Can be repeated [default: all copies]
     #[arg(long)]
     node: Vec<String>,
-    /// Where files have to be copied: at most so much, such as 100MB/s
-    #[arg(long)]
+    /// Maximum transfer rate if files must be copied, for example 100MB/s
+    #[arg(long, value_name = "RATE")]
     limit: Option<units::Rate>,
-    /// Show how it goes on until it is over; interrupting this harms nothing
+    /// Show progress until the operation finishes. Interrupting the command does not stop the
+    /// operation
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]

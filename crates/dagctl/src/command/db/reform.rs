@@ -16,13 +16,14 @@ use crate::time::moment;
 /// Which databases, and what is accepted.
 #[derive(Debug, clap::Args)]
 pub struct ReformArgs {
-    /// The databases
+    /// Databases to recover
     #[arg(required_unless_present = "all", conflicts_with = "all", value_name = "DATABASE")]
     pub(super) databases: Vec<String>,
-    /// Every database that lost its majority, as after the loss of a site
+    /// Recover every database that has lost quorum, for example after a site outage
     #[arg(long)]
     pub(super) all: bool,
-    /// Do what was planned under this token, and accept what it says may be lost
+    /// Execute the plan that --plan printed with this token, and accept the possible data loss that
+    /// it reported
     #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
     pub(super) apply: Option<String>,
     #[command(flatten)]

@@ -20,16 +20,16 @@ use crate::waiting::wait_until_over;
 /// What comes back, from where, to where.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
-    /// The database that no copy is left of
+    /// Database to restore
     database: String,
-    /// The snapshot: `dagctl snapshot list` shows them
-    #[arg(long)]
+    /// Snapshot to restore from, as shown by `dagctl snapshot list`
+    #[arg(long, value_name = "ID")]
     from_snapshot: String,
-    /// Bring its mailboxes into this database instead, one by one: where the snapshot's node has no copy of the
-    /// lost one any more
-    #[arg(long)]
+    /// Restore the mailboxes one by one into this database instead. Use this if the snapshot's node
+    /// no longer has a copy of the lost database
+    #[arg(long, value_name = "DATABASE")]
     to: Option<String>,
-    /// Do it
+    /// Perform the restore
     #[arg(long, conflicts_with = "plan")]
     apply: bool,
     #[command(flatten)]

@@ -19,9 +19,10 @@ const LOOK: Duration = Duration::from_millis(100);
 /// A loss that takes no mail and no command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Survive {
-    /// Any one machine; with two copies the witness votes
+    /// Survive the loss of any one node. With two copies, the witness votes
     Node,
-    /// Any one place; needs a witness in a third one, and each request waits for another place
+    /// Survive the loss of any one site. Requires a witness at a third site, and each request waits
+    /// for a second site
     Site,
 }
 
@@ -37,14 +38,14 @@ impl From<Survive> for i32 {
 /// What is changed.
 #[derive(Debug, clap::Args)]
 pub struct SetArgs {
-    /// Their names
+    /// Databases to change
     #[arg(required_unless_present = "all")]
     names: Vec<String>,
-    /// Every database
+    /// Change every database
     #[arg(long, conflicts_with = "names")]
     all: bool,
-    /// The loss that takes no mail and no command
-    #[arg(long, value_enum, ignore_case = true)]
+    /// Failure to survive without data loss or operator action
+    #[arg(long, value_name = "FAILURE", value_enum, ignore_case = true)]
     survive: Survive,
     #[command(flatten)]
     how: ChangeArgs,

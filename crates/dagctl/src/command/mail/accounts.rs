@@ -10,21 +10,22 @@ use crate::failure::{Failure, Result};
 
 /// How mail is read from a server.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "With imaps://SERVER")]
+#[command(next_help_heading = "Options for imaps://SERVER")]
 pub struct ServerArgs {
-    /// A list of accounts, one a line: LOGIN,PASSWORD[,ADDRESS]; with --master LOGIN[,ADDRESS]
+    /// File that lists one account per line as LOGIN,PASSWORD[,ADDRESS], or as LOGIN[,ADDRESS] with
+    /// --master
     #[arg(long, value_name = "FILE", conflicts_with_all = ["to", "users"])]
     pub accounts: Option<PathBuf>,
-    /// The name to log in with [default: the address]
+    /// Login name on the source server [default: the address in --to]
     #[arg(long, value_name = "NAME", requires = "to")]
     login: Option<String>,
-    /// A master user of the server, who may log in for all others
+    /// Master user on the source server, which can log in on behalf of other users
     #[arg(long, value_name = "NAME")]
     master: Option<String>,
-    /// The password is the first line of this file [default: asked for]
+    /// Read the password from the first line of this file [default: prompt for it]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// SHA-256 of the server's certificate, where no authority signed it
+    /// Trust the server certificate with this SHA-256 fingerprint, for example a self-signed one
     #[arg(long, value_name = "SHA256")]
     pub fingerprint: Option<Fingerprint>,
 }

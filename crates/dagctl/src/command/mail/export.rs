@@ -21,20 +21,21 @@ use crate::snapshots::Reader;
 /// What goes where.
 #[derive(Debug, clap::Args)]
 pub struct ExportArgs {
-    /// The mailbox's address
+    /// Address of the mailbox
     address: String,
-    /// A folder (mbox: a file) that does not exist yet
+    /// Directory to create, or file for a single mbox. It must not exist yet
     into: PathBuf,
-    /// The folder [default: INBOX]
+    /// Folder to export [default: INBOX]
     #[arg(long, conflicts_with = "all_folders")]
     folder: Option<String>,
-    /// Every folder, each in a place of its own below INTO
+    /// Export every folder, each to its own path under INTO
     #[arg(long)]
     all_folders: bool,
-    /// A file per message, an mbox, or a Maildir
+    /// Export format
     #[arg(long, value_enum, default_value_t)]
     form: ExportForm,
-    /// Out of this snapshot: its id, or how that begins
+    /// Export from this snapshot instead of the live mailbox. Takes a snapshot ID or a unique
+    /// prefix of it
     #[arg(long, value_name = "ID")]
     from_snapshot: Option<String>,
 }

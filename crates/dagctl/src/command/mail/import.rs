@@ -26,36 +26,38 @@ use crate::output::{Form, table};
 /// How an import goes.
 #[derive(Debug, clap::Args)]
 pub struct ImportArgs {
-    /// Files or folders: mbox, Maildir, eml, emlx, MH, Thunderbird, Takeout; gzip and bzip2 too.
-    /// Or imaps://SERVER
+    /// Files or directories (mbox, Maildir, eml, emlx, MH, Thunderbird or Google Takeout,
+    /// optionally compressed with gzip or bzip2), or imaps://SERVER
     #[arg(required = true)]
     paths: Vec<PathBuf>,
-    /// The address that gets them
-    #[arg(long, required_unless_present_any = ["users", "accounts"])]
+    /// Address of the destination mailbox
+    #[arg(long, value_name = "ADDRESS", required_unless_present_any = ["users", "accounts"])]
     to: Option<String>,
-    /// The paths are trees of many users, such as /var/vmail/DOMAIN/USER: each into its own mailbox
+    /// Treat each path as a tree of users, such as /var/vmail with DOMAIN/USER below it, and import
+    /// each user into their own mailbox
     #[arg(long, conflicts_with = "to")]
     users: bool,
-    /// Make the mailbox if it is not there
+    /// Create the mailbox if it does not exist
     #[arg(long)]
     create: bool,
-    /// With --create: the database [default: the directory chooses]
-    #[arg(long, requires = "create")]
+    /// Database for the mailboxes that --create creates [default: chosen automatically]
+    #[arg(long, value_name = "DATABASE", requires = "create")]
     db: Option<String>,
-    /// What the paths are
+    /// Format of the source files
     #[arg(long, value_enum, default_value_t)]
     format: SourceForm,
-    /// Mails that are stored together
-    #[arg(long, default_value_t = 256)]
+    /// Number of messages to store in one batch
+    #[arg(long, value_name = "COUNT", default_value_t = 256)]
     in_flight: usize,
-    /// Also what somebody deleted in the mailbox since an earlier import
+    /// Also import messages that were deleted from the mailbox after an earlier import
     #[arg(long)]
     again: bool,
-    /// Say what would come in and what not, and do nothing
+    /// Show what would be imported and skipped without changing anything
     #[arg(long)]
     plan: bool,
-    /// Where it is noted what came, for the next import [default: ~/.local/state/holdfast/imports]
-    #[arg(long, value_name = "FOLDER", env = "HOLDFAST_IMPORTS")]
+    /// Directory that records what was imported, for later runs [default:
+    /// ~/.local/state/holdfast/imports]
+    #[arg(long, value_name = "DIR", env = "HOLDFAST_IMPORTS")]
     records: Option<PathBuf>,
     #[command(flatten)]
     server: ServerArgs,
@@ -64,14 +66,14 @@ pub struct ImportArgs {
 /// What a path is to be taken for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 enum SourceForm {
-    /// By its names and its content.
+    /// Detect the format from file names and content
     #[default]
     Auto,
-    /// Many mails in one file.
+    /// Many messages in one file
     Mbox,
-    /// A folder with `cur` and `new`.
+    /// A directory that contains `cur` and `new`
     Maildir,
-    /// A mail per file.
+    /// One message per file
     Eml,
 }
 

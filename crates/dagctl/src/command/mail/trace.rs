@@ -17,26 +17,26 @@ use crate::output::{Form, table};
 /// What is looked for; all that is given must be equal.
 #[derive(Debug, clap::Args)]
 pub struct TraceArgs {
-    /// The Message-ID field, with or without brackets
-    #[arg(long)]
+    /// Message-ID header, with or without angle brackets
+    #[arg(long, value_name = "ID")]
     message_id: Option<String>,
-    /// The id that the transport chose
-    #[arg(long)]
+    /// Delivery ID that the mail transport assigned
+    #[arg(long, value_name = "ID")]
     delivery_id: Option<String>,
-    /// The envelope's sender
-    #[arg(long)]
+    /// Envelope sender
+    #[arg(long, value_name = "ADDRESS")]
     from: Option<String>,
-    /// A recipient's address
-    #[arg(long)]
+    /// Recipient address
+    #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
-    /// Everything that happened to messages of this address's mailbox
-    #[arg(long)]
+    /// Show all events for messages in the mailbox with this address
+    #[arg(long, value_name = "ADDRESS")]
     mailbox: Option<String>,
-    /// Only what happened in this time until now: 90m, 2d; a bare number is hours
+    /// Search only this far back, for example 90m or 2d. A number without a unit means hours
     #[arg(long, value_name = "TIME", value_parser = units::duration::hours)]
     hours: Option<Duration>,
-    /// Only this database [default: the one of --mailbox or --to, else all]
-    #[arg(long)]
+    /// Search only this database [default: the database of --mailbox or --to, otherwise all]
+    #[arg(long, value_name = "DATABASE")]
     db: Option<String>,
 }
 

@@ -20,18 +20,19 @@ use crate::waiting::wait_until_over;
 /// Where a mailbox goes.
 #[derive(Debug, clap::Args)]
 pub struct MoveArgs {
-    /// One of its addresses, or its id
+    /// Address or ID of the mailbox
     pub(super) mailbox: String,
-    /// The database
-    #[arg(long, required_unless_present = "cancel")]
+    /// Destination database
+    #[arg(long, value_name = "DATABASE", required_unless_present = "cancel")]
     to: Option<String>,
-    /// It stays where it is; what was copied is removed
+    /// Cancel a move in progress. The mailbox stays in its database, and the partial copy is
+    /// removed
     #[arg(long, conflicts_with = "to")]
     cancel: bool,
-    /// Do not wait for the end: it goes on by itself
+    /// Return immediately and let the move continue in the background
     #[arg(long)]
     no_wait: bool,
-    /// Only show what would be done; nothing is changed
+    /// Show what would be done without changing anything
     #[arg(long)]
     pub(super) plan: bool,
 }

@@ -17,18 +17,19 @@ use crate::output::Form;
 /// Which node joins, and where it is.
 #[derive(Debug, clap::Args)]
 pub struct JoinArgs {
-    /// Its name, as in its own settings
+    /// Node name, as set in its holdfast.toml
     node: String,
-    /// Where its holdfastd listens for operators; all else it says itself
+    /// The node's admin address (`listen.admin`). The node reports its ID and other addresses
+    /// itself
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "from")]
     address: Option<String>,
-    /// The site it stands in; a witness may stand in a place of its own
+    /// Site of the node. A witness can be at a site of its own
     #[arg(long, required_unless_present = "from")]
     site: Option<String>,
-    /// It votes, and holds no copy of a database
+    /// Add the node as a witness, which votes but holds no database copies
     #[arg(long)]
     witness: bool,
-    /// Number, addresses and site as a dag.toml has them for this node
+    /// Read the node's ID, addresses and site from this dag.toml
     #[arg(long, value_name = "FILE", conflicts_with_all = ["address", "site", "witness"])]
     from: Option<PathBuf>,
     #[command(flatten)]
@@ -38,9 +39,9 @@ pub struct JoinArgs {
 /// Which node is lost, and where the new machine is.
 #[derive(Debug, clap::Args)]
 pub struct ReplaceArgs {
-    /// The node; the new machine has its number and its name
+    /// Name of the lost node. The new server must have the same node ID and name
     pub node: String,
-    /// Where the new machine listens for operators [default: where the lost one did]
+    /// The new server's admin address [default: the lost node's address]
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
     #[command(flatten)]
@@ -50,7 +51,7 @@ pub struct ReplaceArgs {
 /// Which node leaves.
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
-    /// The node
+    /// Node name
     node: String,
     #[command(flatten)]
     how: ChangeArgs,
@@ -59,12 +60,14 @@ pub struct RemoveArgs {
 /// What can be done with the witness.
 #[derive(Debug, clap::Subcommand)]
 pub enum Witness {
-    /// Let a new, empty witness take the place of the one there is, which may be dead
+    /// Replace the witness with a new, empty one
+    ///
+    /// The old witness does not have to be reachable.
     Replace {
-        /// Where the new witness listens for operators, its name before that if it shall be checked
+        /// The new witness's admin address. Prefix it with NODE/ to verify the node's name
         #[arg(long, value_name = "[NODE/]HOST:PORT")]
         to: String,
-        /// The place it stands in [default: that of the old one]
+        /// Site of the new witness [default: the old witness's site]
         #[arg(long)]
         site: Option<String>,
         #[command(flatten)]
