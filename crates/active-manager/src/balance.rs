@@ -115,7 +115,10 @@ fn elsewhere(state: &ControlState, database: &DatabaseRecord, site: &str) -> Opt
     let preferred = state.preference(database).first().map(|node| state.site_of(*node))?;
     (preferred != site).then(|| {
         let name = &database.name;
-        format!("it serves in site {site}, and a person brings it back: `dagctl db move {name} --to-site {preferred}`")
+        format!(
+            "it is active in site {site} and does not move back automatically; run `dagctl db \
+             move {name} --to-site {preferred}`"
+        )
     })
 }
 
@@ -132,12 +135,12 @@ fn hindrance(
     let copy = world.copy(database.id(), node)?;
     let (value, limit) = (copy.copy_queue + copy.replay_queue, state.settings.copy_queue_max);
     if value > limit {
-        return Some(format!("its queues hold {value} entries of at most {limit}"));
+        return Some(format!("its queues hold {value} entries; the limit is {limit}"));
     }
     let preferred = state.node_policy(node).preferred_active;
     let active = world.active_on(node);
     (preferred != 0 && active >= preferred)
-        .then(|| format!("it serves {active} databases and should serve {preferred} at most"))
+        .then(|| format!("it serves {active} databases; its preferred maximum is {preferred}"))
 }
 
 fn move_in(world: &mut Reports, database: DatabaseId, from: NodeId, to: NodeId) {

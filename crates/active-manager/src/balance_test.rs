@@ -79,5 +79,5 @@ fn several_moves_together_do_not_pass_a_nodes_limit() {
     scene.done(Order::SetNodePolicy(limit));
     let planned = plan(&scene);
     assert_eq!(planned.moves.len(), 1, "{planned:?}");
-    assert!(planned.stays[0].why.contains("serves 2 databases of at most 2"), "{planned:?}");
+    assert!(planned.stays[0].why.contains("serves 2 databases; its maximum is 2"), "{planned:?}");
 }

@@ -33,7 +33,7 @@ pub enum Objection {
     #[error("node {0} is not reachable")]
     Unreachable(NodeId),
     /// Nothing was heard of it.
-    #[error("nothing was heard of this copy")]
+    #[error("no status has been received for this copy")]
     Unknown,
     /// Its node may not serve.
     #[error("the gate of its node is closed: {0}")]
@@ -56,7 +56,7 @@ pub enum Objection {
     #[error("activation of the database is blocked{0}")]
     DatabaseBlocked(String),
     /// The policy keeps the database in its site.
-    #[error("the policy {of} says IntrasiteOnly and the database is active in {active}")]
+    #[error("the policy {of} is IntrasiteOnly and the database is active in {active}")]
     OtherSite {
         /// Whose policy.
         of: &'static str,
@@ -70,10 +70,10 @@ pub enum Objection {
     #[error("its activation is suspended{0}")]
     ActivationSuspended(String),
     /// Another copy is to take its place, which stops it.
-    #[error("operation {0} builds it anew")]
+    #[error("operation {0} is rebuilding it")]
     Replaced(u64),
     /// The node serves as many databases as it may.
-    #[error("node {node} serves {value} databases of at most {limit}")]
+    #[error("node {node} serves {value} databases; its maximum is {limit}")]
     MaximumActive {
         /// Which node.
         node: NodeId,
@@ -303,7 +303,7 @@ fn praise(reports: &Reports, database: &DatabaseRecord, node: NodeId, rank: &Ran
         copy.replay_queue
     );
     if rank.above_preferred_maximum {
-        words += ", its node serves as many databases as it should";
+        words += ", its node has reached its preferred maximum of active databases";
     }
     if rank.other_site {
         words += ", in another site";

@@ -33,7 +33,7 @@ impl Check {
     ) -> Self {
         let skippable = SKIPPABLE.contains(&name);
         let advice = match skippable {
-            true => format!("`--skip {name}` moves it all the same"),
+            true => format!("use `--skip {name}` to move it anyway"),
             false => String::new(),
         };
         Self { name, value, limit: limit.into(), advice, passed, skippable, skipped: false }

@@ -93,128 +93,162 @@ pub const CODES: [(Code, &str, &str); 33] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
-        "its log says why; a damaged one comes back with an empty disk: `dagctl node replace NODE`",
+        "check the node's log; if the copy is corrupt, restart the node with an empty data \
+         directory and run `dagctl node replace NODE`",
     ),
-    (Code::NoControlLeader, "NO_CONTROL_LEADER", "`dagctl gate explain`: which nodes are missing"),
+    (
+        Code::NoControlLeader,
+        "NO_CONTROL_LEADER",
+        "run `dagctl gate explain` to see which nodes are unreachable",
+    ),
     (
         Code::DirectoryNotMounted,
         "DIRECTORY_NOT_MOUNTED",
-        "`dagctl copies`: which of its copies are away, and why",
+        "run `dagctl copies` to see which of its copies are unavailable, and why",
     ),
     (
         Code::NodeUnreachable,
         "NODE_UNREACHABLE",
-        "start it, or heal its network; with an empty disk: `dagctl node replace NODE`; gone for good: `dagctl node remove NODE`",
+        "start the node or repair its network; if its disk is empty, run `dagctl node replace \
+         NODE`; if it is permanently lost, run `dagctl node remove NODE`",
     ),
     (
         Code::ControlMajorityAtRisk,
         "CONTROL_MAJORITY_AT_RISK",
-        "bring the other control voters back first",
+        "restore the other control voters first",
     ),
     (
         Code::WitnessUnreachable,
         "WITNESS_UNREACHABLE",
-        "start the witness; gone for good: `dagctl witness replace --to HOST:PORT`",
+        "start the witness; if it is permanently lost, run `dagctl witness replace --to HOST:PORT`",
     ),
     (
         Code::DatabaseRedundancy,
         "DATABASE_REDUNDANCY",
-        "`dagctl copies DB`: what keeps its other copies away; once it is mounted, `dagctl copy add DB@NODE` makes one more",
+        "run `dagctl copies DB` to see why the other copies are unavailable; once the database \
+         is mounted, `dagctl copy add DB@NODE` adds a copy",
     ),
     (
         Code::DatabaseNotMounted,
         "DATABASE_NOT_MOUNTED",
-        "`dagctl copies DB` and `dagctl gate explain`: what is missing",
+        "run `dagctl copies DB` and `dagctl gate explain` to see what is missing",
     ),
-    (Code::CopySuspended, "COPY_SUSPENDED", "`dagctl copy resume DB@NODE`"),
+    (Code::CopySuspended, "COPY_SUSPENDED", "run `dagctl copy resume DB@NODE`"),
     (
         Code::CopyFailed,
         "COPY_FAILED",
-        "nothing: a new copy is built by itself; `dagctl copies DB` says why it failed",
+        "no action is needed: the copy is reseeded automatically; `dagctl copies DB` shows why \
+         it failed",
     ),
-    (Code::CopyInitializing, "COPY_INITIALIZING", "nothing, unless it lasts"),
+    (Code::CopyInitializing, "COPY_INITIALIZING", "no action is needed unless this persists"),
     (
         Code::CopyDisconnected,
         "COPY_DISCONNECTED",
-        "heal its node or network; it catches up by itself",
+        "repair its node or network; the copy then catches up automatically",
     ),
-    (Code::CopyQueueLong, "COPY_QUEUE_LONG", "look for a slow disk or network there"),
-    (Code::ReplayQueueLong, "REPLAY_QUEUE_LONG", "look for a slow disk or processor there"),
-    (Code::GateClosed, "GATE_CLOSED", "`dagctl gate explain`"),
+    (Code::CopyQueueLong, "COPY_QUEUE_LONG", "check that node for a slow disk or network"),
+    (Code::ReplayQueueLong, "REPLAY_QUEUE_LONG", "check that node for a slow disk or CPU"),
+    (Code::GateClosed, "GATE_CLOSED", "run `dagctl gate explain`"),
     (
         Code::LineageDiffers,
         "LINEAGE_DIFFERS",
-        "nothing while it follows; a node that was cut off follows when it is heard",
+        "no action is needed while the node catches up; an isolated node adopts the current \
+         lineage once it is reachable",
     ),
     (
         Code::ControlMajorityLost,
         "CONTROL_MAJORITY_LOST",
-        "bring control voters back; where they are lost: `dagctl site activate SITE --plan`",
+        "restore the control voters; if they are lost, run `dagctl site activate SITE --plan`",
     ),
     (
         Code::DatabaseMajorityLost,
         "DATABASE_MAJORITY_LOST",
-        "bring the nodes of its other copies back; where they are lost for good: `dagctl db reform DB --plan`, or for a whole site `dagctl site activate SITE --plan`; where every copy failed: `dagctl snapshot list DB`, then `dagctl db restore DB --from-snapshot ID`",
+        "restore the nodes that hold its other copies; if they are permanently lost, run `dagctl \
+         db reform DB --plan`, or `dagctl site activate SITE --plan` for a whole site; if every \
+         copy has failed, run `dagctl snapshot list DB`, then `dagctl db restore DB \
+         --from-snapshot ID`",
     ),
     (
         Code::DatabaseOneFromStopping,
         "DATABASE_ONE_FROM_STOPPING",
-        "bring the other copies back before anything else goes down",
+        "restore the other copies before another node goes down",
     ),
     (
         Code::NotOnPreferredCopy,
         "NOT_ON_PREFERRED_COPY",
-        "it moves back by itself after the block time; to move it now: `dagctl db move DB`",
+        "the database moves back automatically after the move block time; to move it now, run \
+         `dagctl db move DB`",
     ),
     (
         Code::NotInPreferredSite,
         "NOT_IN_PREFERRED_SITE",
-        "which site serves is a person's choice: `dagctl site activate SITE`",
+        "databases do not move back to another site automatically; to switch sites, run `dagctl \
+         site activate SITE`",
     ),
-    (Code::ForgottenByPeople, "FORGOTTEN", "take back what is not needed any more"),
-    (Code::DiskLow, "DISK_LOW", "free space, or move databases away; writes are refused there"),
-    (Code::ClockSkew, "CLOCK_SKEW", "let NTP set its clock: stamps and expiry go by it"),
+    (
+        Code::ForgottenByPeople,
+        "FORGOTTEN",
+        "end the maintenance or suspension if it is no longer needed",
+    ),
+    (
+        Code::DiskLow,
+        "DISK_LOW",
+        "free disk space or move databases to other nodes; the node rejects writes until then",
+    ),
+    (
+        Code::ClockSkew,
+        "CLOCK_SKEW",
+        "synchronize the node's clock with NTP: timestamps and expiry depend on it",
+    ),
     (
         Code::ContentDiffers,
         "CONTENT_DIFFERS",
-        "`dagctl db verify DB --deep` names the mailboxes; `dagctl snapshot create DB --node NODE` keeps what the \
-         copy has that differs, then `dagctl copy reseed DB@NODE`",
+        "run `dagctl db verify DB --deep` to list the affected mailboxes; preserve the differing \
+         copy with `dagctl snapshot create DB --node NODE`, then run `dagctl copy reseed DB@NODE`",
     ),
     (
         Code::CopyStandsStill,
         "COPY_STANDS_STILL",
-        "nothing while its queue shrinks; if it lasts: `dagctl copy reseed DB@NODE`",
+        "no action is needed while its queue shrinks; if this persists, run `dagctl copy reseed \
+         DB@NODE`",
     ),
     (
         Code::MailToRestore,
         "MAIL_TO_RESTORE",
-        "`dagctl snapshot list`; `dagctl mail restore ADDRESS --from-snapshot ID` for each mailbox; then `dagctl snapshot delete ID --skip snapshot-protected`",
+        "find the snapshot with `dagctl snapshot list`; run `dagctl mail restore ADDRESS \
+         --from-snapshot ID` for each mailbox; then run `dagctl snapshot delete ID --skip \
+         snapshot-protected`",
     ),
-    (Code::DatabaseOneCopy, "DATABASE_ONE_COPY", "`dagctl copy add DB@NODE` makes one more"),
+    (Code::DatabaseOneCopy, "DATABASE_ONE_COPY", "add a copy with `dagctl copy add DB@NODE`"),
     (
         Code::SiteGivenUp,
         "SITE_GIVEN_UP",
-        "start its nodes, or replace them: it returns by itself; `dagctl site status` says how far it is",
+        "start or replace the site's nodes; the site then rejoins automatically, and `dagctl \
+         site status` shows its progress",
     ),
     (
         Code::Forked,
         "FORKED",
-        "choose the site that shall serve, and the other's mail is merged: `dagctl site activate SITE --plan`",
+        "choose the site that should serve with `dagctl site activate SITE --plan`; the other \
+         site's mail is then merged into it",
     ),
     (
         Code::WitnessLogFailed,
         "WITNESS_LOG_FAILED",
-        "nothing: it begins a new one when its disk has room and the servers are level; after a restore from an image: `dagctl node replace NODE`",
+        "no action is needed: the witness starts a new log once its disk has space and the \
+         servers have caught up; if it was restored from an image, run `dagctl node replace NODE`",
     ),
     (
         Code::WitnessNotVoting,
         "WITNESS_NOT_VOTING",
-        "bring the other server back, and free space on the witness: it votes again by itself; `dagctl events` says why",
+        "restore the other server and free disk space on the witness, which then resumes voting \
+         automatically; `dagctl events` shows the cause",
     ),
     (
         Code::WitnessFilling,
         "WITNESS_FILLING",
-        "bring the other server back, or give the witness more disk: when it is full, new mail lies on one disk",
+        "restore the other server or give the witness more disk space; once the witness is full, \
+         new mail is stored on only one disk",
     ),
 ];
 
@@ -277,7 +311,7 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
             None => found.push(about_node(
                 Code::NodeUnreachable,
                 node.id(),
-                format!("node {} was never heard since this node started", node.name),
+                format!("node {} has not been reachable since this node started", node.name),
             )),
         }
     }
@@ -307,18 +341,18 @@ fn about_node(code: Code, node: NodeId, message: String) -> Finding {
 fn control(state: &ControlState, reports: &Reports, found: &mut Vec<Finding>) {
     let whole = |code, message| Finding { code, node: None, database: None, message };
     if reports.control.leader.is_none() {
-        let message = "no leader of the control group is known: nothing can be changed, and gates \
-                       close when their leases end";
+        let message = "the control group has no known leader: the DAG cannot be changed, and \
+                       gates close when their leases expire";
         found.push(whole(Code::NoControlLeader, message.into()));
     }
     for site in state.sites.iter().filter(|site| !site.started) {
-        found.push(whole(Code::SiteGivenUp, format!("site {} was given up", site.name)));
+        found.push(whole(Code::SiteGivenUp, format!("site {} was declared lost", site.name)));
     }
     if reports.is_forked() {
         let apart = reports.nodes.iter().filter(|node| node.apart.is_some());
         let apart = crate::reform::names(state, &apart.map(|it| it.node).collect::<Vec<_>>());
         let here = &state.dag.primary_site;
-        found.push(whole(Code::Forked, format!("site {here} goes on apart from {apart}")));
+        found.push(whole(Code::Forked, format!("site {here} is running independently of {apart}")));
     }
     let Some(tolerance) = tolerance::of_control(state, reports) else { return };
     match tolerance.can_lose {
@@ -339,23 +373,23 @@ fn of_node(
 ) {
     let mut say = |code, message| found.push(about_node(code, report.node, message));
     if report.apart.is_some() {
-        return say(Code::LineageDiffers, format!("{name} stands in lineage {}", report.lineage));
+        return say(Code::LineageDiffers, format!("{name} is in lineage {}", report.lineage));
     }
     if !report.reachable {
         let heard = report.last_heard;
         return match witness {
             true => say(
                 Code::WitnessUnreachable,
-                format!("witness {name} was last heard {heard} ago: its votes are missing"),
+                format!("witness {name} was last seen {heard} ago: its votes are missing"),
             ),
-            false => say(Code::NodeUnreachable, format!("{name} was last heard {heard} ago")),
+            false => say(Code::NodeUnreachable, format!("{name} was last seen {heard} ago")),
         };
     }
     if !report.control_copy_runs {
-        say(Code::ControlCopyDown, format!("{name} does not run its copy of the control group"));
+        say(Code::ControlCopyDown, format!("{name} is not running its copy of the control group"));
     }
     if report.lineage != state.last_lineage() {
-        let message = format!("{name} stands in lineage {}", report.lineage);
+        let message = format!("{name} is in lineage {}", report.lineage);
         say(Code::LineageDiffers, message);
     }
     if let (GateReport::Closed(why), false) = (&report.gate, witness) {
@@ -391,16 +425,19 @@ fn of_database(
             DatabaseId::DIRECTORY => Code::DirectoryNotMounted,
             _ => Code::DatabaseNotMounted,
         };
-        say(code, format!("{name} is mounted nowhere"));
+        say(code, format!("{name} is not mounted on any node"));
     }
     let others = state.nodes.iter().filter(|node| !node.witness).count() > 1;
     if database.is_mailbox_database() && database.replicas.len() == 1 && others {
-        say(Code::DatabaseOneCopy, format!("{name} has one copy, and is lost with its node"));
+        say(
+            Code::DatabaseOneCopy,
+            format!("{name} has only one copy and would be lost with its node"),
+        );
     }
     let tolerance = tolerance::of_database(state, reports, database);
     if database.replicas.len() > 1 && tolerance.sound_copies.len() < 2 {
         let sound = tolerance.sound_copies.len();
-        let message = format!("{name} has {sound} sound copy of {}", database.replicas.len());
+        let message = format!("{name} has {sound} healthy copy of {}", database.replicas.len());
         say(Code::DatabaseRedundancy, message);
     }
     match tolerance.can_lose {
@@ -440,7 +477,7 @@ fn of_witness_log(
     let voting = &reports.copy(database.id(), active?)?.group.voters;
     let copies = database.replicas.iter().filter(|copy| voting.contains(&copy.id()));
     let copies = crate::reform::names(state, &copies.map(|copy| copy.node()).collect::<Vec<_>>());
-    let message = format!("{name} goes on with {copies} alone, without the witness");
+    let message = format!("{name} is running on {copies} alone, without the witness");
     (!voting.contains(&log.id())).then(|| finding(Code::WitnessNotVoting, message))
 }
 
@@ -453,7 +490,7 @@ fn of_witness_disk(state: &ControlState, reports: &Reports) -> Option<Finding> {
         logs.map(|log| log.room_bytes).min()? >> 20,
     );
     let message = format!(
-        "witness {} holds {held} MiB for a server, and has room for {room} MiB more",
+        "witness {} holds {held} MiB for a server and has space for {room} MiB more",
         node.name
     );
     (held > 4 * room).then(|| about_node(Code::WitnessFilling, node.id(), message))
@@ -492,7 +529,10 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
     }
     match status {
         CopyStatus::Failed | CopyStatus::FailedAndSuspended => {
-            say(Code::CopyFailed, format!("{status}; it counts for nothing until it is reseeded"));
+            say(
+                Code::CopyFailed,
+                format!("{status}; it provides no redundancy until it is reseeded"),
+            );
         }
         CopyStatus::Initializing | CopyStatus::Seeding => {
             say(Code::CopyInitializing, format!("{status} for {}", copy.since));
@@ -503,7 +543,10 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
         _ => {}
     }
     if copy_queue > state.settings.copy_queue_max {
-        say(Code::CopyQueueLong, format!("misses {copy_queue} entries, {}", copy.copy_queue_age));
+        say(
+            Code::CopyQueueLong,
+            format!("is missing {copy_queue} entries, {}", copy.copy_queue_age),
+        );
     }
     if replay_queue > state.settings.replay_queue_max {
         let age = copy.replay_queue_age;
@@ -514,7 +557,10 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
     }
     let behind = copy.copy_queue_age.max(copy.replay_queue_age);
     if (copy_queue > 0 || replay_queue > 0) && behind.0 >= STANDS_STILL_MS && copy.is_sound() {
-        say(Code::CopyStandsStill, format!("it lacks or has not applied what came {behind} ago"));
+        say(
+            Code::CopyStandsStill,
+            format!("it has not received or applied entries written {behind} ago"),
+        );
     }
 }
 

@@ -82,8 +82,8 @@ pub fn plan_joining(
     if let Ok(answer) = &candidate.answer {
         checks.extend(itself(state, node, answer, own));
     }
-    checks.push(free("name-free", name_taken(state, node), "a name of its own"));
-    checks.push(free("address-free", address_taken(state, node), "addresses of its own"));
+    checks.push(free("name-free", name_taken(state, node), "a unique name"));
+    checks.push(free("address-free", address_taken(state, node), "unique addresses"));
     match kind {
         Kind::New => checks.extend(new(state, reports, node)),
         Kind::Store => checks.extend(lost(state, reports, candidate, wait)),
@@ -129,51 +129,58 @@ fn answers(candidate: &Candidate) -> Check {
         Ok(_) => format!("{at} answers"),
         Err(why) => format!("{at}: {why}"),
     };
-    Check::new("node-answers", candidate.answer.is_ok(), value, "its listener for operators")
-        .advice(
-            "start holdfastd there with an empty root folder, and name its listener for operators",
-        )
+    Check::new(
+        "node-answers",
+        candidate.answer.is_ok(),
+        value,
+        "a response from its admin listener",
+    )
+    .advice(
+        "start holdfastd there with an empty data directory, and specify the address of its \
+         admin listener",
+    )
 }
 
 /// What it is by its own word.
 fn itself(state: &ControlState, node: &NodeDefinition, answer: &Answer, own: &str) -> Vec<Check> {
     let number = answer.node == node.node && node.node > 0;
-    let value = format!("number {} in its own settings", answer.node);
-    let settings = "correct `node_id` and `name` in its settings, or the command";
+    let value = format!("number {} in its configuration", answer.node);
+    let settings = "correct `node_id` and `name` in its configuration, or correct the command";
     let limit = node.node.to_string();
     let mut checks = alloc::vec![Check::new("node-number", number, value, limit).advice(settings)];
-    let value = format!("called {} in its own settings", answer.name);
+    let value = format!("name {} in its configuration", answer.name);
     let same = answer.name == node.name;
     checks.push(Check::new("node-name", same, value, node.name.clone()).advice(settings));
     let dag = state.dag.id();
     let value = match answer.dag {
-        Some(other) if other != dag => format!("of DAG {other}"),
-        Some(_) => "of this DAG".into(),
-        None => "of none".into(),
+        Some(other) if other != dag => format!("a member of DAG {other}"),
+        Some(_) => "a member of this DAG".into(),
+        None => "not a member of any DAG".into(),
     };
     let same = answer.dag.is_none_or(|other| other == dag);
     checks.push(
-        Check::new("other-dag", same, value, "of no DAG")
-            .advice("a node belongs to one DAG for ever: give it an empty root"),
+        Check::new("other-dag", same, value, "a node that belongs to no DAG").advice(
+            "a node belongs to one DAG permanently; restart it with an empty data directory",
+        ),
     );
     // One that was admitted with this very store, and goes on where it was left.
     let goes_on = state.node(NodeId(node.node)).is_some_and(|known| known.store() == answer.store);
     let value = match answer.dag {
         None => "empty",
-        Some(_) if goes_on => "admitted with this store already",
-        Some(_) => "it has a store that this DAG does not count",
+        Some(_) if goes_on => "already admitted with this store",
+        Some(_) => "a store that is not registered in this DAG",
     };
     let empty = answer.dag.is_none() || goes_on;
     checks.push(
         Check::new("node-empty", empty, value.into(), "an empty store")
-            .advice("stop it, remove its root folder, start it, and repeat this"),
+            .advice("stop the node, remove its data directory, start it, and retry"),
     );
     let version = state.dag.version();
-    let value = format!("program {}, for a DAG of {}", answer.version, answer.reads);
-    let limit = format!("one that can be a node of version {version}, like {own}");
+    let value = format!("version {}, which supports a DAG of {}", answer.version, answer.reads);
+    let limit = format!("a binary that supports DAG version {version}, such as {own}");
     checks.push(
         Check::new("same-version", answer.reads.includes(version), value, limit)
-            .advice("install this version there first"),
+            .advice("install this version on that node first"),
     );
     checks
 }
@@ -187,16 +194,16 @@ fn free(name: &'static str, taken: Option<FailedCheck>, limit: &str) -> Check {
 /// What a node has to find that was none before.
 fn new(state: &ControlState, reports: &Reports, node: &NodeDefinition) -> Vec<Check> {
     let old = state.node(NodeId(node.node)).filter(|known| !known.is_joining());
-    let value = old.map_or_else(|| "free".into(), |old| format!("that of {}", old.name));
+    let value = old.map_or_else(|| "free".into(), |old| format!("in use by {}", old.name));
     let free = Check::new("number-free", old.is_none(), value, "unused")
-        .advice("`dagctl node replace` takes the place of a lost node");
+        .advice("use `dagctl node replace` to replace a lost node");
     let mut checks = alloc::vec![free];
     if node.witness {
         let other = state.nodes.iter().find(|other| other.witness && other.node != node.node);
         let value = other.map_or_else(|| "none".into(), |other| other.name.clone());
         checks.push(
             Check::new("one-witness", other.is_none(), value, "no other witness")
-                .advice("`dagctl witness replace` lets another one follow it"),
+                .advice("use `dagctl witness replace` to replace the existing witness"),
         );
         return checks;
     }
@@ -205,7 +212,7 @@ fn new(state: &ControlState, reports: &Reports, node: &NodeDefinition) -> Vec<Ch
     let limit = format!("one of {}", known.join(", "));
     checks.push(
         Check::new("site-known", found, node.site.clone(), limit)
-            .advice("sites are given when a DAG is made; `dagctl status`"),
+            .advice("sites are defined when the DAG is created; `dagctl status` lists them"),
     );
     let here =
         |other: &&NodeRecord| !other.witness && other.site == node.site && other.node != node.node;
@@ -213,10 +220,10 @@ fn new(state: &ControlState, reports: &Reports, node: &NodeDefinition) -> Vec<Ch
     let live = nodes.iter().filter(|node| reports.reaches(**node)).count();
     // With itself, which answered.
     let enough = live > nodes.len() / 2 && live + 1 > nodes.len().div_ceil(2);
-    let value = format!("{live} of {} nodes of site {} answer without it", nodes.len(), node.site);
+    let value = format!("{live} of {} nodes of site {} respond without it", nodes.len(), node.site);
     checks.push(
-        Check::new("site-list", enough, value, "more than half, without it and with it")
-            .advice("start the nodes of the site that do not answer"),
+        Check::new("site-list", enough, value, "more than half, both with and without it")
+            .advice("start the site's unreachable nodes"),
     );
     checks
 }
@@ -237,16 +244,14 @@ fn lost(
     let itself = candidate.answer.as_ref().is_ok_and(itself);
     let reached = heard.is_some_and(|heard| heard.reachable);
     let value = match heard {
-        _ if itself => format!("{} answers, and runs from the old store", node.admin_address),
-        Some(heard) if reached => format!("it answered {} ms ago", heard.last_heard.0),
-        _ => "it does not answer".into(),
+        _ if itself => format!("{} responds and is running from the old store", node.admin_address),
+        Some(heard) if reached => format!("it responded {} ms ago", heard.last_heard.0),
+        _ => "it does not respond".into(),
     };
     let silent = !itself && !reached;
-    checks.push(
-        Check::new("old-silent", silent, value, "a node that does not answer any more").advice(
-            "stop it for good first, if it shall be given up; where it was stopped just now, repeat this in 10 s",
-        ),
-    );
+    checks.push(Check::new("old-silent", silent, value, "a node that no longer responds").advice(
+        "to replace the node, stop it permanently first; if it was just stopped, retry in 10 s",
+    ));
     let value = match wait {
         None => "this node grants no gates".into(),
         Some(Millis(0)) => "over".into(),
@@ -254,8 +259,13 @@ fn lost(
     };
     let over = wait == Some(Millis(0));
     checks.push(
-        Check::new("takeover-wait", over, value, "0 s left: its gate is surely closed")
-            .advice("repeat this when it is over"),
+        Check::new(
+            "takeover-wait",
+            over,
+            value,
+            "0 s left, so that its gate is certain to be closed",
+        )
+        .advice("retry when the wait has elapsed"),
     );
     checks
 }
@@ -292,7 +302,7 @@ fn control(
         let needed = voters / 2 + 1;
         let value = format!("{live} of {voters} control voters live {when}");
         Check::new("control-majority", live >= needed, value, format!("at least {needed}"))
-            .advice("heal other control voters first")
+            .advice("restore other control voters first")
     };
     alloc::vec![
         majority(live_before, before.len(), "before"),
@@ -307,8 +317,8 @@ fn one_at_a_time(state: &ControlState, kind: Kind, node: u64) -> Check {
     let value = unsettled(&known, Some(NodeId(node)));
     let passed = value.is_none();
     let value = value.unwrap_or_else(|| "none".into());
-    Check::new("one-at-a-time", passed, value, "no other node joins or leaves")
-        .advice("`dagctl ops list` shows it; repeat this when it is over")
+    Check::new("one-at-a-time", passed, value, "no other node joining or leaving")
+        .advice("`dagctl ops list` shows the operation; retry when it has finished")
 }
 
 #[cfg(test)]

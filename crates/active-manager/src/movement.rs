@@ -104,10 +104,10 @@ const PARTS: [&str; 4] =
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum StalePlan {
     /// The token is no token.
-    #[error("not a plan's token: it looks like `p1-` and four groups of eight digits")]
+    #[error("invalid plan token: expected `p1-` followed by four groups of eight digits")]
     Unreadable,
     /// Something that the plan rests on is not as it was.
-    #[error("the world moved since the plan was made: {0} changed; make a new plan")]
+    #[error("the plan is out of date: {0} changed; create a new plan")]
     Changed(&'static str),
 }
 
@@ -224,7 +224,7 @@ fn choose(
             let limit = format!("a copy; there are some on nodes {}", places.join(", "));
             checks.push(
                 Check::new("copy-exists", has, value, limit)
-                    .advice("`dagctl copies DB` shows them; a witness has none"),
+                    .advice("`dagctl copies DB` lists the copies; a witness has none"),
             );
             (has.then_some(*node), None)
         }
@@ -237,7 +237,7 @@ fn choose(
             let active = reports.active(database.id());
             if let Some(active) = active.filter(|node| is_settled(state, database, *node, site)) {
                 let value = format!("active on {}", state.name_of(active));
-                let limit = format!("active in another site than {site}");
+                let limit = format!("active in a site other than {site}");
                 checks.push(Check::new("not-in-site-already", false, value, limit));
                 return (None, None);
             }
@@ -371,11 +371,11 @@ fn target_checks(
 
 /// What best copy selection looks at, as checks of a move.
 const NEEDED: [(&str, &str); 14] = [
-    ("not-active-already", "another copy than the active one"),
+    ("not-active-already", "a copy other than the active one"),
     ("voter", "a copy that votes"),
-    ("reachable", "frames are exchanged with its node"),
-    ("known", "its node reports it"),
-    ("gate-open", "its node's gate is open"),
+    ("reachable", "a working connection to its node"),
+    ("known", "a status report from its node"),
+    ("gate-open", "an open gate on its node"),
     ("copy-status", "Healthy"),
     ("digest", "content equal at the last digest mark"),
     ("node-policy", "activation allowed on its node"),
@@ -383,7 +383,7 @@ const NEEDED: [(&str, &str); 14] = [
     ("site-policy", "its site allowed"),
     ("suspended", "not suspended"),
     ("activation-suspended", "activation not suspended"),
-    ("no-seed", "no new copy is built in its place"),
+    ("no-seed", "no rebuild of the copy in progress"),
     ("maximum-active", "below its node's maximum"),
 ];
 
@@ -426,7 +426,7 @@ pub(crate) fn block_time(
     let since = reports.at_ms.saturating_sub(last);
     let limit = state.settings.move_block_ms;
     let value = match last {
-        0 => "never moved for balance or a site".into(),
+        0 => "never moved by balancing or a site move".into(),
         _ => format!("moved {} s ago", since / 1000),
     };
     let words = format!("at least {} s between two moves", limit / 1000);
@@ -439,10 +439,15 @@ fn redundancy(state: &ControlState, reports: &Reports, database: &DatabaseRecord
     let witness =
         database.voting_witness().is_some_and(|log| tolerance.live_voters.contains(&log.node()));
     let value = format!(
-        "{without} sound copies{} without the drained node",
+        "{without} healthy copies{} without the drained node",
         if witness { " and the witness" } else { "" }
     );
-    Check::new("redundancy", without + usize::from(witness) >= 2, value, "at least 2 sound copies")
+    Check::new(
+        "redundancy",
+        without + usize::from(witness) >= 2,
+        value,
+        "at least 2 healthy copies",
+    )
 }
 
 fn plan(

@@ -147,7 +147,7 @@ fn a_refusal_names_check_value_limit_and_the_way_out() {
     assert_eq!(
         alloc::format!("{refusal}"),
         "copy-queue: DB1: 5000 entries, needed: at most 1000 entries; \
-         `--skip copy-queue` moves it all the same"
+         use `--skip copy-queue` to move it anyway"
     );
 }
 

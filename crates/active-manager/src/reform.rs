@@ -259,8 +259,9 @@ pub(crate) fn not_mounted(
 ) -> Check {
     let active = reports.active(database.id());
     let value = active.map_or_else(|| "nowhere".into(), |node| state.name_of(node));
-    Check::new("not-mounted", active.is_none(), value, "mounted nowhere")
-        .advice("a database with a majority goes on by itself; `dagctl status` says how")
+    Check::new("not-mounted", active.is_none(), value, "not mounted on any node").advice(
+        "a database that has a majority recovers automatically; `dagctl status` shows its state",
+    )
 }
 
 /// How many voters are left, of how many. While a database moves, its copies know other voters than the record:
@@ -298,18 +299,19 @@ fn majority_lost(reports: &Reports, database: &DatabaseRecord, left: &[Survivor]
     let (live, all) = votes_left(reports, database, left);
     let needed = all / 2 + 1;
     let value = format!("{live} of {all} voters are left");
-    Check::new("majority-lost", live < needed, value, format!("fewer than {needed}"))
-        .advice("a database with a majority goes on by itself; `dagctl status` says how")
+    Check::new("majority-lost", live < needed, value, format!("fewer than {needed}")).advice(
+        "a database that has a majority recovers automatically; `dagctl status` shows its state",
+    )
 }
 
 fn survivor(state: &ControlState, best: Option<&Survivor>) -> Check {
     let value = match best {
-        None => "no copy answers".into(),
+        None => "no copy responds".into(),
         Some(best) => format!("{}, whose log ends at {}", state.name_of(best.node), best.last),
     };
-    Check::new("survivor", best.is_some(), value, "a copy that is left").advice(
-        "start a node that has a sound copy; where none is left, `dagctl db restore` brings its mailboxes back \
-         from a snapshot",
+    Check::new("survivor", best.is_some(), value, "a surviving copy").advice(
+        "start a node that has a healthy copy; if none is left, use `dagctl db restore` to \
+         restore the mailboxes from a snapshot",
     )
 }
 
@@ -327,7 +329,7 @@ pub(crate) fn may_serve(state: &ControlState, database: &DatabaseRecord, node: N
         "it may"
     };
     Check::new("survivor-may-serve", value == "it may", value.into(), "not blocked, not suspended")
-        .advice("`dagctl node allow`, `dagctl copy resume`")
+        .advice("run `dagctl node allow` or `dagctl copy resume`")
 }
 
 pub(crate) fn gates_closed(state: &ControlState, reports: &Reports, missing: &[NodeId]) -> Check {
@@ -338,12 +340,12 @@ pub(crate) fn gates_closed(state: &ControlState, reports: &Reports, missing: &[N
     };
     let heard: Vec<NodeId> = missing.iter().filter(open).copied().collect();
     let value = match heard.is_empty() {
-        _ if missing.is_empty() => "every node with a copy answers".into(),
-        true => format!("of {} none answers with an open gate", names(state, missing)),
-        false => format!("{} answers, its gate is open", names(state, &heard)),
+        _ if missing.is_empty() => "every node with a copy responds".into(),
+        true => format!("none of {} responds with an open gate", names(state, missing)),
+        false => format!("{} responds and its gate is open", names(state, &heard)),
     };
-    Check::new("gates-closed", heard.is_empty(), value, "silent, or a closed gate")
-        .advice("its copy may come back by itself; stop that node if it shall not")
+    Check::new("gates-closed", heard.is_empty(), value, "an unreachable node or a closed gate")
+        .advice("its copy may recover automatically; stop that node to prevent this")
 }
 
 pub(crate) fn takeover_wait(
@@ -355,13 +357,18 @@ pub(crate) fn takeover_wait(
     let value = match wait {
         _ if missing.is_empty() => "no node to wait for".into(),
         None => "this node grants no gates".into(),
-        Some(Millis(0)) => format!("over for {}", names(state, missing)),
+        Some(Millis(0)) => format!("elapsed for {}", names(state, missing)),
         Some(Millis(left)) => {
             format!("{}.{} s left for {}", left / 1000, left % 1000 / 100, names(state, missing))
         }
     };
-    Check::new("takeover-wait", passed, value, "0 s left: every gate there is surely closed")
-        .advice("repeat this when it is over")
+    Check::new(
+        "takeover-wait",
+        passed,
+        value,
+        "0 s left, so that every gate there is certain to be closed",
+    )
+    .advice("retry when the wait has elapsed")
 }
 
 /// Nothing serves behind a closed gate, so a loss would be accepted for nothing.
@@ -370,10 +377,17 @@ pub(crate) fn survivor_gate(state: &ControlState, reports: &Reports, node: NodeI
     let (open, value) = match reports.node(node).map(|known| &known.gate) {
         Some(GateReport::Open(_)) => (true, format!("the gate of {name} is open")),
         Some(GateReport::Closed(why)) => (false, format!("the gate of {name} is closed: {why}")),
-        Some(GateReport::Unknown) | None => (false, format!("the gate of {name} is not known")),
+        Some(GateReport::Unknown) | None => (false, format!("the gate state of {name} is unknown")),
     };
-    Check::new("survivor-gate", open, value, "open, else nothing would serve").advice(
-        "`dagctl gate explain` names the nodes that it waits for; with them all mail comes back",
+    Check::new(
+        "survivor-gate",
+        open,
+        value,
+        "an open gate, without which the database cannot serve",
+    )
+    .advice(
+        "`dagctl gate explain` lists the nodes that the gate is waiting for; restoring them \
+         recovers all mail",
     )
 }
 
@@ -382,10 +396,10 @@ pub(crate) fn nothing_runs(state: &ControlState, database: &DatabaseRecord) -> C
     let running = state.running().find(|known| known.object == object);
     let value = match running {
         Some(known) => format!("operation {} is running", known.operation),
-        None => "nothing runs".into(),
+        None => "no operation is running".into(),
     };
     Check::new("operation-running", running.is_none(), value, "none on this database")
-        .advice("`dagctl ops list` shows it; `dagctl ops cancel` ends it")
+        .advice("`dagctl ops list` shows the operation; `dagctl ops cancel` cancels it")
 }
 
 /// What operations about a database are about: one of them at a time.

@@ -54,7 +54,7 @@ fn voters_after(state: &ControlState, node: NodeId) -> Option<Vec<NodeId>> {
 fn data_node(node: &NodeRecord) -> Check {
     let value = if node.witness { "a witness" } else { "a data node" };
     Check::new("data-node", !node.witness, value.into(), "a node that holds databases")
-        .advice("a witness is replaced, not removed: `dagctl witness replace`")
+        .advice("a witness can only be replaced; use `dagctl witness replace`")
 }
 
 fn holds_nothing(state: &ControlState, node: NodeId) -> Check {
@@ -64,7 +64,7 @@ fn holds_nothing(state: &ControlState, node: NodeId) -> Check {
     });
     let held: Vec<&str> = held.map(|database| database.name.as_str()).collect();
     let value = if held.is_empty() { "none".to_string() } else { held.join(", ") };
-    let advice = format!("`dagctl copy remove DB@{}` takes each of them away", state.name_of(node));
+    let advice = format!("remove each copy with `dagctl copy remove DB@{}`", state.name_of(node));
     Check::new("holds-no-copies", held.is_empty(), value, "no copy of a mailbox database")
         .advice(advice)
 }
@@ -72,8 +72,8 @@ fn holds_nothing(state: &ControlState, node: NodeId) -> Check {
 fn not_control_leader(reports: &Reports, node: &NodeRecord) -> Check {
     let leader = reports.control.leader;
     let value = leader.map_or_else(|| "none known".into(), |leader| format!("node {leader}"));
-    Check::new("not-control-leader", leader != Some(node.id()), value, "another node leads")
-        .advice(format!("restart {}: another node takes the lead meanwhile", node.name))
+    Check::new("not-control-leader", leader != Some(node.id()), value, "another node as leader")
+        .advice(format!("restart {} so that another node becomes the leader", node.name))
 }
 
 /// Its site keeps a node, and more than half of its list, old and new, takes the change.
@@ -91,13 +91,13 @@ fn site(state: &ControlState, reports: &Reports, node: &NodeRecord) -> Vec<Check
     let (of_old, of_new) = (live(&old), live(&new));
     let enough = of_old > old.len() / 2 && of_new > new.len() / 2;
     let value = format!(
-        "{of_old} of {} nodes of site {} answer, and {of_new} of {} without it",
+        "{of_old} of {} nodes of site {} respond, and {of_new} of {} without it",
         old.len(),
         node.site,
         new.len()
     );
     checks.push(Check::new("site-list", enough, value, "more than half of both").advice(
-        "start the nodes of the site that do not answer; `dagctl node replace` brings a lost one back",
+        "start the site's unreachable nodes; use `dagctl node replace` to replace a lost one",
     ));
     checks
 }
@@ -115,7 +115,7 @@ fn control(state: &ControlState, reports: &Reports, node: NodeId, after: &[NodeI
         let needed = voters.len() / 2 + 1;
         let value = format!("{live} of {} control voters live {when}", voters.len());
         Check::new("control-majority", live >= needed, value, format!("at least {needed}"))
-            .advice("heal other control voters first")
+            .advice("restore other control voters first")
     };
     alloc::vec![majority(&before, "without it"), majority(after, "after it")]
 }
@@ -126,13 +126,13 @@ fn directory(state: &ControlState, reports: &Reports, node: NodeId) -> Vec<Check
     if directory.replica_on(node).is_none() {
         return Vec::new();
     }
-    let heal = "heal another copy of the directory first; `dagctl copies directory`";
+    let heal = "repair another copy of the directory first; see `dagctl copies directory`";
     let renamed = |check: Check| {
         let (name, advice) = match check.name {
-            "not-active" => ("directory-not-active", "`dagctl db move directory`"),
+            "not-active" => ("directory-not-active", "run `dagctl db move directory`"),
             "last-healthy-copy" => ("directory-copy", heal),
             "majority" => ("directory-majority", heal),
-            "operation-running" => ("directory-operation", "repeat this when it is over"),
+            "operation-running" => ("directory-operation", "retry when the operation has finished"),
             _ => return None,
         };
         Some(Check { name, ..check }.advice(advice))
@@ -147,10 +147,10 @@ pub(crate) fn nothing_runs(state: &ControlState, node: NodeId) -> Check {
     let running = state.running().find(|known| known.object == of_node || known.object == MEMBERS);
     let value: String = match running {
         Some(known) => format!("operation {} on {}", known.operation, known.object),
-        None => "nothing runs".into(),
+        None => "no operation is running".into(),
     };
     Check::new("operation-running", running.is_none(), value, "none on it or on the list of nodes")
-        .advice("`dagctl ops list` shows it; repeat this when it is over")
+        .advice("`dagctl ops list` shows the operation; retry when it has finished")
 }
 
 /// What operations about the list of nodes are about: one of them at a time.

@@ -76,10 +76,11 @@ fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseReco
         false => format!("not failed: the copy of {}", reform::names(state, &nodes)),
     };
     let advice = format!(
-        "a copy holds more than a snapshot: `dagctl db reform {} --plan`, or resume what is suspended",
+        "a copy holds more mail than a snapshot; run `dagctl db reform {} --plan`, or resume the \
+         suspended copies",
         database.name
     );
-    Check::new("no-copy-left", nodes.is_empty(), value, "every copy that answers has failed")
+    Check::new("no-copy-left", nodes.is_empty(), value, "every reachable copy has failed")
         .advice(advice)
 }
 
@@ -87,11 +88,11 @@ fn no_copy_left(state: &ControlState, reports: &Reports, database: &DatabaseReco
 fn holder(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
     let has_place = database.replica_on(node).is_some();
     let value = match has_place {
-        true => format!("{} has a place for a copy", state.name_of(node)),
-        false => format!("{} has no copy of it any more", state.name_of(node)),
+        true => format!("{} is assigned a copy", state.name_of(node)),
+        false => format!("{} no longer has a copy of it", state.name_of(node)),
     };
     Check::new("snapshot-node", has_place, value, "a node that has a copy of the database")
-        .advice("add `--to DATABASE`: its mailboxes come into another database that is mounted")
+        .advice("add `--to DATABASE` to restore its mailboxes into another mounted database")
 }
 
 #[cfg(test)]

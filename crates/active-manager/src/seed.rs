@@ -54,8 +54,8 @@ pub fn check_seed(
     checks.push(not_active(state, reports, database, node));
     checks.push(mounted(state, reports, database));
     let reached = reports.reaches(node);
-    let value = if reached { "reachable" } else { "silent" };
-    checks.push(Check::new("target-reachable", reached, value.into(), "its node answers"));
+    let value = if reached { "reachable" } else { "unreachable" };
+    checks.push(Check::new("target-reachable", reached, value.into(), "a reachable node"));
     if kind != SeedKind::Add {
         checks.push(majority_without(state, reports, database, node));
         checks.push(at_work(state, database, node));
@@ -77,10 +77,10 @@ pub fn check_relocation(
     if reports.active(database.id()) == Some(node) {
         checks.retain(|check| !["not-active", "majority"].contains(&check.name));
         let others = sources(state, reports, database, node, None).len();
-        let value = format!("{others} sound copies elsewhere");
+        let value = format!("{others} healthy copies elsewhere");
         checks.push(
             Check::new("another-copy", others > 0, value, "at least 1 to take over")
-                .advice("heal another copy, or make one with `dagctl copy add DB@NODE`"),
+                .advice("repair another copy, or add one with `dagctl copy add DB@NODE`"),
         );
         // Its vote may go with the database to the other site.
         let after = movement::handed_over(state, reports, database);
@@ -135,10 +135,10 @@ pub fn check_removal(
     checks.extend(witness::mail_is_passed_on(state, reports, [database], node));
     let tolerance = tolerance::of_database(state, reports, database);
     let others = tolerance.without(Some(node));
-    let value = format!("{others} sound copies without it");
+    let value = format!("{others} healthy copies without it");
     checks.push(
         Check::new("last-healthy-copy", others >= 1, value, "at least 1")
-            .advice("heal or seed another copy first"),
+            .advice("repair or seed another copy first"),
     );
     checks.push(none_joins(state, database));
     checks.push(majority_after(state, reports, database, node));
@@ -163,8 +163,10 @@ fn data_node(state: &ControlState, node: NodeId) -> Check {
     };
     let holds =
         known.is_some_and(|known| !known.witness && !known.is_joining() && !known.is_leaving());
-    Check::new("data-node", holds, value, "a node that holds databases")
-        .advice("`dagctl status` shows the nodes, `dagctl ops list` whether one joins or leaves")
+    Check::new("data-node", holds, value, "a node that holds databases").advice(
+        "`dagctl status` lists the nodes; `dagctl ops list` shows whether one is joining or \
+         leaving",
+    )
 }
 
 fn target_copy(
@@ -178,26 +180,28 @@ fn target_copy(
         database.replicas.iter().map(|copy| state.name_of(copy.node())).collect();
     let value = format!("copies on {}", places.join(", "));
     match kind {
-        SeedKind::Add => Check::new("copy-absent", !has, value, "none there yet")
-            .advice("`dagctl copy reseed DB@NODE` builds it anew"),
-        SeedKind::Seed | SeedKind::Reseed => Check::new("copy-exists", has, value, "one there")
-            .advice("`dagctl copy add DB@NODE` makes a copy there"),
+        SeedKind::Add => Check::new("copy-absent", !has, value, "no copy on that node yet")
+            .advice("use `dagctl copy reseed DB@NODE` to rebuild the existing copy"),
+        SeedKind::Seed | SeedKind::Reseed => {
+            Check::new("copy-exists", has, value, "a copy on that node")
+                .advice("use `dagctl copy add DB@NODE` to create a copy there")
+        }
     }
 }
 
 fn not_sound(reports: &Reports, database: &DatabaseRecord, node: NodeId) -> Check {
     let copy = reports.copy(database.id(), node);
-    let value = copy.map_or_else(|| "not heard of".into(), |copy| copy.status.to_string());
+    let value = copy.map_or_else(|| "no status received".into(), |copy| copy.status.to_string());
     let sound = copy.is_some_and(|copy| copy.is_sound());
     Check::new("copy-not-sound", !sound, value, "a copy that failed or is missing")
-        .advice("`dagctl copy reseed DB@NODE` builds a sound copy anew too")
+        .advice("use `dagctl copy reseed DB@NODE` to rebuild a healthy copy")
 }
 
 fn mounted(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> Check {
     let active = reports.active(database.id());
     let value = active.map_or_else(|| "nowhere".into(), |active| state.name_of(active));
     Check::new("mounted", active.is_some(), value, "mounted on some node")
-        .advice("`dagctl status` says why; a new copy is compared with the active one")
+        .advice("`dagctl status` shows why; a new copy must be compared with the active one")
 }
 
 fn not_active(
@@ -209,10 +213,10 @@ fn not_active(
     let active = reports.active(database.id());
     let value = match active {
         Some(active) => format!("active on {}", state.name_of(active)),
-        None => "active nowhere".into(),
+        None => "not active on any node".into(),
     };
     Check::new("not-active", active != Some(node), value, "another copy is the active one")
-        .advice("move it first: `dagctl db move DB`")
+        .advice("move the database first with `dagctl db move DB`")
 }
 
 /// Whether the voters go on without the copy on a node.
@@ -227,7 +231,8 @@ pub fn majority_without(
     majority(live, tolerance.voters, "without it")
 }
 
-const MORE_COPIES: &str = "heal another copy, or make one more with `dagctl copy add DB@NODE`; `dagctl status` shows them";
+const MORE_COPIES: &str = "repair another copy, or add one with `dagctl copy add DB@NODE`; \
+                           `dagctl status` shows the copies";
 
 fn majority(live: usize, voters: usize, when: &str) -> Check {
     let needed = voters / 2 + 1;
@@ -260,29 +265,29 @@ fn majority_after(
 pub(crate) fn none_joins(state: &ControlState, database: &DatabaseRecord) -> Check {
     let joining = state.joining(database.id()).next();
     let value = match joining {
-        Some(seed) => format!("operation {} compares replica {}", seed.operation, seed.replica),
-        None => "nothing is compared".into(),
+        Some(seed) => format!("operation {} is comparing replica {}", seed.operation, seed.replica),
+        None => "no comparison in progress".into(),
     };
-    Check::new("seed-joins", joining.is_none(), value, "no new copy of the database is compared")
-        .advice("repeat this when it is over: `dagctl ops list` shows it")
+    Check::new("seed-joins", joining.is_none(), value, "no new copy of the database being compared")
+        .advice("`dagctl ops list` shows the operation; retry when it has finished")
 }
 
 /// A copy that rests would not be opened once it was built.
 fn at_work(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
     let rests = state.copy_policy(database.id(), node).suspended;
     let value = if rests { "suspended" } else { "not suspended" };
-    Check::new("copy-suspended", !rests, value.into(), "a copy that takes log")
-        .advice("`dagctl copy resume DB@NODE` first")
+    Check::new("copy-suspended", !rests, value.into(), "a copy that is replicating")
+        .advice("run `dagctl copy resume DB@NODE` first")
 }
 
 fn idle(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
     let seed = state.seed(database.id(), node);
     let value = match seed {
-        Some(seed) => format!("operation {} builds it", seed.operation),
-        None => "nothing runs".into(),
+        Some(seed) => format!("operation {} is seeding it", seed.operation),
+        None => "no operation is running".into(),
     };
     Check::new("operation-running", seed.is_none(), value, "none on this copy")
-        .advice("`dagctl ops list` shows it; `dagctl ops cancel` ends it")
+        .advice("`dagctl ops list` shows the operation; `dagctl ops cancel` cancels it")
 }
 
 fn source(
@@ -294,7 +299,7 @@ fn source(
 ) -> Vec<Check> {
     let Some(from) = from else {
         let sources = sources(state, reports, database, node, None);
-        let value = format!("{} sound copies elsewhere", sources.len());
+        let value = format!("{} healthy copies elsewhere", sources.len());
         return alloc::vec![Check::new("source", !sources.is_empty(), value, "at least 1")];
     };
     // From itself: the copy moves to another path of its node.
@@ -304,7 +309,7 @@ fn source(
     let limit = format!("a copy on one of {}", places.join(", "));
     let mut checks = alloc::vec![
         Check::new("source-exists", copy.is_some(), state.name_of(from), limit)
-            .advice("leave `--from` out; `dagctl copies DB` shows the copies")
+            .advice("omit `--from`; `dagctl copies DB` lists the copies")
     ];
     let lineage = reports.node(from).map(|report| report.lineage).unwrap_or_default();
     let newest = state.last_lineage();
@@ -312,8 +317,8 @@ fn source(
     checks.push(Check::new("source-lineage", same, lineage.to_string(), newest.to_string()));
     let status = reports.copy(database.id(), from).map(|copy| copy.status);
     let value = match reports.reaches(from) {
-        false => "its node is silent".into(),
-        true => status.map_or_else(|| "not heard of".into(), |status| status.to_string()),
+        false => "its node is unreachable".into(),
+        true => status.map_or_else(|| "no status received".into(), |status| status.to_string()),
     };
     let fit = is_source(state, reports, database, from);
     checks.push(Check::new("source-healthy", fit, value, "Healthy or Mounted"));

@@ -128,11 +128,16 @@ fn settled(state: &ControlState, (reports, asked): (&Reports, Millis), site: &st
     let unsure = others.filter(|node| node.reachable && node.last_heard > asked);
     let unsure: Vec<NodeId> = unsure.map(|node| node.node).collect();
     let value = match unsure.is_empty() {
-        true => "every node answers, or is silent for good".into(),
-        false => format!("{} was heard a moment ago, and does not answer", names(state, &unsure)),
+        true => "every node either responds or has been unreachable for long enough".into(),
+        false => format!("{} was seen a moment ago but does not respond", names(state, &unsure)),
     };
-    Check::new("sites-settled", unsure.is_empty(), value, "an answer, or silence for some seconds")
-        .advice("repeat this in some seconds")
+    Check::new(
+        "sites-settled",
+        unsure.is_empty(),
+        value,
+        "a response, or several seconds without contact",
+    )
+    .advice("retry in a few seconds")
 }
 
 /// The other started sites of which no data node answers.
@@ -190,9 +195,11 @@ pub fn control_voters(state: &ControlState, without: &[NodeId]) -> Vec<NodeId> {
 
 fn site_started(state: &ControlState, site: &str) -> Check {
     let started = state.is_started(site);
-    let value = if started { "started" } else { "it was given up, and is not whole yet" };
-    Check::new("site-started", started, value.into(), "started")
-        .advice("it starts by itself when its copies are whole: `dagctl site status`")
+    let value =
+        if started { "started" } else { "it was declared lost and has not fully recovered yet" };
+    Check::new("site-started", started, value.into(), "started").advice(
+        "the site starts automatically once its copies have recovered; see `dagctl site status`",
+    )
 }
 
 /// Gates open only where half of each started site is heard.
@@ -202,24 +209,24 @@ pub(crate) fn site_answers(state: &ControlState, reports: &Reports, site: &str) 
         nodes.iter().copied().filter(|node| !reports.reaches(*node)).collect();
     let live = nodes.len() - silent.len();
     let value = match silent.is_empty() {
-        true => format!("all {live} nodes of {site} answer"),
-        false => format!("silent: {}", names(state, &silent)),
+        true => format!("all {live} nodes of {site} respond"),
+        false => format!("unreachable: {}", names(state, &silent)),
     };
     let limit = format!("{} of its {} data nodes", nodes.len().div_ceil(2), nodes.len());
     Check::new("site-answers", live > 0 && 2 * live >= nodes.len(), value, limit)
-        .advice("start the nodes of the site that do not answer")
+        .advice("start the site's unreachable nodes")
 }
 
 /// Nobody is given up who answers.
 pub fn named_are_silent(state: &ControlState, reports: &Reports, named: &[NodeId]) -> Check {
     let heard: Vec<NodeId> = named.iter().copied().filter(|node| reports.reaches(*node)).collect();
     let value = match heard.is_empty() {
-        true if named.is_empty() => "none is named".into(),
-        true => "none of them answers".into(),
+        true if named.is_empty() => "none specified".into(),
+        true => "none of them responds".into(),
         false => format!("{} answers", names(state, &heard)),
     };
-    Check::new("lost-is-silent", heard.is_empty(), value, "only nodes that do not answer")
-        .advice("switch it off, or leave it out of `--lost`: what answers loses nothing")
+    Check::new("lost-is-silent", heard.is_empty(), value, "only unreachable nodes")
+        .advice("shut it down, or omit it from `--lost`: a node that responds loses no data")
 }
 
 /// An open gate was opened when every site was heard, and was kept open since.
@@ -235,14 +242,17 @@ fn surely_lost(
         lost.iter().flat_map(|site| state.data_nodes(site)).all(|node| named.contains(&node));
     let list = lost.join(", ");
     let value = match (open, said) {
-        (true, _) => format!("a gate stayed open since {list} was heard"),
-        (false, true) => format!("{list} is named as lost"),
+        (true, _) => format!("a gate has stayed open since {list} was last seen"),
+        (false, true) => format!("{list} is declared lost"),
         (false, false) => {
-            format!("no gate is open: {list} may serve, and know more than this site")
+            format!(
+                "no gate is open: {list} may still be serving and have newer data than this site"
+            )
         }
     };
-    let advice = format!("be sure that {list} is off, and add `--lost {}`", lost.join(","));
-    Check::new("surely-lost", open || said, value, "an open gate, or a person's word")
+    let advice =
+        format!("make sure that {list} is shut down, then add `--lost {}`", lost.join(","));
+    Check::new("surely-lost", open || said, value, "an open gate, or an operator's confirmation")
         .advice(advice)
 }
 
@@ -254,21 +264,21 @@ pub(crate) fn newer_program(state: &ControlState, reports: &Reports) -> Check {
     };
     let older: Vec<NodeId> = state.nodes.iter().filter(older).map(NodeRecord::id).collect();
     let value = match older.is_empty() {
-        true => "every node that answers has it".into(),
-        false => format!("an older program runs on {}", names(state, &older)),
+        true => "every reachable node supports it".into(),
+        false => format!("an older version is running on {}", names(state, &older)),
     };
     Check::new("newer-program", older.is_empty(), value, format!("DAG version {needed}"))
-        .advice("install this program there; `dagctl db reform --all` works with the older one")
+        .advice("install this version there; `dagctl db reform --all` works with the older version")
 }
 
 fn nothing_runs(state: &ControlState) -> Check {
     let running = state.running().find(|known| known.object == SITES);
     let value = match running {
         Some(known) => format!("operation {} is running", known.operation),
-        None => "nothing runs".into(),
+        None => "no operation is running".into(),
     };
-    Check::new("operation-running", running.is_none(), value, "no other change of sites")
-        .advice("`dagctl ops list` shows it; repeat this when it is over")
+    Check::new("operation-running", running.is_none(), value, "no other site operation")
+        .advice("`dagctl ops list` shows the operation; retry when it has finished")
 }
 
 pub(crate) fn token(

@@ -114,20 +114,22 @@ pub fn absent<'a>(
 fn silence(state: &ControlState, reports: &Reports, participants: &[Participant]) -> Check {
     let ahead = reports.nodes.iter().find(|node| node.apart == Some(Kinship::Newer));
     let ahead = ahead.filter(|_| !reports.is_forked());
-    let ahead = ahead.map(|it| format!("{} knows a newer activation", state.name_of(it.node)));
+    let ahead = ahead.map(|it| format!("{} has seen a newer activation", state.name_of(it.node)));
     let objection = participants
         .iter()
         .find_map(|it| Some(format!("{}: {}", state.name_of(it.node), it.objections.first()?)));
     let found = ahead.or(objection);
     let passed = found.is_none();
-    let value = found.unwrap_or_else(|| "every node answers, or is silent for good".into());
+    let value = found.unwrap_or_else(|| {
+        "every node either responds or has been unreachable for long enough".into()
+    });
     Check::new(
         "sites-settled",
         passed,
         value,
-        "an answer, or two lease times of silence on all ports",
+        "a response, or two lease periods without contact on any port",
     )
-    .advice("repeat this in some seconds; a node that is still heard has to be switched off")
+    .advice("retry in a few seconds; a node that is still partly reachable must be shut down")
 }
 
 fn silent_are_named(state: &ControlState, reports: &Reports, named: &[NodeId]) -> Check {
@@ -148,11 +150,16 @@ fn silent_are_named(state: &ControlState, reports: &Reports, named: &[NodeId]) -
     let unnamed: Vec<NodeId> = silent.into_iter().filter(|node| !named.contains(node)).collect();
     let list = names(state, &unnamed);
     let value = match unnamed.is_empty() {
-        true => "every silent node is named as lost".into(),
-        false => format!("{list} may still serve whoever reaches them"),
+        true => "every unreachable node is declared lost".into(),
+        false => format!("{list} may still be serving clients that can reach them"),
     };
-    Check::new("surely-lost", unnamed.is_empty(), value, "a person's word for each silent node")
-        .advice(format!("have {list} switched off, and add `--lost {}`", typed.join(",")))
+    Check::new(
+        "surely-lost",
+        unnamed.is_empty(),
+        value,
+        "an operator's confirmation for each unreachable node",
+    )
+    .advice(format!("make sure that {list} is shut down, then add `--lost {}`", typed.join(",")))
 }
 
 #[cfg(test)]

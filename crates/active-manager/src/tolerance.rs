@@ -48,10 +48,10 @@ impl Tolerance {
                 format!("{name} has no majority: {} of {} voters live", self.running, self.voters)
             }
             Some(0) => {
-                format!("lose one more of {} and {name} stops", self.live_names.join(", "))
+                format!("{name} stops if one more of {} fails", self.live_names.join(", "))
             }
-            Some(1) => format!("{name} goes on when any one more node is lost"),
-            Some(more) => format!("{name} goes on when any {more} more nodes are lost"),
+            Some(1) => format!("{name} tolerates the loss of any one more node"),
+            Some(more) => format!("{name} tolerates the loss of any {more} more nodes"),
         }
     }
 }

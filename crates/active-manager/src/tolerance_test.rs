@@ -11,10 +11,10 @@ fn of(scene: &Scene, name: &str) -> Tolerance {
 #[test]
 fn a_database_names_the_losses_that_it_survives() {
     let mut scene = Scene::new("A1 A2 A3", &["DB7"]);
-    assert_eq!(of(&scene, "DB7").words(), "DB7 goes on when any one more node is lost");
+    assert_eq!(of(&scene, "DB7").words(), "DB7 tolerates the loss of any one more node");
     scene.lose(3);
     let one = of(&scene, "DB7");
-    assert_eq!(one.words(), "lose one more of n1, n2 and DB7 stops");
+    assert_eq!(one.words(), "DB7 stops if one more of n1, n2 fails");
     assert_eq!(one.live_voters, [NodeId(1), NodeId(2)]);
     scene.copy("DB7", 2).status = CopyStatus::Failed;
     assert_eq!(of(&scene, "DB7").words(), "DB7 has no majority: 1 of 3 voters live");

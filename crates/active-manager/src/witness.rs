@@ -170,7 +170,7 @@ pub(crate) fn mail_is_passed_on<'a>(
         let longest = others.map(|copy| copy.last.index).max().unwrap_or(0);
         let more = reports.witness(database)?.last.checked_sub(longest).filter(|more| *more > 0)?;
         Some(format!(
-            "beside {} only the witness has the last {more} entries of {}",
+            "apart from {}, only the witness has the last {more} entries of {}",
             state.name_of(node),
             database.name
         ))
@@ -189,16 +189,16 @@ pub(crate) fn is_spare(state: &ControlState, reports: &Reports) -> Check {
             .filter(|log| log.running && is_needed(state, reports, database))?;
         let mut away = voters(database);
         away.retain(|node| level_voters(state, reports, database).all(|it| it.node() != *node));
-        Some(format!("it stands in for {} in {}", names(state, &away), database.name))
+        Some(format!("it is standing in for {} in {}", names(state, &away), database.name))
     };
     let value: Option<String> = state.databases.iter().find_map(holds);
     Check::new(
         "witness-mail",
         value.is_none(),
         value.unwrap_or_else(|| "none".into()),
-        "no mail that a server lacks",
+        "no mail that a server is missing",
     )
-    .advice("bring that copy back first; `dagctl copies` says what keeps it away")
+    .advice("restore that copy first; `dagctl copies` shows why it is unavailable")
 }
 
 #[cfg(test)]

@@ -65,18 +65,24 @@ pub fn first_grants(
             uncovered.insert(format!("{} calls {method} ({allowed})", caller.name));
         }
     }
-    let silent = silent.iter().map(|node| format!("{node} is silent")).collect();
+    let silent = silent.iter().map(|node| format!("{node} is unreachable")).collect();
     alloc::vec![
-        check("nodes-answer", &silent, "every node, to learn who calls it")
-            .advice("start that node, or `--skip nodes-answer`"),
-        check("nodes-recognised", &strangers, "each node's certificate names its address, and the one that it calls from")
-            .advice(
-                "after a renumbering `dagctl node reconnect`; behind NAT issue its certificate anew with `dagctl cert node NODE --address ADDRESS`; stop a node that was removed",
-            ),
-        check("callers-covered", &uncovered, "a role for whoever called within an hour")
-            .advice(
-                "grant them in the same command (`dagctl access callers` shows all), or `--skip callers-covered` locks them out",
-            ),
+        check("nodes-answer", &silent, "a response from every node, to list its callers")
+            .advice("start that node, or use `--skip nodes-answer`"),
+        check(
+            "nodes-recognised",
+            &strangers,
+            "each node's certificate lists its address and the address that it connects from"
+        )
+        .advice(
+            "after an address change, run `dagctl node reconnect`; behind NAT, reissue the \
+             certificate with `dagctl cert node NODE --address ADDRESS`; if the node was \
+             removed, stop it",
+        ),
+        check("callers-covered", &uncovered, "a role for every caller of the last hour").advice(
+            "grant them roles in the same command (`dagctl access callers` lists them all), or \
+             use `--skip callers-covered` to lock them out",
+        ),
     ]
 }
 
@@ -98,14 +104,16 @@ pub fn name_known(order: &ChangeAccess, known: &BTreeSet<&str>) -> Check {
             break;
         }
     }
-    check("name-known", &unknown, "names that have a grant or have called")
-        .advice("`dagctl access callers` shows who has; `--skip name-known` takes it as it is")
+    check("name-known", &unknown, "names that have a grant or have called").advice(
+        "`dagctl access callers` lists the known callers; use `--skip name-known` to accept the \
+         name as typed",
+    )
 }
 
 fn check(name: &'static str, found: &BTreeSet<String>, limit: &str) -> Check {
     let mut shown: Vec<&str> = found.iter().take(SHOWN).map(String::as_str).collect();
     shown.extend((found.len() > SHOWN).then_some("and more"));
-    let value = if found.is_empty() { "nothing against it".into() } else { shown.join("; ") };
+    let value = if found.is_empty() { "no problems".into() } else { shown.join("; ") };
     Check {
         skippable: SKIPPABLE.contains(&name),
         ..Check::new(name, found.is_empty(), value, limit)

@@ -23,15 +23,16 @@ pub fn lint_callers(grants: &BTreeMap<Name, Grant>, callers: &[CallerReport]) ->
             called.entry(&caller.name).or_default().insert(method);
         }
     }
-    let finding = |(name, methods): (&str, BTreeSet<&str>)| {
-        Finding {
+    let finding = |(name, methods): (&str, BTreeSet<&str>)| Finding {
         code: Code::FrontEndOversteps,
         subject: name.into(),
         node: None,
         database: None,
         found: format!("it called {}", Vec::from_iter(methods).join(", ")),
-        advice: "`dagctl access callers` shows from where; grant it what it needs and no more: docs/access.md".into(),
-    }
+        advice:
+            "`dagctl access callers` shows the source addresses; grant it only the roles that it \
+             needs (see docs/access.md)"
+                .into(),
     };
     called.into_iter().map(finding).collect()
 }

@@ -46,7 +46,7 @@ impl Lint<'_> {
             let found = format!("{} voters: {}", voters.len(), self.names(voters.iter().copied()));
             let advice = match self.state.nodes.iter().any(|node| node.witness) {
                 true => format!("`dagctl db set {name} --survive node` lets the witness vote"),
-                false => format!("{another}: three copies of a site survive the loss of one"),
+                false => format!("{another}: three copies in a site tolerate the loss of one"),
             };
             self.of_database(Code::EvenVoters, database, found, advice);
         }
@@ -68,8 +68,10 @@ impl Lint<'_> {
         let allowed: Vec<NodeId> = allowed.copied().collect();
         if voters.len() > 1 && allowed.len() < 2 {
             let found = match allowed.first() {
-                Some(node) => format!("of its voting copies only that on {} may", self.name(*node)),
-                None => "none of its voting copies may".into(),
+                Some(node) => {
+                    format!("only the voting copy on {} may become active", self.name(*node))
+                }
+                None => "none of its voting copies may become active".into(),
             };
             let advice = "`dagctl node allow NODE`, `dagctl node undrain NODE` or \
                           `dagctl copy resume DB@NODE --activation-only`";
@@ -109,8 +111,8 @@ impl Lint<'_> {
                 let [on, off] = [most, least].map(|node| self.name(*node));
                 let [many, few] = [most, least].map(count);
                 let found = format!("{many} databases prefer {on}, and {few} prefer {off}");
-                let advice = "name the nodes in turns with `dagctl db create --copies`, or leave \
-                              them out: they are shared out by load";
+                let advice = "rotate the node order in `dagctl db create --copies`, or omit the \
+                              option to place copies by load";
                 self.of_dag(Code::UnevenPreferences, &format!("site {site}"), found, advice);
             }
         }

@@ -28,7 +28,7 @@ impl Lint<'_> {
                           nodes";
             self.of_dag(Code::FewControlVoters, "control group", found, advice);
         } else if voters.len() > 1 && voters.len().is_multiple_of(2) {
-            let advice = "an odd number of control voters: a witness makes two sites odd";
+            let advice = "use an odd number of control voters; with two sites, add a witness";
             self.of_dag(Code::EvenControlVoters, "control group", found, advice);
         }
     }
@@ -40,18 +40,20 @@ impl Lint<'_> {
             if sites.len() == 2 {
                 let names: Vec<&str> = sites.keys().copied().collect();
                 let found = format!("sites {} and no witness", names.join(" and "));
-                let advice = "a witness in a third place: a small machine that holds no mail";
+                let advice = "add a witness at a third site: a small machine that hosts no \
+                              databases and holds mail, encrypted, only during an outage";
                 self.of_dag(Code::NoWitness, &state.dag.name, found, advice);
             }
             return self.control_majority();
         };
         if !voters.contains(&witness.id()) {
-            let found = format!("{} control voters, and it is none of them", voters.len());
-            let advice = "leave it out, or let it vote in the place of a data node";
+            let found = format!("it is not one of the {} control voters", voters.len());
+            let advice = "omit the witness, or let it vote instead of a data node";
             self.of_node(Code::WitnessWithoutVote, witness, found, advice);
         } else if sites.len() > 1 && sites.contains_key(witness.site.as_str()) {
-            let found = format!("it stands in site {}, which holds databases", witness.site);
-            let advice = "a witness in a third place, which no data site is lost together with";
+            let found = format!("it is in site {}, which holds databases", witness.site);
+            let advice =
+                "place the witness at a third site that does not fail together with a data site";
             self.of_node(Code::WitnessInDataSite, witness, found, advice);
         }
         self.control_majority();
@@ -69,7 +71,8 @@ impl Lint<'_> {
             let left = voters.iter().filter(|node| self.state.site_of(**node) != *site).count();
             if left <= voters.len() / 2 {
                 let found = format!("losing it leaves {left} of {} control voters", voters.len());
-                let advice = "control voters in three places, a strict majority outside of each";
+                let advice = "spread the control voters over three sites, so that a majority \
+                              survives the loss of any one";
                 self.of_dag(Code::ControlMajorityInSite, &format!("site {site}"), found, advice);
             }
         }
@@ -79,15 +82,15 @@ impl Lint<'_> {
         let sites = data_sites(self.state);
         if let (1, Some((site, nodes))) = (sites.len(), sites.iter().next()) {
             let found = format!("{} nodes, all in site {site}", nodes.len());
-            let advice =
-                "a second site with nodes of its own, where a lost place must not stop mail";
+            let advice = "add a second site with its own nodes if mail must stay available \
+                          during a site outage";
             return self.of_dag(Code::SingleSite, &self.state.dag.name, found, advice);
         }
         // Three sites share their databases: there one node in each is the plan.
         let alone = sites.iter().filter(|(_, nodes)| nodes.len() == 1 && sites.len() == 2);
         for (site, nodes) in alone {
             let found = format!("{} is its only node with databases", self.name(nodes[0]));
-            let advice = "two nodes in each of two sites";
+            let advice = "run two nodes in each of the two sites";
             self.of_dag(Code::SiteWithOneNode, &format!("site {site}"), found, advice);
         }
     }
@@ -100,7 +103,7 @@ impl Lint<'_> {
         }
         for (host, nodes) in hosts.iter().filter(|(_, nodes)| nodes.len() > 1) {
             let found = format!("nodes {}", self.names(nodes.iter().copied()));
-            let advice = "a machine of its own for every node";
+            let advice = "run each node on its own machine";
             self.of_dag(Code::SharedHost, &format!("host {host}"), found, advice);
         }
     }
@@ -118,8 +121,9 @@ impl Lint<'_> {
         for (subject, spread, timeouts) in groups {
             let timeouts = timeouts.unwrap_or(Timeouts::DEFAULT);
             if spread && timeouts.election_ms_min < Timeouts::WAN.election_ms_min {
-                let advice = "`timeouts = \"wan\"` in dag.toml before the DAG is created; where the \
-                              sites are as near as rooms, leave it";
+                let advice = "set `timeouts = \"wan\"` in dag.toml before creating the DAG; if \
+                              the sites are as close as rooms of one building, no change is \
+                              needed";
                 self.of_dag(Code::ShortTimeouts, subject, timeouts.to_string(), advice);
             }
         }

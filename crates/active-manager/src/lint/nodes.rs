@@ -16,23 +16,25 @@ impl Lint<'_> {
         let state = self.state;
         for node in &state.nodes {
             match self.reports.node(node.id()).filter(|report| report.reachable) {
-                Some(report) if report.version.is_empty() => {
-                    self.not_heard(node.id(), "an older version says nothing of itself")
-                }
+                Some(report) if report.version.is_empty() => self.not_heard(
+                    node.id(),
+                    "it runs an older version that does not report these details",
+                ),
                 Some(report) if report.insecure => {
                     let found = "a listener is open to other machines without TLS".into();
-                    let advice = "certificates in its `[tls]` settings, as docs/tls.md says";
+                    let advice = "configure certificates in its `[tls]` section (see docs/tls.md)";
                     self.of_node(Code::InsecureListener, node, found, advice);
                 }
                 Some(_) => {}
-                None => self.not_heard(node.id(), "it does not answer now"),
+                None => self.not_heard(node.id(), "it is not responding"),
             }
         }
     }
 
     fn not_heard(&mut self, node: dag_types::NodeId, why: &str) {
         if let Some(node) = self.state.node(node) {
-            let advice = "`dagctl status` says since when; judge again when it answers";
+            let advice =
+                "`dagctl status` shows since when; run the check again once the node responds";
             self.of_node(Code::NodeNotHeard, node, why.into(), advice);
         }
     }
@@ -40,11 +42,16 @@ impl Lint<'_> {
     fn taken_over(&mut self) {
         for found in health::findings(self.state, self.reports) {
             let (code, advice) = match found.code {
-                health::Code::ForgottenByPeople => (Code::Forgotten, "end it with that command"),
-                health::Code::DiskLow => {
-                    (Code::DiskLow, "free space there, or `dagctl db move --from-node NODE`")
+                health::Code::ForgottenByPeople => {
+                    (Code::Forgotten, "end it with the command shown")
                 }
-                health::Code::ClockSkew => (Code::ClockSkew, "a time service on every node"),
+                health::Code::DiskLow => (
+                    Code::DiskLow,
+                    "free disk space there, or run `dagctl db move --from-node NODE`",
+                ),
+                health::Code::ClockSkew => {
+                    (Code::ClockSkew, "run a time service such as NTP on every node")
+                }
                 _ => continue,
             };
             let node = found.node.and_then(|node| self.state.node(node));
@@ -76,8 +83,8 @@ impl Lint<'_> {
                 format!("{version} on {}", self.names(nodes.iter().copied()))
             });
             let found = each.collect::<Vec<_>>().join("; ");
-            let advice = "the same version on every node, one node after the other: \
-                          docs/runbooks/node-maintenance.md";
+            let advice = "install the same version on every node, one node at a time (see \
+                          docs/runbooks/node-maintenance.md)";
             self.of_dag(Code::VersionsDiffer, "nodes", found, advice);
         }
     }

@@ -47,9 +47,10 @@ impl Lint<'_> {
         let left: u64 = limited.iter().map(|limit| u64::from(*limit)).sum();
         let left = left - u64::from(largest);
         if left < databases as u64 {
-            let found =
-                format!("{databases} databases, and without the largest node room for {left}");
-            let advice = "raise some with `dagctl node limit NODE --maximum-active N`";
+            let found = format!(
+                "{databases} databases, but capacity for only {left} without the largest node"
+            );
+            let advice = "raise the limits with `dagctl node limit NODE --maximum-active N`";
             self.of_dag(Code::MaximaTooLow, "nodes", found, advice);
         }
     }
@@ -103,9 +104,12 @@ impl Lint<'_> {
             let age = self.reports.at_ms.saturating_sub(begun);
             if age >= state.settings.nag_after_ms {
                 let number = operation.operation;
-                let found = format!("{:?} runs for {} min", operation.kind(), age / 60_000);
-                let advice =
-                    format!("`dagctl ops show {number}`, and perhaps `dagctl ops cancel {number}`");
+                let found =
+                    format!("{:?} has been running for {} min", operation.kind(), age / 60_000);
+                let advice = format!(
+                    "inspect it with `dagctl ops show {number}`; if necessary, run `dagctl ops \
+                     cancel {number}`"
+                );
                 self.of_dag(Code::OldOperation, &operation.object, found, advice);
             }
         }
