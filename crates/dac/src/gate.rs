@@ -348,15 +348,18 @@ impl DacGate {
         if self.store_failed {
             Some("its store failed: replace the disk and join the node as a new store")
         } else if self.promise.is_some() {
-            Some("it takes part in a site activation that is not complete")
+            Some("it is taking part in a site activation that is not complete")
         } else if self.saving.is_some() {
             Some("a newer lineage is being written to its disk")
         } else if self.site_stopped.is_some() {
             Some("its site is stopped, and stays closed until the site is started again")
         } else if !self.registered {
-            Some("this start is not in its control log yet: is there a control majority?")
+            Some(
+                "this start is not recorded in its control log yet; check that the control group \
+                 has a majority",
+            )
         } else if self.leader.is_none() {
-            Some("it knows no control leader: is there a control majority?")
+            Some("it knows no control leader; check that the control group has a majority")
         } else {
             None
         }

@@ -91,7 +91,7 @@ fn a_gate_is_closed_at_every_start_and_asks_only_what_the_control_log_knows_of_i
     let mut other = registry(&[1], true);
     other.nodes[0].boot.counter = 3;
     assert_eq!(gate.step(at(1001), Input::Applied(other.clone())), []);
-    assert!(gate.silent_because().unwrap().contains("not in its control log"));
+    assert!(gate.silent_because().unwrap().contains("not recorded in its control log"));
     // A grant all the same opens nothing.
     let input = grant(&gate, 1);
     gate.step(at(1002), input);

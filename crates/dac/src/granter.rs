@@ -131,14 +131,14 @@ impl Confirmation {
         for site in self.sites.iter().filter(|site| !site.enough) {
             let silent: Vec<String> = site.silent.iter().map(|node| format!("{node}")).collect();
             words += &format!(
-                "site {}: {} of {} data nodes heard, silent: {}; ",
+                "site {}: {} of {} data nodes reachable, unreachable: {}; ",
                 site.site,
                 site.heard.len(),
                 site.heard.len() + site.silent.len(),
                 silent.join(", ")
             );
         }
-        words + "start one of them, or mend what lies between: the gates open by themselves then"
+        words + "start one of them or repair the network; the gates then open automatically"
     }
 }
 

@@ -118,7 +118,7 @@ fn half_of_every_started_site_confirms_and_a_silent_site_does_not() {
     leader.hear(1100, 2, None);
     assert!(!leader.confirmed(1100), "site B is silent");
     let words = leader.granter.confirmation(Millis(1100), &leader.registry).words();
-    assert!(words.contains("site B: 0 of 2 data nodes heard, silent: 3, 4"), "{words}");
+    assert!(words.contains("site B: 0 of 2 data nodes reachable, unreachable: 3, 4"), "{words}");
     leader.hear(1200, 4, None);
     assert!(leader.confirmed(1200));
 }

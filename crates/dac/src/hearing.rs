@@ -42,9 +42,9 @@ impl Unreached {
     pub fn words(&self) -> String {
         let answering: Vec<String> = self.answering.iter().map(|node| format!("{node}")).collect();
         format!(
-            "the other nodes seem unable to connect to this one: while it led the control group \
-             they said nothing for {}, though {} answered what it sent; it left the lead to them. \
-             Mend what lies between, or this node's address for peers",
+            "the other nodes seem unable to connect to this one: while it was the control \
+             leader, they sent no requests for {}, although {} responded to its own; it stepped \
+             down. Check the network and this node's peer address",
             self.silent,
             answering.join(", ")
         )

@@ -113,7 +113,7 @@ fn whoever_gave_way_says_why_until_it_hears_another_node() {
     assert_eq!(hearing.ask(&TIMES, &others, &registry), None);
     hearing.take_office();
     let words = hearing.gave_way().expect("nobody was heard since").words();
-    assert!(words.contains("nothing for 4000 ms, though 2, 3, 5 answered"), "{words}");
+    assert!(words.contains("no requests for 4000 ms, although 2, 3, 5 responded"), "{words}");
     hearing.heard();
     assert_eq!(hearing.gave_way(), None);
 }

@@ -75,10 +75,13 @@ pub struct Refusal {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
 pub enum NotGranted {
     /// The control log knows no such data node.
-    #[error("node {0} is no data node of this DAG")]
+    #[error("node {0} is not a data node of this DAG")]
     UnknownNode(NodeId),
     /// The node runs on another disk than the registered one.
-    #[error("node {0} runs on another store than the registered one; it comes back as a new store")]
+    #[error(
+        "node {0} is running on a store other than the registered one; it must rejoin as a new \
+         store"
+    )]
     UnknownStore(NodeId),
     /// This start of the node is not in the control log, or a later one is.
     #[error("start {} of node {node} is not the registered one ({})", .asked.counter, .registered.counter)]
@@ -91,7 +94,7 @@ pub enum NotGranted {
         registered: Boot,
     },
     /// The holder stands in another lineage.
-    #[error("the node stands in lineage {asked} and the DAG in {current}")]
+    #[error("the node is in lineage {asked}, but the DAG is in {current}")]
     OtherLineage {
         /// The holder's.
         asked: Lineage,

@@ -80,7 +80,7 @@ impl LeaseTimes {
         let mut problems = Vec::new();
         let Self { lease, renewal, margin, attempt, control_election_max, drift_percent } = *self;
         if renewal.0 == 0 || margin.0 == 0 || attempt.0 == 0 {
-            problems.push("renewal, margin and attempt must be above zero".into());
+            problems.push("renewal, margin and attempt must be greater than zero".into());
         }
         // A new control leader may take four election timeouts to be found, and its first renewal
         // may miss; no gate closes for that.
@@ -88,7 +88,7 @@ impl LeaseTimes {
         if lease.0 < needed {
             problems.push(format!(
                 "lease of {lease} is below 2 renewals + attempt + 4 control elections + margin = \
-                 {needed} ms: the death of a control leader would close every gate"
+                 {needed} ms: a control leader failure would close every gate"
             ));
         }
         if attempt > Self::attempt_for(lease) {
@@ -140,7 +140,8 @@ mod tests {
             ..LeaseTimes::DEFAULT
         };
         let problems = wrong.problems();
-        for part in ["above zero", "lease of 4000 ms", "attempt of 2000 ms", "drift of 1 %"] {
+        for part in ["greater than zero", "lease of 4000 ms", "attempt of 2000 ms", "drift of 1 %"]
+        {
             assert!(problems.iter().any(|p| p.contains(part)), "{part}: {problems:?}");
         }
     }

@@ -72,10 +72,12 @@ struct Applied {
 impl Access {
     /// As the root has it. With a damaged file nobody has a role until the control log is read.
     pub fn open(store: &Store) -> Self {
-        let applied = store.read_record(FILE).map(Option::unwrap_or_default).unwrap_or_else(|error| {
-            tracing::error!(%error, "the root's file `access` cannot be read; it is made anew from the control log");
-            Applied { enforced: true, ..Applied::default() }
-        });
+        let applied =
+            store.read_record(FILE).map(Option::unwrap_or_default).unwrap_or_else(|error| {
+                tracing::error!(%error, "cannot read the file `access` in the data directory; \
+                                         rebuilding it from the control log");
+                Applied { enforced: true, ..Applied::default() }
+            });
         let grants = Policy::table(&applied.grants);
         let access = Self {
             policy: watch::Sender::new(Arc::new(Policy { grants, ..Policy::default() })),
@@ -221,7 +223,8 @@ impl Node {
         let _turn = self.access.saving.lock().expect(UNPOISONED);
         let applied = self.access.sources.lock().expect(UNPOISONED).applied.clone();
         if let Err(error) = self.store.write_record(FILE, &applied) {
-            tracing::error!(%error, "note the grants; a start has older ones until it has read the control log");
+            tracing::error!(%error, "failed to save the grants; after a restart, older grants \
+                                     apply until the control log has been read");
         }
     }
 

@@ -97,7 +97,7 @@ impl Addresses {
         let noted = Noted { nodes: self.all(), given };
         let framed = dag_format::value::frame(FRAME_KEY, &noted.encode_to_vec());
         if let Err(error) = replace_whole(&*self.disk, &self.file, &framed) {
-            tracing::warn!(%error, "note the addresses of other nodes");
+            tracing::warn!(%error, "failed to save the addresses of other nodes");
         }
     }
 

@@ -51,7 +51,7 @@ impl AdminService {
     ) -> Result<api::ProposeCommandResponse, Problem> {
         let database = DatabaseId(request.database_id);
         if database == DatabaseId::CONTROL {
-            let text = "the control group is changed by its leader alone";
+            let text = "only the control leader can change the control group";
             return Err(Problem::new(Reason::InvalidRequest, text).check("database_id"));
         }
         let _permit = self.node.admit(database, Kind::Write, request.command.len() as u64)?;

@@ -77,15 +77,15 @@ pub enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// It belongs to another DAG.
-    #[error("this node belongs to DAG {dag}; a node belongs to one DAG for ever")]
+    #[error("this node already belongs to DAG {dag}; a node belongs to one DAG permanently")]
     BelongsElsewhere {
         /// To which.
         dag: DagId,
     },
     /// It is prepared for another DAG, or for another definition of this one.
     #[error(
-        "this node is prepared for DAG {dag} by another definition; repeat that creation with the \
-         same dag.toml, or stop the node, remove its root folder, and begin again"
+        "this node was prepared for DAG {dag} with a different definition; retry that creation \
+         with the same dag.toml, or stop the node, remove its data directory, and start again"
     )]
     PreparedElsewhere {
         /// For which.
@@ -94,11 +94,11 @@ pub enum Refusal {
     /// The first round is missing.
     #[error(
         "this node is not prepared: its store is new or was wiped; run `dagctl dag create` only \
-             where no node of the definition belongs to the DAG yet"
+         if no node in the definition belongs to the DAG yet"
     )]
     NotPrepared,
     /// The definition's digest is another.
-    #[error("the definition arrived damaged: its digest is another")]
+    #[error("the definition was corrupted in transit: its digest does not match")]
     Digest,
     /// The definition cannot be used.
     #[error("the definition cannot be used: {}", .0.join("; "))]
@@ -110,7 +110,7 @@ pub enum Refusal {
     #[error("{0}")]
     Members(String),
     /// The file could not be written.
-    #[error("write down what was agreed: {0}")]
+    #[error("failed to save the DAG formation: {0}")]
     Disk(String),
 }
 
@@ -262,7 +262,8 @@ impl Stage {
         };
         match self {
             Self::Member(formation) if *formation != formed => Err(Refusal::Members(
-                "this node was formed with other stores or another first link".into(),
+                "this node was formed with different stores or a different first lineage link"
+                    .into(),
             )),
             _ => Ok(Self::Member(formed)),
         }
@@ -284,7 +285,9 @@ impl Stage {
         let wanted = asked.definition.clone().unwrap_or_default();
         check_own(own, &wanted)?;
         if asked.control_replica == 0 {
-            return Err(Refusal::Members("its copy of the control group is not named".into()));
+            return Err(Refusal::Members(
+                "the request does not specify this node's copy of the control group".into(),
+            ));
         }
         let known = Formation {
             dag: asked.dag_id.clone(),
@@ -332,7 +335,7 @@ impl Stage {
 /// another's number would otherwise be formed in its place.
 fn check_own(own: &Own, wanted: &api::DagDefinition) -> Result<(), Refusal> {
     let Some(node) = wanted.nodes.iter().find(|node| node.node_id == own.node.0) else {
-        let text = format!("this is node {}, which the definition does not name", own.node);
+        let text = format!("this is node {}, which is not listed in the definition", own.node);
         return Err(Refusal::NotThisNode(text));
     };
     // What a name means is the business of whoever connects; the port is the same.
@@ -344,7 +347,7 @@ fn check_own(own: &Own, wanted: &api::DagDefinition) -> Result<(), Refusal> {
     };
     if !own.peer_address.is_empty() && !same {
         return Err(Refusal::NotThisNode(format!(
-            "this is node {} and listens for the others on {}; the definition says {}",
+            "this is node {} and it listens for peers on {}, but the definition specifies {}",
             own.node, own.peer_address, node.peer_address
         )));
     }
@@ -354,7 +357,7 @@ fn check_own(own: &Own, wanted: &api::DagDefinition) -> Result<(), Refusal> {
 fn check_members(own: &Own, known: &Formation, asked: &api::FormDagRequest) -> Result<(), Refusal> {
     let wrong = |text: String| Err(Refusal::Members(text));
     if asked.first_activation_id.len() != 16 {
-        return wrong("the first link's id needs sixteen bytes".into());
+        return wrong("the ID of the first lineage link must be 16 bytes long".into());
     }
     let mut named: Vec<u64> = asked.members.iter().map(|member| member.node_id).collect();
     let mut wanted: Vec<u64> =
@@ -362,7 +365,7 @@ fn check_members(own: &Own, known: &Formation, asked: &api::FormDagRequest) -> R
     named.sort_unstable();
     wanted.sort_unstable();
     if named != wanted {
-        return wrong(format!("the members are nodes {wanted:?}, and {named:?} were named"));
+        return wrong(format!("the members are nodes {wanted:?}, but the request lists {named:?}"));
     }
     for member in &asked.members {
         let store = dag_api::convert::store_id(&member.store_id);
@@ -370,8 +373,8 @@ fn check_members(own: &Own, known: &Formation, asked: &api::FormDagRequest) -> R
             Err(bad) => return wrong(format!("node {}: {bad}", member.node_id)),
             Ok(store) if member.node_id == own.node.0 && store != own.store => {
                 return wrong(format!(
-                    "this node's store is {}, and {store} was named: it was wiped or exchanged \
-                     since it was prepared",
+                    "this node's store is {}, but the request specifies {store}: the store was \
+                     wiped or replaced after it was prepared",
                     own.store
                 ));
             }

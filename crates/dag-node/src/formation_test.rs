@@ -123,7 +123,7 @@ fn a_store_that_was_wiped_between_the_rounds_is_not_formed() {
     let mut request = form_request();
     request.members[1].store_id = vec![9; 16].into();
     let refusal = prepared().form(&own(), &request).unwrap_err();
-    assert!(refusal.to_string().contains("wiped or exchanged"), "{refusal}");
+    assert!(refusal.to_string().contains("wiped or replaced"), "{refusal}");
     let mut request = form_request();
     request.members.pop();
     assert!(matches!(prepared().form(&own(), &request), Err(Refusal::Members(_))));
@@ -199,7 +199,7 @@ fn only_an_empty_store_joins_and_only_as_itself() {
         Stage::Unprovisioned.join(&own(), &request).unwrap_err()
     };
     let wiped = refused(&|request| request.members[1].store_id = vec![9; 16].into());
-    assert!(wiped.to_string().contains("wiped or exchanged"), "{wiped}");
+    assert!(wiped.to_string().contains("wiped or replaced"), "{wiped}");
     let nameless = refused(&|request| request.control_replica = 0);
     assert!(matches!(nameless, Refusal::Members(_)), "{nameless}");
     let elsewhere = refused(&|request| {

@@ -97,7 +97,10 @@ impl Look<'_> {
         let caller = Caller::node(&leader.node, reason);
         self.under_way.once(&self.leader.node, about, async move {
             if let Err(problem) = leader.order(order, &caller).await {
-                tracing::debug!(problem = problem.message, "an order of this node was refused");
+                tracing::debug!(
+                    problem = problem.message,
+                    "a control command from this node was rejected"
+                );
             }
         });
     }

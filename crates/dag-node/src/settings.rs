@@ -118,10 +118,10 @@ fn address<'de, D: Deserializer<'de>>(from: D) -> Result<SocketAddr, D::Error> {
     text.parse().map_err(|_| {
         let what = match text.parse::<std::net::IpAddr>() {
             Ok(_) => "has no port",
-            Err(_) => "is no IP address with a port",
+            Err(_) => "is not an IP address with a port",
         };
         D::Error::custom(format!(
-            "{text:?} {what}; write it like 192.0.2.1:7401 or [2001:db8::1]:7401"
+            "{text:?} {what}; use the form 192.0.2.1:7401 or [2001:db8::1]:7401"
         ))
     })
 }
@@ -138,12 +138,14 @@ impl Listen {
     pub fn check(&self, anywhere: bool, check: &mut Check<'_>) {
         let all = [("peers", self.peers), ("clients", self.clients), ("admin", self.admin)];
         for (name, address) in all {
-            check(address.port() != 0, &|| format!("listen.{name}: the others need a fixed port"));
+            check(address.port() != 0, &|| {
+                format!("listen.{name}: a fixed port is required so that others can connect")
+            });
             // Without TLS anybody on the way could read mail and speak as a node.
             check(anywhere || address.ip().is_loopback(), &|| {
                 format!(
-                    "listen.{name}: {address} is not loopback and there is no TLS; give [tls] its \
-                     files (docs/tls.md), bind 127.0.0.1, or say insecure = true"
+                    "listen.{name}: {address} is not loopback and TLS is not configured; \
+                     configure [tls] (see docs/tls.md), bind to 127.0.0.1, or set insecure = true"
                 )
             });
         }
@@ -151,7 +153,7 @@ impl Listen {
         for (i, (name, address)) in all.iter().enumerate() {
             for (other, same) in &all[i + 1..] {
                 check(address != same, &|| {
-                    format!("listen.{other}: {address} is the address of listen.{name}")
+                    format!("listen.{other}: {address} is already used by listen.{name}")
                 });
             }
         }
@@ -162,11 +164,14 @@ impl Listen {
     /// Names of databases and nodes, and how much mail there is, are nobody else's business either.
     pub fn check_web(&self, anywhere: bool, check: &mut Check<'_>) {
         let Some(address) = self.web else { return };
-        check(address.port() != 0, &|| "listen.web: whoever asks needs a fixed port".into());
+        check(address.port() != 0, &|| {
+            "listen.web: a fixed port is required so that clients can connect".into()
+        });
         check(anywhere || address.ip().is_loopback(), &|| {
             format!(
-                "listen.web: {address} is not loopback and has no certificate; give [web] its \
-                 certificate and key (docs/monitoring.md), bind 127.0.0.1, or say insecure = true"
+                "listen.web: {address} is not loopback and has no certificate; set the \
+                 certificate and key in [web] (see docs/monitoring.md), bind to 127.0.0.1, or \
+                 set insecure = true"
             )
         });
     }
@@ -176,17 +181,19 @@ impl Budget {
     /// What is wrong with the values.
     pub fn check(&self, check: &mut Check<'_>) {
         check(self.memory >= Size::mib(8), &|| {
-            format!("budget.memory: {} is below 8MiB", self.memory)
+            format!("budget.memory: {} is below the minimum of 8MiB", self.memory)
         });
         check(self.cache >= Size::mib(8), &|| {
-            format!("budget.cache: {} is below 8MiB", self.cache)
+            format!("budget.cache: {} is below the minimum of 8MiB", self.cache)
         });
-        check(self.requests > 0, &|| "budget.requests: 0 lets nobody in".into());
+        check(self.requests > 0, &|| {
+            "budget.requests: 0 would reject every request; use at least 1".into()
+        });
         check((Size(1 << 10)..=Size::mib(64)).contains(&self.message), &|| {
-            format!("budget.message: {} is outside 1KiB to 64MiB", self.message)
+            format!("budget.message: {} is outside the range 1KiB to 64MiB", self.message)
         });
         check(self.in_flight_per_database <= self.in_flight, &|| {
-            "budget.in_flight_per_database: more than budget.in_flight".into()
+            "budget.in_flight_per_database: must not exceed budget.in_flight".into()
         });
         check(self.message <= self.in_flight_per_database, &|| {
             "budget.in_flight_per_database: the largest message (budget.message) would never fit"

@@ -59,8 +59,9 @@ pub enum StoreError {
     Root(#[from] RootFault),
     /// The root holds something, and not the record that says whose it is.
     #[error(
-        "{folder} holds copies or a formation and no node.meta: the root is damaged; restore \
-         node.meta, or remove the folder and let this node come back as a new store"
+        "{folder} holds copies or a DAG formation but no node.meta: the data directory is \
+         corrupt; restore node.meta, or remove the directory and let this node rejoin as a new \
+         store"
     )]
     Headless {
         /// The root.
@@ -428,8 +429,8 @@ fn close(database: DatabaseId, copy: &OpenCopy) -> bool {
     copy.close(Box::new(move |result| drop(done.send(result))));
     match waiting.recv() {
         Ok(Ok(())) => return true,
-        Ok(Err(fault)) => tracing::warn!(db = %database, %fault, "close a copy"),
-        Err(_) => tracing::warn!(db = %database, "a copy was not closed in good order"),
+        Ok(Err(fault)) => tracing::warn!(db = %database, %fault, "failed to close a copy"),
+        Err(_) => tracing::warn!(db = %database, "a copy was not closed cleanly"),
     }
     false
 }
@@ -453,15 +454,16 @@ fn format_if_empty(
     node: NodeId,
     store: StoreId,
 ) -> Result<(), StoreError> {
-    let exists =
-        |name: &str| disk.exists(&folder.join(name)).map_err(|e| system("look into the root", e));
+    let exists = |name: &str| {
+        disk.exists(&folder.join(name)).map_err(|e| system("inspect the data directory", e))
+    };
     if exists("node.meta")? {
         return Ok(());
     }
     if exists(COPIES)? || exists("formation")? {
         return Err(StoreError::Headless { folder: folder.into() });
     }
-    tracing::info!(%store, folder = %folder.display(), "format an empty root");
+    tracing::info!(%store, folder = %folder.display(), "initializing an empty data directory");
     Ok(NodeRoot::format(disk, folder, node, store)?)
 }
 

@@ -74,7 +74,8 @@ impl Outbox {
     /// With what an earlier start left.
     pub fn open(store: &Store) -> Self {
         let left = store.read_record::<NoteEvents>(FILE).unwrap_or_else(|error| {
-            tracing::error!(%error, "the root's file `audit` cannot be read; events of the last start may be lost");
+            tracing::error!(%error, "cannot read the file `audit` in the data directory; audit \
+                                     events from the previous run may be lost");
             None
         });
         let left = left.unwrap_or_default().events.into_iter();
@@ -106,7 +107,8 @@ impl State {
         if self.waiting.len() as u64 >= ROWS_MAX {
             self.waiting.pop_front();
             tracing::error!(
-                "an event is lost: more wait for the control leader than its log keeps"
+                "dropped an audit event: more events are waiting for the control leader than its \
+                 log retains"
             );
         }
         (self.number, self.revision) = (self.number + 1, self.revision + 1);
@@ -202,7 +204,7 @@ impl Node {
         });
         match written.await {
             Some(Ok(revision)) => *saved = revision,
-            Some(Err(error)) => tracing::error!(%error, "note events for the audit"),
+            Some(Err(error)) => tracing::error!(%error, "failed to save audit events"),
             None => {}
         }
     }

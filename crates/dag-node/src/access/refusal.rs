@@ -9,23 +9,30 @@ use crate::request::status::WHOAMI;
 /// Of a call that needs one of these roles.
 pub fn of_call(caller: &Identity, what: &str, allowed: Roles, why: Refusal) -> Problem {
     let (reason, why) = match why {
-        Refusal::RoleMissing => (Reason::RoleMissing, "it has no such role".to_owned()),
+        Refusal::RoleMissing => (Reason::RoleMissing, "it does not have that role".to_owned()),
         Refusal::Blocked => (Reason::NameBlocked, "its name is blocked".to_owned()),
         Refusal::Nameless(why) => {
-            (Reason::NameInvalid, format!("its certificate has {why}; issue it anew"))
+            (Reason::NameInvalid, format!("its certificate has {why}; reissue the certificate"))
         }
         Refusal::NodeElsewhere(node) => (
             Reason::NodeElsewhere,
-            format!("it shows the certificate of node {node} from an address that the certificate does not name"),
+            format!(
+                "it presented the certificate of node {node} from an address that the \
+                 certificate does not list"
+            ),
         ),
         Refusal::NotMember => (
             Reason::NodeNotMember,
-            "its certificate names no member's address: it was removed, or has moved and needs `dagctl node reconnect`"
+            "its certificate lists no member's address: the node was removed, or has moved and \
+             needs `dagctl node reconnect`"
                 .to_owned(),
         ),
         Refusal::NodeMismatch(node) => (
             Reason::NodeMismatch,
-            format!("it speaks as node {node}, and its certificate does not name that node's address"),
+            format!(
+                "it claims to be node {node}, but its certificate does not list that node's \
+                 address"
+            ),
         ),
     };
     problem(reason, caller, what, allowed, &why)
@@ -38,7 +45,7 @@ pub fn of_node(caller: &Identity, why: Refusal) -> Problem {
 
 /// Of a call whose header claims a name.
 pub fn of_claim(caller: &Identity, what: &str, allowed: Roles) -> Problem {
-    let why = "its header `holdfast-who` claims a name, and names come from certificates alone";
+    let why = "its `holdfast-who` header claims a name, but names are taken only from certificates";
     problem(Reason::NameClaimed, caller, what, allowed, why)
 }
 

@@ -51,7 +51,7 @@ impl AdminService {
         match advanced {
             Some(Ok(changed)) => Ok(changed),
             Some(Err(refusal)) => Err(status::formation(&refusal)),
-            None => Err(Problem::new(Reason::Internal, "creation ended without an answer")),
+            None => Err(Problem::new(Reason::Internal, "DAG creation stopped without a result")),
         }
     }
 }

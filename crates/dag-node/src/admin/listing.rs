@@ -40,7 +40,9 @@ impl AdminService {
         let (found, moves) = match found {
             Some(Ok(found)) => found,
             Some(Err(fault)) => return Err(Problem::new(Reason::RecordCorrupt, fault.to_string())),
-            None => return Err(Problem::new(Reason::Internal, "the listing ended")),
+            None => {
+                return Err(Problem::new(Reason::Internal, "the listing stopped without a result"));
+            }
         };
         let next = (found.len() == size).then(|| found.last().map(|(address, _)| address.clone()));
         let name_of = |id: DatabaseId| {

@@ -148,7 +148,7 @@ impl ServingGate for NodeGate {
 
     fn heard(&self, from: &PeerIdentity, message: pb::GateMessage) {
         match gate_wire::read(from, self.own, message) {
-            None => tracing::warn!(peer = %from.node, "a message about gates cannot be read"),
+            None => tracing::warn!(peer = %from.node, "cannot decode a gate message"),
             Some(message) => {
                 self.tell(Heard::Message { from: from.node, lineage: from.lineage, message });
             }

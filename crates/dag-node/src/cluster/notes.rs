@@ -85,7 +85,7 @@ pub async fn tell<T: Note>(node: Arc<Node>) {
                 pause = AGAIN;
             }
             Err(why) => {
-                tracing::debug!(why, "a note for the control log waits");
+                tracing::debug!(why, "an event for the control log is waiting to be recorded");
                 tokio::select! {
                     () = tokio::time::sleep(pause) => {}
                     () = node.stopping.cancelled() => {}
@@ -102,7 +102,7 @@ pub fn told(result: Result<(), Problem>) -> Result<(), String> {
     match result {
         Err(problem) if problem.is_retryable() => Err(problem.message),
         Err(problem) => {
-            tracing::warn!(why = problem.message, "a note for the control log was refused");
+            tracing::warn!(why = problem.message, "an event for the control log was rejected");
             Ok(())
         }
         Ok(()) => Ok(()),

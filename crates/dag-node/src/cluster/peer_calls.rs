@@ -29,7 +29,7 @@ impl Node {
     /// The admin service of another node of this DAG.
     pub fn admin_client(&self, node: NodeId) -> Result<AdminClient, Problem> {
         let unknown =
-            || Problem::new(Reason::NodeNotFound, format!("node {node} is not known here"));
+            || Problem::new(Reason::NodeNotFound, format!("node {node} is not known to this node"));
         let address = self.member()?.peers.member(node).ok_or_else(unknown)?.admin_address;
         self.admin_client_at(&address).map_err(|why| Problem::new(Reason::Internal, why))
     }

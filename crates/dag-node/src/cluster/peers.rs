@@ -233,7 +233,7 @@ impl PeerRegistry for Peers {
         let before = self.not_counted();
         *self.not_counted.lock().expect(UNPOISONED) = Some((Instant::now(), peer, why.clone()));
         if before.is_none() {
-            tracing::warn!(%peer, why, "this node is not counted");
+            tracing::warn!(%peer, why, "a peer does not accept this node as a member");
         }
     }
 

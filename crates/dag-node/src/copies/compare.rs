@@ -64,7 +64,8 @@ async fn compare(node: &Arc<Node>, database: DatabaseId) {
     let Some(copies) = node.digests(database).await else { return };
     let found = differing(&copies);
     if !found.is_empty() {
-        tracing::error!(db = %database, ?found, "copies differ: `dagctl db verify --deep` says where");
+        tracing::error!(db = %database, ?found, "copies differ; run `dagctl db verify --deep` to \
+            find the affected mailboxes");
     }
     node.differing.held().insert(database, found);
 }

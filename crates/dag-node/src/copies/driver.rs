@@ -126,7 +126,7 @@ pub async fn keep_house(node: Arc<Node>) {
         let measured = node.clone();
         match node.blocking(move || measured.store.free_bytes()).await {
             Some(Ok(free)) => node.admission.measured(free),
-            Some(Err(error)) => tracing::warn!(%error, "measure the volume"),
+            Some(Err(error)) => tracing::warn!(%error, "failed to measure free disk space"),
             None => {}
         }
         if rounds.is_multiple_of(SAVE) {
@@ -135,7 +135,7 @@ pub async fn keep_house(node: Arc<Node>) {
                 .blocking(move || saving.store.acknowledged.save().and(saving.save_marks()))
                 .await;
             if let Some(Err(error)) = saved {
-                tracing::warn!(%error, "note what was acknowledged");
+                tracing::warn!(%error, "failed to save the acknowledged log positions");
             }
         }
         rounds = rounds.wrapping_add(1);
@@ -257,14 +257,16 @@ impl Driver {
                 if let Some(Err(fault)) =
                     noting.blocking(move || root.require_version(version)).await
                 {
-                    tracing::error!(%fault, "note the DAG's version");
+                    tracing::error!(%fault, "failed to save the DAG version");
                 }
                 noting.store.use_formats_of(version);
             });
         }
         match state.registry() {
             Ok(registry) => member.gate.tell(Heard::Applied(registry)),
-            Err(error) => tracing::error!(%error, "the lineage of the control log is no chain"),
+            Err(error) => {
+                tracing::error!(%error, "the lineage in the control log is not a valid chain")
+            }
         }
         if member.peers.learn(&state, at.index) {
             member.registry.recheck_peers();
@@ -436,7 +438,7 @@ impl Driver {
     fn not_opened(&mut self, place: CopyPlace, fault: &SeedFault) {
         let CopyPlace { database, generation, replica, .. } = place;
         if passes(fault) {
-            tracing::warn!(db = %database, %replica, %fault, "copy not opened; tried again");
+            tracing::warn!(db = %database, %replica, %fault, "failed to open a copy; retrying");
             self.not_before.insert(database, Instant::now() + AGAIN);
             return;
         }
@@ -510,7 +512,8 @@ impl Driver {
             self.node.journal.write(&Event::ReplicaClosed { copy, path: &path });
         }
         self.node.failed.forget(database);
-        tracing::info!(db = %database, replica = %spec.replica, "copy stopped: it left its place");
+        tracing::info!(db = %database, replica = %spec.replica, "copy stopped: it is no longer \
+            assigned to this node");
         self.node.wake.notify_one();
     }
 
@@ -554,12 +557,14 @@ async fn propose_order(node: &Node, group: &Group, order: Order) {
     let proposed = group.propose(replication::Command::of(command), Instant::now() + STEP).await;
     let response = match proposed {
         Ok(committed) => Response::decode(committed.reply),
-        Err(error) => return tracing::debug!(%error, "an order of this node was not carried out"),
+        Err(error) => {
+            return tracing::debug!(%error, "a control command from this node was not executed");
+        }
     };
     if let Ok(Response { outcome: Some(Outcome::Rejected(rejected)) }) = response
         && let Some(reason) = rejected.reason
     {
-        tracing::warn!(%reason, "the control group refused an order of this node");
+        tracing::warn!(%reason, "the control group rejected a command from this node");
     }
 }
 

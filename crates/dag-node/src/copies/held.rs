@@ -94,20 +94,28 @@ impl Node {
         let refused = |check, text: String| Problem::new(Reason::CheckFailed, text).check(check);
         let (_, known) = self.group(DatabaseId::CONTROL)?.role();
         if request.control_term < known {
-            let text = format!("term {known} is known here, {} asks", request.control_term);
+            let text = format!(
+                "this node is in control term {known}, but the request is from term {}",
+                request.control_term
+            );
             return Err(refused("control-term", text));
         }
         let (database, operation) = (DatabaseId(request.database_id), request.operation);
         let generation = Generation(request.generation);
         let record = self.database(database);
         if record.as_ref().is_none_or(|record| record.generation() != generation) {
-            let text =
-                format!("generation {} of database {database} is not known here", generation);
+            let text = format!(
+                "generation {} of database {database} is not known to this node",
+                generation
+            );
             return Err(refused("generation", text));
         }
         let control = self.control();
         if control.is_some_and(|state| is_over(&state, operation)) {
-            return Err(refused("operation-running", format!("operation {operation} is over")));
+            return Err(refused(
+                "operation-running",
+                format!("operation {operation} has finished"),
+            ));
         }
         if let Some(stands) = self.held.of(database, operation).and_then(|hold| hold.stands) {
             if request.chosen.is_some() {
@@ -116,7 +124,10 @@ impl Node {
                 let saved =
                     self.blocking(save).await.ok_or_else(crate::request::status::shutting_down)?;
                 saved.map_err(|fault| {
-                    Problem::new(Reason::Internal, format!("note the chosen copy: {fault}"))
+                    Problem::new(
+                        Reason::Internal,
+                        format!("failed to record the chosen copy: {fault}"),
+                    )
                 })?;
             }
             return Ok(answer(&stands));
@@ -125,16 +136,22 @@ impl Node {
         let group = member.registry.get(database);
         let group = group.filter(|group| own.is_some_and(|own| own.id() == group.replica()));
         let Some(group) = group else {
-            return Err(refused("copy-runs", format!("no copy of {database} runs here")));
+            return Err(refused(
+                "copy-runs",
+                format!("no copy of {database} is running on this node"),
+            ));
         };
         let (status, spec) = (group.status(), group.spec());
         drop(group);
         let open = self.store.copy(database);
         let Some(log) = open.map(|copy| copy.log().clone()) else {
-            return Err(refused("copy-runs", format!("no copy of {database} is open here")));
+            return Err(refused(
+                "copy-runs",
+                format!("no copy of {database} is open on this node"),
+            ));
         };
         if status.failed.is_some() {
-            return Err(refused("copy-runs", format!("the copy of {database} here is Failed")));
+            return Err(refused("copy-runs", format!("this node's copy of {database} is Failed")));
         }
         self.held.hold(database, Hold { operation, generation, stands: None });
         member.registry.stop(database).await;
@@ -144,7 +161,7 @@ impl Node {
         drop(log);
         self.close_held(database, CopyOf::new(database, generation, spec.replica)).await;
         let last = last.ok_or_else(|| {
-            refused("copy-runs", format!("the copy of {database} here holds nothing"))
+            refused("copy-runs", format!("this node's copy of {database} is empty"))
         })?;
         let stands = Survivor {
             node: self.id(),
@@ -156,7 +173,8 @@ impl Node {
             joint: status.joint,
             whole,
         };
-        tracing::info!(db = %database, op = operation, %last, "the copy stands still");
+        tracing::info!(db = %database, op = operation, %last, "the copy is stopped for a \
+            database reform");
         let answer = answer(&stands);
         self.held.hold(database, Hold { operation, generation, stands: Some(stands) });
         Ok(answer)

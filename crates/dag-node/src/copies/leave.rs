@@ -29,7 +29,7 @@ pub async fn hand_over(node: &Node) {
         });
     let handing = stream::iter(served).for_each_concurrent(AT_A_TIME, hand_over_one);
     if tokio::time::timeout(PATIENCE, handing).await.is_err() {
-        tracing::warn!("not every database was handed over before the stop");
+        tracing::warn!("not every database was handed over before shutdown");
     }
 }
 
@@ -37,9 +37,14 @@ async fn hand_over_one(group: Group) {
     let database = group.spec().database;
     for target in targets(&group.status()) {
         match group.transfer(target, Instant::now() + EACH).await {
-            Ok(()) => return tracing::info!(db = %database, replica = %target, "handed over"),
+            Ok(()) => {
+                return tracing::info!(db = %database, replica = %target, "leadership handed over");
+            }
             Err(error) => {
-                tracing::info!(db = %database, replica = %target, %error, "not handed over");
+                tracing::info!(
+                    db = %database, replica = %target, %error,
+                    "failed to hand over leadership"
+                );
             }
         }
     }

@@ -141,7 +141,7 @@ impl Pass {
                 Ok(ScrubStep::Done) => return self.ended(node, Some(scrub.read_bytes())),
                 Err(error) => {
                     // A disk that cannot be read here fails the copy where it is needed.
-                    tracing::warn!(db = %self.database, error, "read a copy through");
+                    tracing::warn!(db = %self.database, error, "scrub failed to read a copy");
                     return self.ended(node, None);
                 }
             }
@@ -177,7 +177,7 @@ impl Pass {
     fn ended(&self, node: &Node, sound: Option<u64>) {
         let now = node.boottime();
         if let Some(bytes) = sound {
-            tracing::info!(db = %self.database, bytes, "read the copy through, all of it holds");
+            tracing::info!(db = %self.database, bytes, "scrub finished and found no corruption");
         }
         node.scrubs.never_read().remove(&self.replica);
         node.scrubs.note(self.database, |known| {

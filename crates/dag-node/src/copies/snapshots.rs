@@ -117,8 +117,8 @@ impl Snapshots {
         if tidied.insert(folder.to_path_buf()) {
             match shelf.clean() {
                 Ok(0) => {}
-                Ok(removed) => tracing::info!(removed, "unfinished snapshots are removed"),
-                Err(fault) => tracing::warn!(%fault, "tidy snapshots"),
+                Ok(removed) => tracing::info!(removed, "removed unfinished snapshots"),
+                Err(fault) => tracing::warn!(%fault, "failed to clean up snapshots"),
             }
         }
         shelf
@@ -156,7 +156,9 @@ impl Snapshots {
         let ended = tokio::time::timeout(patience, outcome.wait_for(Option::is_some)).await;
         match ended {
             Err(_) => Ok(Err(job.read.load(Ordering::Relaxed))),
-            Ok(Err(_)) => Err(Problem::new(Reason::Internal, "the work on the snapshot ended")),
+            Ok(Err(_)) => {
+                Err(Problem::new(Reason::Internal, "the snapshot task stopped without a result"))
+            }
             Ok(Ok(ended)) => {
                 let ended = ended.clone().expect("just seen");
                 self.jobs.lock().expect(UNPOISONED).remove(&id);
@@ -269,8 +271,9 @@ impl Snapshots {
             return Ok(());
         }
         let text = format!(
-            "its volume has {free} bytes free, and snapshots leave {floor} (budget.snapshot_floor); \
-             make room, or take it on another node with --node"
+            "the volume has {free} bytes free, and snapshots must leave {floor} free \
+             (budget.snapshot_floor); free disk space, or take the snapshot on another node with \
+             --node"
         );
         Err(Problem::new(Reason::CheckFailed, text).check("snapshot-floor").limit(free, floor))
     }
@@ -286,8 +289,8 @@ impl Snapshots {
         let found = self.find(node, id)?;
         let protected = found.kept.manifest.as_ref().is_ok_and(|manifest| manifest.protected);
         if protected && !skip_protection {
-            let text = "check snapshot-protected failed: it was taken to be kept; say so with \
-                        --skip snapshot-protected";
+            let text = "check snapshot-protected failed: the snapshot is protected; to delete it \
+                        anyway, add --skip snapshot-protected";
             return Err(Problem::new(Reason::CheckFailed, text).check("snapshot-protected"));
         }
         self.mounts.close(id);
@@ -318,7 +321,7 @@ impl Snapshots {
         }
         if !verdict.is_good() && kept.bad().is_none() {
             let what = verdict.findings.join("; ");
-            tracing::error!(db = %database, snapshot = %id, what, "a snapshot is damaged");
+            tracing::error!(db = %database, snapshot = %id, what, "a snapshot is corrupt");
             self.note(
                 node,
                 database,
@@ -371,9 +374,9 @@ impl Snapshots {
         self.mounts.close(id);
         if let Ok(found) = self.find(node, id) {
             if let Err(fault) = found.shelf.mark_bad(id, node.wall(), what) {
-                tracing::error!(snapshot = %id, %fault, "mark a damaged snapshot");
+                tracing::error!(snapshot = %id, %fault, "failed to mark a snapshot as corrupt");
             }
-            tracing::error!(db = %found.database, snapshot = %id, what, "a snapshot is damaged");
+            tracing::error!(db = %found.database, snapshot = %id, what, "a snapshot is corrupt");
             self.note(
                 node,
                 found.database,
@@ -440,7 +443,7 @@ fn no_copy(database: DatabaseId) -> Problem {
 }
 
 fn damaged(id: SnapshotId, why: &str) -> Problem {
-    let text = format!("snapshot {id} is damaged ({why}); use another one");
+    let text = format!("snapshot {id} is corrupt ({why}); use another snapshot");
     Problem::new(Reason::SnapshotDamaged, text).next("dagctl snapshot list")
 }
 

@@ -28,7 +28,8 @@ fn round(node: &Node) {
             return;
         }
         if let Err(error) = copy.tidy_if_due() {
-            tracing::warn!(db = %database, %error, "take back the space of deleted bodies");
+            tracing::warn!(db = %database, %error, "failed to reclaim the space of deleted \
+                message bodies");
         }
     }
 }

@@ -69,11 +69,12 @@ fn compare(node: &Arc<Node>, member: &Member, peer: NodeId, said: &[api::Acknowl
         }
         let last = status.last.map_or_else(|| "nothing".into(), |last| format!("entry {last}"));
         let why = format!(
-            "this node's disk was turned back to an older state: the copy acknowledged entry {entry} to \
-             node {peer}, and its log ends with {last}"
+            "this node's disk was rolled back to an older state: the copy acknowledged entry \
+             {entry} to node {peer}, but its log ends with {last}"
         );
         if database == DatabaseId::CONTROL {
-            tracing::error!(db = %database, why, "the copy does not vote before it has that entry");
+            tracing::error!(db = %database, why, "the copy will not vote until it has that entry \
+                again");
             group.owe(entry);
         } else {
             node.fail_copy(database, &why);
@@ -119,10 +120,12 @@ pub fn keep_mail(node: &Arc<Node>, status: &GroupStatus) {
         };
         match taken.map_err(|problem| problem.message) {
             Ok(_) => {
-                tracing::warn!(db = %database, snapshot = %wish.id, "mail that the others lost is kept");
+                tracing::warn!(db = %database, snapshot = %wish.id, "saved a snapshot with mail \
+                    that the other copies lost");
             }
             Err(why) => {
-                tracing::error!(db = %database, why, "mail that the others lost is not kept");
+                tracing::error!(db = %database, why, "failed to save a snapshot with mail that \
+                    the other copies lost");
                 node.store.acknowledged.keep_again(replica);
             }
         }
@@ -141,7 +144,7 @@ pub async fn follow(node: &Arc<Node>, member: &Member, status: &GroupStatus) {
         Ok(()) => {
             tracing::warn!(
                 index = from,
-                "the control group's last entries are lost; its copy here begins anew"
+                "the control group's last entries are lost; resetting this node's copy of it"
             );
             node.failed.forget(DatabaseId::CONTROL);
             node.wake.notify_one();
@@ -149,7 +152,7 @@ pub async fn follow(node: &Arc<Node>, member: &Member, status: &GroupStatus) {
         Err(why) => {
             tracing::error!(
                 why,
-                "the copy of the control group cannot follow: `dagctl node replace`"
+                "this node's copy of the control group cannot catch up; run `dagctl node replace`"
             );
         }
     }
@@ -165,7 +168,7 @@ async fn apply_rest(
     let end = Instant::now() + STOPPED;
     while member.registry.get(database).is_some_and(|group| group.role().0 != Role::Stopped) {
         if Instant::now() >= end {
-            return Err("its group does not stop".into());
+            return Err("its replication group did not stop".into());
         }
         tokio::time::sleep(LOOK).await;
     }

@@ -171,7 +171,8 @@ impl Leader {
         let role = self.node.enforces_roles().then_some(Role::Operator);
         let is_operator = !grant.blocked && role.is_none_or(|role| grant.roles.contains(role));
         if !is_operator && !by_settings {
-            let text = format!("{name} from {address} lacks the role operator; see `{WHOAMI}`");
+            let text =
+                format!("{name} from {address} does not have the role operator; see `{WHOAMI}`");
             return Err(Problem::new(Reason::RoleMissing, text)
                 .current(name)
                 .check("operator")
@@ -217,7 +218,7 @@ fn without_majority(problem: Problem) -> Problem {
     if !is_leaderless && problem.reason != Reason::DeadlineExceeded {
         return problem;
     }
-    let text = "no majority of the control group answers; the grants stay as they are";
+    let text = "a majority of the control group is unreachable; the grants are unchanged";
     Problem::new(Reason::NoQuorum, text).database(CONTROL).next("dagctl status")
 }
 
@@ -227,11 +228,13 @@ fn read_order(
 ) -> Result<ChangeAccess, Problem> {
     if Name::parse(&caller.who).is_err() {
         let advice = match caller.who == no_name(Nameless::NoTls) {
-            true => "names come from certificates, so the nodes need TLS first: docs/tls.md",
+            true => {
+                "names come from certificates, so configure TLS on the nodes first (docs/tls.md)"
+            }
             false => "use a certificate with one common name",
         };
         let text = format!(
-            "{} from {} lacks the role operator: {advice}; see `{WHOAMI}`",
+            "{} from {} does not have the role operator: {advice}; see `{WHOAMI}`",
             caller.who, caller.from
         );
         return Err(Problem::new(Reason::NameInvalid, text)
@@ -261,7 +264,7 @@ fn read_order(
 fn read_entry(grant: &api::Grant) -> Result<AccessEntry, Problem> {
     let name = Name::parse(&grant.name).map_err(|why| {
         let text = format!(
-            "`{:.80}` is no name: {why}; `{WHOAMI}` shows that of a certificate",
+            "`{:.80}` is not a valid name: {why}; `{WHOAMI}` shows the name in a certificate",
             one_line(&grant.name)
         );
         Problem::new(Reason::NameInvalid, text).next(WHOAMI)
@@ -278,7 +281,7 @@ fn unknown_role(typed: &str) -> Problem {
     let typed = format!("{:.80}", one_line(typed));
     let hint = match nearest(&typed, Roles::GRANTABLE.iter().map(Role::name)).first() {
         _ if Role::named(&typed) == Some(Role::Node) => {
-            "a node has it by the addresses in its certificate; ".into()
+            "a node gets this role from the addresses in its certificate; ".into()
         }
         Some(near) => format!("perhaps {near}; "),
         None => String::new(),

@@ -291,8 +291,8 @@ pub(super) async fn look(look: &Look<'_>, waiting: &mut Waiting) {
     let request = look.leader.node.new_id();
     let plan = Plan::Rebalance(Rebalance { moves: due });
     match look.leader.start(&request, plan, look.term, caller).await {
-        Ok(op) => tracing::info!(op, "databases go back to their preferred copies"),
-        Err(error) => tracing::debug!(%error, "balancing was not begun"),
+        Ok(op) => tracing::info!(op, "moving databases back to their preferred copies"),
+        Err(error) => tracing::debug!(%error, "failed to start balancing"),
     }
 }
 

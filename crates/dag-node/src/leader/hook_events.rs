@@ -222,7 +222,7 @@ async fn begin(look: &Look<'_>, hook: &Hook, happened: &Happened) -> bool {
     let caller = Caller::node(&look.leader.node, event.clone());
     let begun = look.leader.start(&request, plan, look.term, caller).await;
     if let Err(error) = &begun {
-        tracing::warn!(%error, event, program = hook.program, "a hook was not begun");
+        tracing::warn!(%error, event, program = hook.program, "failed to start a hook");
     }
     begun.is_ok()
 }

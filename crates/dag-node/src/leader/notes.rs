@@ -113,7 +113,7 @@ pub async fn tell_events(node: Arc<Node>) {
                 pause = GATHER;
             }
             Err(why) => {
-                tracing::debug!(why, "events for the control log wait");
+                tracing::debug!(why, "events for the control log are waiting to be recorded");
                 pause = (pause * 2).min(AGAIN_MAX);
             }
         }

@@ -279,7 +279,7 @@ impl Leader {
 
     async fn carry_on(&self, at: &Execution) {
         if let Err(error) = self.carry(at).await {
-            tracing::warn!(op = at.operation, %error, "an operation did not succeed here");
+            tracing::warn!(op = at.operation, %error, "an operation did not succeed on this node");
         }
     }
 
@@ -293,7 +293,7 @@ impl Leader {
             let end = self.end(operation, OperationState::Failed, outcome.into(), &caller);
             return end.await.unwrap_or_else(|error| tracing::debug!(%error, "not ended"));
         };
-        tracing::info!(op = operation, plan = plan.words(), "resume an operation");
+        tracing::info!(op = operation, plan = plan.words(), "resuming an operation");
         self.carry_on(&Execution { operation, plan, term, caller }).await;
     }
 

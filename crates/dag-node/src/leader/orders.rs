@@ -102,7 +102,8 @@ impl Leader {
 }
 
 pub(super) fn unreadable() -> Problem {
-    let text = "it was carried out, and its answer cannot be read; repeat with the same id";
+    let text = "the request was executed, but its response cannot be read; retry with the same \
+                request ID";
     Problem::new(Reason::OutcomeUnknown, text).database(CONTROL)
 }
 

@@ -97,7 +97,7 @@ impl Node {
 }
 
 pub(super) fn no_change() -> Problem {
-    Problem::new(Reason::InvalidRequest, "the request names no change").check("change")
+    Problem::new(Reason::InvalidRequest, "the request specifies no change").check("change")
 }
 
 fn order_of(state: &ControlState, change: Option<Change>) -> Result<Order, Problem> {

@@ -344,7 +344,10 @@ impl Leader {
                 Ok(held) => Some(survivor(node, held)),
                 Err(refused) => {
                     let why = refused.message;
-                    tracing::info!(db = %database.database, peer = %node, why, "a copy is not left");
+                    tracing::info!(
+                        db = %database.database, peer = %node, why,
+                        "a copy is not available for the reform"
+                    );
                     None
                 }
             }
@@ -396,10 +399,11 @@ impl Leader {
         }
         let (request, Some(state)) = (self.node.new_id(), self.node.control()) else { return };
         let plan = Plan::Reform(Reform::of(&state, &database, &found, &request));
-        tracing::warn!(db = %database.database, "its majority is lost, its mail is not: it goes on");
+        tracing::warn!(db = %database.database, "the database lost its majority but no mail; \
+            reforming it automatically");
         let caller = Caller::node(&self.node, "the majority of its voters is lost");
         if let Err(problem) = self.start(&request, plan, term, caller).await {
-            tracing::debug!(problem = problem.message, "a database was not formed anew");
+            tracing::debug!(problem = problem.message, "failed to reform a database");
         }
     }
 }
@@ -525,12 +529,15 @@ fn check_accepted(
         ("", Verdict::Unknown) => refused(
             "loss-acknowledged",
             format!(
-                "mail that was acknowledged may be lost: {}; a plan's token accepts that",
+                "acknowledged mail may be lost: {}; to accept this, pass the token of a plan",
                 found.reason
             ),
         ),
         (token, _) if token == found.token => Ok(()),
-        _ => refused("plan-token", "the world moved since the plan was made".into()),
+        _ => refused(
+            "plan-token",
+            "the plan is out of date: the DAG has changed since it was created".into(),
+        ),
     }
 }
 

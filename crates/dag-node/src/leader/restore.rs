@@ -35,7 +35,7 @@ pub(super) fn snapshot_of(
 
 fn snapshot_id(text: &str) -> Result<SnapshotId, Problem> {
     text.parse().map_err(|_| {
-        let text = format!("{text} is no id of a snapshot");
+        let text = format!("{text} is not a valid snapshot ID");
         Problem::new(Reason::InvalidRequest, text).next("dagctl snapshot list")
     })
 }

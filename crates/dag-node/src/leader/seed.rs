@@ -41,7 +41,7 @@ impl Leader {
             api::SeedKind::Reseed => SeedKind::Reseed,
             api::SeedKind::Add => SeedKind::Add,
             api::SeedKind::Unspecified => {
-                let text = "the request names no kind";
+                let text = "the request does not specify the kind of seed";
                 return Err(Problem::new(Reason::InvalidRequest, text).check("kind"));
             }
         };
@@ -87,7 +87,7 @@ impl Leader {
         let checks = seed::check_removal(&lead.state, &reports, &database, node);
         refuse(&checks, &copy_name(&lead.state, &database, node))?;
         let voters = reports.settled_voters(database.id()).ok_or_else(|| {
-            let text = "the group changes its voters; repeat this in a moment";
+            let text = "the group is changing its voters; retry in a moment";
             Problem::new(Reason::CheckFailed, text).check("voters-settled")
         })?;
         let order = RemoveCopy { database: database.database, node: node.0, voters };
@@ -110,7 +110,7 @@ impl Leader {
         let Some((equal, outcome)) = found else { return };
         let caller = Caller::node(&self.node, "");
         if let Err(problem) = self.order(end_of(&seed, term, equal, outcome), &caller).await {
-            tracing::debug!(problem = problem.message, "a seed's end was not recorded");
+            tracing::debug!(problem = problem.message, "failed to record the end of a seed");
         }
     }
 
@@ -188,7 +188,7 @@ pub(super) fn look(look: &Look<'_>, failed: &mut Waiting) {
     for (database, node) in seed::due_by_itself(state, reports, failed, now) {
         let why =
             reports.copy(database, node).map_or_else(String::new, |copy| copy.message.clone());
-        tracing::info!(db = %database, peer = %node, why, "a failed copy is built anew");
+        tracing::info!(db = %database, peer = %node, why, "reseeding a failed copy");
         let order = SeedCopy {
             request_id: leader.node.new_id(),
             database: database.0,

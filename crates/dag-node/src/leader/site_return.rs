@@ -174,8 +174,8 @@ impl Leader {
         let caller = Caller::node(&self.node, format!("every copy in {site} is whole"));
         let request = self.node.new_id();
         match self.start(&request, Plan::StartSite(StartSite { site }), term, caller).await {
-            Ok(op) => tracing::info!(op, "a site that was given up counts again"),
-            Err(problem) => tracing::debug!(problem = problem.message, "a site was not started"),
+            Ok(op) => tracing::info!(op, "a site that was declared lost is rejoining the DAG"),
+            Err(problem) => tracing::debug!(problem = problem.message, "failed to start a site"),
         }
     }
 }

@@ -74,7 +74,7 @@ fn ask_again(text: impl Into<String>) -> Problem {
 }
 
 fn being_formed() -> Problem {
-    ask_again("the control group is being formed anew; ask again")
+    ask_again("the control group is being reformed; try again")
 }
 
 impl Leader {
@@ -93,7 +93,7 @@ impl Leader {
         if reports.is_forked() && state.dag.primary_site != site {
             let own = &state.dag.primary_site;
             return Err(ask_again(format!(
-                "FORKED: this node follows {own}; ask one that follows {site}"
+                "FORKED: this node follows {own}; send the request to a node that follows {site}"
             )));
         }
         let former = takeover::former(participants);
@@ -151,7 +151,7 @@ impl Leader {
             Err(problem) => return objection(problem.message),
         };
         if survey.state.node(node).is_none_or(|known| known.store != answer.store_id) {
-            return objection("it runs from another disk than the registered one".into());
+            return objection("it is running from a disk other than the registered one".into());
         }
         let applied = (Generation(answer.control_generation), answer.applied_index);
         let named = |why: &String| with_names(&survey.state, why);
@@ -185,7 +185,9 @@ impl Leader {
         caller: &Caller,
     ) -> Result<api::ActivateSiteResponse, Problem> {
         if caller.is_forwarded {
-            return Err(ask_again("the nodes differ on who has the best control log; ask again"));
+            return Err(ask_again(
+                "the nodes disagree about which has the most recent control log; try again",
+            ));
         }
         let (caller, request) = (Some(caller.forwarded()), Some(request.clone()));
         let mut request =
@@ -215,10 +217,10 @@ impl Leader {
         let (node, form) = (self.node.clone(), self.form_control(survey, &chain, plan, caller));
         let saved = self.node.blocking(move || node.save_takeover(&form)).await;
         saved.ok_or_else(status::shutting_down)?.map_err(|fault| {
-            Problem::new(Reason::Internal, format!("write the new control group down: {fault}"))
+            Problem::new(Reason::Internal, format!("failed to save the new control group: {fault}"))
         })?;
         let link = chain.last();
-        tracing::warn!(lineage = %link, "this node forms the control group anew");
+        tracing::warn!(lineage = %link, "this node is reforming the control group");
         self.node.member()?.gate.tell(Heard::Complete(chain));
         self.await_state(|state| last_activation(state).filter(|_| state.last_lineage() == link))
             .await
@@ -235,7 +237,8 @@ impl Leader {
         let Some(Participant { node, objections, .. }) = refused else { return Ok(()) };
         let (name, why) = (survey.state.name_of(node), objections.join("; "));
         let text = format!(
-            "all-take-part: found that {name} does not ({why}); needed a promise of every node that answers"
+            "all-take-part: found that {name} does not take part ({why}); needed a promise from \
+             every reachable node"
         );
         Err(Problem::new(Reason::CheckFailed, text)
             .check("all-take-part")
@@ -280,8 +283,10 @@ impl Node {
             let end = Instant::now() + PROMISE;
             while self.store.root.promise() != Some(id) && objections.is_empty() {
                 tokio::time::sleep(LOOK).await;
-                objections
-                    .extend((Instant::now() >= end).then(|| "its promise is not on disk".into()));
+                objections.extend(
+                    (Instant::now() >= end)
+                        .then(|| "its promise has not been saved to disk".into()),
+                );
             }
         }
         let state = self.control().filter(|_| self.failed.of(CONTROL).is_none());

@@ -61,7 +61,7 @@ impl Leader {
 /// Refuses a choice that is none, or that some node could not read.
 pub(super) fn check_choice(state: &ControlState, survive: api::Survive) -> Result<(), Problem> {
     if survive == api::Survive::Unspecified {
-        return Err(Problem::new(Reason::InvalidRequest, "a database survives a node or a site")
+        return Err(Problem::new(Reason::InvalidRequest, "survive must be either node or site")
             .check("survive"));
     }
     if state.dag.version() < DagVersion::WITNESS_VOTES {

@@ -108,7 +108,7 @@ impl Anywhere {
         let group = self.node.group(database)?;
         while group.status().applied.is_none_or(|at| at.index < marked.log_index) {
             if Instant::now() + PAUSE >= deadline {
-                let text = "this node's copy of the directory is behind; ask again in a moment";
+                let text = "this node's copy of the directory is behind; try again in a moment";
                 return Err(Problem::new(Reason::DeadlineExceeded, text).database(database));
             }
             tokio::time::sleep(PAUSE / 5).await;
@@ -162,7 +162,7 @@ impl Anywhere {
                 Ok(Answer { reply: answer.reply, log_index: answer.log_index })
             }
             Err(status) => Err(Problem::from_status(&status).unwrap_or_else(|| {
-                let text = format!("node {active} did not answer: {}", status.message());
+                let text = format!("node {active} did not respond: {}", status.message());
                 Problem::new(Reason::OutcomeUnknown, text).database(database)
             })),
         }
@@ -170,6 +170,6 @@ impl Anywhere {
 }
 
 fn unreadable(database: DatabaseId) -> Problem {
-    let text = "it was carried out, and its answer cannot be read";
+    let text = "the request was executed, but its response cannot be read";
     Problem::new(Reason::Internal, text).database(database)
 }

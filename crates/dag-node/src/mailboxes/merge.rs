@@ -156,16 +156,19 @@ async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progre
         }
         let merged = merge_copy(node, state, copy, progress).await;
         if let Err(error) = node.store.disk.remove_dir_all(&copy.within.join(FOLDER)) {
-            tracing::warn!(%db, %error, "remove what was read of an old copy");
+            tracing::warn!(%db, %error, "failed to remove the temporary files of an old copy's \
+                                         merge");
         }
         match merged {
-            Ok(()) => tracing::info!(%db, replica = %copy.replica, "an old copy is merged"),
+            Ok(()) => tracing::info!(%db, replica = %copy.replica, "merged an old copy"),
             Err(MergeError::Passing(problem)) => {
-                tracing::warn!(%db, why = problem.reason.as_str(), "an old copy is not merged yet");
+                tracing::warn!(%db, why = problem.reason.as_str(), "an old copy has not been \
+                    merged yet");
                 continue;
             }
             Err(MergeError::Unreadable(why)) => {
-                tracing::error!(%db, why, "an old copy cannot be read: what only it had is lost");
+                tracing::error!(%db, why, "an old copy cannot be read: mail that existed only in \
+                                           that copy is lost");
                 progress.unreadable.insert(copy.clone(), why);
             }
         }
@@ -265,7 +268,10 @@ impl OldCopy<'_> {
         let mailbox_ids = ids.iter().copied().map(id_bytes).collect();
         match self.propose(database, ReadHistories { mailbox_ids }.into()).await? {
             Outcome::Histories(found) if found.mailboxes.len() == ids.len() => Ok(found.mailboxes),
-            _ => Err(Problem::new(Reason::Internal, "the histories of mailboxes were refused")),
+            _ => Err(Problem::new(
+                Reason::Internal,
+                "the request for mailbox histories was rejected",
+            )),
         }
     }
 
@@ -295,7 +301,8 @@ impl OldCopy<'_> {
             if now.presence() == Presence::Absent {
                 // The directory remembers a mailbox whose rows have expired, or it has just moved on.
                 let stays = self.find(id, is_lost).await? == Some(place);
-                let moved = Problem::new(Reason::MailboxMoved, "it moved meanwhile");
+                let moved =
+                    Problem::new(Reason::MailboxMoved, "the mailbox has moved in the meantime");
                 return if stays { Ok(()) } else { Err(moved.into()) };
             }
         }

@@ -109,7 +109,8 @@ pub async fn run(node: Arc<Node>) {
                     known.insert(which, Course::Doubtful(doubtful, Instant::now()));
                 }
                 Err(problem) => {
-                    tracing::debug!(db = %record.id(), %problem, "mailboxes are not compared yet");
+                    tracing::debug!(db = %record.id(), %problem, "mailboxes have not been \
+                        compared with the directory yet");
                 }
             }
         }
@@ -160,7 +161,7 @@ async fn compare(
         Ok(found)
     });
     let found: Result<Differences, Problem> = found.await.ok_or_else(|| {
-        Problem::new(Reason::Internal, "the comparison of mailboxes ended without an answer")
+        Problem::new(Reason::Internal, "the comparison of mailboxes stopped without a result")
     })?;
     let (doubtful, certain): (Differences, Differences) =
         found?.into_iter().partition(|(_, difference)| difference.is_doubtful());
@@ -261,10 +262,14 @@ async fn mend(
         // One on hold stays, and what somebody else did meanwhile is as good.
         Outcome::Rejected(refused) => {
             let why = status::mailbox(&refused, database).message;
-            tracing::debug!(db = %database, %mailbox, ?difference, why, "a mailbox stays as it is");
+            tracing::debug!(
+                db = %database, %mailbox, ?difference, why,
+                "a mailbox was left unchanged"
+            );
         }
         _ => {
-            tracing::debug!(db = %database, %mailbox, ?difference, "a mailbox is as the directory has it");
+            tracing::debug!(db = %database, %mailbox, ?difference, "a mailbox now matches the \
+                directory");
         }
     }
     Ok(())

@@ -65,7 +65,8 @@ pub async fn run(node: Arc<Node>) {
             let Some(source) = source(&node, &moving).await else { continue };
             let relocation = Relocation::new(&node, &anywhere, source, &moving);
             if let Err(problem) = relocation.carry_on().await {
-                tracing::warn!(db = %relocation.from, %problem, "a mailbox did not move yet");
+                tracing::warn!(db = %relocation.from, %problem, "a mailbox move has not \
+                    completed yet");
                 relocation.tell_trouble(&problem).await;
             }
         }
@@ -101,7 +102,7 @@ async fn source(node: &Arc<Node>, moving: &MoveRecord) -> Option<Source> {
     match opened {
         Ok((_, rows)) => Some(Source::Snapshot(rows)),
         Err(problem) => {
-            tracing::warn!(snapshot = %id, %problem, "mailboxes cannot come from a snapshot");
+            tracing::warn!(snapshot = %id, %problem, "cannot restore mailboxes from a snapshot");
             None
         }
     }

@@ -37,7 +37,8 @@ impl Node {
             return refused;
         }
         if self.control().is_some_and(|state| state.was_removed(database)) {
-            let text = "this database was removed, and its mailboxes moved before; locate the mailbox again";
+            let text = "this database was removed after its mailboxes were moved; locate the \
+                        mailbox again";
             return Problem::new(Reason::MailboxMoved, text).database(database);
         }
         match self.absence(|state| state.database(database).is_some(), deadline).await {
@@ -85,7 +86,7 @@ impl Node {
 }
 
 fn no_database(named: impl std::fmt::Display) -> Problem {
-    let text = format!("there is no database {named}; `dagctl db list` shows those there are");
+    let text = format!("there is no database {named}; `dagctl db list` lists the databases");
     Problem::new(Reason::DatabaseNotFound, text)
 }
 
@@ -97,14 +98,14 @@ fn not_known_here(
     match leader.zip(endpoint) {
         Some((leader, endpoint)) => {
             let text = format!(
-                "this node does not know of a database {named}, and may be behind; node {leader} \
-                 leads the control group and knows for certain"
+                "this node does not know of a database {named}, but may be out of date; ask node \
+                 {leader}, the control leader"
             );
             Problem::new(Reason::NotActiveCopy, text).active(leader, endpoint)
         }
         None => {
             let text = format!(
-                "this node does not know of a database {named}, and may be behind; ask again"
+                "this node does not know of a database {named}, but may be out of date; try again"
             );
             Problem::new(Reason::NotActiveCopy, text).retry_after(status::SOON)
         }

@@ -21,7 +21,7 @@ use crate::settings::Budget;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// The node works on as many requests as it may.
-    #[error("this node works on {value} requests and admits {limit}; try again soon")]
+    #[error("this node is handling {value} requests and its limit is {limit}; try again soon")]
     Requests {
         /// How many there would be.
         value: u64,
@@ -29,7 +29,9 @@ pub enum Refusal {
         limit: u64,
     },
     /// The node holds as many bytes of requests as it may.
-    #[error("this node would hold {value} bytes of requests and admits {limit}; try again soon")]
+    #[error(
+        "this node would hold {value} bytes of requests and its limit is {limit}; try again soon"
+    )]
     NodeBytes {
         /// How many there would be.
         value: u64,
@@ -38,7 +40,8 @@ pub enum Refusal {
     },
     /// One database's requests hold as many bytes as they may.
     #[error(
-        "database {database} would hold {value} bytes of requests and is admitted {limit}; try again soon"
+        "database {database} would hold {value} bytes of requests and its limit is {limit}; try \
+         again soon"
     )]
     DatabaseBytes {
         /// Which.
@@ -49,11 +52,12 @@ pub enum Refusal {
         limit: u64,
     },
     /// The state of this copy, or of all, waits for its flush with too many bytes.
-    #[error("this node's disk is behind with writing state; try again soon")]
+    #[error("this node's disk is not keeping up with writes; try again soon")]
     Flushing,
     /// The volume is nearly full.
     #[error(
-        "the disk has {free} bytes left and {reserve} are kept back; free space, or move databases away"
+        "the disk has {free} bytes free and {reserve} are reserved; free disk space or move \
+         databases to other nodes"
     )]
     DiskLow {
         /// What is left.

@@ -31,7 +31,7 @@ pub fn check(deadline: Instant) -> Result<(), Problem> {
     if Instant::now() < deadline {
         return Ok(());
     }
-    let text = "the deadline passed before anything was done; repeat with the same id";
+    let text = "the deadline passed before the request was started; retry with the same request ID";
     Err(Problem::new(Reason::DeadlineExceeded, text))
 }
 

@@ -30,7 +30,10 @@ pub fn nodes_named(state: &ControlState, names: &[String]) -> Result<Vec<NodeId>
         if nodes.len() == before {
             let sites = state.sites.iter().map(|site| site.name.as_str());
             let known: Vec<&str> = sites.chain(state.nodes.iter().map(|it| &*it.name)).collect();
-            let text = format!("there is no site or node {name}; there are {}", known.join(", "));
+            let text = format!(
+                "there is no site or node {name}; the known names are {}",
+                known.join(", ")
+            );
             return Err(Problem::new(Reason::InvalidRequest, text).check("lost"));
         }
     }

@@ -46,7 +46,8 @@ pub fn not_active(database: DatabaseId, hint: Option<Hint>) -> Problem {
                 .active(hint.node, hint.endpoint)
         }
         None => {
-            let text = format!("no active copy of database {database} is known here; ask again");
+            let text =
+                format!("this node knows of no active copy of database {database}; try again");
             Problem::new(Reason::NotActiveCopy, text).database(database).retry_after(SOON)
         }
     }
@@ -242,21 +243,23 @@ pub fn fault(fault: &ReadFault, database: DatabaseId) -> Problem {
         | ReadFault::Record(_) => Reason::RecordCorrupt,
         ReadFault::Store(StateError::Full { .. } | StateError::Engine { .. }) => Reason::CopyFailed,
     };
-    tracing::error!(db = %database, %fault, "a read met a fault");
+    tracing::error!(db = %database, %fault, "a read failed");
     Problem::new(reason, fault.to_string()).database(database)
 }
 
 /// The node belongs to no DAG.
 pub fn unprovisioned() -> Problem {
-    let text = "this node belongs to no DAG yet; create one, or find out why its disk is empty";
+    let text =
+        "this node belongs to no DAG yet; create one, or find out why its data directory is empty";
     Problem::new(Reason::Unprovisioned, text).next(CREATE)
 }
 
 /// A change that a node of an older version could not read.
 pub fn older_nodes(found: DagVersion, needed: DagVersion) -> Problem {
     let text = format!(
-        "dag-version: the DAG has version {found}, needed: {needed}; this came with a newer program, and until the \
-         version is raised the older one can be put back"
+        "dag-version: the DAG has version {found}, needed: {needed}; this feature was added in a \
+         newer release; until the DAG version is raised, the older release can still be \
+         reinstalled"
     );
     let problem = Problem::new(Reason::CheckFailed, text).check("dag-version");
     problem.limit(found.0.into(), needed.0.into()).next("dagctl dag version --raise")
@@ -264,7 +267,7 @@ pub fn older_nodes(found: DagVersion, needed: DagVersion) -> Problem {
 
 /// The node is being stopped.
 pub fn shutting_down() -> Problem {
-    Problem::new(Reason::ShuttingDown, "this node is being stopped; ask another one")
+    Problem::new(Reason::ShuttingDown, "this node is shutting down; use another node")
 }
 
 /// The command that makes a DAG.

@@ -15,7 +15,7 @@ pub fn parse_folder_id(text: &str) -> Result<Option<u32>, BadMessage> {
     }
     let number = text.strip_prefix('f').and_then(|digits| digits.parse().ok());
     let id = number.filter(|number| folder_id(*number) == text);
-    id.map(Some).ok_or(BadMessage { field: "folder_id", wanted: "an id that a node gave out" })
+    id.map(Some).ok_or(BadMessage { field: "folder_id", wanted: "an ID issued by a node" })
 }
 
 /// A folder's id that must be there.
@@ -40,7 +40,7 @@ pub fn parse_email_id(text: &str) -> Result<(MailboxId, u64), BadMessage> {
         .split_once('-')
         .and_then(|(mailbox, number)| Some((mailbox.parse().ok()?, number.parse().ok()?)));
     let id = parts.filter(|(mailbox, number)| email_id(*mailbox, *number) == text);
-    id.ok_or(BadMessage { field: "email_id", wanted: "an id that a node gave out" })
+    id.ok_or(BadMessage { field: "email_id", wanted: "an ID issued by a node" })
 }
 
 /// A thread's id from the wire.
@@ -49,7 +49,7 @@ pub fn parse_thread_id(text: &str) -> Result<(MailboxId, u64), BadMessage> {
         .split_once("-t")
         .and_then(|(mailbox, number)| Some((mailbox.parse().ok()?, number.parse().ok()?)));
     let id = parts.filter(|(mailbox, number)| thread_id(*mailbox, *number) == text);
-    id.ok_or(BadMessage { field: "thread_id", wanted: "an id that a node gave out" })
+    id.ok_or(BadMessage { field: "thread_id", wanted: "an ID issued by a node" })
 }
 
 /// Where a page ended: the last item's number, bound to the query it belongs to.
@@ -81,7 +81,7 @@ impl PageToken {
         let place = token.split_once('-').filter(|(query, _)| *query == self.query);
         let place = place.and_then(|(_, last)| last.parse().ok());
         place.map(Some).ok_or_else(|| {
-            let text = "the page token belongs to another query; begin again without one";
+            let text = "the page token belongs to a different query; start again without a token";
             Problem::new(Reason::PageTokenInvalid, text).check("page_token")
         })
     }

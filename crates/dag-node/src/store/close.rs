@@ -25,8 +25,8 @@ impl Node {
         self.blocking(move || copy.close(done)).await;
         match closed.await {
             Ok(Ok(())) => return Some(path),
-            Ok(Err(fault)) => tracing::warn!(db = %database, %fault, "close a copy"),
-            Err(_) => tracing::warn!(db = %database, "a copy was not closed in good order"),
+            Ok(Err(fault)) => tracing::warn!(db = %database, %fault, "failed to close a copy"),
+            Err(_) => tracing::warn!(db = %database, "a copy was not closed cleanly"),
         }
         None
     }
@@ -42,14 +42,17 @@ impl Node {
         let identity = self.store.root.copy_identity(DatabaseId::CONTROL, generation, replica);
         let (opened, engine) = (place.clone(), self.store.engine());
         let opening = self.blocking(move || CopyDirectory::open(&opened, identity, &*engine));
-        let copy = opening.await.ok_or("the process ends")?.map_err(|fault| fault.to_string())?;
+        let copy = opening
+            .await
+            .ok_or("the process is shutting down")?
+            .map_err(|fault| fault.to_string())?;
         if copy.log.bounds().purged.is_some() {
             return Err("its log does not reach back to its first entry".into());
         }
         let (done, cut) = waiting();
         copy.log.save_committed(None);
         copy.log.truncate_after(index.checked_sub(1), done);
-        let cut = cut.await.map_err(|_| "the log went away".to_owned())?;
+        let cut = cut.await.map_err(|_| "the log was closed".to_owned())?;
         cut.map_err(|fault| fault.to_string())?;
         let (done, closed) = waiting();
         self.blocking(move || copy.close(done)).await;
@@ -57,6 +60,6 @@ impl Node {
         let engine = self.store.engine();
         let emptying =
             self.blocking(move || CopyDirectory::empty_state(&place, &identity, &*engine));
-        emptying.await.ok_or("the process ends")?.map_err(|fault| fault.to_string())
+        emptying.await.ok_or("the process is shutting down")?.map_err(|fault| fault.to_string())
     }
 }

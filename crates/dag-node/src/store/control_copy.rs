@@ -36,9 +36,11 @@ impl Node {
         let link = self.member().ok().and_then(|member| member.peers.chain().control_link());
         let form = match self.store.root.remembered(CONTROL, replica) {
             Some(_) => None,
-            None => self.store.read_record::<FormControl>(FILE).map_err(|fault| {
-                SeedFault::Level { detail: format!("read the root's file `{FILE}`: {fault}") }
-            })?,
+            None => {
+                self.store.read_record::<FormControl>(FILE).map_err(|fault| SeedFault::Level {
+                    detail: format!("cannot read the file `{FILE}` in the data directory: {fault}"),
+                })?
+            }
         };
         let Some(form) = form.filter(|form| Some(form.lineage()) == link) else {
             return Ok(self.store.open_copy(CONTROL, generation, replica)?);

@@ -102,7 +102,7 @@ pub enum PathRefusal {
     #[error(transparent)]
     Folder(#[from] SeedFault),
     /// It is somebody's.
-    #[error("{path}: it lies in {taken}, or around it, and that is {whose}")]
+    #[error("{path}: it overlaps {taken}, which is {whose}")]
     Taken {
         /// What was asked for.
         path: String,
@@ -112,7 +112,7 @@ pub enum PathRefusal {
         whose: String,
     },
     /// The node cannot write there.
-    #[error("{path}: this node cannot make files there: {detail}")]
+    #[error("{path}: this node cannot create files there: {detail}")]
     NotWritable {
         /// What was asked for.
         path: String,
@@ -121,8 +121,8 @@ pub enum PathRefusal {
     },
     /// There is not enough room.
     #[error(
-        "{path}: {free} bytes are free there and {needed} are needed: those of the copy, unless its \
-         files only get a second name, and the reserve that stays free"
+        "{path}: {free} bytes are free there, but {needed} are needed for the free-space reserve \
+         and the copy (unless its files can be hard-linked)"
     )]
     TooSmall {
         /// What was asked for.
@@ -140,7 +140,7 @@ impl Store {
     /// person does something about it.
     pub fn claim_folder(&self, database: DatabaseId, folder: &Path) -> Result<(), SeedFault> {
         let disk = |fault: io::Error| SeedFault::Disk {
-            operation: "make the database's folder",
+            operation: "create the database's directory",
             folder: folder.display().to_string(),
             detail: fault.to_string(),
         };
@@ -153,15 +153,15 @@ impl Store {
         if !self.disk.exists(&folder.join(relocate::OWNER)).map_err(disk)? {
             if self.paths.knows(database, folder) {
                 return Err(refused(
-                    "copies were here and OWNER is gone: mount its disk; if the disk is new, say \
-                     so with `dagctl copy reseed DB@NODE --path DIR`",
+                    "this directory held copies, but its OWNER file is missing: mount its disk; \
+                     if the disk is new, run `dagctl copy reseed DB@NODE --path DIR`",
                 ));
             }
             self.write_owner(database, folder).map_err(disk)?;
         }
         match self.is_owner(database, folder) {
             true => self.paths.note(database, folder).map_err(disk),
-            false => Err(refused("another node, or another database, owns this folder")),
+            false => Err(refused("another node or another database owns this directory")),
         }
     }
 
@@ -244,18 +244,21 @@ impl Store {
         let overlap = |other: &Path| to.starts_with(other) || other.starts_with(to);
         for (other, folder) in self.folders().unwrap_or_default() {
             if other != database && overlap(&folder) {
-                return taken(&folder, format!("the folder of database {other}"));
+                return taken(&folder, format!("the directory of database {other}"));
             }
         }
         if self.disk.exists(&to.join(relocate::OWNER)).unwrap_or(true)
             && !self.is_owner(database, to)
         {
-            return taken(to, "another node's or another database's, as its OWNER says".into());
+            return taken(
+                to,
+                "owned by another node or database, according to its OWNER file".into(),
+            );
         }
         let root = self.root.folder();
         let own = to == self.place(database, "").folder;
         if overlap(root) && !own {
-            return taken(root, "this node's root".into());
+            return taken(root, "this node's data directory".into());
         }
         Ok(())
     }

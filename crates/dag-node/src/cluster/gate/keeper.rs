@@ -128,7 +128,7 @@ impl Keeper {
             Action::SaveLineage(chain) => self.save(chain).await,
             Action::SavePromise(activation) => self.promise(activation).await,
             Action::RefusePart(reasons) => {
-                tracing::warn!(?reasons, "takes no part in an activation");
+                tracing::warn!(?reasons, "declined to take part in a site activation");
             }
             Action::Tell(to, message) => {
                 self.member().registry.tell(to, gate_wire::write(&message));
@@ -161,7 +161,7 @@ impl Keeper {
     /// Its log is followed by the others, so any of them may lead the control group.
     fn give_way(&self, why: &Unreached) {
         let Some(Office { group, term, .. }) = &self.office else { return };
-        tracing::warn!(term, why = why.words(), "this node gives the control group's lead up");
+        tracing::warn!(term, why = why.words(), "this node is stepping down as control leader");
         let group = group.clone();
         self.node.spawn(async move { log_fault(&group, group.give_way().await) });
     }
@@ -203,7 +203,7 @@ impl Keeper {
                 self.node.wake.notify_one();
             }
             Some(Err(fault)) => {
-                tracing::error!(%fault, "save the newest lineage");
+                tracing::error!(%fault, "failed to save the newest lineage");
                 self.gate.keeper().take_in(Heard::StoreFailed);
             }
             // The runtime ends.
@@ -216,11 +216,15 @@ impl Keeper {
         let root = self.node.store.root.clone();
         match self.node.blocking(move || root.save_promise(activation)).await {
             Some(Ok(())) => match activation {
-                Some(activation) => tracing::warn!(%activation, "takes part in a site activation"),
-                None => tracing::warn!("the site activation was not completed: the promise ends"),
+                Some(activation) => tracing::warn!(%activation, "taking part in a site activation"),
+                None => tracing::warn!(
+                    "the site activation was not completed; this node's promise to take part has \
+                     ended"
+                ),
             },
             Some(Err(fault)) => {
-                tracing::error!(%fault, "save a promise");
+                tracing::error!(%fault, "failed to save the promise to take part in a site \
+                                         activation");
                 self.gate.keeper().take_in(Heard::StoreFailed);
             }
             // The runtime ends.
@@ -260,7 +264,7 @@ fn journal_lease(lease: Lease) -> GateLease {
 
 fn log_fault(group: &Group, ended: Result<(), StartError>) {
     if let Err(error) = ended {
-        tracing::error!(db = %group.spec().database, %error, "end a leadership");
+        tracing::error!(db = %group.spec().database, %error, "failed to step down as leader");
     }
 }
 

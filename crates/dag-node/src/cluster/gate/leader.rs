@@ -40,7 +40,8 @@ impl Office {
         self.node.spawn(async move {
             let by = Instant::now() + office.patience;
             if let Err(error) = office.group.read_barrier(by).await {
-                return tracing::debug!(%error, peer = %node, "no quorum round for a gate");
+                return tracing::debug!(%error, peer = %node, "could not confirm the quorum for a \
+                    gate grant");
             }
             let Some(registry) = office.registry().await else { return };
             let term = office.term;
@@ -72,13 +73,13 @@ impl Office {
         let committed = match self.group.propose(command, by).await {
             Ok(committed) => committed,
             Err(error) => {
-                tracing::debug!(%error, peer = %holder.node, "an opening was not recorded");
+                tracing::debug!(%error, peer = %holder.node, "a gate opening was not recorded");
                 return false;
             }
         };
         let outcome = Response::decode(committed.reply).ok().and_then(|reply| reply.outcome);
         if !matches!(outcome, Some(Outcome::Changed(_))) {
-            tracing::debug!(?outcome, peer = %holder.node, "an opening was refused");
+            tracing::debug!(?outcome, peer = %holder.node, "a gate opening was rejected");
             return false;
         }
         self.node.journal.write(&Event::GrantCommitted {
@@ -102,7 +103,9 @@ impl Office {
             }
         };
         let registry = state.registry();
-        registry.inspect_err(|error| tracing::error!(%error, "the lineage is no chain")).ok()
+        registry
+            .inspect_err(|error| tracing::error!(%error, "the lineage is not a valid chain"))
+            .ok()
     }
 }
 

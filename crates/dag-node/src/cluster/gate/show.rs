@@ -81,13 +81,14 @@ pub fn complaint(gate: &api::GateStatus, name: &str) -> Option<String> {
         return None;
     }
     if gate.starting {
-        let text = "has just started and may not serve yet; if this lasts: `dagctl gate explain";
+        let text =
+            "has just started and may not serve yet; if this persists, run `dagctl gate explain";
         return Some(format!("{name} {text} {name}`"));
     }
     let mut text = format!("the gate of {name} is closed: {}", gate.closed_because);
     for (head, words) in [
-        ("it does not ask for a grant", &gate.silent_because),
-        ("the control leader grants nothing", &gate.refused_because),
+        ("it is not requesting a grant", &gate.silent_because),
+        ("the control leader denies the grant", &gate.refused_because),
     ] {
         if !words.is_empty() {
             text.push_str(&format!("; {head}: {words}"));

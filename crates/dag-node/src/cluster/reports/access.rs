@@ -17,11 +17,13 @@ impl Node {
         let warn = |code, text: &str, node| warning(code, api::Severity::Warning, text, node, 0);
         let open = match (self.host.protection().tls, self.access.policy().enforced) {
             (true, false) if self.control().is_some() => Some(
-                "there is no grant, so a certificate allows everything on the listeners that take it; `dagctl access \
-                 callers` shows who calls, `dagctl access grant` gives roles",
+                "no roles are granted, so any certificate has full access to the listeners that \
+                 accept it; `dagctl access callers` lists the callers, and `dagctl access grant` \
+                 assigns roles",
             ),
             (false, true) => Some(
-                "there are grants, and without TLS nobody has a name: everybody may do everything",
+                "roles are granted, but callers cannot be identified without TLS: every caller \
+                 has full access",
             ),
             _ => None,
         };
@@ -31,8 +33,8 @@ impl Node {
                 false => self.reports.of(*id)?.facts.as_ref()?.settings_operator.clone(),
             };
             let text = format!(
-                "{}: its settings make {operator} an operator; once the grants are mended, take `tls.operator` out and \
-                 reload it",
+                "{}: its configuration makes {operator} an operator; once the grants are \
+                 repaired, remove `tls.operator` and reload the node",
                 member.name
             );
             (!operator.is_empty()).then(|| warn("OPERATOR_IN_SETTINGS", &text, id.0))

@@ -18,7 +18,7 @@ pub fn known_copies(node: &Node) -> Vec<api::DatabaseCopy> {
 
 /// Nobody but its own disk makes a node a member: a new copy of the control group comes with a new disk.
 const CONTROL_COMES_BACK: &str =
-    "stop the node, empty its root folder, start it, then `dagctl node replace`";
+    "stop the node, empty its data directory, start it, then run `dagctl node replace`";
 
 /// Without its copy of the control group a node learns of no database. That this copy is Failed is
 /// told all the same, or the others would wait for it for ever.
@@ -97,14 +97,14 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     if let Some(reason) = node.failed.of_copy(record.id(), replica.id()) {
         let way = match record.id() {
             DatabaseId::CONTROL => CONTROL_COMES_BACK,
-            _ => "it is built anew as soon as another copy serves",
+            _ => "it is rebuilt as soon as another copy is active",
         };
         let message = format!("{reason}; {way}");
         return with_status(copy, CopyStatus::Failed, message);
     }
     if replica.store() != node.store_id() {
-        let message = "this node's disk is another than the one that held this copy; it comes \
-                       back by reseeding";
+        let message =
+            "this node's disk is not the one that held this copy; the copy must be reseeded";
         return with_status(copy, CopyStatus::Failed, message.into());
     }
     let group = node.member().ok().and_then(|member| member.registry.get(record.id()));
@@ -168,27 +168,27 @@ fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStatus, &'stati
     let behind =
         status.last.map_or(0, |at| at.index) > status.applied.map_or(0, |at| at.index) + 100;
     match status.role {
-        _ if status.failed.is_some() => (CopyStatus::Failed, "a fault stopped it"),
+        _ if status.failed.is_some() => (CopyStatus::Failed, "it was stopped by a fault"),
         Role::Leader if !leading_is_mounted && !status.is_followed(FOLLOWED) => {
-            (CopyStatus::Mounting, "it leads, and no majority of the voters answers it")
+            (CopyStatus::Mounting, "it is the leader but cannot reach a majority of the voters")
         }
         Role::Leader if status.serving || leading_is_mounted => (CopyStatus::Mounted, ""),
         Role::Leader if !status.candidate => (
             CopyStatus::Mounting,
-            "it leads only until another copy has all it holds, and is not mounted: it is blocked, \
-             suspended or built anew, its node is full, or the gate is closed; `dagctl copies` and \
-             `dagctl gate explain` say which",
+            "it is the leader only until another copy has caught up, and is not mounted: it is \
+             blocked, suspended or being rebuilt, its node is full, or the gate is closed; \
+             `dagctl copies` and `dagctl gate explain` show which",
         ),
-        Role::Leader => (CopyStatus::Mounting, "it leads and is about to serve"),
-        Role::Stopped => (CopyStatus::Dismounted, "its group does not run"),
+        Role::Leader => (CopyStatus::Mounting, "it is the leader and is about to serve"),
+        Role::Stopped => (CopyStatus::Dismounted, "its replication group is not running"),
         Role::Follower | Role::Learner | Role::Candidate if !led && status.vote_quarantine => {
             (CopyStatus::Initializing, "it started a moment ago")
         }
         Role::Follower | Role::Learner | Role::Candidate if !led => {
-            (CopyStatus::DisconnectedAndHealthy, "it hears no active copy")
+            (CopyStatus::DisconnectedAndHealthy, "it cannot reach an active copy")
         }
         Role::Follower | Role::Learner | Role::Candidate if behind => {
-            (CopyStatus::Resynchronizing, "it catches up")
+            (CopyStatus::Resynchronizing, "it is catching up")
         }
         Role::Follower | Role::Learner | Role::Candidate => (CopyStatus::Healthy, ""),
     }
@@ -202,19 +202,19 @@ pub(super) fn others_copy(
 ) -> api::DatabaseCopy {
     let blank = blank_copy(record, replica);
     let Some(report) = node.reports.of(replica.node()) else {
-        let message = "its node was not heard since this one started";
+        let message = "its node has not been reachable since this node started";
         return with_status(blank, CopyStatus::ServiceDown, message.into());
     };
     let said = report.copies.iter().find(|copy| copy.replica_id == replica.replica).cloned();
     let mut copy = said.unwrap_or_else(|| {
-        let message = "its node has not told of it yet";
+        let message = "its node has not reported it yet";
         with_status(blank, CopyStatus::Initializing, message.into())
     });
     // A silent node does not know what was decided since.
     copy.voter = replica.voter;
     copy.age_ms = report.age_ms();
     if !report.is_fresh() {
-        let message = format!("its node was not heard for {} ms", report.age_ms());
+        let message = format!("its node has been unreachable for {} ms", report.age_ms());
         return with_status(copy, CopyStatus::ServiceDown, message);
     }
     copy
@@ -279,7 +279,7 @@ mod tests {
         assert_eq!(word(&status(Role::Leader)), CopyStatus::Mounting);
         let for_others = judge(&GroupStatus { candidate: false, ..status(Role::Leader) }, false);
         assert_eq!(for_others.0, CopyStatus::Mounting);
-        assert!(for_others.1.contains("only until another copy has all it holds"));
+        assert!(for_others.1.contains("only until another copy has caught up"));
         assert_eq!(
             word(&GroupStatus { serving: true, ..status(Role::Leader) }),
             CopyStatus::Mounted

@@ -37,9 +37,11 @@ pub(super) fn tell_of_rest(state: &ControlState, copy: &mut api::DatabaseCopy, n
     let kept = replication::Purge::default().lagging_entries;
     let since = now.saturating_sub(Millis(decided.at_ms));
     let log = match kept_for(copy.copy_queue_length, since, kept) {
-        None => "it lacks nothing yet".into(),
-        Some(Millis(0)) => "its log is given up: it is built anew when it is resumed".into(),
-        Some(left) => format!("it needs a seed in about {}", about(left)),
+        None => "it is not missing any entries yet".into(),
+        Some(Millis(0)) => {
+            "the log is no longer retained for it: it will be rebuilt when it is resumed".into()
+        }
+        Some(left) => format!("it will need a reseed in about {}", about(left)),
     };
     copy.message = format!("suspended{}; {log}", by(&decided));
 }

@@ -93,7 +93,7 @@ pub(super) fn explain(
     let waiting: Vec<Option<String>> = copies.iter().map(waits).collect();
     for (copy, check) in copies.iter_mut().zip(waiting) {
         let (Some(check), Some(seed)) = (check, copy.seed.as_mut()) else { continue };
-        seed.message = format!("waits for its place: {check}");
+        seed.message = format!("waiting to be put in place: {check}");
         copy.message = beside(seed);
     }
     copies
@@ -105,7 +105,7 @@ pub(super) fn built(copy: &api::DatabaseCopy) -> Option<&api::SeedProgress> {
 }
 
 fn beside(seed: &api::SeedProgress) -> String {
-    format!("a new copy is built beside it: {}", words(seed))
+    format!("a new copy is being seeded alongside it: {}", words(seed))
 }
 
 /// What a line says where the copy itself has nothing to say: it was never admitted, or another one
@@ -130,8 +130,7 @@ pub(super) fn instead(
     if replica.unfit.is_empty() {
         return None;
     }
-    let message =
-        format!("it was not admitted: {}; the copy comes back by reseeding", replica.unfit);
+    let message = format!("it was not admitted: {}; the copy must be reseeded", replica.unfit);
     Some(with_status(copy.clone(), CopyStatus::Failed, message))
 }
 
@@ -156,8 +155,8 @@ pub fn words(seed: &api::SeedProgress) -> String {
     let mib = |bytes: u64| bytes >> 20;
     let amount = format!("{} of {} MiB", mib(seed.bytes), mib(seed.total_bytes));
     let doing = match seed.phase() {
-        api::SeedPhase::Waiting => "waits for other seeds on its node".to_owned(),
-        api::SeedPhase::Unspecified | api::SeedPhase::Opening => "waits for a source".to_owned(),
+        api::SeedPhase::Waiting => "waiting for other seeds on its node".to_owned(),
+        api::SeedPhase::Unspecified | api::SeedPhase::Opening => "waiting for a source".to_owned(),
         api::SeedPhase::Copying => match seed.left_ms {
             Some(left) => {
                 let rate = seed.bytes_per_second / 1_000_000;
@@ -165,9 +164,9 @@ pub fn words(seed: &api::SeedProgress) -> String {
             }
             None => amount,
         },
-        api::SeedPhase::Verifying => format!("{amount} received, is read back"),
+        api::SeedPhase::Verifying => format!("{amount} received, verifying"),
         api::SeedPhase::Built => "built".to_owned(),
-        api::SeedPhase::Joining => "catches up and is compared".to_owned(),
+        api::SeedPhase::Joining => "catching up and being compared".to_owned(),
     };
     let doing = match seed.way() {
         api::SeedWay::Delta => {

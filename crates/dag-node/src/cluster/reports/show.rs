@@ -103,24 +103,32 @@ impl Node {
     /// How the node stands, in words, and the command that helps.
     fn message(&self, stage: &Stage) -> String {
         if let Some((peer, why)) = self.not_counted() {
-            return format!("Member by its own disk, and not counted: node {peer} says: {why}.");
+            return format!(
+                "This node's disk records it as a member, but it is not accepted: node {peer} \
+                 reports: {why}."
+            );
         }
         match stage {
             Stage::Unprovisioned => format!(
-                "This node's store is empty and belongs to no DAG. A new DAG: {}. Into a DAG that \
-                 there is: dagctl node join. If this node was a member, its disk was lost or \
-                 exchanged: do not create anything; dagctl node replace brings it back.",
+                "This node's store is empty and belongs to no DAG. To create a DAG, run {}. To \
+                 join an existing DAG, run dagctl node join. If this node was a member, its disk \
+                 was lost or replaced: do not create a DAG; run dagctl node replace to restore \
+                 the node.",
                 status::CREATE
             ),
             Stage::Prepared(_) => {
-                format!("Creation was begun and not finished. Repeat it: {}.", status::CREATE)
+                format!(
+                    "DAG creation was started but not finished. Run it again: {}.",
+                    status::CREATE
+                )
             }
             Stage::Member(_) if self.is_leaving() => {
-                "Member, and leaving: once it is removed, stop it and remove its root folder."
+                "This node is leaving the DAG. Once it is removed, stop it and remove its data \
+                 directory."
                     .into()
             }
             Stage::Member(_) if self.control().is_none() => {
-                "Member; the control group has not told its state yet.".into()
+                "This node is a member and is waiting for the control group's state.".into()
             }
             Stage::Member(_) => "Member.".into(),
         }
@@ -402,16 +410,16 @@ impl Node {
             warning(code, severity, &format!("{name}: {text}"), node, database)
         };
         if self.is_insecure() {
-            let text = "a listener is open to other machines without TLS; anybody on the way can \
-                        read mail (insecure = true)";
+            let text = "a listener is open to other machines without TLS; anyone on the network \
+                        path can read mail (insecure = true)";
             warnings.push(warning("INSECURE_LISTENER", api::Severity::Warning, text, own, 0));
         }
         for (code, text) in self.host.protection().warnings {
             warnings.push(warning(code, api::Severity::Warning, &text, own, 0));
         }
         if self.admission.disk_is_low() {
-            let text = "the disk is nearly full and writes are refused; free space, or move \
-                        databases away";
+            let text = "the disk is nearly full and writes are rejected; free disk space or move \
+                        databases to other nodes";
             warnings.push(warning(Code::DiskLow.name(), api::Severity::Error, text, own, 0));
         }
         warnings

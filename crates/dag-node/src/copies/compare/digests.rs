@@ -34,7 +34,7 @@ impl Node {
         };
         let database = record.id();
         if database == DatabaseId::CONTROL {
-            let text = "the control group is not verified by a mark";
+            let text = "the control group cannot be verified with a digest mark";
             return Err(Problem::new(Reason::InvalidRequest, text).check("database_name"));
         }
         let wait = match request.wait_ms {
@@ -104,7 +104,7 @@ impl Node {
             let digest = answer.unwrap_or_else(|| api::CopyDigest {
                 node_id: node.0,
                 state: api::DigestState::Unreachable.into(),
-                message: format!("node {node} does not answer"),
+                message: format!("node {node} does not respond"),
                 ..api::CopyDigest::default()
             });
             let passing = [api::DigestState::Pending, api::DigestState::Unreachable];

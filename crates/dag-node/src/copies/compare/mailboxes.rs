@@ -91,7 +91,7 @@ impl Node {
         };
         let digests = answer.digests.iter().map(read).collect::<Option<_>>();
         let unreadable = || {
-            let text = format!("node {node} answered what cannot be understood");
+            let text = format!("node {node} sent an invalid response");
             Problem::new(Reason::Internal, text)
         };
         Ok(Page { node: node.0, digests: digests.ok_or_else(unreadable)? })
@@ -103,7 +103,7 @@ impl Node {
         asked: api::ListMailboxDigestsRequest,
     ) -> Result<api::ListMailboxDigestsResponse, Problem> {
         let silent = |detail: String| {
-            let text = format!("node {node} cannot be asked for its mailboxes: {detail}");
+            let text = format!("cannot list the mailboxes on node {node}: {detail}");
             Problem::new(Reason::CheckFailed, text).check("node-answers")
         };
         let mut client = self.admin_client(node).map_err(|problem| silent(problem.message))?;
@@ -123,14 +123,14 @@ impl Node {
         let after = match request.after.len() {
             0 => None,
             _ => Some(MailboxId::from_slice(&request.after).ok_or_else(|| {
-                Problem::new(Reason::InvalidRequest, "that is no mailbox").check("after")
+                Problem::new(Reason::InvalidRequest, "invalid mailbox ID").check("after")
             })?),
         };
         let index = request.mark_index;
         let view = self.group(database)?.kept_view(index).ok_or_else(|| {
             let text = format!(
-                "the copy on node {} keeps no state at entry {index}: it was not asked to, or \
-                 nobody asked for a minute; begin the comparison again",
+                "the copy on node {} has no retained state at entry {index}: it was never \
+                 requested, or expired after a minute without use; restart the comparison",
                 self.id()
             );
             Problem::new(Reason::CheckFailed, text).check("state-kept").database(database)
@@ -143,7 +143,9 @@ impl Node {
                 let problem = Problem::new(Reason::RecordCorrupt, fault.to_string());
                 return Err(problem.database(database));
             }
-            None => return Err(Problem::new(Reason::Internal, "the reading ended")),
+            None => {
+                return Err(Problem::new(Reason::Internal, "the read stopped without a result"));
+            }
         };
         tokio::time::sleep(began.elapsed()).await;
         let digest = |one: MailboxDigest| api::MailboxDigest {

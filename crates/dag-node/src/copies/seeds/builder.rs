@@ -128,16 +128,16 @@ impl Build {
     async fn run(&self) {
         let replica = self.seed.replica();
         let (database, operation) = (self.seed.database(), self.seed.operation);
-        tracing::info!(db = %database, %replica, op = operation, "a copy is built");
+        tracing::info!(db = %database, %replica, op = operation, "seeding a copy");
         match self.build().await {
             Ok(true) => {
-                tracing::info!(db = %database, %replica, op = operation, "the copy is built");
+                tracing::info!(db = %database, %replica, op = operation, "finished seeding a copy");
                 self.node.scrubs.built(replica);
                 self.show(|shown| shown.progress.phase = shown.progress.phase.max(Phase::Built));
             }
             Ok(false) => {}
             Err(fault) => {
-                tracing::error!(db = %database, %replica, %fault, "the copy cannot be built");
+                tracing::error!(db = %database, %replica, %fault, "failed to seed a copy");
                 let failed = fault.is_final();
                 self.show(|shown| {
                     (shown.message, shown.failed) = (fault.to_string(), failed);
@@ -191,7 +191,7 @@ impl Build {
                 return Ok(true);
             }
             let Some(source) = self.source(turn) else {
-                self.tell(&target, None, "no healthy copy answers to build it from");
+                self.tell(&target, None, "no healthy copy is reachable to seed from");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             };
@@ -203,7 +203,10 @@ impl Build {
                 }
                 Ended::Stopped => return Ok(false),
                 Ended::Reconnect(why) => {
-                    tracing::warn!(db = %seed.database(), peer = %source, why, "a seed's source");
+                    tracing::warn!(
+                        db = %seed.database(), peer = %source, why,
+                        "reconnecting to a seed source"
+                    );
                     target.disconnected();
                     self.tell(&target, None, &format!("node {source}: {why}"));
                     tokio::time::sleep(PAUSE).await;
@@ -279,7 +282,7 @@ impl Build {
             Err(fault) if target.takes_rows() && fault.is_the_states() => {
                 // With whole files nothing is read of the old copy, nor written through the engine.
                 target.give_up_rows()?;
-                Ok(Ended::Reconnect(format!("it goes on without a delta: {fault}")))
+                Ok(Ended::Reconnect(format!("continuing without a delta: {fault}")))
             }
             ended => ended,
         }
@@ -305,7 +308,7 @@ impl Build {
                 Step::Again => {}
                 Step::Built => return Ok(Ended::Built),
                 Step::Reconnect => {
-                    return Ok(Ended::Reconnect("what arrived was damaged, or is gone".into()));
+                    return Ok(Ended::Reconnect("the received data is corrupt or missing".into()));
                 }
                 Step::Ask(request) => {
                     if let Err(error) = self.send(pipe, &request).await {
@@ -346,9 +349,9 @@ async fn receive(pipe: &mut Pipe) -> Result<Reply, LinkError> {
     let received = received.map_err(|_| LinkError::Deadline)?;
     match received.ok_or_else(|| broken("the stream ended"))??.frame {
         Some(pb::frame::Frame::SeedReply(reply)) => {
-            wire::read_reply(reply).ok_or_else(|| broken("an answer that is none"))
+            wire::read_reply(reply).ok_or_else(|| broken("invalid reply"))
         }
-        _ => Err(broken("a frame of another kind")),
+        _ => Err(broken("unexpected frame type")),
     }
 }
 

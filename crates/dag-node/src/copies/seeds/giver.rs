@@ -56,7 +56,10 @@ async fn serve(node: Arc<Node>, from: NodeId, pipe: Pipe) {
     let answers = requests.take_while(|asked| future::ready(asked.is_some())).map(|asked| {
         let (node, (asking, asked)) = (node.clone(), asked.expect("others end the stream"));
         if matches!(asked, Request::Open { .. }) {
-            tracing::info!(db = %asking.database, peer = %from, replica = %asking.replica, "gives a seed");
+            tracing::info!(
+                db = %asking.database, peer = %from, replica = %asking.replica,
+                "serving as a seed source"
+            );
         }
         async move { (asking.limit, replies(&node, asking, asked).await) }
     });
@@ -121,7 +124,8 @@ async fn replies(node: &Arc<Node>, asking: Asking, asked: Request) -> Vec<Reply>
             }
             Some(Ok(Served::NeedsCheckpoint)) | None => return refused(Refusal::Unfit),
             Some(Err(fault)) => {
-                tracing::error!(db = %asking.database, %fault, "this copy cannot give a seed");
+                tracing::error!(db = %asking.database, %fault, "this copy cannot serve as a seed \
+                    source");
                 if let SeedFault::State(StateError::Damaged { .. } | StateError::Corrupt { .. }) =
                     &fault
                 {
@@ -140,7 +144,7 @@ fn refused(refusal: Refusal) -> Vec<Reply> {
 /// Answers on a thread that may wait for the disk.
 fn give(node: &Node, asking: Asking, request: &Request) -> Result<Served, SeedFault> {
     if let Some(why) = unfit(node, asking.database) {
-        tracing::warn!(db = %asking.database, why, "a seed is refused");
+        tracing::warn!(db = %asking.database, why, "rejected a seed request");
         return Ok(Served::Replies(refused(Refusal::Unfit)));
     }
     match begin(node, asking, request)? {
@@ -194,7 +198,7 @@ fn retire(
 
 /// Why no other copy may be built from this node's.
 pub fn unfit(node: &Node, database: DatabaseId) -> Option<&'static str> {
-    let Ok(member) = node.member() else { return Some("this node is no member") };
+    let Ok(member) = node.member() else { return Some("this node is not a member") };
     if node.failed.of(database).is_some() {
         return Some("its copy has failed");
     }
@@ -202,12 +206,12 @@ pub fn unfit(node: &Node, database: DatabaseId) -> Option<&'static str> {
         return Some("it has no copy");
     };
     if group.role().0 == Role::Stopped {
-        return Some("its copy does not run");
+        return Some("its copy is not running");
     }
     let state = node.control()?;
     let own = state.database(database).and_then(|record| record.replica_on(node.id()).cloned());
     match own {
-        None => Some("its copy was taken away"),
+        None => Some("its copy was removed"),
         Some(own) if !own.unfit.is_empty() => Some("its copy was never admitted"),
         Some(own) if state.seed(database, node.id()).is_some_and(|s| s.replica() == own.id()) => {
             Some("its copy is being compared")

@@ -65,7 +65,10 @@ fn round(node: &Node, slow: bool, before: Option<&Seen>) -> Option<Seen> {
             tidied = expire(node, database, &folder);
         }
         if let Err(fault) = tidied {
-            tracing::warn!(db = %database, folder = %folder.display(), %fault, "tidy a folder");
+            tracing::warn!(
+                db = %database, folder = %folder.display(), %fault,
+                "failed to clean up a database directory"
+            );
             clean = false;
         }
     }
@@ -93,14 +96,14 @@ fn discard_strays(
                 let copy = CopyOf::new(database, generation, replica);
                 let why = "the control log does not name it any more; it lies in the trash";
                 node.journal.write(&Event::ReplicaRemoved { copy, why });
-                tracing::info!(db = %database, %replica, "the old copy lies in the trash");
+                tracing::info!(db = %database, %replica, "moved the old copy to the trash");
             }
             None if name.as_os_str() == relocate::SOURCE && !relocates(node, state, database) => {
                 remove(node, &place.folder.join(name))?;
             }
             Some(Folder::Seed(replica)) if is_stray(node.id(), state, database, replica) => {
                 install::clean(&place, &place.folder.join(name))?;
-                tracing::info!(db = %database, %replica, "a seed that nobody wants is removed");
+                tracing::info!(db = %database, %replica, "removed an abandoned seed");
             }
             _ => {}
         }
@@ -110,7 +113,7 @@ fn discard_strays(
 
 fn list(node: &Node, folder: &Path) -> Result<Vec<std::path::PathBuf>, SeedFault> {
     node.store.disk.list(folder).map_err(|fault| SeedFault::Disk {
-        operation: "list a database's folder",
+        operation: "list a database's directory",
         folder: folder.display().to_string(),
         detail: fault.to_string(),
     })
@@ -142,7 +145,7 @@ fn expire(node: &Node, database: DatabaseId, folder: &Path) -> Result<(), SeedFa
         let mut source = source.lock().expect(UNPOISONED);
         let gone = Source::expire(&mut source, node.seeds.now())?;
         if gone > 0 {
-            tracing::info!(db = %database, gone, "checkpoints that nobody reads are removed");
+            tracing::info!(db = %database, gone, "removed unused checkpoints");
         }
     }
     let disk = &*node.store.disk;

@@ -45,7 +45,7 @@ pub(super) async fn open(
         Ok(old) => Some(old),
         Err(fault) => {
             let database = seed.database();
-            tracing::warn!(db = %database, %fault, "the old copy is of no use to the new one");
+            tracing::warn!(db = %database, %fault, "the old copy cannot be reused for the new one");
             None
         }
     }
@@ -69,7 +69,8 @@ async fn earlier(node: &Node, seed: &SeedRecord, folder: &Path) -> Option<Arc<dy
             Err(fault) => fault,
         };
         if looks_left == 0 || !(passes(&fault) || newest() != Some(copy)) {
-            tracing::warn!(db = %database, %fault, "the copy of an earlier generation is of no use");
+            tracing::warn!(db = %database, %fault, "the copy of an earlier generation cannot be \
+                reused");
             return None;
         }
         // Counted, not timed: waiting behind other copies that are read uses up no patience.
@@ -112,7 +113,8 @@ async fn checkpoint(
         }
     };
     if let Err(fault) = node.store.disk.remove_dir_all(folder) {
-        tracing::warn!(db = %database, %fault, "remove an older checkpoint of the old copy");
+        tracing::warn!(db = %database, %fault, "failed to remove an older checkpoint of the old \
+            copy");
         return None;
     }
     Some(copy.state().checkpoint(folder).map(|()| folder.to_path_buf()))

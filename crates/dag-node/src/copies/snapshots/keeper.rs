@@ -39,7 +39,7 @@ async fn round(node: &Arc<Node>, state: &ControlState) {
     node.snapshots.set_to_restore(to_restore.map(|(database, _)| *database).collect());
     for (database, shelf) in &shelves {
         if let Err(fault) = thin(node, state, *database, shelf) {
-            tracing::warn!(db = %database, %fault, "remove old snapshots");
+            tracing::warn!(db = %database, %fault, "failed to remove old snapshots");
         }
     }
     make_room(node, &shelves);
@@ -80,7 +80,8 @@ fn thin(
         }
         node.snapshots.mounts.close(id);
         if shelf.remove(id)? {
-            tracing::info!(db = %database, snapshot = %id, "a snapshot was kept for its time");
+            tracing::info!(db = %database, snapshot = %id, "removed a snapshot whose retention \
+                period expired");
         }
     }
     Ok(())
@@ -101,9 +102,10 @@ fn make_room(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
         match trash::empty(&*node.store.disk, &folder, node.wall(), trash::KEEP, wanted) {
             Ok(gone) if gone.is_empty() => {}
             Ok(gone) => {
-                tracing::warn!(db = %database, ?gone, floor, "the trash went for its space")
+                tracing::warn!(db = %database, ?gone, floor, "emptied the trash because free \
+                    disk space is below budget.snapshot_floor")
             }
-            Err(fault) => tracing::warn!(db = %database, %fault, "empty the trash"),
+            Err(fault) => tracing::warn!(db = %database, %fault, "failed to empty the trash"),
         }
         if short(shelf).is_some() {
             let kept = shelf.list().unwrap_or_default();
@@ -119,7 +121,8 @@ fn make_room(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
         Ok(true) => {
             let why =
                 format!("its volume has less than {floor} bytes free (budget.snapshot_floor)");
-            tracing::warn!(db = %database, snapshot = %id, why, "a snapshot went before its time");
+            tracing::warn!(db = %database, snapshot = %id, why, "removed a snapshot early to \
+                free disk space");
             node.snapshots.note(
                 node,
                 database,
@@ -129,7 +132,9 @@ fn make_room(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
             );
         }
         Ok(false) => {}
-        Err(fault) => tracing::warn!(db = %database, %fault, "remove a snapshot for its space"),
+        Err(fault) => {
+            tracing::warn!(db = %database, %fault, "failed to remove a snapshot to free disk space")
+        }
     }
 }
 
@@ -177,6 +182,7 @@ async fn take(node: &Arc<Node>, record: &DatabaseRecord) {
         by: Caller::named("schedule", ""),
     };
     if let Err(problem) = node.snapshots.take(node, &wish, |_| {}).await {
-        tracing::warn!(db = %record.id(), why = problem.message, "no snapshot was taken");
+        tracing::warn!(db = %record.id(), why = problem.message, "failed to take a scheduled \
+            snapshot");
     }
 }

@@ -34,7 +34,7 @@ impl Leader {
     ) -> Result<Found, Problem> {
         let old = match request.kind() {
             api::JoinKind::Unspecified => {
-                let text = "the request does not say how the node joins";
+                let text = "the request does not specify how the node joins";
                 return Err(Problem::new(Reason::InvalidRequest, text).check("kind"));
             }
             api::JoinKind::New => None,
@@ -96,8 +96,8 @@ impl Leader {
         let asking = client.get_node(api::GetNodeRequest {});
         match tokio::time::timeout(HEARING, asking).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) => Err(format!("no answer: {}", status.message())),
-            Err(_) => Err("no answer in time".into()),
+            Ok(Err(status)) => Err(format!("no response: {}", status.message())),
+            Err(_) => Err("timed out waiting for a response".into()),
         }
     }
 }
@@ -121,7 +121,7 @@ fn witness(state: &ControlState) -> Result<&NodeRecord, Problem> {
     let witnesses = || state.nodes.iter().filter(|node| node.witness);
     let found = witnesses().find(|node| node.is_leaving()).or_else(|| witnesses().next());
     found.ok_or_else(|| {
-        let text = "this DAG has no witness that another one could follow";
+        let text = "this DAG has no witness to replace";
         let next = "dagctl node join NODE --witness --site PLACE --address HOST:PORT";
         Problem::new(Reason::CheckFailed, text).check("witness").next(next)
     })
@@ -149,7 +149,7 @@ fn candidate(
         Ok(Answer {
             node: own.node_id,
             name: own.name,
-            store: StoreId::from_slice(&own.store_id).ok_or("it does not name its store")?,
+            store: StoreId::from_slice(&own.store_id).ok_or("it did not report its store ID")?,
             dag: DagId::from_slice(&said.dag_id),
             reads: readable(said.oldest_dag_version, said.newest_dag_version),
             version: said.version,
