@@ -12,7 +12,7 @@ impl UidSet {
     /// Refuses a set with a UID 0.
     pub fn validate(&self) -> Result<(), BadMessage> {
         let sound = |range: &UidRange| range.first >= 1 && range.last >= 1;
-        let bad = BadMessage { field: "uids", wanted: "ranges of UIDs from 1 on" };
+        let bad = BadMessage { field: "uids", wanted: "ranges of UIDs that start at 1 or higher" };
         if self.ranges.iter().all(sound) { Ok(()) } else { Err(bad) }
     }
 

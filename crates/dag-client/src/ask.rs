@@ -126,7 +126,7 @@ impl Shared {
                     self.refused(&question, &node, status, trial)?
                 }
                 Err(_) => {
-                    trial.maybe_done(format!("{} did not answer in time", node.endpoint));
+                    trial.maybe_done(format!("{} did not respond in time", node.endpoint));
                     self.nodes.failed(question.whom, &node);
                     Next::Pause(None)
                 }
@@ -156,13 +156,12 @@ impl Shared {
         trial: &mut Trial,
     ) -> bool {
         if !self.is_newest(token.as_ref(), node, &question.subject, until).await {
-            trial
-                .maybe_done(format!("{} answered in a lineage that does not count", node.endpoint));
+            trial.maybe_done(format!("{} responded from an outdated lineage", node.endpoint));
             self.nodes.failed(question.whom, node);
             return false;
         }
         if Instant::now() > until {
-            trial.maybe_done(format!("{} answered too late to count", node.endpoint));
+            trial.maybe_done(format!("{} responded after the deadline", node.endpoint));
             return false;
         }
         self.nodes.worked(question.whom, node);
@@ -204,11 +203,11 @@ impl Shared {
             let (code, message) = (status.code(), status.message());
             let why = match Trouble::of(&status) {
                 Some(trouble) => format!("{}: {trouble}", node.endpoint),
-                None => format!("{} answered {code}: {message}", node.endpoint),
+                None => format!("{} returned {code}: {message}", node.endpoint),
             };
             return self.foreign(question.whom, node, status, why, trial);
         };
-        let why = format!("{} answered: {problem}", node.endpoint);
+        let why = format!("{} returned: {problem}", node.endpoint);
         match problem.reason.retry() {
             Retry::Never => {
                 if problem.reason.is_about_caller() {

@@ -28,13 +28,16 @@ const REASON_MAX: usize = 500;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidEndpoint {
     /// Not a URI, or one too many.
-    #[error("`{endpoint}` is no endpoint: give a URI such as http://127.0.0.1:7400")]
+    #[error("invalid endpoint `{endpoint}`: use a URI such as http://127.0.0.1:7400")]
     Malformed {
         /// As it was given.
         endpoint: String,
     },
     /// With TLS every endpoint has it, without TLS none.
-    #[error("`{endpoint}` does not begin with {scheme}:// (Options::tls decides about TLS)")]
+    #[error(
+        "`{endpoint}` does not start with {scheme}:// (Options::tls determines whether TLS is \
+         used)"
+    )]
     Scheme {
         /// As it was given.
         endpoint: String,
@@ -50,7 +53,7 @@ pub enum InvalidEndpoint {
         problem: String,
     },
     /// The list is empty.
-    #[error("no endpoint was given: name at least one node, such as http://127.0.0.1:7400")]
+    #[error("no endpoint was given: specify at least one node, such as http://127.0.0.1:7400")]
     None,
 }
 

@@ -62,7 +62,7 @@ impl Delivery {
 
     fn check(&self) -> Result<(), Problem> {
         if !limits::is_delivery_id(&self.delivery_id) {
-            let message = "a delivery id is 1 to 512 visible ASCII characters";
+            let message = "a delivery id must be 1 to 512 visible ASCII characters";
             return Err(Problem::new(Reason::InvalidRequest, message).check("delivery_id"));
         }
         check_size(&self.content)
@@ -74,7 +74,7 @@ pub(crate) fn check_size(content: &[u8]) -> Result<(), Problem> {
     if size <= limit {
         return Ok(());
     }
-    let message = format!("the message has {size} bytes; at most {limit} are stored");
+    let message = format!("the message is {size} bytes; the limit is {limit}");
     Err(Problem::new(Reason::TooLarge, message).limit(size, limit))
 }
 
@@ -285,7 +285,7 @@ impl Work<'_> {
     ) -> Option<Result<Stored, Error>> {
         let failed = |reason, message: &str| Some(Err(Problem::new(reason, message).into()));
         let Some(result) = result else {
-            return failed(Reason::Internal, "the node gave no result for this recipient");
+            return failed(Reason::Internal, "the node returned no result for this recipient");
         };
         match result.code() {
             DeliverCode::Stored | DeliverCode::Duplicate => Some(Ok(Stored {
@@ -297,12 +297,13 @@ impl Work<'_> {
             DeliverCode::MailboxMoved => None,
             DeliverCode::NoMailbox if !fresh => None,
             DeliverCode::NoMailbox => {
-                failed(Reason::MailboxNotFound, "there is no mailbox of this address")
+                failed(Reason::MailboxNotFound, "no mailbox has this address")
             }
             DeliverCode::Refused => Some(Err(refusal(result))),
-            DeliverCode::Unspecified => {
-                failed(Reason::Internal, "the node gave a result that this release does not know")
-            }
+            DeliverCode::Unspecified => failed(
+                Reason::Internal,
+                "the node returned a result that this client version does not recognize",
+            ),
         }
     }
 }
@@ -348,12 +349,12 @@ async fn deliver_once(
     let delivered = if fits_one_frame(&content) {
         let request = attempt.request(DeliverMessageRequest { header: Some(header), content });
         let answer = attempt.service.deliver_message(request).await?.into_inner();
-        answer.delivered.ok_or_else(|| Status::internal("the answer is empty"))?
+        answer.delivered.ok_or_else(|| Status::internal("the response is empty"))?
     } else {
         let request = attempt.request(tokio_stream::iter(frames(header, &content)));
         let mut answers = attempt.service.deliver_messages(request).await?.into_inner();
         let answer = answers.message().await?;
-        outcome(answer.ok_or_else(|| Status::unavailable("the stream ended without an answer"))?)?
+        outcome(answer.ok_or_else(|| Status::unavailable("the stream ended without a response"))?)?
     };
     let token = delivered.token.clone();
     Ok((delivered, token))
@@ -365,6 +366,6 @@ fn outcome(answer: DeliverMessagesResponse) -> Result<Delivered, Status> {
         Some(Answered::Failure(failure)) => {
             Err(Problem::from_failure(&failure).map_or_else(|status| status, Status::from))
         }
-        None => Err(Status::internal("the answer has no outcome")),
+        None => Err(Status::internal("the response has no outcome")),
     }
 }

@@ -33,7 +33,7 @@ pub enum Error {
         status: Box<Status>,
     },
     /// The patience was over before an answer counted.
-    #[error("no answer counted within {patience:?} ({outcome:?}); last: {last}")]
+    #[error("no valid response within {patience:?} ({outcome:?}); last error: {last}")]
     TimedOut {
         /// How long it was tried.
         patience: Duration,
@@ -47,7 +47,7 @@ pub enum Error {
 fn foreign(endpoint: &str, status: &Status) -> String {
     match Trouble::of(status) {
         Some(trouble) => format!("{endpoint}: {trouble}"),
-        None => format!("{endpoint} answered {}: {}", status.code(), status.message()),
+        None => format!("{endpoint} returned {}: {}", status.code(), status.message()),
     }
 }
 

@@ -291,7 +291,7 @@ async fn append_once(
     let appended = if fits_one_frame(&content) {
         let request = attempt.request(AppendMessageRequest { header: Some(header), content });
         let answer = attempt.service.append_message(request).await?.into_inner();
-        answer.appended.ok_or_else(|| Status::internal("the answer is empty"))?
+        answer.appended.ok_or_else(|| Status::internal("the response is empty"))?
     } else {
         let request_id = header.request_id.clone();
         let mut header = Some(header);
@@ -308,7 +308,7 @@ async fn append_once(
                 let problem = Problem::from_failure(&failure);
                 return Err(problem.map_or_else(|status| status, Status::from));
             }
-            None => return Err(Status::unavailable("the stream ended without an answer")),
+            None => return Err(Status::unavailable("the stream ended without a response")),
         }
     };
     let token = appended.token.clone();
@@ -325,11 +325,11 @@ async fn fetch_once(
     let mut stream = stream.map_err(|_| silent())??.into_inner();
     let first = frame(&mut stream, silence).await?;
     let first =
-        first.ok_or_else(|| Status::unavailable("the stream ended before its beginning"))?;
-    let message = first.message.clone().ok_or_else(|| corrupt("no metadata came"))?;
+        first.ok_or_else(|| Status::unavailable("the stream ended before its first frame"))?;
+    let message = first.message.clone().ok_or_else(|| corrupt("the response has no metadata"))?;
     let token = first.token.clone();
     if message.size > limits::MESSAGE_BYTES_MAX {
-        return Err(corrupt("the message is said to be larger than messages are"));
+        return Err(corrupt("the declared message size exceeds the maximum message size"));
     }
     let mut content = Received { content: BytesMut::with_capacity(message.size as usize) };
     let mut next = Some(first);
@@ -339,7 +339,7 @@ async fn fetch_once(
     }
     let content = content.content.freeze();
     if content.len() as u64 != message.size || *digest(&content) != *message.blake3 {
-        return Err(corrupt("the content is not that of the digest"));
+        return Err(corrupt("the content does not match its digest"));
     }
     Ok((Fetched { message, content }, token))
 }
@@ -354,26 +354,26 @@ async fn fetch_section_once(
     let mut stream = stream.map_err(|_| silent())??.into_inner();
     let mut next = frame(&mut stream, silence).await?;
     let first = next.clone().unwrap_or_default();
-    let message = first.message.ok_or_else(|| corrupt("no metadata came"))?;
+    let message = first.message.ok_or_else(|| corrupt("the response has no metadata"))?;
     let size = first.section_size;
     let begin = offset.min(size);
     let end = if length == 0 { size } else { begin.saturating_add(length).min(size) };
     if end - begin > limits::MESSAGE_BYTES_MAX {
-        return Err(corrupt("the section is said to be larger than messages are"));
+        return Err(corrupt("the declared section size exceeds the maximum message size"));
     }
     let mut content = BytesMut::new();
     while let Some(frame_now) = next {
         if let Some(chunk) = frame_now.chunk {
             let at = begin + content.len() as u64;
             if chunk.offset != at || crc32fast::hash(&chunk.data) != chunk.crc32 {
-                return Err(corrupt("a chunk is not the next one, or has another checksum"));
+                return Err(corrupt("a chunk is out of order or failed its checksum"));
             }
             content.extend_from_slice(&chunk.data);
         }
         next = frame(&mut stream, silence).await?;
     }
     if content.len() as u64 != end - begin {
-        return Err(corrupt("the section has another length than was said"));
+        return Err(corrupt("the section does not match its declared length"));
     }
     Ok((Fetched { message, content: content.freeze() }, first.token))
 }
@@ -387,10 +387,10 @@ impl Received {
         let Some(chunk) = frame.chunk else { return Ok(()) };
         let at = self.content.len() as u64;
         if chunk.offset != at || at + chunk.data.len() as u64 > size {
-            return Err(corrupt("a chunk is not the next one"));
+            return Err(corrupt("a chunk is out of order"));
         }
         if crc32fast::hash(&chunk.data) != chunk.crc32 {
-            return Err(corrupt("a chunk has another checksum"));
+            return Err(corrupt("a chunk failed its checksum"));
         }
         self.content.extend_from_slice(&chunk.data);
         Ok(())
@@ -405,7 +405,7 @@ async fn frame(
 }
 
 fn silent() -> Status {
-    Status::deadline_exceeded("no frame came in time")
+    Status::deadline_exceeded("timed out waiting for the next frame")
 }
 
 /// Another node may have it right.

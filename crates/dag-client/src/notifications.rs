@@ -89,7 +89,7 @@ impl Notifications {
             let first = answers
                 .message()
                 .await?
-                .ok_or_else(|| Status::unavailable("the watch ended before it began"))?;
+                .ok_or_else(|| Status::unavailable("the watch ended before its first response"))?;
             Ok(((sender, answers), first.token))
         };
         let shared = &self.client.shared;

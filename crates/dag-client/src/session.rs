@@ -85,7 +85,7 @@ impl Session {
         match timeout_at(until, answered).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => {
-                stuck.maybe_done("the stream ended without an answer".into());
+                stuck.maybe_done("the stream ended without a response".into());
                 Err(Stop::Failed(stuck.timed_out()))
             }
         }

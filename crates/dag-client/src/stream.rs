@@ -166,7 +166,7 @@ impl DatabaseStream {
                 },
                 slot = sender.reserve(), if !wire.outbox.is_empty() => match slot {
                     Ok(slot) => { slot.send(self.next_frame(&mut wire)); None }
-                    Err(_) => Some(self.broken(&wire, &Status::unavailable("the stream was cut"))),
+                    Err(_) => Some(self.broken(&wire, &Status::unavailable("the stream broke"))),
                 },
                 answer = next_answer(&mut answers) => match answer {
                     Ok(answer) => self.answered(&mut wire, answer).await,
@@ -210,7 +210,7 @@ impl DatabaseStream {
                 self.delivered(wire, &id, flight, delivered).await
             }
             Some(Answered::Failure(failure)) => self.failed(wire, &id, &failure),
-            None => Some(self.broken(wire, &Status::internal("an answer has no outcome"))),
+            None => Some(self.broken(wire, &Status::internal("a response has no outcome"))),
         }
     }
 
@@ -229,7 +229,7 @@ impl DatabaseStream {
         let token = delivered.token.as_ref();
         if !self.shared.is_newest(token, &wire.node, &subject, until).await {
             return Some(
-                self.broken(wire, &Status::unknown("the answer's lineage does not count")),
+                self.broken(wire, &Status::unknown("the response is from an outdated lineage")),
             );
         }
         match flight {
@@ -358,11 +358,11 @@ impl DatabaseStream {
     /// node is given up only where it has been silent altogether.
     fn late(&mut self, wire: &Wire) -> End {
         if Instant::now() > wire.heard + self.shared.options.attempt {
-            return self.broken(wire, &Status::unavailable("the node is silent"));
+            return self.broken(wire, &Status::unavailable("the node stopped responding"));
         }
         for (job, flight) in self.flights.values_mut() {
             if matches!(flight, Flight::Sent(_)) {
-                job.trial.maybe_done(format!("{} did not answer in time", wire.node.endpoint));
+                job.trial.maybe_done(format!("{} did not respond in time", wire.node.endpoint));
             }
         }
         End::Broken
@@ -375,7 +375,7 @@ impl DatabaseStream {
         let ended =
             self.flights.extract_if(|_, (job, _)| over(job)).map(|(_, (mut job, flight))| {
                 if matches!(flight, Flight::Sent(_)) {
-                    job.trial.maybe_done("no answer came in time".into());
+                    job.trial.maybe_done("timed out waiting for a response".into());
                 }
                 job
             });
@@ -397,7 +397,7 @@ async fn next_answer(
     match answers {
         Some(stream) => {
             let answer = stream.message().await?;
-            answer.ok_or_else(|| Status::unavailable("the node ended the stream"))
+            answer.ok_or_else(|| Status::unavailable("the node closed the stream"))
         }
         None => std::future::pending().await,
     }

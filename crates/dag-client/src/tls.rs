@@ -28,7 +28,7 @@ struct Files {
 
 /// A file that cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("read {path}: {source}")]
+#[error("cannot read {path}: {source}")]
 pub struct Unreadable {
     path: String,
     source: std::io::Error,
@@ -156,19 +156,21 @@ impl Trouble {
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NodeSpeaksTls => "the node speaks TLS, and the connection was made without",
-            Self::NodeSpeaksPlainly => "the node has no TLS, and the connection was made with it",
+            Self::NodeSpeaksTls => "the node requires TLS, but the client connected without TLS",
+            Self::NodeSpeaksPlainly => {
+                "the node does not use TLS, but the client connected with TLS"
+            }
             Self::CertificateWanted => {
-                "the node lets in only who shows a certificate of its authority, and none was shown"
+                "the node requires a client certificate from its CA, but none was presented"
             }
             Self::CertificateRefused => {
-                "the node refuses the certificate that was shown: it is of another authority, over, \
-                 or not for clients"
+                "the node rejected the client certificate: it is from another CA, has expired, or \
+                 is not valid for client authentication"
             }
             Self::NodeOfAnotherAuthority => {
-                "the node's certificate is not of the authority that is trusted"
+                "the node's certificate was not issued by the trusted CA"
             }
-            Self::NodeOfAnotherName => "the node's certificate does not name this address",
+            Self::NodeOfAnotherName => "the node's certificate is not valid for this address",
             Self::NodeExpired => "the node's certificate has expired",
         })
     }

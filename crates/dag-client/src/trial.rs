@@ -24,7 +24,7 @@ impl Trial {
             deadline: Instant::now() + options.patience,
             pause: options.pause_first,
             maybe_done: false,
-            last: "no node was asked".into(),
+            last: "no node was contacted".into(),
         }
     }
 
@@ -64,7 +64,8 @@ impl Trial {
         if !self.maybe_done || !problem.reason.is_about_caller() {
             return problem.into();
         }
-        let message = format!("an attempt may have been carried out, and then: {problem}");
+        let message =
+            format!("an earlier attempt may have succeeded; a later one failed: {problem}");
         Problem { reason: Reason::OutcomeUnknown, message, ..problem }.into()
     }
 

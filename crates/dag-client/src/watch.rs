@@ -123,7 +123,7 @@ impl Watch {
                 // The attempt's end is the answer's, not the stream's.
                 let request = attempt.request(message);
                 let mut stream = attempt.service.watch_mailboxes(request).await?.into_inner();
-                let ended = || Status::unavailable("the watch ended before it began");
+                let ended = || Status::unavailable("the watch ended before its first response");
                 let first = stream.message().await?.ok_or_else(ended)?.event;
                 let token = first.as_ref().and_then(token_of);
                 Ok::<_, Status>(((stream, first), token))

@@ -34,7 +34,7 @@ pub fn yield_to_mail() {
         false => Ok(()),
     });
     if let Err(error) = yielding {
-        tracing::debug!(%error, "this thread does not yield to mail");
+        tracing::debug!(%error, "cannot lower the priority of a background thread");
     }
 }
 

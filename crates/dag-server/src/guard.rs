@@ -108,8 +108,8 @@ impl Guard {
         let path = request.uri().path();
         let method = Method::at(path).ok_or_else(|| Status::unimplemented(""))?;
         let connection = request.extensions().get::<Arc<Connection>>().cloned();
-        let connection =
-            connection.ok_or_else(|| Status::internal("a call without a connection"))?;
+        let connection = connection
+            .ok_or_else(|| Status::internal("the request has no connection information"))?;
         // Noted before the policy is read: a change of it then finds either this call refused, or this note.
         let was_used = connection.used[method.index].swap(true, Relaxed);
         let policy = self.access.policy();
@@ -137,7 +137,7 @@ impl Guard {
             tracing::warn!(
                 reason = problem.reason.as_str(),
                 why = problem.message,
-                "a caller is refused"
+                "rejected a caller"
             );
         }
     }
@@ -149,16 +149,21 @@ impl Connection {
         let identity = &self.seen.identity;
         let speaker = Some(NodeId(self.speaks_as.load(Relaxed))).filter(|node| node.0 != 0);
         let why = if speaker.is_none() && policy.has_ended(identity, now) {
-            "its certificate has ended"
+            "its certificate has expired"
         } else if has_changed
             && !Mutant::StreamOutlivesBlock.planted()
             && self.has_lost_a_role(policy, speaker)
         {
-            "it has lost a role that it used"
+            "it no longer has a role that it used"
         } else {
             return true;
         };
-        tracing::warn!(caller = identity.shown(), peer = %identity.address, why, "a connection is closed");
+        tracing::warn!(
+            caller = identity.shown(),
+            peer = %identity.address,
+            why,
+            "closing a connection"
+        );
         self.is_closed.store(true, Relaxed);
         self.waker.wake();
         false

@@ -20,7 +20,7 @@ pub async fn execute(program: &Path, told: String, limit: Duration) -> Result<St
         .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
         .kill_on_drop(true)
         .spawn()
-        .map_err(|error| format!("start {}: {error}", program.display()))?;
+        .map_err(|error| format!("cannot start {}: {error}", program.display()))?;
     let stdin = child.stdin.take();
     let ended = async {
         if let Some(mut stdin) = stdin {

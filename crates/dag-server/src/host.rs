@@ -81,7 +81,7 @@ impl Machine {
     pub async fn await_background(&self, limit: Duration) {
         self.background.close();
         if tokio::time::timeout(limit, self.background.wait()).await.is_err() {
-            tracing::debug!("work in the background is cut off");
+            tracing::debug!("timed out waiting for background tasks to finish");
         }
     }
 
@@ -106,7 +106,7 @@ impl Machine {
             let address = peers.member(node)?.peer_address;
             let endpoint = dial.endpoint(&dial.url(&address));
             let endpoint = endpoint.inspect_err(|error| {
-                tracing::warn!(peer = %node, %error, "no way to a node");
+                tracing::warn!(peer = %node, %error, "cannot set up a connection to a peer node");
             });
             endpoint.ok()
         })
@@ -182,7 +182,7 @@ impl Host for Machine {
             let listener = tokio::net::TcpListener::from_std(listener).expect("a bound listener");
             let (server, routes) = (GrpcOptions::default().server(), Routes::new(service));
             if let Err(error) = door::serve(server, routes, listener, door, stopping).await {
-                tracing::error!(%error, "the listener for other nodes ended");
+                tracing::error!(%error, "the peer listener stopped");
             }
         });
     }

@@ -86,7 +86,10 @@ impl FileJournal {
         if let Err(error) = open.write_out()
             && !self.broken.swap(true, Ordering::Relaxed)
         {
-            tracing::error!(%error, "the journal cannot be written and has gaps from here on");
+            tracing::error!(
+                %error,
+                "cannot write the journal; it will be incomplete from this point"
+            );
         }
         open.buffer.clear();
     }

@@ -45,16 +45,16 @@ pub fn problem(filter: &str) -> Option<String> {
     let wanted =
         "use error, warn, info, debug or trace, or a filter such as info,replication=debug";
     if !words.any(shows) {
-        return Some(format!("log_level: {filter:?} is no level; {wanted}"));
+        return Some(format!("log_level: {filter:?} is not a valid level; {wanted}"));
     }
     let error = EnvFilter::try_new(filter).err()?;
-    Some(format!("log_level: {filter:?} is no filter ({error}); {wanted}"))
+    Some(format!("log_level: {filter:?} is not a valid filter ({error}); {wanted}"))
 }
 
 /// `openraft=info` in the settings' own filter shows Raft's own steps.
 fn filter(wanted: &str) -> Result<EnvFilter, String> {
     EnvFilter::try_new(format!("{QUIET},{wanted}"))
-        .map_err(|error| format!("log_level: {wanted:?} is no level and no filter: {error}"))
+        .map_err(|error| format!("log_level: {wanted:?} is not a valid level or filter: {error}"))
 }
 
 /// Installs the log of a node.

@@ -113,11 +113,15 @@ impl Page<'_> {
 /// What every program says that Prometheus asks, under the names that it has everywhere.
 fn of_process(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     let began = node.started_at.0 as f64 / 1e3;
-    page.gauge("process_start_time_seconds", "When the process started, since 1970", began)?;
+    page.gauge(
+        "process_start_time_seconds",
+        "Start time of the process, in seconds since the Unix epoch",
+        began,
+    )?;
     let Some((processor, memory)) = usage() else { return Ok(()) };
-    let help = "Processor time used";
+    let help = "Total user and system CPU time, in seconds";
     page.counters("process_cpu_seconds", help, [([], processor)])?;
-    page.gauge("process_resident_memory_bytes", "Memory in use", memory)
+    page.gauge("process_resident_memory_bytes", "Resident memory size, in bytes", memory)
 }
 
 /// Seconds of processor time, and bytes of memory, as the system says.
@@ -140,32 +144,48 @@ fn of_node(node: &Node, page: &mut Page<'_>) -> fmt::Result {
         ("site", site),
         ("version", env!("CARGO_PKG_VERSION")),
     ];
-    page.gauges("holdfast_node_info", "Which node this is; always 1", [(labels, 1.0)])?;
+    page.gauges(
+        "holdfast_node_info",
+        "Name, site and version of this node; always 1",
+        [(labels, 1.0)],
+    )?;
     let control = member.and_then(|member| member.registry.get(DatabaseId::CONTROL));
     let leads = control.is_some_and(|group| group.role().0 == Role::Leader);
-    let help = "Whether this node leads the control group";
+    let help = "Whether this node is the leader of the control group (1 or 0)";
     page.gauge("holdfast_control_leader", help, f64::from(u8::from(leads)))?;
     if let Some(member) = member.filter(|_| own.is_some_and(|own| !own.witness)) {
         let open = member.gate.show(node.id(), false).state() == api::GateState::Open;
-        let help = "Whether this node has leave to serve databases";
+        let help = "Whether this node's gate is open, which allows it to serve databases (1 or 0)";
         page.gauge("holdfast_gate_open", help, f64::from(u8::from(open)))?;
     }
     let (requests, bytes, free) = node.admission.in_use();
     let budget = &node.settings.budget;
     for (name, help, value) in [
-        ("holdfast_requests", "Requests that are worked on", requests),
-        ("holdfast_requests_limit", "Requests that may be worked on", budget.requests.into()),
-        ("holdfast_request_bytes", "Bytes of requests that are worked on", bytes),
-        ("holdfast_request_bytes_limit", "What they may be", budget.in_flight.0),
+        ("holdfast_requests", "Requests in progress", requests),
+        (
+            "holdfast_requests_limit",
+            "Maximum number of requests in progress (budget.requests)",
+            budget.requests.into(),
+        ),
+        ("holdfast_request_bytes", "Total size of the requests in progress, in bytes", bytes),
+        (
+            "holdfast_request_bytes_limit",
+            "Maximum total size of the requests in progress, in bytes (budget.in_flight)",
+            budget.in_flight.0,
+        ),
         (
             "holdfast_unflushed_bytes",
-            "State in memory that is not yet flushed",
+            "State held in memory and not yet flushed to disk, in bytes",
             node.store.unflushed_bytes(),
         ),
-        ("holdfast_unflushed_bytes_limit", "What it may be", budget.memory.0),
+        (
+            "holdfast_unflushed_bytes_limit",
+            "Maximum size of unflushed state, in bytes (budget.memory)",
+            budget.memory.0,
+        ),
         (
             "holdfast_disk_reserve_bytes",
-            "Free space below which writes are refused",
+            "Free disk space below which writes are rejected, in bytes",
             budget.disk_reserve.0,
         ),
     ] {
@@ -173,27 +193,39 @@ fn of_node(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     }
     // Until it was measured nobody knows.
     let free = (free != u64::MAX).then_some(([], free as f64));
-    page.gauges("holdfast_disk_free_bytes", "Free space on the node's volume", free)?;
+    page.gauges("holdfast_disk_free_bytes", "Free space on the node's volume, in bytes", free)?;
     let ends = node.host.protection().ends;
     let ends = ends.iter().map(|(which, ends)| ([("certificate", *which)], ends.0 as f64 / 1e3));
-    page.gauges("holdfast_certificate_end_seconds", "When a certificate ends, since 1970", ends)
+    page.gauges(
+        "holdfast_certificate_end_seconds",
+        "Expiry time of a certificate, in seconds since the Unix epoch",
+        ends,
+    )
 }
 
 fn of_seeds(survey: &Survey, page: &mut Page<'_>) -> fmt::Result {
     let seeds = || survey.copies.iter().filter_map(|copy| copy.seed.as_ref());
     let left = |seed: &api::SeedProgress| seed.total_bytes.saturating_sub(seed.bytes);
-    page.gauge("holdfast_seeds", "Copies that are built on this node", seeds().count() as f64)?;
+    page.gauge("holdfast_seeds", "Copies being seeded on this node", seeds().count() as f64)?;
     let left: u64 = seeds().map(left).sum();
-    page.gauge("holdfast_seed_left_bytes", "What they still have to receive", left as f64)
+    page.gauge(
+        "holdfast_seed_left_bytes",
+        "Bytes that the copies being seeded on this node have yet to receive",
+        left as f64,
+    )
 }
 
 fn of_calls(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     let called = node.calls.durations().map(|(name, durations)| ([("call", name)], durations));
     let called = called.filter(|(_, durations)| durations.counted().count > 0);
-    page.durations("holdfast_call_duration_seconds", "How long calls of front ends took", called)?;
-    let help = "How long it took to make entries of the logs durable";
+    page.durations(
+        "holdfast_call_duration_seconds",
+        "Duration of front-end requests, in seconds",
+        called,
+    )?;
+    let help = "Time taken to sync log entries to disk, in seconds";
     page.durations("holdfast_fsync_duration_seconds", help, [([], node.store.syncs())])?;
-    let help = "How long it took to apply a batch of entries";
+    let help = "Time taken to apply a batch of log entries, in seconds";
     page.durations("holdfast_apply_duration_seconds", help, [([], &node.calls.applied)])
 }
 
@@ -211,10 +243,14 @@ fn of_databases(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Resul
     let words: Vec<String> = copies.values().map(|copy| format!("{:?}", copy.status())).collect();
     let status = copies.values().zip(&words);
     let status = status.map(|(copy, word)| ([name(copy), ("status", word.as_str())], 1.0));
-    page.gauges("holdfast_copy_status", "How this node's copy stands; always 1", status)?;
-    let help = "Entries of the active copy's log that this copy lacks";
+    page.gauges(
+        "holdfast_copy_status",
+        "Status of this node's copy, given as a label; always 1",
+        status,
+    )?;
+    let help = "Entries in the active copy's log that this copy has not yet received";
     page.gauges("holdfast_copy_queue_entries", help, rows(|copy| copy.copy_queue_length))?;
-    let help = "Entries that this copy has and has not applied";
+    let help = "Log entries that this copy has received but not yet applied";
     page.gauges("holdfast_replay_queue_entries", help, rows(|copy| copy.replay_queue_length))?;
     let known: Vec<_> = copies
         .values()
@@ -222,9 +258,13 @@ fn of_databases(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Resul
         .collect();
     let delivered = known.iter().filter(|(name, _)| !["control", "directory"].contains(name));
     let delivered = delivered.map(|(name, of)| ([("database", *name)], of.delivered() as f64));
-    page.counters("holdfast_deliveries", "Deliveries acknowledged here, each once", delivered)?;
+    page.counters(
+        "holdfast_deliveries",
+        "Deliveries acknowledged by this node, excluding duplicates",
+        delivered,
+    )?;
     let elected = known.iter().map(|(name, of)| ([("database", *name)], of.elected() as f64));
-    page.counters("holdfast_elections", "How often this node's copy was elected", elected)?;
+    page.counters("holdfast_elections", "Elections won by this node's copy", elected)?;
     let known = known.iter().map(|(name, of)| (*name, &**of));
     let refused = known.chain([("", node.calls.elsewhere())]).flat_map(|(name, of)| {
         let row = move |(reason, count): (dag_api::Reason, u64)| {
@@ -232,8 +272,8 @@ fn of_databases(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Resul
         };
         of.refused().map(row)
     });
-    let help =
-        "Calls of front ends that were refused; without a database: none that has a copy here";
+    let help = "Rejected front-end requests; the database label is empty unless the request was \
+                for a database with a copy on this node";
     page.counters("holdfast_refusals", help, refused)
 }
 
@@ -245,5 +285,9 @@ fn of_health(survey: &Survey, page: &mut Page<'_>) -> fmt::Result {
         let severity = if is_error { "error" } else { "warning" };
         ([("code", name), ("severity", severity)], found as f64)
     });
-    page.gauges("holdfast_health", "How often `dagctl status` would warn of this, asked here", rows)
+    page.gauges(
+        "holdfast_health",
+        "Number of warnings with this code that `dagctl status` would show on this node",
+        rows,
+    )
 }

@@ -43,7 +43,7 @@ pub async fn run(
             }
         });
         if let Err(error) = read.await {
-            tracing::error!(%error, "reading files again failed");
+            tracing::error!(%error, "failed to reload files");
         }
     }
 }
@@ -57,11 +57,11 @@ fn read_again(node: &Node, file: &Path) {
     let level = read.as_ref().map(|settings| settings.log_level.as_str());
     match level.map_err(Clone::clone).and_then(logging::change) {
         Ok(true) => {
-            tracing::warn!(log_level = level.unwrap_or_default(), "the log's level was changed")
+            tracing::warn!(log_level = level.unwrap_or_default(), "changed the log level")
         }
         Ok(false) => {}
         Err(error) => {
-            tracing::error!(%error, "the settings cannot be read again; those read before stay");
+            tracing::error!(%error, "cannot reload the configuration; keeping the previous one");
         }
     }
 }

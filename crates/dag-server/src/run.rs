@@ -62,7 +62,7 @@ pub enum Error {
     #[error("{0}")]
     Membership(String),
     /// The journal.
-    #[error("open the journal: {0}")]
+    #[error("cannot open the journal: {0}")]
     Journal(std::io::Error),
     /// The runtime.
     #[error("{0}")]
@@ -121,7 +121,7 @@ fn runtime(worker_threads: usize) -> Result<tokio::runtime::Runtime, Error> {
 }
 
 fn no_runtime(error: &std::io::Error) -> Error {
-    Error::System(format!("start the runtime: {error}"))
+    Error::System(format!("cannot start the runtime: {error}"))
 }
 
 /// A store of another DAG is refused: it would bring foreign votes and foreign mail.
@@ -136,12 +136,12 @@ fn check_belonging(store: &Store, stage: &Stage) -> Result<(), Error> {
     }
     Err(Error::Membership(match agreed {
         Some(agreed) => format!(
-            "the store belongs to DAG {found} and the file `formation` beside it to DAG {agreed}: \
-             files of two nodes were mixed; restore the root folder as it was"
+            "the store belongs to DAG {found}, but its `formation` file belongs to DAG {agreed}: \
+             files from two nodes were mixed; restore the original data directory"
         ),
         None => format!(
-            "the store belongs to DAG {found} and the file `formation` is missing beside it; \
-             restore it, or let this node come back as a new store"
+            "the store belongs to DAG {found}, but its `formation` file is missing; restore the \
+             file, or rejoin this node with a new store"
         ),
     }))
 }
@@ -174,7 +174,7 @@ fn reflection(services: &[&'static str]) -> tonic_reflection::server::Builder<'s
 }
 
 fn unreadable(error: tonic_reflection::server::Error) -> Error {
-    Error::System(format!("set up reflection: {error}"))
+    Error::System(format!("cannot set up gRPC reflection: {error}"))
 }
 
 /// Writes the journal out every few milliseconds.
@@ -244,7 +244,7 @@ async fn serve(
     node.stopping.cancel();
     let ended = async { tokio::join!(mail, operators, working) };
     if tokio::time::timeout(GRACE, ended).await.is_err() {
-        tracing::warn!("clients still had calls under way");
+        tracing::warn!("shutting down with client requests still in progress");
     }
     if let Ok(member) = node.member() {
         member.registry.shutdown().await;
@@ -254,7 +254,7 @@ async fn serve(
 
 fn listener(bound: TcpListener) -> Result<tokio::net::TcpListener, Error> {
     tokio::net::TcpListener::from_std(bound)
-        .map_err(|error| Error::System(format!("use a listener: {error}")))
+        .map_err(|error| Error::System(format!("cannot use a listener: {error}")))
 }
 
 /// Mail comes in bodies of some ten kilobytes: the default windows and frames of HTTP/2 would cost
@@ -271,7 +271,7 @@ fn server() -> Server {
 }
 
 fn listen(kind: SignalKind) -> Result<Signal, Error> {
-    signal(kind).map_err(|error| Error::System(format!("hear signals: {error}")))
+    signal(kind).map_err(|error| Error::System(format!("cannot install signal handlers: {error}")))
 }
 
 /// Flushes and closes what the groups have left.

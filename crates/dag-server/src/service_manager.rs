@@ -16,6 +16,6 @@ pub fn stopping() {
 
 fn tell(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "the service manager was not told of a start or stop");
+        tracing::warn!(%error, "cannot notify the service manager of a start or stop");
     }
 }

@@ -45,11 +45,11 @@ pub fn open(settings: &Settings) -> Result<Store, StoreError> {
 }
 
 fn files_per_copy() -> Result<i32, StoreError> {
-    let limit = raise_open_files().map_err(|e| system("raise the limit of open files", e))?;
+    let limit = raise_open_files().map_err(|e| system("raise the open file limit", e))?;
     let files = open_files_per_copy(limit, COPIES_RECKONED).or_else(|too_few| {
-        tracing::warn!(%too_few, "few open files");
+        tracing::warn!(%too_few, "the open file limit is low");
         open_files_per_copy(limit, 1)
     });
-    let files = files.map_err(|e| system("reckon open files", e))?;
+    let files = files.map_err(|e| system("allocate open files to the copies", e))?;
     Ok(files.min(storage::resources::COPY_MAX) as i32)
 }

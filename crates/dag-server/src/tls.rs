@@ -110,7 +110,7 @@ impl Tls {
         };
         let mut known = self.trouble.lock().expect(UNPOISONED);
         if let Some(trouble) = trouble.as_ref().filter(|trouble| known.as_ref() != Some(*trouble)) {
-            tracing::error!(%trouble, "the files of TLS cannot be used; those read before stay");
+            tracing::error!(%trouble, "cannot use the TLS files; keeping the previous ones");
         }
         *known = trouble;
     }
@@ -119,7 +119,7 @@ impl Tls {
         let renewed = files.texts != old.files.texts;
         let new = Current::new(files, self.front_ends, old.generation + u64::from(renewed))?;
         if renewed {
-            tracing::info!("the files of TLS were read again; new connections use them");
+            tracing::info!("reloaded the TLS files; new connections use them");
         }
         for warning in new.files.warnings.iter().filter(|w| !old.files.warnings.contains(w)) {
             tracing::warn!(code = warning.code, "{}", warning.text);
@@ -137,7 +137,7 @@ impl Tls {
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = self.current().files.warnings.clone();
         if let Some(trouble) = &*self.trouble.lock().expect(UNPOISONED) {
-            let text = format!("the files of TLS were changed and cannot be used: {trouble}");
+            let text = format!("the TLS files have changed and cannot be used: {trouble}");
             warnings.push(Warning { code: "TLS_FILES_UNUSABLE", text });
         }
         warnings

@@ -50,12 +50,12 @@ pub async fn serve(node: Arc<Node>, listener: TcpListener, door: Door) {
         .route("/readyz", get(ready))
         .route("/active/{database}", get(active))
         .fallback(async || {
-            (StatusCode::NOT_FOUND, "there are /metrics, /livez, /readyz, /active/DB\n")
+            (StatusCode::NOT_FOUND, "available paths: /metrics, /livez, /readyz, /active/DB\n")
         })
         .with_state(web);
     let server = Server::builder().accept_http1(true);
     if let Err(error) = door::serve(server, Routes::from(router), listener, door, stopping).await {
-        tracing::error!(%error, "the listener for HTTP ended");
+        tracing::error!(%error, "the HTTP listener stopped");
     }
 }
 
@@ -103,12 +103,12 @@ fn readiness(node: &Node) -> Result<String, String> {
     if node.leaving.load(Ordering::Relaxed) {
         return Err("stopping".into());
     }
-    let Ok(member) = node.member() else { return Err("belongs to no DAG yet".into()) };
+    let Ok(member) = node.member() else { return Err("not a member of a DAG yet".into()) };
     let Some(state) = node.control() else { return Err("has not read the control log yet".into()) };
     let witness = member.peers.member(node.id()).is_some_and(|own| own.witness);
     let gate = member.gate.show(node.id(), witness);
     match gate.state() {
-        _ if witness => Err("a witness holds no mail".into()),
+        _ if witness => Err("a witness does not serve mail".into()),
         _ if state.node_policy(node.id()).maintenance.is_some() => {
             Err("drained for maintenance".into())
         }
@@ -130,6 +130,6 @@ fn activity(node: &Node, state: Option<&ControlState>, name: &str) -> Result<Str
     match node.active_node(database) {
         Some(active) if active == node.id() => Ok("active here".into()),
         Some(active) => Err(format!("active on {}", state.name_of(active))),
-        None => Err("active nowhere, as far as this node knows".into()),
+        None => Err("no active copy is known to this node".into()),
     }
 }

@@ -37,14 +37,17 @@ impl Unread {
     pub const fn words(self) -> &'static str {
         match self {
             Self::Pst => {
-                "it is an Outlook store (PST), which is not read; `readpst -D -o FOLDER FILE` writes its mails into FOLDER: import that"
+                "it is an Outlook data file (PST), which is not supported; convert it with \
+                 `readpst -D -o DIRECTORY FILE` and import that directory"
             }
             Self::Dbox => {
-                "it is Dovecot's sdbox or mdbox, which is not read; `doveadm backup -u USER maildir:FOLDER` writes a Maildir: import that"
+                "it is in Dovecot's sdbox or mdbox format, which is not supported; convert it \
+                 with `doveadm backup -u USER maildir:DIRECTORY` and import that Maildir"
             }
-            Self::Archive => "it is an archive of files; unpack it and import the folder",
+            Self::Archive => "it is an archive; extract it and import the directory",
             Self::Packed => {
-                "it is packed with xz, zstd or lz4; unpack it first (gzip and bzip2 are read as they are)"
+                "it is compressed with xz, zstd or lz4; decompress it first (gzip and bzip2 are \
+                 read directly)"
             }
         }
     }

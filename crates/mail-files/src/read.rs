@@ -58,11 +58,12 @@ const SECONDS_MIN: i64 = 365 * 24 * 60 * 60;
 const LIST_MAX: u64 = 1 << 20;
 
 const EMPTY: &str = "the file is empty";
-const NO_MAIL: &str = "it does not begin with a header field, so it is no mail";
-const PARTIAL: &str =
-    "its attachments lie in other files; `Export Mailbox` in Apple Mail writes whole mails";
-const FRAGMENT: &str = "bytes before the first mail are the end of one whose beginning is in another file; join the files and import the result";
-const CUT: &str = "the file ends where a mail begins";
+const NO_MAIL: &str = "it does not start with a header field, so it is not a message";
+const PARTIAL: &str = "its attachments are stored in separate files; use `Export Mailbox` in \
+                       Apple Mail to export complete messages";
+const FRAGMENT: &str = "bytes before the first message belong to a message that starts in another \
+                        file; join the files and import the result";
+const CUT: &str = "the file ends at the start of a message";
 
 impl Item {
     fn left_out(origin: String, why: impl Into<String>) -> Self {
@@ -73,7 +74,11 @@ impl Item {
         let mebi = |bytes: u64| bytes.div_ceil(1 << 20);
         Self::left_out(
             origin,
-            format!("it has {} MiB, and a mail may have {}", mebi(bytes), mebi(limit)),
+            format!(
+                "it is {} MiB, and the limit for a message is {} MiB",
+                mebi(bytes),
+                mebi(limit)
+            ),
         )
     }
 }
@@ -168,7 +173,7 @@ impl MailFile {
         let mut content = Vec::new();
         opened.text.by_ref().take(bytes).read_to_end(&mut content)?;
         if (content.len() as u64) < bytes {
-            return Ok(Item::left_out(self.origin(), "the file ends in the middle of the mail"));
+            return Ok(Item::left_out(self.origin(), "the file ends in the middle of the message"));
         }
         let mut list = Vec::new();
         opened.text.by_ref().take(LIST_MAX).read_to_end(&mut list)?;

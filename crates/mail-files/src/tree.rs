@@ -383,10 +383,10 @@ fn number(name: &str) -> u64 {
 pub(crate) fn why(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "permission denied; import as a user who may read it".to_owned()
+            "permission denied; run the import as a user who can read it".to_owned()
         }
-        io::ErrorKind::NotFound => "there is no such file or folder".to_owned(),
-        io::ErrorKind::UnexpectedEof => "it is packed and ends in the middle".to_owned(),
+        io::ErrorKind::NotFound => "no such file or directory".to_owned(),
+        io::ErrorKind::UnexpectedEof => "the compressed file is truncated".to_owned(),
         _ => error.to_string(),
     }
 }

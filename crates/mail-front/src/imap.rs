@@ -84,7 +84,7 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
     (session.has_changed, session.is_current) = (false, false);
     let result = match carry_out(session, tag, command).await {
         Err(Failure::No(_, why) | Failure::Bad(why)) if session.has_changed => {
-            return Err(Failure::Bye(format!("it was done in part: {why}")));
+            return Err(Failure::Bye(format!("the command was only partly executed: {why}")));
         }
         result @ (Ok(_) | Err(Failure::No("EXPUNGEISSUED", _))) => result,
         failed => return failed,
@@ -111,7 +111,7 @@ async fn carry_out(session: &mut Session<'_>, tag: &str, command: Command) -> Re
         Command::Noop | Command::Idle | Command::Logout => {}
         Command::Enable(extensions) => enable(session, &extensions),
         Command::StartTls | Command::Authenticate { .. } => {
-            return Err(Failure::bad("you are logged in already"));
+            return Err(Failure::bad("already logged in"));
         }
         Command::Select(select) => return session.select(select).await,
         Command::Close { expunges } => session.close(expunges).await?,
@@ -126,7 +126,9 @@ async fn carry_out(session: &mut Session<'_>, tag: &str, command: Command) -> Re
         }
         Command::GetQuota(_) => session.quota(None).await?,
         Command::GetQuotaRoot(name) => session.quota(Some(&name)).await?,
-        Command::SetQuota => return Err(Failure::no("NOPERM", "the operator sets quotas")),
+        Command::SetQuota => {
+            return Err(Failure::no("NOPERM", "only an administrator can set quotas"));
+        }
         Command::Append(append) => return session.append(append).await,
         Command::Expunge(set) => return session.expunge(set.as_ref()).await,
         Command::Fetch(fetch) => session.fetch(fetch).await?,

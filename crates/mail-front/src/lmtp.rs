@@ -31,8 +31,11 @@ struct Session<'a> {
 
 pub async fn serve(gateway: &Gateway, connection: &mut Connection) -> io::Result<()> {
     if !gateway.settings.lmtp.senders.contains(connection.peer) {
-        tracing::warn!(peer = %connection.peer, "not among lmtp.senders");
-        connection.line(format!("421 4.7.1 {} is not among lmtp.senders", connection.peer));
+        tracing::warn!(
+            peer = %connection.peer,
+            "rejected a client that is not listed in lmtp.senders"
+        );
+        connection.line(format!("421 4.7.1 {} is not listed in lmtp.senders", connection.peer));
         return Ok(());
     }
     connection.line(format!("220 {} Holdfast LMTP", gateway.settings.hostname));
@@ -45,7 +48,7 @@ pub async fn serve(gateway: &Gateway, connection: &mut Connection) -> io::Result
             .run_until_cancelled(session.connection.read_line(LINE_BYTES_MAX))
             .await
         else {
-            break "421 4.3.2 this gateway stops".to_owned();
+            break "421 4.3.2 the gateway is shutting down".to_owned();
         };
         match line.map(|line| command::parse(&line)) {
             Ok(Ok(Command::Quit)) => break "221 2.0.0 Bye".to_owned(),
@@ -84,7 +87,7 @@ impl Session<'_> {
                         Some(Transaction::new(self.gateway, origin, sender, self.queue_id.take()));
                     "250 2.1.0 OK"
                 }
-                None => "503 5.5.1 LHLO comes first",
+                None => "503 5.5.1 send LHLO first",
             },
             (Command::Rcpt(address), Some(open)) if !open.has_begun() => {
                 &open.add_recipient(address).await
@@ -96,8 +99,8 @@ impl Session<'_> {
             (Command::Data, Some(open)) if !open.has_begun() => {
                 "503 5.5.1 no recipient was accepted"
             }
-            (_, Some(_)) => "503 5.5.1 a transaction is under way",
-            (_, None) => "503 5.5.1 MAIL comes first",
+            (_, Some(_)) => "503 5.5.1 a transaction is already in progress",
+            (_, None) => "503 5.5.1 send MAIL first",
         };
         self.connection.line(reply);
         Ok(())

@@ -32,14 +32,18 @@ impl Metrics {
         all.registry.register("connections", "Open connections", all.connections.clone());
         all.registry.register(
             "recipients",
-            "LMTP answers after a message",
+            "Per-recipient LMTP replies to a message, by result",
             all.recipients.0.clone(),
         );
-        all.registry.register("logins", "Attempts to log in", all.logins.0.clone());
-        all.registry.register("commands", "IMAP commands after the login", all.commands.0.clone());
+        all.registry.register("logins", "Login attempts, by result", all.logins.0.clone());
+        all.registry.register(
+            "commands",
+            "IMAP commands after login, by result",
+            all.commands.0.clone(),
+        );
         all.registry.register(
             "certificate_end_seconds",
-            "Since 1970; 0 without TLS",
+            "Expiry time of the certificate, in seconds since the Unix epoch; 0 without TLS",
             all.certificate_ends.clone(),
         );
         all

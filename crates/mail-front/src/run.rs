@@ -32,7 +32,7 @@ enum Service {
 pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })
-        .context("allow more open files")?;
+        .context("cannot raise the open file limit")?;
     let (mut terminate, mut interrupt, mut hangup) = (
         signal(SignalKind::terminate())?,
         signal(SignalKind::interrupt())?,
@@ -58,7 +58,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
             None => tokio::spawn(web::serve(gateway.clone(), listener)),
         };
     }
-    sd_notify::notify(&[NotifyState::Ready]).context("tell the service manager")?;
+    sd_notify::notify(&[NotifyState::Ready]).context("cannot notify the service manager")?;
     tracing::info!("listening");
     loop {
         tokio::select! {
@@ -70,7 +70,10 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     gateway.stopping.cancel();
     sessions.close();
     if timeout(GRACE, sessions.wait()).await.is_err() {
-        tracing::warn!(sessions = sessions.len(), "sessions are cut off");
+        tracing::warn!(
+            sessions = sessions.len(),
+            "closing sessions that are still open at shutdown"
+        );
     }
     Ok(())
 }
@@ -94,7 +97,7 @@ async fn accept(
         let mut connection = match accepted {
             Ok((stream, peer)) => Connection::new(stream, peer.ip()),
             Err(error) => {
-                tracing::warn!(%error, "a connection cannot be taken");
+                tracing::warn!(%error, "cannot accept a connection");
                 sleep(Duration::from_millis(500)).await;
                 continue;
             }

@@ -25,7 +25,7 @@ pub async fn serve(gateway: Arc<Gateway>, listener: TcpListener) {
         .route("/metrics", get(metrics));
     let server = Server::builder().accept_http1(true).add_routes(router.with_state(gateway).into());
     if let Err(error) = server.serve_with_incoming(TcpIncoming::from(listener)).await {
-        tracing::error!(%error, "the listener for HTTP ended");
+        tracing::error!(%error, "the HTTP listener stopped");
     }
 }
 
@@ -38,7 +38,7 @@ async fn ready(State(gateway): State<Arc<Gateway>>) -> (StatusCode, &'static str
         }
         _ => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "the directory does not answer; see `dagctl status`\n",
+            "the mailbox directory is not responding; see `dagctl status`\n",
         ),
     }
 }

@@ -164,16 +164,16 @@ pub(crate) async fn connect(
 fn in_words(why: &CertificateError) -> String {
     match why {
         CertificateError::UnknownIssuer | CertificateError::Other(_) => {
-            "no authority that this machine knows signed it".to_owned()
+            "it was not signed by a CA that this machine trusts".to_owned()
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            "it is for another name".to_owned()
+            "it was issued for a different host name".to_owned()
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "it has expired".to_owned()
         }
         CertificateError::ApplicationVerificationFailure => {
-            "it is another one than --fingerprint says".to_owned()
+            "it does not match --fingerprint".to_owned()
         }
         other => other.to_string(),
     }
@@ -187,7 +187,8 @@ fn config(known: Option<Fingerprint>) -> Result<(Arc<ClientConfig>, Arc<Verifier
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             if roots.is_empty() {
-                let why = "this machine knows no authorities (package ca-certificates)";
+                let why = "this machine has no trusted CA certificates (install the package \
+                           ca-certificates)";
                 return Err(TlsError::General(why.to_owned()));
             }
             let builder =

@@ -19,7 +19,7 @@ pub enum Error {
         source: io::Error,
     },
     /// It may be another server.
-    #[error("{server} shows a certificate that this machine does not trust: {why}")]
+    #[error("{server} presented a certificate that this machine does not trust: {why}")]
     Certificate {
         /// Host and port.
         server: String,
@@ -29,7 +29,7 @@ pub enum Error {
         shown: Option<Fingerprint>,
     },
     /// Name or password are wrong, or the account may not do this.
-    #[error("{server} refuses the login of {login}: {why}")]
+    #[error("{server} rejected the login of {login}: {why}")]
     Login {
         /// Host and port.
         server: String,
@@ -39,7 +39,7 @@ pub enum Error {
         why: String,
     },
     /// The server did not do what was asked.
-    #[error("the IMAP server refuses: {0}")]
+    #[error("the IMAP server rejected the request: {0}")]
     Refused(String),
     /// The connection ended or hangs.
     #[error("the connection to the IMAP server was lost: {0}")]
@@ -53,7 +53,7 @@ impl Error {
     }
 
     pub(crate) fn silent(seconds: u64) -> Self {
-        Self::Lost(format!("it was silent for {seconds} s"))
+        Self::Lost(format!("no response for {seconds} s"))
     }
 }
 
@@ -63,7 +63,7 @@ impl From<async_imap::error::Error> for Error {
         let words = |text: String| text.chars().take(WORDS_MAX).collect();
         match error {
             Imap::No(why) | Imap::Bad(why) => Self::Refused(words(spoken(&why))),
-            Imap::ConnectionLost => Self::Lost("the server ended it".to_owned()),
+            Imap::ConnectionLost => Self::Lost("the server closed it".to_owned()),
             other => Self::Lost(words(other.to_string())),
         }
     }
@@ -83,6 +83,9 @@ mod tests {
     fn a_refusal_has_the_servers_own_words() {
         let refusal = "code: Some(AuthenticationFailed), info: Some(\"Authentication failed.\")";
         let error = Error::from(async_imap::error::Error::No(refusal.to_owned()));
-        assert_eq!(error.to_string(), "the IMAP server refuses: Authentication failed.");
+        assert_eq!(
+            error.to_string(),
+            "the IMAP server rejected the request: Authentication failed."
+        );
     }
 }

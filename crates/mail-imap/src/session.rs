@@ -87,11 +87,11 @@ impl Session {
         let mut client = async_imap::Client::new(connect(server, known).await?);
         match timeout(CONNECT_MAX, client.read_response()).await {
             Ok(Ok(Some(_))) => {}
-            Ok(Ok(None)) => return Err(Error::Lost("the server ended it at once".to_owned())),
+            Ok(Ok(None)) => return Err(Error::Lost("the server closed it immediately".to_owned())),
             Ok(Err(error)) => return Err(async_imap::error::Error::from(error).into()),
             Err(_) => {
-                let help = if server.tls { "" } else { "; where it speaks TLS, write imaps://" };
-                let why = format!("{server} does not greet{help}");
+                let help = if server.tls { "" } else { "; if it uses TLS, specify imaps://" };
+                let why = format!("{server} sent no greeting{help}");
                 return Err(Error::Refused(why));
             }
         }
@@ -132,7 +132,7 @@ impl Session {
             }
         }
         if found.is_empty() {
-            return Err(Error::Refused(format!("{} lists no folder", self.server)));
+            return Err(Error::Refused(format!("{} lists no folders", self.server)));
         }
         Ok(folders(found, &subscribed))
     }
@@ -170,7 +170,7 @@ impl Session {
                 return Ok(listing);
             }
         }
-        Err(Error::Refused(format!("{} does not list all mails of {}", self.server, folder.name)))
+        Err(Error::Refused(format!("{} did not list all messages in {}", self.server, folder.name)))
     }
 
     /// Opens a folder that was listed, to read from it.
@@ -178,7 +178,9 @@ impl Session {
         let state = within(self.imap.examine(&folder.name)).await?;
         match state.uid_validity == numbers.map(|it| it.uid_validity) {
             true => Ok(()),
-            false => Err(Error::Lost(format!("folder {} was replaced meanwhile", folder.name))),
+            false => {
+                Err(Error::Lost(format!("folder {} was replaced during the transfer", folder.name)))
+            }
         }
     }
 

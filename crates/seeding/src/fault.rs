@@ -25,7 +25,7 @@ pub enum SeedFault {
         detail: String,
     },
     /// Another task, or another process, builds in this folder.
-    #[error("{folder} is being built by somebody else")]
+    #[error("{folder} is in use by another seed")]
     InUse {
         /// The folder.
         folder: String,
@@ -37,7 +37,7 @@ pub enum SeedFault {
         folder: String,
     },
     /// The folder holds the beginnings of another replica.
-    #[error("{folder} holds a seed of {found}, not of {expected}; cancel it first")]
+    #[error("{folder} contains a seed of {found}, not of {expected}; cancel it first")]
     OtherSeed {
         /// The folder.
         folder: String,
@@ -48,7 +48,8 @@ pub enum SeedFault {
     },
     /// The volume is too small. Nothing was sent.
     #[error(
-        "{folder} has {free} bytes free and the copy needs {needed}; make room or choose another path"
+        "{folder} has {free} bytes free and the copy needs {needed}; free up space or choose \
+         another path"
     )]
     TooSmall {
         /// The folder.
@@ -70,7 +71,8 @@ pub enum SeedFault {
     },
     /// The source ends before the log that the group still has.
     #[error(
-        "the source ends at {found:?}, and the log before {needed:?} is gone; choose another source"
+        "the source ends at {found:?}, and the log before {needed:?} has been purged; choose \
+         another source"
     )]
     TooOld {
         /// Where a state must end at least.
@@ -82,7 +84,7 @@ pub enum SeedFault {
     #[error(transparent)]
     Wire(#[from] WireFault),
     /// The other side said no.
-    #[error("the source refused: {0}")]
+    #[error("the source rejected the request: {0}")]
     Refused(#[from] Refusal),
     /// The target path cannot be used. Nothing was changed.
     #[error("{path} cannot be used: {why}")]
@@ -93,13 +95,13 @@ pub enum SeedFault {
         why: &'static str,
     },
     /// The rest of a log cannot be applied.
-    #[error("bring a copy to the end of its log: {detail}")]
+    #[error("cannot replay a copy's log to its end: {detail}")]
     Level {
         /// Why.
         detail: String,
     },
     /// A snapshot is not as it was written.
-    #[error("snapshot {snapshot} is damaged: {}; choose another one", findings.join("; "))]
+    #[error("snapshot {snapshot} is corrupt: {}; choose another one", findings.join("; "))]
     SnapshotDamaged {
         /// Which.
         snapshot: SnapshotId,

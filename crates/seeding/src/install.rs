@@ -87,8 +87,10 @@ fn seed_order(identity: &CopyIdentity) -> SeedOrder {
 
 /// Where a built seed ends; the seed is closed.
 fn built(mut seed: Target) -> Result<storage::state::Position, SeedFault> {
-    let early =
-        SeedFault::Order { what: "install a seed", why: "it is not built and verified yet" };
+    let early = SeedFault::Order {
+        what: "install a seed",
+        why: "it has not been fully seeded and verified yet",
+    };
     match (seed.is_built(), seed.step(Millis(0), None)?) {
         (true, Step::Built) => Ok(seed.manifest().ok_or(early)?.position),
         _ => Err(early),
@@ -103,7 +105,7 @@ fn put_back(
     staged: &Path,
 ) -> Result<(), SeedFault> {
     let unfinished = copy_folder(place, identity);
-    let io = disk_fault("take an unfinished copy back", &unfinished);
+    let io = disk_fault("roll back an unfinished copy", &unfinished);
     let (taken, home) = (unfinished.join(STATE), staged.join(STATE));
     let moved = disk.exists(&taken).map_err(&io)? && !disk.exists(&home).map_err(&io)?;
     if !moved || !disk.exists(staged).map_err(&io)? {

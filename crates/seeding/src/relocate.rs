@@ -92,22 +92,22 @@ pub fn check_path(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), SeedFau
         matches!(part, std::path::Component::RootDir | std::path::Component::Normal(_))
     };
     if !to.is_absolute() || !to.components().all(plain) {
-        return refuse("it must be absolute, without dots");
+        return refuse("it must be an absolute path without . or .. components");
     }
-    let real = resolve(disk, to).map_err(disk_fault("look at the new path", to))?;
-    let old = resolve(disk, from).map_err(disk_fault("look at the old path", from))?;
+    let real = resolve(disk, to).map_err(disk_fault("inspect the new path", to))?;
+    let old = resolve(disk, from).map_err(disk_fault("inspect the old path", from))?;
     if real != to {
-        return refuse("it leads through a symbolic link; name the folder itself");
+        return refuse("it contains a symbolic link; specify the real directory");
     }
     if real.starts_with(&old) || old.starts_with(&real) {
-        return refuse("one of the two paths lies inside the other");
+        return refuse("one of the two paths is inside the other");
     }
     let names = match disk.list(to) {
         Err(fault) if fault.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(fault) if fault.kind() == std::io::ErrorKind::NotADirectory => {
             return refuse("it is a file");
         }
-        names => names.map_err(disk_fault("look at the new path", to))?,
+        names => names.map_err(disk_fault("inspect the new path", to))?,
     };
     // What an interrupted or undone move left there is the database's own.
     let ours = |name: &PathBuf| {
@@ -226,7 +226,7 @@ impl Relocation {
             Served::NeedsCheckpoint => {
                 return Err(SeedFault::Order {
                     what: "stage a move",
-                    why: "its checkpoint is gone",
+                    why: "its checkpoint no longer exists",
                 });
             }
             Served::Replies(replies) => {

@@ -191,7 +191,7 @@ impl Scrub {
                     Walked::Bad { position, detail } => (position, detail),
                     _ => (
                         walk.at,
-                        format!("a batch is missing; the next segment begins with {next}"),
+                        format!("a batch is missing; the next segment starts with {next}"),
                     ),
                 };
                 Ok(ScrubStep::Found(Finding::Log { file: path, position, detail }))
@@ -357,6 +357,6 @@ impl Walk<'_> {
             count += 1;
         }
         let whole = next == bytes.len() && count == start.records;
-        Ok((!whole).then(|| (self.at, "the batch has another number of records".to_owned())))
+        Ok((!whole).then(|| (self.at, "the batch has an unexpected number of records".to_owned())))
     }
 }

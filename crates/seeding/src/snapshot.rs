@@ -131,7 +131,7 @@ impl Shelf {
     /// Removes what an earlier life began and did not end. Nothing may be taken or removed at the
     /// same time.
     pub fn clean(&self) -> Result<usize, SeedFault> {
-        let io = disk_fault("tidy snapshots", &self.folder);
+        let io = disk_fault("clean up snapshots", &self.folder);
         let mut removed = 0;
         for name in self.names().map_err(&io)? {
             if name.extension().is_some_and(|kind| kind == STAGED || kind == GONE) {
@@ -198,7 +198,7 @@ impl Shelf {
         let position = state::applied(&*engine.open_read_only(&files)?)?;
         let position = position.ok_or(SeedFault::Order {
             what: "take a snapshot",
-            why: "nothing was applied to this copy yet, so there is nothing to keep",
+            why: "this copy has not applied any entries yet, so there is nothing to snapshot",
         })?;
         let files = self.digests(&files, pace)?;
         let manifest = SnapshotManifest::of(order, position, files);
@@ -220,7 +220,7 @@ impl Shelf {
         if kept.bad().is_some() {
             return Err(SeedFault::Order {
                 what: "read a snapshot",
-                why: "it was found to be damaged, and nothing is given out of it any more",
+                why: "it was found to be corrupt and can no longer be read",
             });
         }
         Ok(engine.open_read_only(&self.files(id))?)
@@ -235,7 +235,7 @@ impl Shelf {
 
     /// Puts a snapshot into the database's trash. `false`: it was not there.
     pub fn discard(&self, id: SnapshotId, now: Millis) -> Result<bool, SeedFault> {
-        let io = disk_fault("put a snapshot into the trash", &self.folder);
+        let io = disk_fault("move a snapshot to the trash", &self.folder);
         if !self.disk.exists(&self.path(id)).map_err(&io)? {
             return Ok(false);
         }
@@ -312,7 +312,7 @@ impl Shelf {
             .and_then(|bytes| {
                 let found = manifest::unguarded(&bytes).and_then(SnapshotManifest::decode);
                 let found = found.filter(|manifest| manifest.id == id);
-                found.ok_or_else(|| unreadable("is not as it was written".to_owned()))
+                found.ok_or_else(|| unreadable("has changed since it was written".to_owned()))
             });
         Kept { id, manifest, verdict: self.verdict(id) }
     }
@@ -325,7 +325,9 @@ impl Shelf {
                 let found = read.ok().and_then(|bytes| Verdict::decode(&bytes));
                 Some(found.unwrap_or_else(|| Verdict {
                     at: Millis(0),
-                    findings: vec![format!("its file `{VERDICT}` is not as it was written")],
+                    findings: vec![format!(
+                        "its file `{VERDICT}` has changed since it was written"
+                    )],
                 }))
             }
         }
@@ -334,7 +336,7 @@ impl Shelf {
     fn save(&self, id: SnapshotId, verdict: &Verdict) -> Result<(), SeedFault> {
         let path = self.path(id).join(VERDICT);
         replace_whole(&*self.disk, &path, &verdict.encode())
-            .map_err(disk_fault("note what a verification found", &path))
+            .map_err(disk_fault("record the result of a verification", &path))
     }
 
     /// The digests of a checkpoint's files.
@@ -372,7 +374,7 @@ impl Shelf {
 }
 
 const NOT_THERE: SeedFault =
-    SeedFault::Order { what: "read a snapshot", why: "there is none of this id" };
+    SeedFault::Order { what: "read a snapshot", why: "no snapshot has this id" };
 
 /// Which file a name stands for, where the file system tells.
 fn file_of(disk: &dyn Disk, path: &Path) -> Option<(u64, u64)> {
@@ -393,7 +395,7 @@ fn digest(disk: &dyn Disk, path: &Path, pace: Pace<'_>) -> Result<[u8; 32], Seed
         if !pace(piece.len() as u64) {
             return Err(SeedFault::Order {
                 what: "read a snapshot's files",
-                why: "it was broken off; begin again",
+                why: "it was interrupted; start again",
             });
         }
     }

@@ -411,7 +411,7 @@ fn read_back(
     let copy = engine.open(folder)?;
     let position = state::applied(&*copy)?.ok_or(SeedFault::Order {
         what: "take a checkpoint",
-        why: "nothing was applied to this copy yet, so there is nothing to seed from",
+        why: "this copy has not applied any entries yet, so there is nothing to seed from",
     })?;
     Ok((position, copy.get(membership_key)?.unwrap_or_default()))
 }

@@ -329,7 +329,7 @@ impl Target {
                 Ok(Step::Reconnect)
             }
             (Reply::Refused(refusal), _) => Err(refusal.into()),
-            _ => self.distrust("it was not asked for that"),
+            _ => self.distrust("it was not requested"),
         }
     }
 
@@ -339,7 +339,11 @@ impl Target {
         if self.damaged > DAMAGE_MAX {
             return Err(WireFault::Unasked { what }.into());
         }
-        tracing::warn!(folder = %self.folder.display(), what, "a seed's connection is given up");
+        tracing::warn!(
+            folder = %self.folder.display(),
+            what,
+            "dropping a seed's connection and reconnecting"
+        );
         self.disconnected();
         Ok(Step::Reconnect)
     }
@@ -367,7 +371,7 @@ impl Target {
             return Ok(Step::Again);
         }
         let state = self.folder.join(STATE);
-        let io = disk_fault("make the state's folder", &self.folder);
+        let io = disk_fault("create the state directory", &self.folder);
         self.disk.create_dir_all(&state).map_err(&io)?;
         self.disk.sync_dir(&self.folder).map_err(&io)?;
         self.doing = Doing::Copying;
@@ -418,7 +422,7 @@ impl Target {
     }
 
     fn check_space(&self, total: u64, kept: u64) -> Result<(), SeedFault> {
-        let io = disk_fault("ask for free space", &self.folder);
+        let io = disk_fault("check free space", &self.folder);
         let free = self.disk.free_bytes(&self.folder).map_err(io)?;
         let linked = self.order.link_from.is_some();
         let needed = total.saturating_sub(kept) + self.order.reserve_bytes;
@@ -433,7 +437,7 @@ impl Target {
         self.comparing = None;
         let state = &mut self.files[file as usize];
         if ranges.len() != state.ranges.len() {
-            return self.distrust("a file has another number of ranges");
+            return self.distrust("a file has an unexpected number of ranges");
         }
         let doubt = state.doubt.take().unwrap_or_default();
         let mut kept = Vec::new();
@@ -523,7 +527,7 @@ impl Target {
 
     fn frame(&mut self, now: Millis, frame: Frame) -> Result<Step, SeedFault> {
         let Some(&(number, range)) = self.asked.front() else {
-            return self.distrust("a frame that was not asked for");
+            return self.distrust("a frame that was not requested");
         };
         let entry = &self.known().files[number as usize];
         let length = entry.range_bytes(range) as usize;
@@ -563,7 +567,7 @@ impl Target {
             let file = self.known().files[number as usize].name.clone();
             return Err(WireFault::Damaged { file, offset }.into());
         }
-        self.distrust("a frame or range arrived damaged")
+        self.distrust("a frame or range was corrupt on arrival")
     }
 
     /// Writes a range that holds.
@@ -621,7 +625,7 @@ fn claim_range(file: u32, range: u32, digest: &Digest) -> Range {
 /// Moves a seed that nobody builds into the trash and removes it there. A kill in between leaves it
 /// to the trash.
 pub(crate) fn discard(disk: &dyn Disk, folder: &Path) -> Result<(), SeedFault> {
-    let io = disk_fault("give a seed up", folder);
+    let io = disk_fault("abandon a seed", folder);
     if !disk.exists(folder).map_err(&io)? {
         return Ok(());
     }

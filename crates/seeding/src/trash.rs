@@ -49,7 +49,7 @@ pub fn due(entries: &[Discarded], now: Millis, keep: Millis, wanted_bytes: u64) 
 /// Writes down when what is new in the trash came. Durable on return.
 pub fn note(disk: &dyn Disk, database_folder: &Path, now: Millis) -> Result<(), SeedFault> {
     let trash = database_folder.join(TRASH);
-    let io = disk_fault("note the trash", &trash);
+    let io = disk_fault("record an item in the trash", &trash);
     for name in folders(disk, &trash).map_err(&io)? {
         let path = stamp(&trash, &name);
         if !disk.exists(&path).map_err(&io)? {

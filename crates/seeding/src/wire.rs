@@ -169,7 +169,7 @@ pub struct Frame {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// The checkpoint is gone; the target opens another one.
-    #[error("the checkpoint is gone")]
+    #[error("the checkpoint no longer exists")]
     Gone,
     /// There is no such file or range in it.
     #[error("the checkpoint has no such file or range")]
@@ -178,7 +178,7 @@ pub enum Refusal {
     #[error("this copy cannot be a source now")]
     Unfit,
     /// Too many seeds are served already.
-    #[error("this node serves as many seeds as it may")]
+    #[error("this node has reached its limit of concurrent seeds")]
     Busy,
 }
 
@@ -186,7 +186,7 @@ pub enum Refusal {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum WireFault {
     /// Bytes were damaged on the way or at the source.
-    #[error("{file} at {offset} arrived damaged")]
+    #[error("{file} at {offset} was corrupt on arrival")]
     Damaged {
         /// The file.
         file: String,
@@ -194,7 +194,7 @@ pub enum WireFault {
         offset: u64,
     },
     /// The reply is not one to what was asked.
-    #[error("the source answered something else: {what}")]
+    #[error("unexpected response from the source: {what}")]
     Unasked {
         /// What.
         what: &'static str,
@@ -250,13 +250,13 @@ impl Manifest {
     pub fn check(&self) -> Result<(), WireFault> {
         let refuse = |why| Err(WireFault::Manifest { why });
         if self.files.is_empty() || self.files.len() > FILES_MAX {
-            return refuse("it names no files, or too many");
+            return refuse("it lists no files, or too many");
         }
         if !self.files.iter().all(|file| plain(&file.name)) {
             return refuse("a file's name is not a plain name");
         }
         if !self.files.is_sorted_by(|a, b| a.name < b.name) {
-            return refuse("its files are not in order, or one stands twice");
+            return refuse("its files are out of order, or one is listed twice");
         }
         let sum = self.files.iter().try_fold(0_u64, |sum, file| sum.checked_add(file.bytes));
         match sum.is_some_and(|sum| sum <= 1 << 52) {

@@ -55,7 +55,7 @@ pub enum OpenFault {
         detail: String,
     },
     /// The volume is full.
-    #[error("{operation} in {folder}: the volume is full; make room, then resume this copy")]
+    #[error("{operation} in {folder}: the volume is full; free up space, then resume this copy")]
     NoSpace {
         /// Verb and object.
         operation: &'static str,
@@ -69,13 +69,13 @@ pub enum OpenFault {
         folder: String,
     },
     /// There is a copy already, or there was one with this replica id.
-    #[error("replica {replica} was used on this node before; a copy is made with a new id")]
+    #[error("replica {replica} was used on this node before; a new copy needs a new id")]
     Used {
         /// The replica id, as text.
         replica: String,
     },
     /// Another process, or another part of this one, has it open.
-    #[error("{folder} is open already")]
+    #[error("{folder} is already open")]
     InUse {
         /// The copy's directory.
         folder: String,
@@ -89,7 +89,7 @@ pub enum OpenFault {
         fault: FormatError,
     },
     /// The directory is another copy's, another node's, or from another store.
-    #[error("{folder} holds another copy: {what} is {found}, not {expected}")]
+    #[error("{folder} contains another copy: {what} is {found}, not {expected}")]
     Foreign {
         /// The copy's directory.
         folder: String,
@@ -102,8 +102,8 @@ pub enum OpenFault {
     },
     /// META and the node's root do not know the same openings: one of them was turned back.
     #[error(
-        "{what} was turned back: META knows {meta} openings and boot {meta_boot}, the node's root \
-         {root} openings and boot {root_boot}; reseed this copy"
+        "{what} was rolled back: META records {meta} openings and boot {meta_boot}, but the \
+         node's data directory records {root} openings and boot {root_boot}; reseed this copy"
     )]
     TurnedBack {
         /// Which of the two.
@@ -209,9 +209,9 @@ impl CopyDirectory {
         }
         // Without META a copy was never finished, and nobody relies on it.
         disk.remove_dir_all(&path).map_err(io("remove an unfinished copy"))?;
-        disk.create_dir_all(&path).map_err(io("make the copy's folder"))?;
+        disk.create_dir_all(&path).map_err(io("create the copy's directory"))?;
         // Before a seeded state is moved into it: otherwise a power loss takes both.
-        sync_above(&*disk, &place.folder).map_err(io("sync the database's folder"))?;
+        sync_above(&*disk, &place.folder).map_err(io("sync the database's directory"))?;
         let lock = lock(&*disk, &path, &identity)?;
         let (state, position, vote) = first_state(&*disk, &path, start, engine)?;
         let meta = new_meta(place, &identity, position);
@@ -221,9 +221,9 @@ impl CopyDirectory {
         if let Some(position) = position {
             log.set_flushed(position);
         }
-        disk.sync_dir(&path).map_err(io("sync the copy's folder"))?;
+        disk.sync_dir(&path).map_err(io("sync the copy's directory"))?;
         replace_whole(&*disk, &path.join(META), &meta.encode()).map_err(io("write META"))?;
-        sync_above(&*disk, &place.folder).map_err(io("sync the database's folder"))?;
+        sync_above(&*disk, &place.folder).map_err(io("sync the database's directory"))?;
         place.root.remember_open(identity.database, identity.replica, session)?;
         let volume = place.volume.clone();
         Ok(Self { log, state, identity, path, volume, lock: Some(lock) })
@@ -393,7 +393,7 @@ impl LogObserver for Keeper {
             let root = self.root.clone();
             self.volume.background(move || {
                 if let Err(fault) = root.write_votes() {
-                    tracing::error!(%fault, "the node's root failed");
+                    tracing::error!(%fault, "the node's data directory failed");
                 }
             });
         }
@@ -521,7 +521,7 @@ fn check_openings(meta: &CopyMeta, memory: Option<CopyMemory>, boot: u64) -> Res
     let same = meta.opens == root && meta.boot_counter == root_boot;
     let interrupted = meta.opens == root + 1;
     if !(same || interrupted) || meta.boot_counter > boot {
-        return Err(turned_back("the node's root"));
+        return Err(turned_back("the node's data directory"));
     }
     Ok(())
 }

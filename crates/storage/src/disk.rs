@@ -137,7 +137,7 @@ impl Syncing {
 }
 
 fn abandoned() -> io::Error {
-    io::Error::other("the thread that writes has ended")
+    io::Error::other("the writer thread has stopped")
 }
 
 /// An open file.

@@ -47,7 +47,7 @@ pub type Flushed = Box<dyn FnOnce(Result<Option<Position>, FlushFault>) + Send>;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum FlushFault {
     /// The log could not be made durable, so the state was not flushed.
-    #[error("sync the log before a flush: {0}")]
+    #[error("cannot sync the log before a flush: {0}")]
     Log(String),
     /// The state could not be read or flushed.
     #[error(transparent)]
@@ -158,7 +158,7 @@ impl LogAnswer {
 impl Drop for LogAnswer {
     fn drop(&mut self) {
         if !self.given {
-            self.shared.log_synced(self.number, Err("the log went away".into()));
+            self.shared.log_synced(self.number, Err("the log was closed".into()));
         }
     }
 }

@@ -236,7 +236,7 @@ fn a_log_that_cannot_sync_fails_the_copy_and_its_state_is_not_flushed() {
     copy.log_fails.store(true, Ordering::SeqCst);
     let _attached = flusher.attach(copy.clone());
     run(&flusher, 0);
-    let failed = "failed: sync the log before a flush: the disk said no";
+    let failed = "failed: cannot sync the log before a flush: the disk said no";
     assert_eq!(copy.done(), ["sync 7", failed]);
     assert_eq!(run(&flusher, 10_000), 0, "a failed copy is left alone");
 }
@@ -271,7 +271,7 @@ fn a_log_that_goes_away_without_an_answer_fails_the_copy_not_the_flusher() {
     run(&flusher, 0);
     copy.waiting.lock().unwrap().clear();
     run(&flusher, 5000);
-    let failed = "failed: sync the log before a flush: the log went away";
+    let failed = "failed: cannot sync the log before a flush: the log was closed";
     assert_eq!(copy.done(), ["sync 7", failed]);
     assert_eq!(other.done(), ["sync 3", "flush", "flushed 3"]);
 }

@@ -111,12 +111,13 @@ impl CopyLog {
     ) -> Result<Self, LogOpenFault> {
         let disk = place.volume.disk().clone();
         let made = |operation| move |fault: io::Error| LogOpenFault::from_io(operation, &fault);
-        disk.create_dir_all(&place.folder).map_err(made("make the log's folder"))?;
+        disk.create_dir_all(&place.folder).map_err(made("create the log directory"))?;
         let sizes = place.volume.options().segments;
-        segment::remove_passing(&*disk, &place.folder).map_err(made("clean the log's folder"))?;
+        segment::remove_passing(&*disk, &place.folder)
+            .map_err(made("clean up the log directory"))?;
         let first = segment::prepare(&*disk, &place.folder, segment::SPARE, sizes.bytes_min)
             .and_then(|bytes| segment::adopt(&*disk, &place.folder, segment::SPARE, 1, bytes))
-            .map_err(made("make a segment"))?;
+            .map_err(made("create a segment"))?;
         let summary = Summary { last: start, purged: start, vote, committed: None };
         let mut writer =
             Writer { summary: summary.clone(), ..new_writer(&place, disk, first.clone(), 1) };
@@ -132,7 +133,7 @@ impl CopyLog {
         let found = recover::recover(&*disk, &place.folder, place.session)?;
         check_expectations(&found, expected)?;
         let io = |operation| move |fault: io::Error| LogOpenFault::from_io(operation, &fault);
-        segment::remove_passing(&*disk, &place.folder).map_err(io("clean the log's folder"))?;
+        segment::remove_passing(&*disk, &place.folder).map_err(io("clean up the log directory"))?;
         let segment = found.segments[&found.number].clone();
         // What was read may still lie in a cache; nothing is counted as durable before it is.
         for number in [found.number.wrapping_sub(1), found.number] {

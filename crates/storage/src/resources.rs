@@ -36,7 +36,7 @@ pub enum OpenFilesError {
         limit: u64,
     },
     /// The operating system refused to raise the limit.
-    #[error("raise the limit of open files from {from} to {to}: {source}")]
+    #[error("cannot raise the open file limit from {from} to {to}: {source}")]
     Raise {
         /// The limit as it was.
         from: u64,

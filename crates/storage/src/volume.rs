@@ -291,7 +291,7 @@ impl Volume {
             }
             Chore::GiveUp { log, point, segments, body_files } => {
                 if let Err(fault) = log.give_up(point, &segments, &body_files) {
-                    let fault = LogFault::from_io("give up purged segments", &fault);
+                    let fault = LogFault::from_io("release purged segments", &fault);
                     self.send(Message::Broken(log.key(), fault));
                 }
             }

@@ -71,14 +71,22 @@ impl Authority {
         };
         let (certificates, key_text) = (read(&certificate)?, read(&key)?);
         let pair = KeyPair::from_pem(&key_text).with_context(|| {
-            format!("{} is no key in PKCS #8 without a passphrase; `openssl pkcs8 -topk8 -nocrypt` makes one", key.display())
+            format!(
+                "{} is not an unencrypted PKCS #8 key; convert it with `openssl pkcs8 -topk8 \
+                 -nocrypt`",
+                key.display()
+            )
         })?;
         let has_key = |block: &pem::Pem| {
             block.contents().windows(pair.der_bytes().len()).any(|it| it == pair.der_bytes())
         };
         let own = pem::parse_many(&certificates).unwrap_or_default().into_iter().find(has_key);
         let own = own.with_context(|| {
-            format!("{} has no certificate of the key {}", certificate.display(), key.display())
+            format!(
+                "{} contains no certificate for the key {}",
+                certificate.display(),
+                key.display()
+            )
         })?;
         let own = Issued { certificate: pem::encode(&own), key: key_text };
         let issuer = Issuer::from_ca_cert_pem(&own.certificate, pair);
@@ -86,8 +94,8 @@ impl Authority {
         let authority = Self { issuer, own };
         anyhow::ensure!(
             authority.names_itself()?,
-            "the subject of {} repeats a field, such as DC or OU, which dagctl cannot sign for; \
-             issue certificates with the program that made it: docs/tls.md",
+            "the subject of {} repeats a field, such as DC or OU, which dagctl does not support; \
+             issue certificates with the tool that created this CA: docs/tls.md",
             certificate.display()
         );
         Ok(authority)

@@ -99,7 +99,7 @@ impl LocalCluster {
         let folder = options.folder.canonicalize()?;
         ensure!(
             !folder.join(FILE).exists(),
-            "there is a cluster in {} already; end it with: dagctl --cluster {} local down",
+            "a cluster already exists in {}; remove it with: dagctl --cluster {} local down",
             folder.display(),
             folder.display()
         );
@@ -135,7 +135,7 @@ impl LocalCluster {
     /// Adds a machine: settings like those of another node, with a number, a name and an address of its
     /// own, and an empty root. It is started and ended like the others, and belongs to no DAG.
     pub fn add(&mut self, like: &str, name: &str, id: u64) -> anyhow::Result<()> {
-        ensure!(self.node(name).is_err(), "there is a node {name} already");
+        ensure!(self.node(name).is_err(), "node {name} already exists");
         let model = self.node(like)?.clone();
         let place = u8::try_from(self.record.nodes.len() + 1).context("at most 254 nodes")?;
         let host = IpAddr::V4(self.record.subnet.address(place));
@@ -174,7 +174,7 @@ impl LocalCluster {
     /// Gives a node that does not run another address, in its settings and for whoever looks for it here.
     pub fn renumber(&mut self, name: &str) -> anyhow::Result<()> {
         const FURTHER: u8 = 100;
-        ensure!(!self.is_running(name)?, "{name} runs; end it first");
+        ensure!(!self.is_running(name)?, "{name} is running; stop it first");
         let place = self.record.nodes.iter().position(|node| node.name == name);
         let node = &mut self.record.nodes[place.context("it was found above")?];
         let IpAddr::V4(old) = node.admin.ip() else { bail!("{name} has no IPv4 address") };
@@ -252,7 +252,8 @@ impl LocalCluster {
     /// The node of this name, or an error that says which there are.
     pub fn node(&self, name: &str) -> anyhow::Result<&NodeRecord> {
         let found = self.nodes().iter().find(|node| node.name == name);
-        found.with_context(|| format!("no node `{name}`; there are {}", self.names().join(", ")))
+        found
+            .with_context(|| format!("no node `{name}`; the nodes are {}", self.names().join(", ")))
     }
 
     /// Whether the node's process runs (paused counts).
@@ -310,10 +311,13 @@ impl LocalCluster {
             let node = self.node(name)?;
             while !ready::answers(node.admin, tls.as_ref()).await {
                 if !self.is_running(name)? {
-                    bail!("node {name} ended at its start; it wrote:\n{}", self.log_tail(name)?);
+                    bail!(
+                        "node {name} exited during startup; its output:\n{}",
+                        self.log_tail(name)?
+                    );
                 }
                 if Instant::now() > end {
-                    bail!("node {name} does not answer; it wrote:\n{}", self.log_tail(name)?);
+                    bail!("node {name} is not responding; its output:\n{}", self.log_tail(name)?);
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -356,19 +360,19 @@ impl LocalCluster {
 
     /// Has a node read its certificates and the level of its log again.
     pub fn hang_up(&self, name: &str) -> anyhow::Result<()> {
-        ensure!(self.signal(name, Signal::HUP)?, "node {name} does not run");
+        ensure!(self.signal(name, Signal::HUP)?, "node {name} is not running");
         Ok(())
     }
 
     /// Stops a node's process where it stands (SIGSTOP).
     pub fn pause(&self, name: &str) -> anyhow::Result<()> {
-        ensure!(self.signal(name, Signal::STOP)?, "node {name} does not run");
+        ensure!(self.signal(name, Signal::STOP)?, "node {name} is not running");
         Ok(())
     }
 
     /// Lets a paused node go on (SIGCONT).
     pub fn resume(&self, name: &str) -> anyhow::Result<()> {
-        ensure!(self.signal(name, Signal::CONT)?, "node {name} does not run");
+        ensure!(self.signal(name, Signal::CONT)?, "node {name} is not running");
         Ok(())
     }
 
@@ -389,7 +393,8 @@ impl LocalCluster {
         let ports: Vec<u16> = ports.into_iter().collect();
         ensure!(
             subnet::reclaim(record.subnet, &folder, &ports)?,
-            "another cluster has the addresses of the one in {} now; end that one first",
+            "another cluster is now using the addresses of the cluster in {}; shut down the other \
+             cluster first",
             folder.display()
         );
         record.write(&folder)?;
@@ -457,7 +462,7 @@ impl LocalCluster {
 
     fn await_end(&mut self, name: &str, at_most: Duration) -> anyhow::Result<()> {
         let Some(process) = self.node(name)?.process.clone() else { return Ok(()) };
-        ensure!(process.wait_gone(at_most), "node {name} (process {}) does not end", process.pid);
+        ensure!(process.wait_gone(at_most), "node {name} (process {}) did not exit", process.pid);
         self.children.retain_mut(|child| child.id() != process.pid as u32 || child.wait().is_err());
         Ok(())
     }
@@ -487,7 +492,7 @@ pub fn find_program(bins: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let file = bins.join(name);
     file.canonicalize().with_context(|| {
         format!(
-            "there is no program {}; install it there, or build it with: make build",
+            "the binary {} does not exist; install it there, or build it with: make build",
             file.display()
         )
     })
@@ -518,7 +523,7 @@ fn secure_node(
         (TlsFiles::of(folder, name), TlsFiles::of(folder, authority::CLIENTS_AUTHORITY));
     let text = |path: PathBuf| toml::Value::String(path.to_string_lossy().into_owned());
     let table = settings.entry("tls").or_insert_with(|| toml::Table::new().into());
-    let table = table.as_table_mut().context("the setting `tls` is no group of settings")?;
+    let table = table.as_table_mut().context("the setting `tls` is not a table")?;
     table.insert("authority".into(), text(files.authority));
     table.insert("clients_authority".into(), text(clients.certificate));
     table.insert("certificate".into(), text(files.certificate));
@@ -528,7 +533,9 @@ fn secure_node(
 
 fn nodes_of(shape: &Shape, folder: &Path) -> anyhow::Result<Vec<NodeRecord>> {
     let number = |address: &HostPort| {
-        address.socket().with_context(|| format!("{address} is a name; a local cluster has none"))
+        address.socket().with_context(|| {
+            format!("{address} is a host name; a local cluster requires IP addresses")
+        })
     };
     let members = shape.dag.members();
     members

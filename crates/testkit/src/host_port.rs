@@ -51,17 +51,17 @@ impl FromStr for HostPort {
         {
             return Ok(address.into());
         }
-        let wanted = "wanted is HOST:PORT, such as n1.example.org:7403 or 10.0.0.4:7403";
+        let wanted = "expected HOST:PORT, such as n1.example.org:7403 or 10.0.0.4:7403";
         let Some((host, port)) = text.rsplit_once(':') else {
             return Err(format!("`{text}` has no port; {wanted}"));
         };
         let letter = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
         if host.is_empty() || !host.chars().all(letter) {
-            return Err(format!("`{host}` is no name of a host; {wanted}"));
+            return Err(format!("`{host}` is not a valid host name; {wanted}"));
         }
         match port.parse() {
             Ok(port) if port != 0 => Ok(Self { host: host.to_ascii_lowercase(), port }),
-            _ => Err(format!("`{port}` is no port; {wanted}")),
+            _ => Err(format!("`{port}` is not a valid port; {wanted}")),
         }
     }
 }
@@ -104,7 +104,7 @@ mod tests {
             ["", "n1", "n1:", "n1:0", ":7403", "n1:70000", "http://n1:7403", "a b:1", "::1:7"]
         {
             let refused = wrong.parse::<HostPort>().expect_err(wrong);
-            assert!(refused.contains("wanted is HOST:PORT"), "{refused}");
+            assert!(refused.contains("expected HOST:PORT"), "{refused}");
         }
         assert_eq!("n1:1".parse::<HostPort>().unwrap().socket(), None);
         assert!("127.0.0.1:1".parse::<HostPort>().unwrap().socket().is_some());

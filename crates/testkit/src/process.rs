@@ -48,7 +48,7 @@ impl ProcessName {
     pub fn of(pid: u32, exe: &Path) -> io::Result<Self> {
         let pid = i32::try_from(pid).map_err(io::Error::other)?;
         let start_ticks = read_stat(pid)
-            .ok_or_else(|| io::Error::other(format!("process {pid} ended at once")))?
+            .ok_or_else(|| io::Error::other(format!("process {pid} exited immediately")))?
             .start_ticks;
         Ok(Self { pid, start_ticks, boot_id: boot_id()?, exe: exe.to_path_buf() })
     }

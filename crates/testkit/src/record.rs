@@ -97,7 +97,7 @@ impl Record {
         let text = fs::read(file).with_context(|| format!("read {}", file.display()))?;
         let record: Self =
             serde_json::from_slice(&text).with_context(|| format!("read {}", file.display()))?;
-        ensure!(record.version == VERSION, "{} is of another version", file.display());
+        ensure!(record.version == VERSION, "{} was written by a different version", file.display());
         Ok(record)
     }
 

@@ -21,7 +21,8 @@ pub const KEEP: &str = "HOLDFAST_KEEP";
 pub fn bins() -> anyhow::Result<PathBuf> {
     let Some(folder) = std::env::var_os(BINS).map(PathBuf::from) else {
         bail!(
-            "{BINS} is not set: it names the folder of holdfastd and dagctl (`make test` sets it)"
+            "{BINS} is not set: it specifies the directory of holdfastd and dagctl (`make test` \
+             sets it)"
         );
     };
     for program in ["holdfastd", "dagctl"] {
@@ -152,7 +153,7 @@ impl ScratchCluster {
         let output = self.try_dagctl(arguments)?;
         ensure!(
             output.status.success(),
-            "`dagctl` ended with {}: {}",
+            "`dagctl` exited with {}: {}",
             output.status,
             String::from_utf8_lossy(&output.stderr)
         );
@@ -214,7 +215,7 @@ impl Drop for ScratchCluster {
             }
         }
         if keep && let Some(folder) = self.folder.take() {
-            eprintln!("--- the cluster's folder stays at {}", folder.keep().display());
+            eprintln!("--- the cluster's directory is kept at {}", folder.keep().display());
         }
     }
 }

@@ -118,8 +118,10 @@ impl DagFile {
             problems.push("two sites have the same name".to_owned());
         }
         for node in self.nodes.iter().filter(|node| !sites.contains(&node.site)) {
-            problems
-                .push(format!("node {} stands in `{}`, which is no site", node.name, node.site));
+            problems.push(format!(
+                "node {} is in `{}`, which is not a defined site",
+                node.name, node.site
+            ));
         }
         for site in sites.iter().filter(|site| !self.nodes.iter().any(|n| &&n.site == *site)) {
             problems.push(format!("site {site} has no node"));
@@ -127,7 +129,7 @@ impl DagFile {
         let members: Vec<_> = self.members().map(|(node, _)| node).collect();
         for (place, node) in members.iter().enumerate() {
             if node.id == 0 {
-                problems.push(format!("node {} has the number 0; numbers begin at 1", node.name));
+                problems.push(format!("node {} has the number 0; numbers start at 1", node.name));
             }
             for other in &members[..place] {
                 problems.extend(clash(node, other));
@@ -178,7 +180,7 @@ impl std::str::FromStr for Setting {
     /// The value is read as TOML, and as plain text where it is no TOML.
     fn from_str(text: &str) -> anyhow::Result<Self> {
         let Some((path, value)) = text.split_once('=') else {
-            bail!("`{text}` is no setting: write NAME=VALUE, for instance log.level=debug");
+            bail!("invalid setting `{text}`: use NAME=VALUE, for example log.level=debug");
         };
         let path: Vec<String> = path.split('.').map(|name| name.trim().to_owned()).collect();
         ensure!(path.iter().all(|name| !name.is_empty()), "`{text}` has an empty name");
@@ -210,7 +212,7 @@ impl Setting {
         for name in tables {
             let next = table.entry(name.clone()).or_insert_with(|| Value::Table(Table::new()));
             let Some(next) = next.as_table_mut() else {
-                bail!("setting {}: `{name}` is no group of settings", self.path.join("."));
+                bail!("setting {}: `{name}` is not a table", self.path.join("."));
             };
             table = next;
         }
@@ -240,10 +242,7 @@ impl Shape {
         let host = |(node, _): (&NodeEntry, bool)| {
             let address = node.admin.socket();
             address.map(|address| address.ip()).with_context(|| {
-                format!(
-                    "{}: a local cluster has numbers and no names for its addresses",
-                    node.admin
-                )
+                format!("{}: a local cluster requires IP addresses, not host names", node.admin)
             })
         };
         let hosts: Vec<IpAddr> = self.dag.members().map(host).collect::<anyhow::Result<_>>()?;
@@ -383,7 +382,7 @@ mod tests {
         dag.nodes[1].name = "a1".into();
         dag.nodes[1].site = "beta".into();
         let problems = dag.problems().join("; ");
-        for expected in ["number 1", "the name a1", "`beta`, which is no site"] {
+        for expected in ["number 1", "the name a1", "`beta`, which is not a defined site"] {
             assert!(problems.contains(expected), "{problems}");
         }
     }

@@ -36,7 +36,9 @@ pub fn shape(name: &str) -> anyhow::Result<Option<Shape>> {
     };
     let text = |wanted: &str| {
         let found = files.iter().find(|(file, _)| *file == wanted);
-        found.map(|(_, text)| *text).with_context(|| format!("shape {name} lacks {wanted}.toml"))
+        found
+            .map(|(_, text)| *text)
+            .with_context(|| format!("shape {name} is missing {wanted}.toml"))
     };
     let dag: DagFile = toml::from_str(text("dag")?)?;
     let settings = dag.members().map(|(node, _)| Ok(toml::from_str(text(&node.name)?)?));

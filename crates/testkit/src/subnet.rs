@@ -98,7 +98,7 @@ fn claim_in(
             fs::remove_file(subnet.file(claims))?;
         }
     }
-    bail!("every loopback range is taken: see {} for who holds them", claims.display())
+    bail!("every loopback range is in use: see {} for their owners", claims.display())
 }
 
 const RANGES: u32 = 64 * 254;

@@ -224,7 +224,7 @@ impl MailboxServer {
                 }
                 Err(status::fault(&fault, database))
             }
-            Err(_) => Err(Problem::new(Reason::Internal, "a read ended without an answer")),
+            Err(_) => Err(Problem::new(Reason::Internal, "a read finished without a result")),
         }
     }
 }
@@ -267,7 +267,7 @@ fn check_is_mailbox_database(database: DatabaseId) -> Result<(), Problem> {
     if database >= DatabaseId::FIRST_MAILBOX_DATABASE {
         return Ok(());
     }
-    let text = format!("{database} is no mailbox database");
+    let text = format!("{database} is not a mailbox database");
     Err(Problem::new(Reason::DatabaseNotFound, text).database(database))
 }
 
@@ -292,7 +292,7 @@ fn no_folder(place: Place, folder: u32) -> Problem {
 
 /// A machine answered another question than the one that was asked.
 fn unexpected(database: DatabaseId) -> Problem {
-    let text = "it was carried out, and its answer cannot be read; repeat with the same id";
+    let text = "the request was executed, but its result cannot be read; retry with the same id";
     Problem::new(Reason::OutcomeUnknown, text).database(database)
 }
 

@@ -69,7 +69,9 @@ impl SnapshotServer {
         self.node.member()?;
         let node = self.node.clone();
         let ended = tokio::task::spawn_blocking(move || work(&node)).await;
-        ended.unwrap_or_else(|_| Err(Problem::new(Reason::Internal, "the work ended early")))
+        ended.unwrap_or_else(|_| {
+            Err(Problem::new(Reason::Internal, "the snapshot task stopped unexpectedly"))
+        })
     }
 
     /// Reads out of a snapshot. What rotted is noted, and the snapshot is not read any more.
@@ -129,7 +131,7 @@ impl SnapshotServer {
         let state = self.node.control().ok_or_else(status::unprovisioned)?;
         let record = named(&state, &request.database_name)?;
         if !record.is_mailbox_database() {
-            let text = format!("{} is no mailbox database", record.name);
+            let text = format!("{} is not a mailbox database", record.name);
             return Err(Problem::new(Reason::InvalidRequest, text).check("database_name"));
         }
         let wish = Wish {
@@ -187,16 +189,13 @@ impl SnapshotServer {
         let state = self.node.control().ok_or_else(status::unprovisioned)?;
         let to = named(&state, &request.to_database_name)?.id();
         if to == lost || self.node.active_node(to).is_none() {
-            let text = format!(
-                "{} is to take the mailboxes, and is not mounted",
-                request.to_database_name
-            );
+            let text = format!("the target database {} is not mounted", request.to_database_name);
             return Err(Problem::new(Reason::CheckFailed, text).check("target-mounted"));
         }
         if let Some(active) = self.mounted_on(lost) {
             let text = format!(
-                "the database is mounted on node {active}: nothing of it is lost. Single mails come back \
-                 with `dagctl mail restore`"
+                "the database is mounted on node {active}, so it is not lost. To restore \
+                 individual messages, use `dagctl mail restore`"
             );
             return Err(Problem::new(Reason::CheckFailed, text)
                 .check("database-lost")
@@ -296,7 +295,7 @@ impl SnapshotServer {
         };
         let found = self.read(&request.snapshot_id, read).await?;
         let found = found.ok_or_else(|| {
-            let text = format!("the snapshot has no folder {} there", request.folder_id);
+            let text = format!("the mailbox has no folder {} in this snapshot", request.folder_id);
             Problem::new(Reason::FolderNotFound, text)
         })?;
         self.audit_look(&caller, &request.snapshot_id, mailbox).await?;
@@ -315,7 +314,7 @@ impl SnapshotServer {
             move |view: View<'_>, database| stored::message(view, database, (mailbox, folder), uid);
         let found = self.read(&request.snapshot_id, read).await?;
         let (message, content) = found.ok_or_else(|| {
-            let text = format!("the snapshot has no message {uid} there");
+            let text = format!("the folder has no message {uid} in this snapshot");
             Problem::new(Reason::MessageNotFound, text)
         })?;
         self.audit_look(&caller, &request.snapshot_id, mailbox).await?;

@@ -145,7 +145,7 @@ impl<H: Header> Assembler<H> {
     fn advance(&mut self, frame: Frame<H>) -> Result<Option<(H, Upload)>, Problem> {
         let chunk = frame.chunk.unwrap_or_default();
         if crc32fast::hash(&chunk.data) != chunk.crc32 {
-            let text = "a chunk arrived damaged: its crc32 is another; send the message again";
+            let text = "a chunk is corrupt: its crc32 does not match; send the message again";
             return Err(Problem::new(Reason::DigestMismatch, text).check("crc32"));
         }
         match frame.header {
@@ -162,14 +162,17 @@ impl<H: Header> Assembler<H> {
     ) -> Result<Option<(H, Upload)>, Problem> {
         self.failed = None;
         if self.partial.is_some() {
-            return Err(bad("header", "a message begins before the one before it has ended"));
+            return Err(bad(
+                "header",
+                "a new message started before the previous one was complete",
+            ));
         }
         if header.id() != id {
-            return Err(bad("header", "the header's id is not the frame's"));
+            return Err(bad("header", "the header's id does not match the frame's id"));
         }
         check_size(header.size(), self.limit)?;
         if chunk.offset != 0 {
-            return Err(bad("chunk.offset", "the first chunk has to begin at 0"));
+            return Err(bad("chunk.offset", "the first chunk must start at offset 0"));
         }
         if chunk.data.len() as u64 == header.size() {
             check_frame(chunk.data.len(), SINGLE_FRAME_BYTES_MAX)?;
@@ -178,7 +181,10 @@ impl<H: Header> Assembler<H> {
             return Ok(Some((header, upload)));
         }
         if header.blake3().len() != 32 {
-            return Err(bad("header.blake3", "a message of several chunks needs its 32 bytes"));
+            return Err(bad(
+                "header.blake3",
+                "a message with several chunks requires a 32-byte digest",
+            ));
         }
         let content = BytesMut::with_capacity(header.size() as usize);
         let partial = Partial { header, content, digest: blake3::Hasher::new() };
@@ -188,15 +194,15 @@ impl<H: Header> Assembler<H> {
 
     fn go_on(&mut self, id: &str, chunk: BodyChunk) -> Result<Option<(H, Upload)>, Problem> {
         let partial = self.partial.as_mut().filter(|partial| partial.header.id() == id);
-        let partial = partial.ok_or_else(|| bad("header", "a chunk without its header"))?;
+        let partial = partial.ok_or_else(|| bad("header", "a chunk arrived without its header"))?;
         check_frame(chunk.data.len(), CHUNK_BYTES_MAX)?;
         if chunk.offset != partial.content.len() as u64 {
-            return Err(bad("chunk.offset", "chunks follow one another without gap or overlap"));
+            return Err(bad("chunk.offset", "chunks must be contiguous, without gaps or overlaps"));
         }
         let (have, size) =
             (partial.content.len() as u64 + chunk.data.len() as u64, partial.header.size());
         if have > size {
-            let text = "the chunks are more than the header's size";
+            let text = "the chunks exceed the size given in the header";
             return Err(Problem::new(Reason::DigestMismatch, text).check("size").limit(have, size));
         }
         partial.content.extend_from_slice(&chunk.data);
@@ -223,7 +229,7 @@ fn check_size(size: u64, limit: u64) -> Result<(), Problem> {
     if size <= limit {
         return Ok(());
     }
-    let text = format!("the message has {size} bytes; this node accepts {limit}");
+    let text = format!("the message is {size} bytes; this node accepts at most {limit}");
     Err(Problem::new(Reason::TooLarge, text).limit(size, limit))
 }
 
@@ -231,7 +237,7 @@ fn check_frame(bytes: usize, limit: usize) -> Result<(), Problem> {
     if bytes <= limit {
         return Ok(());
     }
-    let text = format!("a frame has {bytes} bytes of content and may have {limit}; use chunks");
+    let text = format!("a frame has {bytes} bytes of content and the limit is {limit}; use chunks");
     Err(Problem::new(Reason::TooLarge, text).check("chunk").limit(bytes as u64, limit as u64))
 }
 
@@ -243,8 +249,10 @@ fn check_whole(
     let (have, size) = (content.len() as u64, header.size());
     if have != size {
         let text = match size {
-            0 => format!("{have} bytes arrived and the header has no `size`: set it"),
-            _ => format!("{have} bytes arrived and the header says {size}; send it again"),
+            0 => format!("received {have} bytes, but the header has no `size`: set it"),
+            _ => format!(
+                "received {have} bytes, but the header specifies {size}; send the message again"
+            ),
         };
         return Err(Problem::new(Reason::DigestMismatch, text).check("size").limit(have, size));
     }
@@ -252,7 +260,7 @@ fn check_whole(
         [] => Ok(()),
         told if told == digest().as_bytes() => Ok(()),
         _ => {
-            let text = "the content is not that of the digest; send it again";
+            let text = "the content does not match its digest; send the message again";
             Err(Problem::new(Reason::DigestMismatch, text).check("blake3"))
         }
     }

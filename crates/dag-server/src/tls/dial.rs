@@ -37,15 +37,16 @@ impl Dial {
     pub fn endpoint(&self, url: &str) -> Result<Endpoint, String> {
         if !url.starts_with(self.scheme()) {
             return Err(format!(
-                "{url} does not begin with {}: all nodes of a DAG have TLS, or none",
+                "{url} does not start with {}: either all nodes of a DAG use TLS, or none does",
                 self.scheme()
             ));
         }
         let endpoint = Endpoint::from_shared(url.to_owned());
-        let endpoint = endpoint.map_err(|error| format!("{url} is no endpoint: {error}"))?;
+        let endpoint =
+            endpoint.map_err(|error| format!("{url} is not a valid endpoint: {error}"))?;
         let Some(tls) = &self.tls else { return Ok(endpoint) };
         let with_tls = endpoint.tls_config(tls.current().outward.clone());
-        with_tls.map_err(|error| format!("use TLS for {url}: {error}"))
+        with_tls.map_err(|error| format!("cannot use TLS for {url}: {error}"))
     }
 }
 
@@ -59,6 +60,6 @@ mod tests {
         assert_eq!(plain.url("127.0.0.1:1"), "http://127.0.0.1:1");
         assert!(plain.endpoint("http://127.0.0.1:1").is_ok());
         let refused = plain.endpoint("https://127.0.0.1:1").unwrap_err();
-        assert!(refused.contains("does not begin with http://"), "{refused}");
+        assert!(refused.contains("does not start with http://"), "{refused}");
     }
 }

@@ -38,7 +38,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 const HANDSHAKE_RECORD: u8 = 0x16;
 /// What anybody without TLS is told.
 const TLS_IS_SPOKEN: &str = "this listener of Holdfast speaks TLS: connect with https and the \
-                             authority of the DAG (dagctl: --tls-authority)";
+                             DAG's CA certificate (dagctl: --tls-authority)";
 
 /// The same at the listener for HTTP.
 const WEB_SPEAKS_TLS: &str = "this listener of Holdfast speaks TLS: connect with https";
@@ -161,9 +161,11 @@ async fn accept<S: Send + 'static>(
             let admitted = timeout(HANDSHAKE, admit(stream, &door)).await;
             match admitted.map(|admitted| admitted?.map(wrap).transpose()) {
                 Ok(Ok(Some(stream))) => drop(accepted.send(Ok(stream)).await),
-                Ok(Ok(None)) => tracing::info!(peer = %from, "turned away: speaks without TLS"),
+                Ok(Ok(None)) => {
+                    tracing::info!(peer = %from, "rejected a connection that does not use TLS")
+                }
                 Ok(Err(error)) => tell(from, &error, &told),
-                Err(_) => tracing::debug!(peer = %from, "did not shake hands in time"),
+                Err(_) => tracing::debug!(peer = %from, "TLS handshake timed out"),
             }
             drop(permit);
         });
@@ -176,9 +178,9 @@ fn tell(from: SocketAddr, error: &io::Error, told: &AtomicU64) {
     let now = clock::wall().0 / 10_000;
     match error.kind() {
         io::ErrorKind::InvalidData if told.swap(now, Ordering::Relaxed) != now => {
-            tracing::warn!(peer = %from, %error, "turned away by TLS")
+            tracing::warn!(peer = %from, %error, "TLS handshake failed")
         }
-        _ => tracing::debug!(peer = %from, %error, "gone while shaking hands"),
+        _ => tracing::debug!(peer = %from, %error, "connection dropped during the TLS handshake"),
     }
 }
 

@@ -52,9 +52,12 @@ impl TlsSettings {
     pub fn operator(&self) -> Result<Option<Name>, String> {
         let read = |typed: &String| match Name::parse(typed) {
             Ok(name) if name.is_of_clients() => Err(format!(
-                "tls.operator: {name} is no name of tls.authority, which operators have"
+                "tls.operator: {name} is a front-end name; an operator needs a name issued by \
+                 tls.authority"
             )),
-            name => name.map_err(|why| format!("tls.operator: {typed:?} is no name: {why}")),
+            name => {
+                name.map_err(|why| format!("tls.operator: {typed:?} is not a valid name: {why}"))
+            }
         };
         self.operator.as_ref().map(read).transpose()
     }
@@ -132,7 +135,7 @@ impl Places {
         ];
         let missing = all.iter().filter(|(_, path)| path.as_os_str().is_empty());
         let missing = missing.map(|(name, _)| {
-            format!("tls.{name}: not given; certificate, key and authority belong together")
+            format!("tls.{name}: not set; certificate, key and authority must be set together")
         });
         let missing: Vec<String> = missing.collect();
         if !missing.is_empty() {
@@ -184,7 +187,7 @@ impl Places {
             CertifiedKey::from_der(files.chain.clone(), files.key.clone_key(), &provider())
         {
             let why = match error {
-                Error::InconsistentKeys(_) => "is not the key of tls.certificate".to_owned(),
+                Error::InconsistentKeys(_) => "does not match tls.certificate".to_owned(),
                 error => format!("cannot be used: {error}"),
             };
             problems.push(format!("tls.key: {} {why}", self.key.display()));
@@ -202,8 +205,8 @@ impl Places {
                     CertificateError::NotValidForName
                     | CertificateError::NotValidForNameContext { .. },
                 ) => format!(
-                    "{place} does not name {ip}, the address of listen.{name}, so nobody would \
-                     accept it there; issue it with the subject alternative name IP:{ip}",
+                    "{place} is not valid for {ip}, the address of listen.{name}, so clients \
+                     would reject it; reissue it with the subject alternative name IP:{ip}",
                     ip = address.ip()
                 ),
                 error => format!("{place} {}", words(error, "serverAuth")),
@@ -217,8 +220,8 @@ impl Places {
 pub fn exposed(key: &Path) -> Option<Warning> {
     let mode = std::fs::metadata(key).map_or(0, |found| found.permissions().mode());
     let text = format!(
-        "the private key {key} may be read by others than its owner (mode {mode:03o}); do: \
-         chmod 600 {key}",
+        "the private key {key} is accessible to users other than its owner (mode {mode:03o}); \
+         run: chmod 600 {key}",
         key = key.display(),
         mode = mode & 0o777,
     );
@@ -229,11 +232,11 @@ pub fn exposed(key: &Path) -> Option<Warning> {
 pub fn ends_soon(certificate: &Path, ends: Millis) -> Option<Warning> {
     let left = ends.saturating_sub(clock::wall());
     let when = match left {
-        Millis(0) => "has ended".to_owned(),
-        _ => format!("ends within {} days", SOON.as_secs() / 86_400),
+        Millis(0) => "has expired".to_owned(),
+        _ => format!("expires within {} days", SOON.as_secs() / 86_400),
     };
     let text = format!(
-        "the certificate {} {when}; put a new one in its place, it is read without a restart",
+        "the certificate {} {when}; replace the file, which is reloaded without a restart",
         certificate.display(),
     );
     (u128::from(left.0) < SOON.as_millis())
@@ -342,7 +345,9 @@ pub fn end_of(certificate: &CertificateDer<'_>) -> Result<Millis, String> {
 fn roots(text: &[u8]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for certificate in chain(text)? {
-        roots.add(certificate).map_err(|error| format!("holds no usable authority: {error}"))?;
+        roots
+            .add(certificate)
+            .map_err(|error| format!("contains no usable CA certificate: {error}"))?;
     }
     Ok(roots)
 }
@@ -358,11 +363,14 @@ fn words(error: &Error, usage: &str) -> String {
                 "is not valid yet; compare its dates with this machine's clock".into()
             }
             CertificateError::UnknownIssuer => {
-                "is not of tls.authority; every certificate of a DAG is of one authority".into()
+                "was not issued by tls.authority; all certificates of a DAG must come from the \
+                 same CA"
+                    .into()
             }
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
                 format!(
-                    "lacks the extended key usage {usage}; a node needs serverAuth and clientAuth"
+                    "is missing the extended key usage {usage}; a node needs serverAuth and \
+                     clientAuth"
                 )
             }
             reason => format!("cannot be used: {reason}"),

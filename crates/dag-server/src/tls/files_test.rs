@@ -95,9 +95,9 @@ fn files_that_belong_together_are_taken_without_a_warning() {
 fn certificate_key_and_authority_are_given_together() {
     let settings = TlsSettings { key: "n1.key".into(), ..TlsSettings::default() };
     let missing = Places::new(&settings, Path::new("/"), &[]).unwrap_err().join("\n");
-    assert!(missing.contains("tls.certificate: not given"), "{missing}");
-    assert!(missing.contains("tls.authority: not given"), "{missing}");
-    assert!(!missing.contains("tls.key: not given"), "{missing}");
+    assert!(missing.contains("tls.certificate: not set"), "{missing}");
+    assert!(missing.contains("tls.authority: not set"), "{missing}");
+    assert!(!missing.contains("tls.key: not set"), "{missing}");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn every_file_that_cannot_be_read_is_named_at_once() {
     for part in ["tls.certificate: read ", "No such file", "holds no private key in PEM"] {
         assert!(problem.contains(part), "{problem}");
     }
-    assert!(problem.contains("tls.authority: ") && problem.contains("holds no usable authority"));
+    assert!(problem.contains("tls.authority: ") && problem.contains("contains no usable CA"));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_file_without_any_certificate_is_no_certificate() {
 fn the_key_of_another_certificate_is_refused() {
     let scene = Scene::new();
     scene.write("n1.key", &scene.authority.issue("n2", &[]).unwrap().key);
-    assert!(scene.problem().contains("is not the key of tls.certificate"), "{}", scene.problem());
+    assert!(scene.problem().contains("does not match tls.certificate"), "{}", scene.problem());
 }
 
 #[test]
@@ -140,7 +140,11 @@ fn a_certificate_of_another_authority_is_refused() {
     let scene = Scene::new();
     let other = Authority::new("theirs").unwrap();
     scene.show(&other.issue("n1", &[ADDRESS.into()]).unwrap());
-    assert!(scene.problem().contains("n1.pem is not of tls.authority"), "{}", scene.problem());
+    assert!(
+        scene.problem().contains("n1.pem was not issued by tls.authority"),
+        "{}",
+        scene.problem()
+    );
 }
 
 #[test]
@@ -148,7 +152,10 @@ fn a_certificate_has_to_name_the_addresses_of_the_node() {
     let scene = Scene::new();
     scene.show(&scene.authority.issue("n1", &[Ipv4Addr::LOCALHOST.into()]).unwrap());
     let problem = scene.problem();
-    assert!(problem.contains("does not name 127.3.2.1, the address of listen.peers"), "{problem}");
+    assert!(
+        problem.contains("is not valid for 127.3.2.1, the address of listen.peers"),
+        "{problem}"
+    );
     assert!(problem.contains("IP:127.3.2.1"), "{problem}");
 }
 
@@ -160,7 +167,7 @@ fn a_key_that_others_can_read_is_warned_of() {
     let warnings = scene.read().unwrap().warnings;
     assert_eq!(warnings.len(), 1);
     assert_eq!(warnings[0].code, "TLS_KEY_EXPOSED");
-    assert!(warnings[0].text.contains("(mode 640); do: chmod 600 "), "{}", warnings[0].text);
+    assert!(warnings[0].text.contains("(mode 640); run: chmod 600 "), "{}", warnings[0].text);
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl WebTls {
         warnings.extend(files::exposed(&source.key));
         if let Some(trouble) = self.0.reload_failure() {
             let text =
-                format!("the files of listen.web were changed and cannot be used: {trouble}");
+                format!("the TLS files of listen.web have changed and cannot be used: {trouble}");
             warnings.push(Warning { code: "TLS_FILES_UNUSABLE", text });
         }
         warnings

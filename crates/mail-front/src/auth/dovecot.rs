@@ -38,7 +38,11 @@ impl AuthSocket {
 
     pub async fn refresh(&self) {
         if let Err(Denied::Unavailable(error)) = in_time(self.connect(None)).await {
-            tracing::error!(socket = %self.path.display(), error, "nobody can log in");
+            tracing::error!(
+                socket = %self.path.display(),
+                error,
+                "cannot use Dovecot's authentication socket; all logins will fail"
+            );
         }
     }
 
@@ -101,7 +105,9 @@ impl Exchange {
             {
                 Err(Denied::Wrong(user.unwrap_or_default().into()))
             }
-            _ => Err(Denied::Unavailable("Dovecot cannot check it now; see its log".into())),
+            _ => Err(Denied::Unavailable(
+                "Dovecot reported a temporary authentication failure; see its log".into(),
+            )),
         }
     }
 

@@ -56,7 +56,11 @@ impl PasswdFile {
             match read(&self.path) {
                 Ok(content) => *self.lock() = content,
                 Err(error) => {
-                    tracing::error!(file = %self.path.display(), %error, "the users that were read before stay")
+                    tracing::error!(
+                        file = %self.path.display(),
+                        %error,
+                        "cannot reload the password file; keeping the previous users"
+                    )
                 }
             }
         }
@@ -127,8 +131,10 @@ fn read(path: &Path) -> anyhow::Result<Content> {
 fn parse(line: &str) -> Result<(String, Entry), String> {
     let fields: Vec<&str> = line.splitn(8, ':').collect();
     let password = fields.get(1).and_then(|it| Password::parse(it));
-    let password = password
-        .ok_or("no password of a known scheme; make one by `openssl passwd -6` or `doveadm pw`")?;
+    let password = password.ok_or(
+        "the password hash has no supported scheme; create one with `openssl passwd -6` or \
+         `doveadm pw`",
+    )?;
     let mut entry = Entry { password, delivers: false, networks: None };
     for extra in fields.get(7).into_iter().flat_map(|it| it.split_whitespace()) {
         match extra.split_once('=').unwrap_or((extra, "")) {

@@ -51,7 +51,7 @@ impl<'a> Account<'a> {
         let slot = gateway
             .users
             .take(address.clone())
-            .ok_or_else(|| Failure::no("LIMIT", "you have too many connections"))?;
+            .ok_or_else(|| Failure::no("LIMIT", "too many connections for this user"))?;
         // Never from a cache: the address may be somebody else's by now.
         let found = match is_reading_room {
             true => client.locate_anywhere(&address).await,
@@ -81,7 +81,7 @@ impl<'a> Account<'a> {
             let all = account.folders().await?;
             for usual in folders::USUAL {
                 if let Err(error) = folders::ensure(client, place, &all, usual).await {
-                    tracing::warn!(%error, "a usual folder was not made");
+                    tracing::warn!(%error, "cannot create a default folder");
                     break;
                 }
             }
@@ -91,9 +91,10 @@ impl<'a> Account<'a> {
 
     /// The client for changes.
     pub fn writer(&self) -> Result<&'a Client> {
-        self.read.is_none().then_some(self.client).ok_or_else(|| {
-            Failure::no("NOPERM", "this is the reading room: nothing can be changed")
-        })
+        self.read
+            .is_none()
+            .then_some(self.client)
+            .ok_or_else(|| Failure::no("NOPERM", "this session is read-only (reading room)"))
     }
 
     pub async fn folders(&self) -> Result<Folders> {

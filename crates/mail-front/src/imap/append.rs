@@ -20,9 +20,13 @@ impl Session<'_> {
                 self.account.folder(&self.path(&append.name), "TRYCREATE").await
             }
             _ if waits || size <= 4 * MESSAGE_BYTES_MAX => {
-                Err(Failure::no("TOOBIG", "a message has at most 64 MiB"))
+                Err(Failure::no("TOOBIG", "the message exceeds the limit of 64 MiB"))
             }
-            _ => return Err(Failure::Bye("[TOOBIG] a message has at most 64 MiB".into())),
+            _ => {
+                return Err(Failure::Bye(
+                    "[TOOBIG] the message exceeds the limit of 64 MiB".into(),
+                ));
+            }
         };
         let (folder, content) = match folder {
             Ok(folder) => (folder, self.receive(append.literal, true).await?),
@@ -62,12 +66,12 @@ impl Session<'_> {
         }
         if !self.connection.read_line(1_024).await?.is_empty() {
             return Err(Failure::Bye(
-                "APPEND takes one message, of the size that was named".into(),
+                "APPEND takes exactly one message of the declared size".into(),
             ));
         }
         kept.and(spool.finish().await).map_err(|error| {
-            tracing::error!(%error, "a large mail cannot be kept below TMPDIR");
-            Failure::no("UNAVAILABLE", "the gateway has no room for the message")
+            tracing::error!(%error, "cannot spool a large message in TMPDIR");
+            Failure::no("UNAVAILABLE", "the gateway has insufficient storage for the message")
         })
     }
 
@@ -106,7 +110,7 @@ impl Session<'_> {
                 ..Default::default()
             };
             if let Err(error) = client.change_flags(stored.mailbox, request).await {
-                tracing::warn!(%error, "a mail is stored without its keywords");
+                tracing::warn!(%error, "stored a message without its keywords");
             }
         }
         Ok(format!("APPENDUID {} {}", at.uid_validity, at.uid))

@@ -145,7 +145,7 @@ impl Session<'_> {
                     );
                     let is_whole = set.by_uid || ranges(&copied.source) == batch;
                     is_whole.then_some(()).ok_or_else(|| {
-                        Failure::no("EXPUNGEISSUED", "some of these messages are gone")
+                        Failure::no("EXPUNGEISSUED", "some of these messages no longer exist")
                     })
                 });
             if let Err(Failure::No(..)) = &copied {

@@ -31,7 +31,7 @@ impl Failure {
     }
 
     pub fn stopping() -> Self {
-        Self::Bye("this gateway stops".into())
+        Self::Bye("the gateway is shutting down".into())
     }
 
     /// Of a call that has changed nothing.
@@ -58,8 +58,8 @@ impl Failure {
             Some(Reason::TooLarge) => "TOOBIG",
             Some(Reason::LimitExceeded | Reason::CounterExhausted) => "LIMIT",
             _ => {
-                tracing::warn!(%error, "the store does not serve a command");
-                return Self::no("UNAVAILABLE", "the mail store does not answer; try again later");
+                tracing::warn!(%error, "the mail store failed to execute a command");
+                return Self::no("UNAVAILABLE", "the mail store is unavailable; try again later");
             }
         };
         Self::No(code, error.to_string())
@@ -81,8 +81,8 @@ impl From<Error> for Failure {
         match (&error, reason(&error)) {
             (Error::TimedOut { outcome: Outcome::Unknown, .. } | Error::Foreign { .. }, _)
             | (_, Some(Reason::OutcomeUnknown | Reason::Internal)) => {
-                tracing::warn!(%error, "what became of a command is not known");
-                Self::Bye("[UNAVAILABLE] it is not known whether that was done".into())
+                tracing::warn!(%error, "the outcome of a command is unknown");
+                Self::Bye("[UNAVAILABLE] the outcome of the command is unknown".into())
             }
             _ => Self::harmless(error),
         }
@@ -108,7 +108,7 @@ pub fn answer(connection: &mut Connection, tag: &str, result: Result) -> Result<
             connection.line(format_args!("{tag} NO [{code}] {}", printable(why)))
         }
         Err(Failure::Bad(why)) => {
-            tracing::info!(peer = %connection.peer, why, "answered BAD");
+            tracing::info!(peer = %connection.peer, why, "responded with BAD");
             connection.line(format_args!("{tag} BAD {}", printable(why)));
         }
         Err(end) => return Err(end),

@@ -16,7 +16,7 @@ use super::write::{self, Output as _};
 impl Session<'_> {
     pub async fn fetch(&mut self, mut fetch: Fetch) -> Result<()> {
         if fetch.vanished && !self.has_qresync {
-            return Err(Failure::bad("ENABLE QRESYNC comes first"));
+            return Err(Failure::bad("send ENABLE QRESYNC first"));
         }
         let mut uids = self.resolve(&fetch.set)?;
         if let Some(modseq) = fetch.changed_since {
@@ -52,7 +52,7 @@ impl Session<'_> {
             if page.messages.iter().flat_map(|it| &it.sections).any(|it| it.unknown_encoding) {
                 return Err(Failure::no(
                     "UNKNOWN-CTE",
-                    "nobody can undo the encoding of that part",
+                    "cannot decode the transfer encoding of that part",
                 ));
             }
             let marked = if marks_seen {
@@ -164,7 +164,7 @@ impl Session<'_> {
             .await?
             .and_then(|mut page| Some(page.messages.pop()?.sections.pop()?.data));
         more.filter(|data| !data.is_empty())
-            .ok_or_else(|| Failure::no("EXPUNGEISSUED", "the message is gone"))
+            .ok_or_else(|| Failure::no("EXPUNGEISSUED", "the message no longer exists"))
     }
 }
 

@@ -27,7 +27,7 @@ impl Session<'_> {
             tokio::select! {
                 line = self.connection.read_line(1_024) => {
                     let is_done = line?.trim_ascii().eq_ignore_ascii_case(b"DONE");
-                    return is_done.then(String::new).ok_or_else(|| Failure::bad("IDLE ends with DONE"));
+                    return is_done.then(String::new).ok_or_else(|| Failure::bad("expected DONE"));
                 }
                 () = subscription.changed() => self.is_current = false,
                 () = sleep(KEEPALIVE) => self.connection.line("* OK still here"),

@@ -29,14 +29,14 @@ pub async fn run<'a>(
     let slot = (!is_proxy).then(|| gateway.guests.take(connection.peer));
     if matches!(slot, Some(None)) {
         return Err(Failure::Bye(
-            "[LIMIT] too many connections of your address have not logged in".into(),
+            "[LIMIT] too many unauthenticated connections from your address".into(),
         ));
     }
     connection.line(format!("* OK [CAPABILITY {}] Holdfast", capabilities(gateway, connection)));
     let (end, mut account) = (Instant::now() + LOGIN_WITHIN, None);
     while account.is_none() {
         let next = timeout_at(end, reader::next(gateway, connection, false)).await;
-        let (tag, command) = next.map_err(|_| Failure::Bye("no login in time".into()))??;
+        let (tag, command) = next.map_err(|_| Failure::Bye("login timed out".into()))??;
         let mut result = Ok(String::new());
         match (command, &gateway.certificate) {
             (Command::Noop, _) => {}
@@ -107,7 +107,7 @@ async fn authenticate(
     response: Option<Vec<u8>>,
 ) -> Result<Identity> {
     if !takes_passwords(gateway, connection) {
-        return Err(Failure::no("PRIVACYREQUIRED", "no password without TLS: use STARTTLS"));
+        return Err(Failure::no("PRIVACYREQUIRED", "authentication requires TLS: use STARTTLS"));
     }
     let (peer, mut heard, logins) = (connection.peer, Instant::now(), &gateway.metrics.logins);
     match exchange(gateway, connection, mechanism, response, &mut heard).await? {
@@ -123,15 +123,18 @@ async fn authenticate(
             tracing::debug!(target: "logins", %peer, user = printable(user), "refused");
             // From before the check, whose length would tell whether there is such a user.
             sleep_until(heard + gateway.authenticator.penalties.next(peer)).await;
-            Err(Failure::no("AUTHENTICATIONFAILED", "name or password is wrong"))
+            Err(Failure::no("AUTHENTICATIONFAILED", "invalid user name or password"))
         }
         Err(Denied::Unavailable(error)) => {
             logins.count("unavailable");
-            tracing::error!(%peer, error, "a login cannot be checked");
-            Err(Failure::no("UNAVAILABLE", "passwords cannot be checked now; try again later"))
+            tracing::error!(%peer, error, "cannot verify a login");
+            Err(Failure::no(
+                "UNAVAILABLE",
+                "authentication is temporarily unavailable; try again later",
+            ))
         }
         Err(Denied::UnknownMechanism) => {
-            Err(Failure::no("CANNOT", "this mechanism is not offered"))
+            Err(Failure::no("CANNOT", "unsupported authentication mechanism"))
         }
     }
 }
@@ -164,5 +167,5 @@ async fn challenge(connection: &mut Connection, bytes: &[u8]) -> Result<Vec<u8>>
     connection.line(format!("+ {}", BASE64_STANDARD.encode(bytes)));
     BASE64_STANDARD
         .decode(connection.read_line(reader::GUEST_BYTES).await?)
-        .map_err(|_| Failure::bad("cancelled, or not base64"))
+        .map_err(|_| Failure::bad("authentication cancelled, or invalid base64"))
 }

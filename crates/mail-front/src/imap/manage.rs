@@ -23,8 +23,8 @@ impl Session<'_> {
                 .filter(is_real),
             _ => None,
         };
-        let special_use =
-            special_use.ok_or_else(|| Failure::no("USEATTR", "a folder cannot have that use"))?;
+        let special_use = special_use
+            .ok_or_else(|| Failure::no("USEATTR", "unsupported special-use attribute"))?;
         let (parent_id, display_name) =
             self.make_room(&self.account.folders().await?, &self.path(name)).await?;
         Ok(format!("MAILBOXID ({})", self.make(parent_id, display_name, special_use).await?))
@@ -36,7 +36,7 @@ impl Session<'_> {
             DeleteFolderRequest { folder_id: folder.folder_id.clone(), ..Default::default() };
         self.account.writer()?.delete_folder(self.account.place.mailbox, request).await?;
         if self.selected.take_if(|it| it.folder.folder_id == folder.folder_id).is_some() {
-            self.connection.line("* OK [CLOSED] it is deleted");
+            self.connection.line("* OK [CLOSED] the folder was deleted");
         }
         Ok(())
     }
@@ -46,7 +46,7 @@ impl Session<'_> {
         let folder =
             all.get(&from).ok_or_else(|| Failure::no("NONEXISTENT", "there is no such folder"))?;
         if from != INBOX && ancestors(&to).any(|above| above == from) {
-            return Err(Failure::no("CANNOT", "a folder cannot go into itself"));
+            return Err(Failure::no("CANNOT", "a folder cannot be moved into itself"));
         }
         let (parent_id, display_name) = self.make_room(&all, &to).await?;
         let (client, mailbox) = (self.account.writer()?, self.account.place.mailbox);
@@ -80,7 +80,7 @@ impl Session<'_> {
     async fn make_room(&self, all: &Folders, path: &str) -> Result<(String, String)> {
         let path = path.strip_suffix('/').unwrap_or(path);
         if all.contains_key(path) {
-            return Err(Failure::no("ALREADYEXISTS", "there is a folder of that name"));
+            return Err(Failure::no("ALREADYEXISTS", "a folder with that name already exists"));
         }
         let levels: Vec<&str> = path.split('/').collect();
         if levels.len() > 32
@@ -90,7 +90,7 @@ impl Session<'_> {
         {
             return Err(Failure::no(
                 "CANNOT",
-                "a name has up to 32 levels of 1 to 255 printable bytes",
+                "a folder name must have at most 32 levels of 1 to 255 printable bytes each",
             ));
         }
         let mut parent_id = String::new();

@@ -39,7 +39,7 @@ pub async fn next(
             (tag, other) => failure::answer(
                 connection,
                 tag.unwrap_or("*"),
-                other.and(Err(Failure::bad("a command begins with a tag"))),
+                other.and(Err(Failure::bad("a command must start with a tag"))),
             )?,
         }
     }
@@ -62,7 +62,7 @@ async fn gather(
             return Ok(append);
         }
         if size > limit.saturating_sub(bytes.len()) as u64 {
-            let why = format!("[TOOBIG] a command has at most {limit} bytes");
+            let why = format!("[TOOBIG] the command exceeds the limit of {limit} bytes");
             return Err(if waits { Failure::Bad(why) } else { Failure::Bye(why) });
         }
         if waits {
@@ -76,7 +76,7 @@ async fn gather(
         bytes.extend_from_slice(&connection.read_line(limit.saturating_sub(line_begins)).await?);
     }
     match parse::command(&bytes).map_err(Failure::Bad)? {
-        Command::Append(_) => Err(Failure::bad("a literal's size ends its line")),
+        Command::Append(_) => Err(Failure::bad("a literal's size must be at the end of the line")),
         command => Ok(command),
     }
 }

@@ -99,7 +99,10 @@ impl Session<'_> {
             .as_ref()
             .is_some_and(|it| !matches!(&*it.to_ascii_uppercase(), "UTF-8" | "US-ASCII"))
         {
-            return Err(Failure::no("BADCHARSET (UTF-8 US-ASCII)", "search in UTF-8"));
+            return Err(Failure::no(
+                "BADCHARSET (UTF-8 US-ASCII)",
+                "unsupported charset; use UTF-8",
+            ));
         }
         let selected = self.selected()?;
         let (folder, condition) =
@@ -143,7 +146,7 @@ fn condition(selected: &Selected, key: &Key, ranges: &mut usize) -> Result<Condi
             let uids = selected.view.spans(&selected.named(set));
             *ranges += uids.ranges().len();
             if *ranges > RANGES_MAX {
-                return Err(Failure::no("LIMIT", "the search names too many ranges"));
+                return Err(Failure::no("LIMIT", "the search has too many ranges"));
             }
             Condition::Uids(uid_set(&uids))
         }

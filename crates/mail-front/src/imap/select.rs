@@ -15,10 +15,10 @@ const KEYWORDS_MAX: usize = 128;
 impl Session<'_> {
     pub async fn select(&mut self, select: Select) -> Result {
         if select.resync.is_some() && !self.has_qresync {
-            return Err(Failure::bad("ENABLE QRESYNC comes first"));
+            return Err(Failure::bad("send ENABLE QRESYNC first"));
         }
         if self.selected.take().is_some() {
-            self.connection.line("* OK [CLOSED] the folder of before");
+            self.connection.line("* OK [CLOSED] previous folder closed");
         }
         self.open(select).await.inspect_err(|_| self.selected = None)
     }
@@ -53,7 +53,7 @@ impl Session<'_> {
             folder.uid_validity, folder.uid_next
         ));
         self.connection.line(format!(
-            "* OK [HIGHESTMODSEQ {told_modseq}] known\r\n* OK [MAILBOXID ({})] for ever",
+            "* OK [HIGHESTMODSEQ {told_modseq}] known\r\n* OK [MAILBOXID ({})] ok",
             folder.folder_id
         ));
         if let Some(known) = select.resync.filter(|known| known.uid_validity == folder.uid_validity)
@@ -97,7 +97,7 @@ impl Session<'_> {
         if !self.is_current {
             match self.catch_up().await {
                 Err(Failure::No("NONEXISTENT", _)) => {
-                    return Err(Failure::Bye("the selected folder is gone".into()));
+                    return Err(Failure::Bye("the selected folder no longer exists".into()));
                 }
                 Ok(()) | Err(Failure::No(..)) => {}
                 Err(end) => return Err(end),

@@ -73,7 +73,7 @@ impl<'a> Session<'a> {
         let selected = self.selected()?;
         let is_beyond = |&(first, last): &(u32, u32)| first.min(last) > selected.view.exists();
         if !set.by_uid && set.ranges.iter().any(is_beyond) {
-            return Err(Failure::bad("there is no message of that number"));
+            return Err(Failure::bad("invalid message number"));
         }
         Ok(selected.named(set))
     }

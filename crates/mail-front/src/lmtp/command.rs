@@ -15,14 +15,14 @@ pub enum Command {
 }
 
 const SYNTAX: &str = "501 5.5.4 the arguments are malformed";
-const PARAMETER: &str = "555 5.5.4 this parameter is not offered";
+const PARAMETER: &str = "555 5.5.4 unsupported parameter";
 /// Nobody knows where the next command begins.
-const LOST: &str = "421 4.5.4 BDAT takes a size, and perhaps LAST";
+const LOST: &str = "421 4.5.4 syntax: BDAT size [LAST]";
 
 /// The error is the reply.
 pub fn parse(line: &[u8]) -> Result<Command, &'static str> {
     let line = str::from_utf8(line).ok().filter(|line| !line.contains(char::is_control));
-    let line = line.ok_or("500 5.5.2 a command is printable UTF-8")?.trim_end();
+    let line = line.ok_or("500 5.5.2 commands must be printable UTF-8")?.trim_end();
     let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
     let mut words = rest.split_ascii_whitespace();
     Ok(match &*verb.to_ascii_uppercase() {
@@ -54,7 +54,7 @@ pub fn parse(line: &[u8]) -> Result<Command, &'static str> {
         "NOOP" => Command::Noop,
         "QUIT" => Command::Quit,
         "VRFY" => return Err("252 2.5.0 try RCPT"),
-        "HELO" | "EHLO" => return Err("500 5.5.1 this is LMTP: say LHLO"),
+        "HELO" | "EHLO" => return Err("500 5.5.1 this is LMTP: use LHLO"),
         _ => return Err("500 5.5.1 unknown command"),
     })
 }

@@ -226,13 +226,13 @@ fn refusal(error: &Error) -> String {
         Some(Reason::OverQuota) => "552 5.2.2 the mailbox is full".into(),
         Some(Reason::TooLarge) => format!("552 5.2.3 {}", printable(error)),
         _ => {
-            tracing::warn!(%error, "a mail is deferred");
+            tracing::warn!(%error, "deferred a message");
             format!("451 4.3.0 {}", printable(error))
         }
     }
 }
 
 fn no_room(error: std::io::Error) -> String {
-    tracing::error!(%error, "a large mail cannot be kept below TMPDIR");
-    "452 4.3.1 the gateway has no room for the message".into()
+    tracing::error!(%error, "cannot spool a large message in TMPDIR");
+    "452 4.3.1 the gateway has insufficient storage for the message".into()
 }

@@ -246,7 +246,7 @@ impl DeltaTarget {
     fn distrust(&mut self) -> Result<DeltaStep, SeedFault> {
         self.damaged += 1;
         if self.damaged > DAMAGE_MAX {
-            return Err(WireFault::Unasked { what: "a damaged reply, again and again" }.into());
+            return Err(WireFault::Unasked { what: "repeated corrupt replies" }.into());
         }
         Ok(DeltaStep::Again)
     }
@@ -368,7 +368,7 @@ impl DeltaTarget {
 /// What the old copy has. What it cannot read it has not, whatever the reason.
 fn has<T>(read: Result<Option<T>, StateError>) -> Option<T> {
     read.unwrap_or_else(|fault| {
-        tracing::warn!(%fault, "what the old copy cannot give is asked for");
+        tracing::warn!(%fault, "cannot read data from the old copy; requesting it from the source");
         None
     })
 }

@@ -25,7 +25,7 @@ impl std::str::FromStr for SnapshotId {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let id = u128::from_str_radix(text, 16).ok().map(Self);
-        id.filter(|id| id.to_string() == text).ok_or("an id has 32 hexadecimal digits")
+        id.filter(|id| id.to_string() == text).ok_or("an id must have 32 hexadecimal digits")
     }
 }
 

@@ -27,7 +27,7 @@ impl Shelf {
         }
         let kept = self.find(id)?.ok_or(NOT_THERE)?;
         let manifest = kept.manifest.expect("it was verified");
-        let io = disk_fault("bring a snapshot's files", into);
+        let io = disk_fault("transfer a snapshot's files", into);
         self.disk.create_dir_all(into).map_err(&io)?;
         let folder = self.files(id);
         for file in &manifest.files {

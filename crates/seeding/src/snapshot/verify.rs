@@ -116,8 +116,8 @@ impl Shelf {
             let applied = engine.open_read_only(&folder).and_then(|state| state::applied(&*state));
             match applied {
                 Ok(at) if at == Some(manifest.position) => {}
-                Ok(_) => checked.findings.push("it ends at another position".to_owned()),
-                Err(fault) => checked.findings.push(format!("it does not open: {fault}")),
+                Ok(_) => checked.findings.push("it ends at an unexpected position".to_owned()),
+                Err(fault) => checked.findings.push(format!("it cannot be opened: {fault}")),
             }
         }
         Ok(checked)
@@ -140,7 +140,7 @@ impl Shelf {
         let found = digest(&*self.disk, &path, &mut watched);
         Ok(match found {
             Ok(found) if found == file.blake3 => None,
-            Ok(_) => Some(format!("the file {} is not as it was written", file.name)),
+            Ok(_) => Some(format!("the file {} has changed since it was written", file.name)),
             Err(fault) if broken_off => return Err(fault),
             // A snapshot that goes away while it is read is no damaged one.
             Err(fault) if self.find(id)?.is_none() => return Err(fault),

@@ -237,7 +237,11 @@ impl Target {
         }
         let holds = self.range_holds(number, range)?;
         if !holds {
-            tracing::warn!(file = %self.path_of(number).display(), range, "a staged range is damaged");
+            tracing::warn!(
+                file = %self.path_of(number).display(),
+                range,
+                "a staged range is corrupt"
+            );
             self.lose(number, Some(range))?;
         }
         self.doing = Doing::Verifying { file: number, range: range + 1, clean: clean && holds };
@@ -313,7 +317,7 @@ impl Target {
             return Ok(());
         }
         let folder = self.folder.join(STATE);
-        let io = disk_fault("tidy a seed", &self.folder);
+        let io = disk_fault("clean up a seed", &self.folder);
         for name in self.disk.list(&folder).map_err(&io)? {
             let known = self.known().files.iter().any(|file| Path::new(&file.name) == name);
             if !known {

@@ -174,7 +174,7 @@ impl Target {
         rows.proof = Some(Proof::new(view));
         match position == Some(self.known().position) {
             true => Ok(Step::Again),
-            false => self.fill_anew(&"it ends elsewhere than the checkpoint"),
+            false => self.fill_anew(&"it does not end at the checkpoint's position"),
         }
     }
 
@@ -185,7 +185,7 @@ impl Target {
         match proof.step() {
             Ok(None) => Ok(Step::Again),
             Ok(Some(found)) if found == rows.expected => self.proven(now),
-            Ok(Some(_)) => self.fill_anew(&"its rows are not the checkpoint's"),
+            Ok(Some(_)) => self.fill_anew(&"its rows do not match the checkpoint"),
             Err(fault) if is_rotten(&fault) => self.fill_anew(&fault),
             Err(fault) => Err(fault.into()),
         }
@@ -209,9 +209,11 @@ impl Target {
     fn fill_anew(&mut self, why: &dyn std::fmt::Display) -> Result<Step, SeedFault> {
         self.damaged += 1;
         if self.damaged > DAMAGE_MAX {
-            return Err(WireFault::Unasked { what: "a staged state that does not hold" }.into());
+            return Err(
+                WireFault::Unasked { what: "a staged state that failed verification" }.into()
+            );
         }
-        tracing::warn!(folder = %self.folder.display(), %why, "a staged state is filled anew");
+        tracing::warn!(folder = %self.folder.display(), %why, "rebuilding a staged state");
         let spent = self.spent.unwrap_or_default();
         if let Some(rows) = &mut self.rows {
             (rows.filling, rows.proof, rows.before) = (None, None, spent);

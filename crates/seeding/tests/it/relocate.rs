@@ -162,7 +162,7 @@ fn a_path_that_cannot_be_used_is_refused_before_anything_changes() {
         (from.join("inside"), "inside the other"),
         (root.clone(), "inside the other"),
         (root.join("link/x"), "symbolic link"),
-        (root.join("empty/../x"), "without dots"),
+        (root.join("empty/../x"), "without . or .."),
         ("relative".into(), "absolute"),
     ] {
         let refused = why(&to).unwrap_err();

@@ -332,7 +332,7 @@ fn damage_without_end_is_given_up_with_the_file_and_the_place() {
     let fault =
         (0..1000).find_map(|_| advance(&mut target, &mut peer, Millis(0), &mut broken).err());
     assert!(matches!(fault, Some(SeedFault::Wire(_))), "{fault:?}");
-    assert!(fault.unwrap().to_string().contains(".full at 0 arrived damaged"));
+    assert!(fault.unwrap().to_string().contains(".full at 0 was corrupt on arrival"));
 }
 
 #[test]

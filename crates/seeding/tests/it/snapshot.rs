@@ -165,7 +165,7 @@ fn a_flipped_bit_in_any_file_is_found_and_named_and_the_snapshot_is_never_read_a
         flip(&path, file.bytes / 2);
         let (findings, damaged) = copy.verify(n);
         assert_eq!(damaged, std::slice::from_ref(&name));
-        assert_eq!(findings, [format!("the file {name} is not as it was written")]);
+        assert_eq!(findings, [format!("the file {name} has changed since it was written")]);
         flip(&path, file.bytes / 2);
         assert!(!copy.verify(n).0.is_empty(), "what was bad once stays bad");
         let refused = copy.shelf.open(SnapshotId(n), &copy.engine).map(drop);

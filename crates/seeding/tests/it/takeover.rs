@@ -295,6 +295,6 @@ fn a_source_that_ends_elsewhere_than_it_said_is_never_installed() {
     let fault = (0..10_000)
         .find_map(|_| advance(&mut target, &mut peer, Millis(0), &mut liar).err())
         .expect("it is given up");
-    assert!(fault.to_string().contains("does not hold"), "{fault}");
+    assert!(fault.to_string().contains("failed verification"), "{fault}");
     assert_eq!(peer.store.get(&[0x10, 0]).unwrap(), Some(noise(0, 40)));
 }

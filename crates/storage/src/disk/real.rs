@@ -53,8 +53,8 @@ fn tell_fallback(path: &Path) {
     if !TOLD.swap(true, Ordering::Relaxed) {
         tracing::warn!(
             path = %path.display(),
-            "the file system refuses unbuffered writes (O_DIRECT); the log goes through the page \
-             cache and syncs every file: safe, but slower"
+            "the file system does not support direct I/O (O_DIRECT); the log uses the page cache \
+             and syncs every file instead, which is safe but slower"
         );
     }
 }

@@ -64,7 +64,7 @@ impl fmt::Display for FlushReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Asked => write!(f, "asked for"),
-            Self::Closing => write!(f, "the node closes"),
+            Self::Closing => write!(f, "the node is shutting down"),
             Self::CopyBytes { bytes } => write!(f, "the copy holds {bytes} bytes"),
             Self::NodeBytes { node_bytes, bytes } => {
                 write!(f, "all copies hold {node_bytes} bytes, this one {bytes} of them")

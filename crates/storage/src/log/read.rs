@@ -125,7 +125,7 @@ fn decode<'a>(
         LogRecord::SplitEntry(entry, bodies) if entry.id == stored.id => Ok((entry, bodies)),
         _ => Err(corrupt(FormatError::Malformed {
             what: "an entry's record",
-            why: "another record stands in its place",
+            why: "a different record is stored at its position",
         })),
     }
 }

@@ -47,7 +47,7 @@ pub struct LogBounds {
 pub enum LogFault {
     /// The volume is full. Nothing that was acknowledged is lost; the copy can be opened again
     /// when there is room.
-    #[error("{operation}: the volume is full; make room, then resume this copy")]
+    #[error("{operation}: the volume is full; free up space, then resume this copy")]
     NoSpace {
         /// Verb and object, as in "make a segment".
         operation: &'static str,
@@ -61,7 +61,7 @@ pub enum LogFault {
         detail: String,
     },
     /// What was read back is not what was written. The copy must be reseeded.
-    #[error("read entry {index} of the log: {fault}; reseed this copy")]
+    #[error("cannot read entry {index} of the log: {fault}; reseed this copy")]
     Corrupt {
         /// The entry.
         index: u64,
@@ -69,20 +69,20 @@ pub enum LogFault {
         fault: FormatError,
     },
     /// A body file does not hold what the log points to. The copy must be reseeded.
-    #[error("a body of the log is damaged: {detail}; reseed this copy")]
+    #[error("a message body in the log is corrupt: {detail}; reseed this copy")]
     BodyDamaged {
         /// The file, and what is wrong.
         detail: String,
     },
     /// The entry was purged, or cut, before it could be read. The log itself is well.
-    #[error("entry {index} is not in the log any more")]
+    #[error("entry {index} is no longer in the log")]
     Gone {
         /// The entry.
         index: u64,
     },
     /// The log may not be purged up to an entry that it does not hold and the state has not
     /// flushed: the chain there is not known.
-    #[error("purge through {upto}: neither the log nor the flushed state ends there")]
+    #[error("cannot purge through {upto}: neither the log nor the flushed state ends there")]
     ChainUnknown {
         /// The entry.
         upto: LogId,
@@ -127,7 +127,7 @@ pub enum LogOpenFault {
         detail: String,
     },
     /// The volume is full.
-    #[error("{operation}: the volume is full; make room, then resume this copy")]
+    #[error("{operation}: the volume is full; free up space, then resume this copy")]
     NoSpace {
         /// Verb and object.
         operation: &'static str,
@@ -139,13 +139,13 @@ pub enum LogOpenFault {
         folder: String,
     },
     /// A segment between others is gone.
-    #[error("segment {segment} of the log is gone, later ones are there")]
+    #[error("segment {segment} of the log is missing, although later segments exist")]
     SegmentMissing {
         /// Its number.
         segment: u64,
     },
     /// A segment's file is shorter than it was made.
-    #[error("segment {segment} of the log was made with {made} bytes and has {found}")]
+    #[error("segment {segment} of the log was created with {made} bytes but has {found}")]
     SegmentCut {
         /// Its number.
         segment: u64,
@@ -192,19 +192,21 @@ pub enum LogOpenFault {
         index: u64,
     },
     /// A body file does not hold what the log points to.
-    #[error("a body of the log is damaged: {detail}")]
+    #[error("a message body in the log is corrupt: {detail}")]
     BodyDamaged {
         /// The file, and what is wrong.
         detail: String,
     },
     /// Entries do not follow one another.
-    #[error("the log has no entry {index}, but later ones")]
+    #[error("entry {index} of the log is missing, although later entries exist")]
     Hole {
         /// The missing entry.
         index: u64,
     },
     /// The log was purged beyond what the state holds: entries are lost.
-    #[error("the log is purged through {purged:?}, the state was flushed through {flushed:?} only")]
+    #[error(
+        "the log is purged through {purged:?}, but the state was only flushed through {flushed:?}"
+    )]
     PurgedBeyondFlushed {
         /// The purge point.
         purged: Option<LogId>,
@@ -212,7 +214,7 @@ pub enum LogOpenFault {
         flushed: Option<LogId>,
     },
     /// META knows a later purge point than the log: the log was turned back.
-    #[error("META says that the log is purged through {meta}, the log says {log:?}")]
+    #[error("META records that the log is purged through {meta}, but the log records {log:?}")]
     PurgeWentBack {
         /// What META says.
         meta: LogId,
@@ -220,7 +222,7 @@ pub enum LogOpenFault {
         log: Option<LogId>,
     },
     /// The node remembers a vote that the log does not: the log was turned back.
-    #[error("this copy voted in term {remembered}, its log knows {found:?} as the last term")]
+    #[error("this copy voted in term {remembered}, but the last term in its log is {found:?}")]
     VoteWentBack {
         /// The term the node remembers.
         remembered: u64,
@@ -228,7 +230,7 @@ pub enum LogOpenFault {
         found: Option<u64>,
     },
     /// The log was written by a later opening than META knows: META was turned back.
-    #[error("the log was written by opening {found}, META knows {known} openings")]
+    #[error("the log was written by opening {found}, but META records only {known} openings")]
     SessionFromTheFuture {
         /// The opening that wrote it.
         found: u64,

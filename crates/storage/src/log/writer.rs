@@ -184,7 +184,7 @@ impl Writer {
             }
         };
         if next.bytes < needed {
-            segment::grow(&mut next, needed).map_err(fault("make a segment larger"))?;
+            segment::grow(&mut next, needed).map_err(fault("extend a segment"))?;
         }
         let full = std::mem::replace(&mut self.segment, next);
         self.unsealed = Some((self.number, full, self.batch + 1));
@@ -207,7 +207,7 @@ impl Writer {
     fn hasty(&self, number: u64, needed: u64) -> Result<Segment, LogFault> {
         let bytes = needed.max(self.sizes.bytes_min);
         let bytes = segment::prepare(&*self.disk, &self.folder, HASTY, bytes)
-            .map_err(fault("make a segment"))?;
+            .map_err(fault("create a segment"))?;
         self.adopt(HASTY, number, bytes)
     }
 

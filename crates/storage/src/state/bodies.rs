@@ -251,7 +251,11 @@ impl StateStore for BodyState {
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
             let adopted = self.folder().adopt(file, number).inspect_err(|error| {
                 let state = self.path.display();
-                tracing::warn!(%state, %error, "link a body file; its bodies are written twice");
+                tracing::warn!(
+                    %state,
+                    %error,
+                    "cannot link a body file; its message bodies will be written twice"
+                );
             });
             adopted.is_ok().then_some(number)
         });

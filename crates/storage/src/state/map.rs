@@ -75,7 +75,7 @@ impl MapState {
     pub fn create(disk: Arc<dyn Disk>, folder: &Path) -> Result<Self, StateError> {
         disk.create_dir_all(folder).map_err(|error| StateError::io("create", &error))?;
         if !file::list(&*disk, folder)?.is_empty() {
-            return Err(StateError::engine("create", "the folder holds a state already"));
+            return Err(StateError::engine("create", "the directory already contains a state"));
         }
         file::write_full(&*disk, folder, 0, &Tree::default())?;
         sync_parent(&*disk, folder)?;
@@ -208,7 +208,7 @@ impl StateStore for MapState {
         self.flush()?;
         let there = self.disk.exists(folder).map_err(|error| StateError::io("copy", &error))?;
         if there {
-            return Err(StateError::engine("copy", "the folder is there already"));
+            return Err(StateError::engine("copy", "the directory already exists"));
         }
         self.disk.create_dir_all(folder).map_err(|error| StateError::io("copy", &error))?;
         let rows = self.live.read().expect(UNPOISONED).rows.clone();

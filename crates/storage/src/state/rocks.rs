@@ -252,7 +252,7 @@ impl StateStore for RocksState {
     fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
         let Some(reason) = self.tidy_due()? else { return Ok(None) };
         let tidied = self.tidy()?;
-        tracing::info!(?reason, ?tidied, "the space of deleted bodies was taken back");
+        tracing::info!(?reason, ?tidied, "reclaimed the space of deleted message bodies");
         Ok(Some(tidied))
     }
 

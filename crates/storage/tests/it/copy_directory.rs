@@ -222,7 +222,10 @@ fn a_root_that_was_turned_back_is_noticed_by_its_copies() {
     replace_whole(&disk, root, &old).unwrap();
     let mut node = Node::start(disk).unwrap();
     let fault = node.open(3).err().unwrap();
-    assert!(matches!(fault, OpenFault::TurnedBack { what: "the node's root", .. }), "{fault}");
+    assert!(
+        matches!(fault, OpenFault::TurnedBack { what: "the node's data directory", .. }),
+        "{fault}"
+    );
 }
 
 #[test]

@@ -146,7 +146,10 @@ pub(super) fn api_change(change: &Change) -> api::MessageChange {
 
 /// RFC 7162 5.3: below the floor a reader has to read everything again.
 fn too_old(place: Place, since: u64, floor: u64) -> Problem {
-    let text = format!("what vanished since {since} is not known below {floor}; read it anew");
+    let text = format!(
+        "changes since {since} are no longer available (history starts at {floor}); resynchronize \
+         in full"
+    );
     let problem = Problem::new(Reason::ChangesTooOld, text);
     problem.database(place.database).limit(since, floor)
 }

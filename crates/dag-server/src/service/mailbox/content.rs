@@ -22,7 +22,7 @@ pub(super) struct Content<'a> {
 impl<'a> Content<'a> {
     pub fn open(view: View<'a>, place: Place, email: u64, crlf: bool) -> Result<Self, ReadFault> {
         let email = query::get_email(&view, place.mailbox, email)?
-            .ok_or_else(|| damaged("an email is not there"))?;
+            .ok_or_else(|| damaged("a message record is missing"))?;
         let missing = if crlf { parse::bare_line_feeds(&email) } else { Some(0) };
         Ok(Self { view, email, missing, whole: None, tree: None })
     }

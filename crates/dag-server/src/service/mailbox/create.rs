@@ -67,7 +67,7 @@ impl MailboxServer {
         request.address = stored_form(&self.node, &request.address)?;
         let reserved = self.reserve(&request, deadline).await?;
         let mailbox = MailboxId::from_slice(&reserved.mailbox).ok_or_else(|| {
-            Problem::new(Reason::RecordCorrupt, "a reservation without a mailbox's id")
+            Problem::new(Reason::RecordCorrupt, "the reservation has no mailbox id")
         })?;
         let step = api::CreateMailboxRequest {
             database_id: reserved.database,
@@ -192,7 +192,7 @@ impl MailboxServer {
         match MailboxServiceClient::new(connection).create_mailbox(request).await {
             Ok(made) => Ok(made.into_inner()),
             Err(status) => Err(Problem::from_status(&status).unwrap_or_else(|| {
-                let text = format!("{endpoint}: {}; repeat with the same id", status.message());
+                let text = format!("{endpoint}: {}; retry with the same id", status.message());
                 Problem::new(Reason::NotActiveCopy, text)
             })),
         }
@@ -248,7 +248,8 @@ impl MailboxServer {
 
 /// What was begun is finished by the same call: nobody may take it for refused.
 fn incomplete(problem: &Problem) -> Problem {
-    let text = format!("the mailbox is reserved and not finished: {}", problem.message);
+    let text =
+        format!("the mailbox is reserved, but its creation did not finish: {}", problem.message);
     Problem::new(Reason::OutcomeUnknown, text)
 }
 

@@ -169,7 +169,8 @@ impl MailboxServer {
         let place = self.database_of(request.mailbox.as_ref())?;
         let size: usize = request.messages.iter().map(|message| message.content.len()).sum();
         if size > limits::SINGLE_FRAME_BYTES_MAX {
-            let text = "the messages of a batch are too large together; append them one by one";
+            let text =
+                "the messages in the batch exceed the total size limit; append them individually";
             let limit = limits::SINGLE_FRAME_BYTES_MAX as u64;
             return Err(Problem::new(Reason::TooLarge, text).limit(size as u64, limit));
         }
@@ -242,7 +243,8 @@ fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, 
     }
     let (value, limit) = (header.recipients.len(), limits::RECIPIENTS_MAX);
     if value > limit {
-        let text = format!("a delivery has {value} recipients and may have {limit}; split it");
+        let text =
+            format!("the delivery has {value} recipients and the limit is {limit}; split it");
         let problem = Problem::new(Reason::LimitExceeded, text);
         return Err(problem.check("recipients").limit(value as u64, limit as u64));
     }

@@ -193,7 +193,9 @@ fn cut(view: View<'_>, place: Place, email: &Email, name: &str, wanted: &Wanted)
 
 fn decode(encoding: &str, section: &[u8], wanted: &Wanted) -> Result<Cut, Problem> {
     let decoded = mail_mime::decode(encoding, section).map(Bytes::from).map_err(|_| {
-        let text = format!("nobody can undo the encoding `{encoding}`; fetch it as it is");
+        let text = format!(
+            "cannot decode the transfer encoding `{encoding}`; fetch the section without decoding"
+        );
         Problem::new(Reason::InvalidRequest, text).check("decoded")
     })?;
     let size = decoded.len() as u64;
@@ -202,7 +204,7 @@ fn decode(encoding: &str, section: &[u8], wanted: &Wanted) -> Result<Cut, Proble
 }
 
 fn no_section(place: Place, name: &str) -> Problem {
-    let text = format!("the message has no section `{name}`; its parts stand in its full view");
+    let text = format!("the message has no section `{name}`; its full view lists its parts");
     Problem::new(Reason::SectionNotFound, text).database(place.database).check("section")
 }
 
@@ -216,7 +218,7 @@ pub(super) fn read_body(
         _ => read_stretch(view, rows, 0..email.size)?,
     };
     if body.len() as u64 != email.size || crc32fast::hash(&body) != email.crc32 {
-        return Err(damaged("a body is not the one that was stored"));
+        return Err(damaged("a message body does not match what was stored"));
     }
     Ok(body)
 }
@@ -242,8 +244,8 @@ pub(super) fn read_stretch(
 fn read_row(view: View<'_>, row: &BodyRow, range: Range<u64>) -> Result<Bytes, ReadFault> {
     match view.0.get_range(&row.key, range.start as usize..range.end as usize)? {
         Some(value) if value.len() as u64 == range.end - range.start => Ok(value),
-        Some(_) => Err(damaged("a body has another length than was stored")),
-        None => Err(damaged("a body is not there")),
+        Some(_) => Err(damaged("a message body does not match its stored length")),
+        None => Err(damaged("a message body is missing")),
     }
 }
 

@@ -125,7 +125,7 @@ pub(super) fn check_ranges(uids: &api::UidSet) -> Result<(), Problem> {
     if value <= limit {
         return Ok(());
     }
-    let text = format!("a set has {value} ranges and may have {limit}; ask for a part at a time");
+    let text = format!("the set has {value} ranges and the limit is {limit}; split the request");
     let problem = Problem::new(Reason::LimitExceeded, text);
     Err(problem.check(UID_RANGES_PER_COMMAND.name).limit(value, limit))
 }

@@ -80,7 +80,7 @@ impl MailboxServer {
 fn raced(problem: Problem) -> Problem {
     match problem.reason {
         Reason::FolderExists | Reason::SpecialUseTaken => {
-            Problem::new(Reason::Overloaded, "the folder is being made by another call; ask again")
+            Problem::new(Reason::Overloaded, "another request is creating the folder; retry")
         }
         _ => problem,
     }

@@ -76,7 +76,9 @@ pub(super) fn check_rights(
         0 => Ok(()),
         missing => {
             let letters = rights::letters(missing);
-            let text = format!("the right `{letters}` is missing; ask who administers the folder");
+            let text = format!(
+                "the right `{letters}` is missing; ask the folder's administrator to grant it"
+            );
             let problem = Problem::new(Reason::AccessDenied, text);
             Err(problem.database(place.database).check(letters))
         }
@@ -92,7 +94,7 @@ pub(super) fn check_uid_validity(
     if expected == 0 || expected == folder.uid_validity {
         return Ok(());
     }
-    let text = "the folder is not the one you knew; read it again";
+    let text = "the folder is no longer the one that the request refers to; read it again";
     let problem = Problem::new(Reason::UidValidityChanged, text);
     Err(problem.database(place.database).current(folder.uid_validity))
 }

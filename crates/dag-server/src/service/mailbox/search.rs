@@ -110,7 +110,7 @@ fn check_words(check: &'static str, value: usize) -> Result<(), Problem> {
     if value <= WORDS_MAX {
         return Ok(());
     }
-    let text = format!("a search has {value} {check} and may have {WORDS_MAX}");
+    let text = format!("the search has {value} {check} and the limit is {WORDS_MAX}");
     let problem = Problem::new(Reason::LimitExceeded, text);
     Err(problem.check(check).limit(value as u64, WORDS_MAX as u64))
 }

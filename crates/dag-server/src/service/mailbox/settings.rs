@@ -140,7 +140,7 @@ fn change(settings: &api::MailboxSettings, mask: &[String]) -> Result<SettingsCh
 
 /// A name in a mask that is no field.
 pub(super) fn unknown_field(name: &str) -> Problem {
-    let text = format!("`{name}` in update_mask is no field that can change");
+    let text = format!("`{name}` in update_mask is not a field that can be updated");
     Problem::new(Reason::InvalidRequest, text).check("update_mask")
 }
 

@@ -100,11 +100,11 @@ pub(crate) fn message(
 ) -> Result<Option<(api::MessageMeta, Bytes)>, ReadFault> {
     let Some(message) = query::get_message(&view, mailbox, folder, uid)? else { return Ok(None) };
     let Some(email) = query::get_email(&view, mailbox, message.email_id)? else {
-        return Err(fetch::damaged("an email is not there"));
+        return Err(fetch::damaged("a message record is missing"));
     };
     let content = fetch::read_body(view, &email, &query::body_rows(&view, &email)?)?;
     if *blake3::hash(&content).as_bytes() != email.digest {
-        return Err(fetch::damaged("a body is not the one of its digest"));
+        return Err(fetch::damaged("a message body does not match its digest"));
     }
     let place = Place { database, mailbox };
     let meta = api_message(place, (message, Some(email)), api::MessageView::Basic);

@@ -82,7 +82,8 @@ impl MailboxServer {
     fn wanted(&self, mailboxes: &[api::WatchedMailbox]) -> Result<(DatabaseId, Wanted), Problem> {
         let (value, limit) = (mailboxes.len(), MAILBOXES_MAX);
         if value > limit {
-            let text = format!("a watch has {value} mailboxes and may have {limit}; split it");
+            let text =
+                format!("the watch has {value} mailboxes and the limit is {limit}; split it");
             let problem = Problem::new(Reason::LimitExceeded, text).check("mailboxes");
             return Err(problem.limit(value as u64, limit as u64));
         }
@@ -91,7 +92,7 @@ impl MailboxServer {
         for mailbox in mailboxes {
             let place = self.database_of(mailbox.mailbox.as_ref())?;
             if *database.get_or_insert(place.database) != place.database {
-                let wanted = "all of one database";
+                let wanted = "all in the same database";
                 return Err(BadMessage { field: "mailboxes", wanted }.into());
             }
             let actor = super::actor(mailbox.mailbox.as_ref());
@@ -127,7 +128,7 @@ impl MailboxServer {
 }
 
 pub(super) fn too_many(count: usize) -> Problem {
-    let text = "this node has as many watches as it bears; try again later";
+    let text = "this node has reached its limit of watches; try again later";
     let limit = dag_node::store::watchers::WATCHED_MAX as u64;
     let problem = Problem::new(Reason::Overloaded, text).check("watched_mailboxes");
     problem.limit(count as u64, limit).retry_after(Duration::from_secs(1))
@@ -194,7 +195,7 @@ impl Watching {
         let token = self.token(&group);
         let view = group.view();
         let work = tokio::task::spawn_blocking(move || news(View(&*view), place, since, token));
-        let broken = || Problem::new(Reason::Internal, "a read ended without an answer");
+        let broken = || Problem::new(Reason::Internal, "a read finished without a result");
         let news = work.await.map_err(|_| broken())?;
         let news = news.map_err(|fault| status::fault(&fault, self.database))??;
         self.known.insert(mailbox, news.known);

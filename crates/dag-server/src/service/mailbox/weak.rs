@@ -42,7 +42,9 @@ pub(super) fn consistency(options: Option<&api::ReadOptions>) -> Result<Consiste
         (Wanted::AtLeast, None) => {
             Err(BadMessage { field: "read.min_token", wanted: "present for AT_LEAST" })
         }
-        (_, Some(_)) => Err(BadMessage { field: "read.min_token", wanted: "for AT_LEAST alone" }),
+        (_, Some(_)) => {
+            Err(BadMessage { field: "read.min_token", wanted: "set only for AT_LEAST" })
+        }
         (Wanted::Stale, None) => Ok(Consistency::Stale),
         (Wanted::Unspecified | Wanted::Linearizable, None) => Ok(Consistency::Linearizable),
     }
@@ -97,7 +99,7 @@ impl MailboxServer {
     ) -> Result<(), Problem> {
         let here = self.node.token(group, 0);
         if token.database != here.database {
-            return Err(BadMessage { field: "read.min_token", wanted: "of this database" }.into());
+            return Err(BadMessage { field: "read.min_token", wanted: "from this database" }.into());
         }
         if (token.lineage, token.generation) != (here.lineage, here.generation) {
             let text = "the token belongs to another lineage or generation; locate the mailbox";
@@ -106,7 +108,8 @@ impl MailboxServer {
         }
         while group.status().applied.is_none_or(|at| at.index < token.log_index) {
             if Instant::now() + LOOK >= deadline {
-                let text = "this copy has not come so far yet; ask again, or the active copy";
+                let text = "this copy has not caught up with the token yet; retry, or read from \
+                            the active copy";
                 return Err(Problem::new(Reason::DeadlineExceeded, text).database(token.database));
             }
             sleep(LOOK).await;

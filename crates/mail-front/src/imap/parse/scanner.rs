@@ -125,7 +125,7 @@ impl<'a> Scanner<'a> {
                 .number()
                 .ok()
                 .filter(|number| *number > 0)
-                .ok_or("a message's number, from 1 on"),
+                .ok_or("a message number of 1 or higher"),
         };
         let mut set = Set { by_uid, ..Set::default() };
         loop {

@@ -89,7 +89,7 @@ impl BodyState {
             bytes_after: files.values().sum(),
             files_after: files.len() as u64,
         };
-        tracing::info!(?tidied, "the space of deleted bodies was taken back");
+        tracing::info!(?tidied, "reclaimed the space of deleted message bodies");
         Ok(Some(tidied))
     }
 

@@ -37,7 +37,7 @@ fn parse(name: &Path) -> Option<(u64, bool)> {
 }
 
 fn missing(folder: &Path) -> StateError {
-    StateError::damaged("open", format!("{} holds no state", folder.display()))
+    StateError::damaged("open", format!("{} contains no state", folder.display()))
 }
 
 fn path(folder: &Path, number: u64, kind: &str) -> PathBuf {
@@ -118,7 +118,7 @@ fn encode(content: &mut Vec<u8>, key: &[u8], framed: Option<&Bytes>) {
 fn read(disk: &dyn Disk, path: &Path, rows: &mut Tree) -> Result<(), StateError> {
     let content = read_whole(disk, path).map_err(|error| StateError::io("open", &error))?;
     let content = Bytes::from(content);
-    let damaged = || StateError::damaged("open", format!("{} is damaged", path.display()));
+    let damaged = || StateError::damaged("open", format!("{} is corrupt", path.display()));
     let (body, crc) = content.split_last_chunk::<4>().ok_or_else(damaged)?;
     if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
         return Err(damaged());

@@ -74,6 +74,6 @@ fn missing_bodies(folder: &Path, expected: u64) -> Result<Option<String>, StateE
             }
         }
     }
-    let missing = || format!("files of bodies (*.blob) have {found} of {expected} bytes");
+    let missing = || format!("the body files (*.blob) have {found} of {expected} bytes");
     Ok((found < expected).then(missing))
 }
