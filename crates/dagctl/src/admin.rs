@@ -267,7 +267,7 @@ fn in_words(status: &Status) -> String {
     }
     match status.code() {
         Code::Unavailable => status.message().to_owned(),
-        Code::Cancelled | Code::DeadlineExceeded => "does not answer in time".to_owned(),
+        Code::Cancelled | Code::DeadlineExceeded => "did not respond in time".to_owned(),
         code => format!("{code}: {}", status.message()),
     }
 }

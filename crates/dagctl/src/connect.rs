@@ -39,12 +39,13 @@ pub fn failure(what: impl Into<String>, error: &dag_client::Error) -> Failure {
         dag_client::Error::Foreign { status, .. } => Failure::of_status(what, status).why(error),
         dag_client::Error::TimedOut { patience, outcome, last } => {
             let (exit, but) = match outcome {
-                dag_client::Outcome::Unknown => (Exit::Unknown, "; it may have been carried out"),
+                dag_client::Outcome::Unknown => {
+                    (Exit::Unknown, "; the request may have been executed")
+                }
                 dag_client::Outcome::NotCarriedOut => (Exit::Failed, ""),
             };
             let gave_up = format!("gave up after {} s{but}", patience.as_secs());
-            let failure =
-                Failure::new(exit, what).why(gave_up).why(format!("the last answer: {last}"));
+            let failure = Failure::new(exit, what).why(gave_up).why(format!("last error: {last}"));
             let mut failure = failure.next("dagctl status");
             failure.gave_up = true;
             failure

@@ -76,7 +76,7 @@ pub async fn run(args: DemoArgs, form: Form) -> Result {
     let scratch = tempfile::Builder::new().prefix("holdfast-demo-").tempdir()?;
     let folder = args.folder.clone().unwrap_or_else(|| scratch.path().join("cluster"));
     let lifetime = if args.keep { Lifetime::Detached } else { Lifetime::WithParent };
-    form.say("A DAG of two sites, two nodes each, and a witness in a third place.");
+    form.say("A DAG with two sites of two nodes each, and a witness at a third site.");
     let mut cluster = LocalCluster::up(UpOptions {
         shape: local::find_shape("two-site-witness")?,
         folder,
@@ -160,7 +160,7 @@ impl Story<'_> {
         let found = mail_files::survey(std::slice::from_ref(path));
         let size: u64 = found.files.iter().map(|file| file.size).sum();
         if size > MAIL_BYTES_MAX {
-            let what = "Cannot use these mails for the demonstration.";
+            let what = "Cannot use these messages for the demonstration.";
             return Err(Failure::new(Exit::Failed, what)
                 .why(format!(
                     "{} has {}; the demonstration compares at most {}",
@@ -194,7 +194,7 @@ impl Story<'_> {
         let victim = active_of(DATABASES[0], admin).await?;
         let size: u64 = mails.iter().map(|mail| mail.content.len() as u64).sum();
         self.form.say(format!(
-            "{} mails ({}) are on their way into {MAILBOXES} mailboxes; node {victim} serves {}.",
+            "Delivering {} messages ({}) to {MAILBOXES} mailboxes; node {victim} serves {}.",
             mails.len(),
             bytes(size),
             DATABASES[0]
@@ -213,13 +213,16 @@ impl Story<'_> {
         times.import = deliver(client, mails, recipient, acknowledged).await?;
         progress.end();
         killed.ok_or_else(|| {
-            Failure::new(Exit::Failed, "There were too few mails to kill a node in the middle.")
+            Failure::new(
+                Exit::Failed,
+                "There were too few messages to kill a node during delivery.",
+            )
         })??;
         times.failover_ms = times.import.longest_gap_ms;
         times.new_active_node = active_of(DATABASES[0], admin).await?;
         self.form.say(format!(
-            "kill -9 of node {victim} in the middle: the longest pause was {} ms; node {} took {} over.\n\
-             {} mails acknowledged in {:.1} s, {:.0} a second.",
+            "kill -9 of node {victim} during delivery: the longest pause was {} ms; node {} took \
+             over {}.\n{} messages acknowledged in {:.1} s, {:.0} per second.",
             times.failover_ms,
             times.new_active_node,
             DATABASES[0],
@@ -254,7 +257,7 @@ impl Story<'_> {
                     _ => Err(Failure::new(
                         Exit::Failed,
                         format!(
-                            "Message {} of {address} was never sent, or is there twice.",
+                            "Message {} of {address} was never sent, or is a duplicate.",
                             fetched.message.uid
                         ),
                     )),
@@ -264,11 +267,12 @@ impl Story<'_> {
         }
         let missing: u64 = expected.values().sum();
         if missing > 0 {
-            return Err(Failure::new(Exit::Failed, format!("{missing} mails are missing.")));
+            return Err(Failure::new(Exit::Failed, format!("{missing} messages are missing.")));
         }
         times.compare_seconds = begin.elapsed().as_secs_f64();
         self.form.say(format!(
-            "All {} mails ({}) came back byte for byte in {:.1} s; none is missing, none is there twice.",
+            "All {} messages ({}) were read back byte for byte in {:.1} s; none is missing or \
+             duplicated.",
             times.mails_compared,
             bytes(times.bytes_compared),
             times.compare_seconds
@@ -283,7 +287,7 @@ impl Story<'_> {
         status::wait_healthy(&admin).await?;
         times.node_back_seconds = begin.elapsed().as_secs_f64();
         self.form.say(format!(
-            "Node {} is back, and its copies are healthy again, after {:.1} s.",
+            "Node {} restarted, and its copies were healthy again after {:.1} s.",
             times.killed_node, times.node_back_seconds
         ));
         Ok(())
@@ -298,7 +302,7 @@ impl Story<'_> {
             }
             let copies = verdict.copies.len();
             self.form.say(format!(
-                "{name}: the content of all {copies} copies is equal at entry {}.",
+                "{name}: all {copies} copies are identical at entry {}.",
                 verdict.mark_index
             ));
         }
@@ -330,8 +334,9 @@ async fn active_of(database: &str, admin: &Admin) -> Result<String> {
 
 fn summary(times: &Times) -> String {
     format!(
-        "\nDone in {:.1} s: up {:.1} s, DAG {:.1} s, databases {:.1} s, {} mails at {:.0}/s with a pause of {} ms \
-         at the kill, all compared in {:.1} s, node back in {:.1} s. Nothing is left behind.",
+        "\nDone in {:.1} s: startup {:.1} s, DAG {:.1} s, databases {:.1} s, {} messages at \
+         {:.0}/s with a pause of {} ms at the kill, comparison {:.1} s, node recovery {:.1} s. \
+         Nothing is left behind.",
         times.total_seconds,
         times.cluster_up_seconds,
         times.dag_created_seconds,

@@ -36,14 +36,16 @@ impl Exit {
 
     fn meaning(self) -> &'static str {
         match self {
-            Self::Done => "done; `status` and `db verify`: all is well",
-            Self::Failed => "refused or failed; the message says why and what to do next",
-            Self::Usage => "the command line makes no sense",
-            Self::Unhealthy => "answered, and something is wrong: `status`, `db verify`, `lint`",
-            Self::Refused => "a check refused it; the message names check, value and limit",
-            Self::WouldChange => "`--plan`: it would change something, and nothing was changed",
-            Self::Unknown => "timed out; it may still be carried out: repeat the same command",
-            Self::Unreachable => "no node answers, or no local cluster runs",
+            Self::Done => "success; for `status` and `db verify`: no problem was found",
+            Self::Failed => "rejected or failed; the message explains why and what to do next",
+            Self::Usage => "invalid command line",
+            Self::Unhealthy => "the command ran and found a problem: `status`, `db verify`, `lint`",
+            Self::Refused => "a check failed; the message shows the check, its value and its limit",
+            Self::WouldChange => "`--plan`: the command would make changes; nothing was changed",
+            Self::Unknown => {
+                "timed out; the change may still be applied: run the same command again"
+            }
+            Self::Unreachable => "no node is reachable, or no local cluster is running",
         }
     }
 }
@@ -55,8 +57,9 @@ pub fn page() -> String {
         page.push_str(&format!("  {}  {}\n", exit as u8, exit.meaning()));
     }
     page.push_str(
-        "\nWith -o json an error is one JSON object on standard error with the fields error, why, \
-         next, reason and exit_code; `reason` is the stable name that the node gave, or null.\n",
+        "\nWith -o json, an error is one JSON object on standard error with the fields error, \
+         why, next, reason and exit_code; `reason` is the stable reason code returned by the \
+         node, or null.\n",
     );
     page
 }

@@ -105,8 +105,8 @@ impl Failure {
 fn plain(status: &Status) -> String {
     match (status.code(), status.message()) {
         (tonic::Code::Unimplemented, _) => {
-            "an older program runs on the node that would do it, and does not know this: \
-                                     install the new one on every node first"
+            "an older program runs on the node that would execute this command, and does not \
+             support it: upgrade every node first"
                 .to_owned()
         }
         (code, "") => format!("{code}"),

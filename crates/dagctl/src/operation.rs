@@ -149,8 +149,9 @@ pub async fn follow(
     match follow_all(&BTreeSet::from([operation]), within, admin, form).await {
         (_, Some(late)) => Err(late),
         (lines, None) if lines.is_empty() => {
-            let what =
-                format!("Operation {operation} is over, and nothing is known of it any more.");
+            let what = format!(
+                "Operation {operation} has finished, and its record is no longer available."
+            );
             Err(Failure::new(Exit::Unknown, what).next("dagctl status"))
         }
         (lines, None) => Ok(lines),
@@ -181,14 +182,17 @@ pub async fn follow_all(
             }
         }
         if !why.is_empty() {
-            progress.once("no node answers; it goes on by itself, and is looked for".into());
+            progress.once(
+                "no node is responding; the operation continues in the background; retrying".into(),
+            );
         } else if !wanted.iter().any(|operation| runs(&known, *operation)) {
             break None;
         }
         if within.is_some_and(|within| begun.elapsed() >= within) {
-            progress.once("the time is over; it goes on by itself".into());
+            progress.once("timed out waiting; the operation continues in the background".into());
             let first = wanted.first().copied().unwrap_or_default();
-            let late = Failure::new(Exit::Unknown, format!("Operation {first} is not over yet."));
+            let late =
+                Failure::new(Exit::Unknown, format!("Operation {first} has not finished yet."));
             break Some(Failure { why, ..late.next(format!("dagctl ops wait {first}")) });
         }
         tokio::time::sleep(LOOK).await;
@@ -219,7 +223,9 @@ impl Progress {
         let running = known.end_ms == 0;
         if alone && running {
             let number = known.operation;
-            self.once(format!("operation {number}; it goes on by itself when this is interrupted"));
+            self.once(format!(
+                "operation {number}; it continues in the background if this command is interrupted"
+            ));
         }
         for step in known.steps.iter().filter(|step| alone && step.end_ms > 0) {
             self.once(format!("{}: {}", step.what, step.outcome));

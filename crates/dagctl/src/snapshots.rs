@@ -175,12 +175,12 @@ pub async fn find(admin: &Admin, text: &str) -> Result<(Holder, api::Snapshot)> 
         }
         several if !several.is_empty() => {
             let named: Vec<&str> = several.iter().map(|at| ids[*at]).collect();
-            Err(Failure::new(Exit::Usage, format!("Several snapshots begin with {text}."))
+            Err(Failure::new(Exit::Usage, format!("Several snapshot ids start with {text}."))
                 .why(named.join(", ")))
         }
         _ => {
             let known = if ids.is_empty() {
-                "no node that answers has a snapshot".to_owned()
+                "no reachable node has a snapshot".to_owned()
             } else {
                 suggestion(text, &ids, "snapshots")
             };
@@ -216,8 +216,8 @@ impl Reader {
     pub async fn open(admin: &Admin, text: &str) -> Result<Self> {
         let (holder, snapshot) = find(admin, text).await?;
         if snapshot.state() == api::SnapshotState::Bad {
-            let what = format!("Snapshot {} is not used.", snapshot.snapshot_id);
-            let mut failure = Failure::new(Exit::Failed, what).why("it is damaged");
+            let what = format!("Snapshot {} cannot be used.", snapshot.snapshot_id);
+            let mut failure = Failure::new(Exit::Failed, what).why("it is corrupt");
             failure.reason = Some(Reason::SnapshotDamaged.as_str());
             failure.why.extend(snapshot.findings.iter().cloned());
             return Err(failure.next("dagctl snapshot list"));
@@ -307,7 +307,7 @@ impl Reader {
 async fn assemble(
     mut frames: Streaming<api::FetchSnapshotMessageResponse>,
 ) -> Result<Fetched, Status> {
-    let wrong = || Status::data_loss("the message did not come as it was stored");
+    let wrong = || Status::data_loss("the message received does not match what was stored");
     let first = frames.message().await.map_err(lost)?.ok_or_else(wrong)?;
     let message = first.message.ok_or_else(wrong)?;
     if message.size > MESSAGE_BYTES_MAX {

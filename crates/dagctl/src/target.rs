@@ -177,13 +177,15 @@ impl Target {
     pub fn revive(&self) -> String {
         match &self.folder {
             Some(folder) => format!("dagctl local status --cluster {}", folder.display()),
-            None => "check that holdfastd runs there, with this port as `listen.admin`".to_owned(),
+            None => {
+                "check that holdfastd is running there, with this port as `listen.admin`".to_owned()
+            }
         }
     }
 }
 
 fn nothing_known(folder: &Path) -> Failure {
-    Failure::new(Exit::Unreachable, "There is no cluster to speak to.")
+    Failure::new(Exit::Unreachable, "There is no cluster to connect to.")
         .why(format!(
             "no --nodes and no HOLDFAST_NODES, no local cluster in {}, and no {INSTALLED}",
             folder.display()

@@ -71,7 +71,7 @@ pub async fn wait_until_over<S>(
     let (end, mut told) = (Instant::now() + admin.patience(), Instant::now());
     while let Some(left) = left(&state) {
         if Instant::now() >= end {
-            let what = "It is not over yet, and goes on by itself.";
+            let what = "The operation has not finished yet; it continues in the background.";
             return Err(Failure::new(Exit::Unknown, what).why(left).next(typed_command()));
         }
         if told.elapsed() >= LOOK {
@@ -95,7 +95,7 @@ fn obstacles(status: &GetStatusResponse) -> Vec<String> {
     let starting: Vec<u64> = starting.map(|gate| gate.node_id).collect();
     if !starting.is_empty() {
         let nodes = names.list(&starting).join(", ");
-        found.push(format!("{nodes}: just started, and may not serve yet"));
+        found.push(format!("{nodes}: just started, and not allowed to serve yet"));
     }
     let control = status.control.clone().unwrap_or_default();
     if control.leader_node == 0 && !control.voters.is_empty() {
@@ -109,7 +109,7 @@ fn obstacles(status: &GetStatusResponse) -> Vec<String> {
     let told = stopped.clone().take(TOLD);
     found.extend(told.map(|database| without_active(status, database, &names)));
     if let Some(more) = stopped.count().checked_sub(TOLD).filter(|more| *more > 0) {
-        found.push(format!("{more} more databases are active nowhere"));
+        found.push(format!("{more} more databases have no active copy"));
     }
     found
 }
@@ -137,7 +137,11 @@ fn counted(up: &[u64], voters: &[u64], names: &Names) -> String {
     let is = if up.len() == 1 { "is" } else { "are" };
     let down: Vec<u64> = voters.iter().filter(|id| !up.contains(id)).copied().collect();
     let down = names.list(&down).join(", ");
-    format!("{} of {} voters {is} up, and it needs {needed}; down: {down}", up.len(), voters.len())
+    format!(
+        "{} of {} voters {is} up, but quorum requires {needed}; down: {down}",
+        up.len(),
+        voters.len()
+    )
 }
 
 #[cfg(test)]
@@ -169,7 +173,7 @@ mod tests {
     #[test]
     fn a_database_without_a_majority_says_who_is_missing() {
         let told = obstacles(&status([false, false, true]));
-        assert_eq!(told, ["DB1: 1 of 3 voters is up, and it needs 2; down: a1, a2"]);
+        assert_eq!(told, ["DB1: 1 of 3 voters is up, but quorum requires 2; down: a1, a2"]);
         assert_eq!(obstacles(&status([true, false, true])), ["DB1: no copy is active yet"]);
     }
 
@@ -179,7 +183,7 @@ mod tests {
         status.databases[0].active_node = 1;
         assert_eq!(obstacles(&status), Vec::<String>::new());
         status.gates = vec![GateStatus { node_id: 2, starting: true, ..GateStatus::default() }];
-        assert_eq!(obstacles(&status), ["a2: just started, and may not serve yet"]);
+        assert_eq!(obstacles(&status), ["a2: just started, and not allowed to serve yet"]);
         status.set_state(NodeState::Unprovisioned);
         assert_eq!(obstacles(&status), Vec::<String>::new());
     }

@@ -47,7 +47,7 @@ impl TlsArgs {
 }
 
 fn incomplete(missing: &str) -> Failure {
-    Failure::new(Exit::Usage, "Cannot use TLS with a part of its files.")
+    Failure::new(Exit::Usage, "Cannot use TLS, because not all of its files were specified.")
         .why(format!("{missing} is missing"))
         .next("dagctl --tls-authority FILE --tls-certificate FILE --tls-key FILE ...")
 }
@@ -55,7 +55,7 @@ fn incomplete(missing: &str) -> Failure {
 fn read(authority: &Path, identity: Option<(&Path, &Path)>) -> Result<Tls> {
     Tls::read(authority, identity)
         .map(|tls| tls.user_agent("dagctl"))
-        .map_err(|error| Failure::new(Exit::Usage, "Cannot read the files of TLS.").why(error))
+        .map_err(|error| Failure::new(Exit::Usage, "Cannot read the TLS files.").why(error))
 }
 
 /// The way to nodes.
@@ -119,7 +119,7 @@ impl Way {
         connected.map_err(|error| {
             Status::unavailable(match Trouble::of(&error) {
                 Some(trouble) => advice(trouble),
-                None => "does not answer".to_owned(),
+                None => "is not responding".to_owned(),
             })
         })
     }
@@ -133,8 +133,8 @@ pub fn check_private(key: &Path) -> Result {
     }
     let key = key.display();
     let text = format!(
-        "everybody on this machine may read {key} (mode {mode:03o}), and act under its name; if somebody may have, \
-         block that name: `dagctl access whoami` shows it"
+        "every user on this machine can read {key} (mode {mode:03o}) and act under its name; if \
+         the key may have been copied, block that name (`dagctl access whoami` shows it)"
     );
     let problem = Problem::new(Reason::KeyExposed, text).next(format!("chmod 600 {key}"));
     Err(Failure::of_problem("The key is not private.", &problem))
@@ -148,7 +148,7 @@ pub fn lost(status: Status) -> Status {
     }
     match (Trouble::of(&status), status.code()) {
         (Some(trouble), _) => Status::unavailable(advice(trouble)),
-        (None, Code::Unavailable) => Status::unavailable("does not answer"),
+        (None, Code::Unavailable) => Status::unavailable("is not responding"),
         (None, _) => status,
     }
 }
@@ -156,16 +156,18 @@ pub fn lost(status: Status) -> Status {
 /// What is wrong, and which option helps.
 fn advice(trouble: Trouble) -> String {
     let option = match trouble {
-        Trouble::NodeSpeaksTls => "name the authority with --tls-authority",
+        Trouble::NodeSpeaksTls => "specify the CA certificate with --tls-authority",
         Trouble::NodeSpeaksPlainly => {
-            "leave --tls-authority and HOLDFAST_TLS_AUTHORITY out, or check the port"
+            "omit --tls-authority and unset HOLDFAST_TLS_AUTHORITY, or check the port"
         }
         Trouble::CertificateWanted | Trouble::CertificateRefused => {
-            "show one of the DAG's authority with --tls-certificate and --tls-key"
+            "specify a certificate from the DAG's CA with --tls-certificate and --tls-key"
         }
-        Trouble::NodeOfAnotherAuthority => "check --tls-authority, and whose node this is",
-        Trouble::NodeOfAnotherName => "use an address that it names, or issue it anew",
-        Trouble::NodeExpired => "issue it anew (docs/tls.md)",
+        Trouble::NodeOfAnotherAuthority => {
+            "check --tls-authority, and that this node belongs to the intended DAG"
+        }
+        Trouble::NodeOfAnotherName => "use an address listed in the certificate, or reissue it",
+        Trouble::NodeExpired => "reissue it (docs/tls.md)",
     };
     format!("{trouble}; {option}")
 }

@@ -24,7 +24,7 @@ use crate::way::{Way, lost};
 
 const ATTEMPT: Duration = Duration::from_secs(15);
 const WHOAMI: Duration = Duration::from_millis(1_500);
-const OPEN: &str = "Roles are not enforced: there is no grant, or no TLS.";
+const OPEN: &str = "Roles are not enforced, because no role has been granted or TLS is off.";
 
 /// What can be done with access.
 #[derive(Debug, clap::Subcommand)]
@@ -186,7 +186,7 @@ fn read_grants(words: &[String], needs_roles: bool) -> Result<Vec<Grant>> {
     match grants.iter().find(|grant| needs_roles && grant.roles.is_empty()) {
         None => Ok(grants),
         Some(Grant { name, .. }) => {
-            Err(Failure::new(Exit::Usage, format!("`{name}` is given no role."))
+            Err(Failure::new(Exit::Usage, format!("No role was specified for `{name}`."))
                 .next(format!("dagctl access grant {name}=ROLE")))
         }
     }
@@ -210,7 +210,7 @@ fn show_changed(shown: &Changed, with_checks: bool) -> String {
         ]
     };
     let mut text = match shown.changed.is_empty() {
-        true => "Nothing changes: it is so already.".to_owned(),
+        true => "No changes are needed.".to_owned(),
         false => table(["NAME", "BEFORE", "AFTER"], shown.changed.iter().map(row)),
     };
     if with_checks && !shown.checks.is_empty() {
@@ -219,7 +219,8 @@ fn show_changed(shown: &Changed, with_checks: bool) -> String {
     if !shown.nodes_behind.is_empty() {
         let nodes = shown.nodes_behind.join(", ");
         text.push_str(&format!(
-            "\n\nNot yet enforced on {nodes}: it is once the control log gets there."
+            "\n\nNot yet enforced on {nodes}. The change takes effect there once the control log \
+             has been replicated."
         ));
     }
     text
@@ -241,7 +242,7 @@ async fn list(admin: &Admin, form: Form) -> Result {
 
 /// A front end's certificate may open only its own listener, so both are tried.
 async fn whoami(admin: &Admin, form: Form) -> Result {
-    let mut failure = Failure::new(Exit::Unreachable, "No node says who this is.");
+    let mut failure = Failure::new(Exit::Unreachable, "No node could identify this caller.");
     let addresses = admin.nodes().iter().flat_map(|node| [&node.admin, &node.clients]);
     let mut addresses: Vec<&HostPort> = addresses.collect();
     addresses.dedup();
@@ -254,7 +255,8 @@ async fn whoami(admin: &Admin, form: Form) -> Result {
             Err(status) => failure = failure.why(format!("{address}: {}", status.message())),
         }
     }
-    Err(failure.next("with a front end's certificate, name a node's `listen.clients` in --nodes"))
+    Err(failure
+        .next("with a front-end certificate, specify a node's `listen.clients` address in --nodes"))
 }
 
 async fn ask_who(way: &Way, address: &HostPort) -> Result<WhoAmIResponse, Status> {
@@ -280,7 +282,7 @@ fn identity(answer: WhoAmIResponse) -> Identity {
 
 fn show_identity(it: &Identity) -> String {
     let nameless =
-        || format!("Without a name ({})", it.nameless_because.as_deref().unwrap_or_default());
+        || format!("Unnamed caller ({})", it.nameless_because.as_deref().unwrap_or_default());
     let name = it.name.clone().unwrap_or_else(nameless);
     let mut lines = vec![format!(
         "{name} from {}, to {}: {}",
@@ -288,9 +290,12 @@ fn show_identity(it: &Identity) -> String {
         it.answered_by,
         roles(&it.roles, it.blocked)
     )];
-    lines.extend(it.by_settings.then(|| "That node's own settings name this operator.".to_owned()));
     lines.extend(
-        it.certificate_ends.as_ref().map(|ends| format!("The certificate ends at {ends}.")),
+        it.by_settings
+            .then(|| "This operator is listed in that node's configuration file.".to_owned()),
+    );
+    lines.extend(
+        it.certificate_ends.as_ref().map(|ends| format!("The certificate expires at {ends}.")),
     );
     lines.extend((!it.enforced).then(|| OPEN.to_owned()));
     lines.join("\n")

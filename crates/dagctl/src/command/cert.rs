@@ -108,7 +108,8 @@ pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
                 nodes(&names, &from.or(here).unwrap_or_else(|| target.definition()), &address)?;
             let lines =
                 nodes.into_iter().map(|(name, hosts)| issue(Signer::Dag, &name, hosts, &how));
-            let next = "give each node its two files and the authorities' .pem files: docs/tls.md";
+            let next = "copy each node's certificate and key, and the CA .pem files, to that \
+                        node: docs/tls.md";
             (lines.collect::<Result<_>>()?, next.to_owned())
         }
         Cert::Operator { name, how } => {
@@ -147,7 +148,7 @@ fn authorities(folder: &Path, days: u64) -> Result<Vec<Line>> {
 /// The nodes meant, each with its hosts.
 fn nodes(names: &[String], file: &Path, further: &[String]) -> Result<Vec<(String, Vec<String>)>> {
     if !further.is_empty() && names.len() != 1 {
-        let failure = Failure::new(Exit::Usage, "An address belongs to one node.");
+        let failure = Failure::new(Exit::Usage, "An address can only be given for a single node.");
         return Err(failure.next("dagctl cert node NAME --address HOST"));
     }
     let dag = (further.is_empty() || file.exists()).then(|| DagFile::read(file)).transpose()?;
@@ -176,23 +177,24 @@ fn nodes(names: &[String], file: &Path, further: &[String]) -> Result<Vec<(Strin
 
 fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Result<Line> {
     let (file, folder) = (name.trim(), &how.dir);
-    let refused =
-        |why: String| Failure::new(Exit::Usage, format!("{file:.80?} cannot be a name.")).why(why);
+    let refused = |why: String| {
+        Failure::new(Exit::Usage, format!("{file:.80?} is not a valid name.")).why(why)
+    };
     let name =
         Name::of_subject(signer, &[file]).map_err(|why| refused(format!("that would be {why}")))?;
     if file.contains('/') || [AUTHORITY, CLIENTS_AUTHORITY].contains(&file) {
         return Err(refused(
-            "its files are named after it: no `/`, and not as an authority's".into(),
+            "the name is used for its files, so it must not contain `/` or match the name of a CA"
+                .into(),
         ));
     }
     let signing = if signer == Signer::Clients { CLIENTS_AUTHORITY } else { AUTHORITY };
     let key = TlsFiles::in_folder(folder, signing).key;
     if !key.exists() {
         let failure =
-            Failure::new(Exit::Failed, format!("There is no authority's key {}.", key.display()));
-        return Err(
-            failure.next("dagctl cert authority    (or name the folder of yours with --dir)")
-        );
+            Failure::new(Exit::Failed, format!("The CA key {} does not exist.", key.display()));
+        return Err(failure
+            .next("dagctl cert authority    (or specify the directory of your CA with --dir)"));
     }
     check_private(&key)?;
     if TlsFiles::in_folder(folder, file).certificate.exists() && !how.renew {
@@ -203,10 +205,11 @@ fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Res
     let end = after(how.days).min(authority.end()?);
     if end <= SystemTime::now() {
         let ended = TlsFiles::in_folder(folder, signing).certificate;
-        return Err(Failure::new(Exit::Failed, format!("{} has ended.", ended.display()))
-            .why(format!("it held until {}", date(end).unwrap_or_default()))
+        return Err(Failure::new(Exit::Failed, format!("{} has expired.", ended.display()))
+            .why(format!("it was valid until {}", date(end).unwrap_or_default()))
             .next(
-                "dagctl cert authority --dir FOLDER    (then \"Another authority\" in docs/tls.md)",
+                "dagctl cert authority --dir DIRECTORY    (then \"Another authority\" in \
+                 docs/tls.md)",
             ));
     }
     authority.issue_for_hosts(file, hosts.clone(), end)?.write(folder, file)?;
@@ -243,7 +246,7 @@ fn host(typed: &str) -> Result<String, String> {
     let with_port = typed.parse().or_else(|_| format!("{}:1", typed.trim()).parse::<HostPort>());
     with_port
         .map(|it: HostPort| host_of(&it.to_string()))
-        .map_err(|_| "give an address or a host name".into())
+        .map_err(|_| "specify an IP address or a host name".into())
 }
 
 fn quoted(name: &str) -> String {
@@ -252,12 +255,12 @@ fn quoted(name: &str) -> String {
 
 fn show(lines: &[Line]) -> String {
     let rows = lines.iter().map(|line| {
-        let ends = line.ends.clone().unwrap_or_else(|| "was there, and stays".to_owned());
+        let ends = line.ends.clone().unwrap_or_else(|| "already exists; kept".to_owned());
         let (certificate, key) =
             (line.certificate.display().to_string(), line.key.display().to_string());
         [line.name.clone(), certificate, key, ends, line.hosts.join(", ")]
     });
-    table(["NAME", "CERTIFICATE", "KEY", "ENDS", ""], rows)
+    table(["NAME", "CERTIFICATE", "KEY", "EXPIRES", ""], rows)
 }
 
 #[cfg(test)]
@@ -282,6 +285,6 @@ mod tests {
     #[test]
     fn an_authority_that_has_ended_signs_nothing() {
         let failure = issue_under(SystemTime::now() - Duration::from_secs(60)).unwrap_err();
-        assert!(failure.to_string().contains("authority.pem has ended"), "{failure}");
+        assert!(failure.to_string().contains("authority.pem has expired"), "{failure}");
     }
 }

@@ -221,7 +221,7 @@ fn line(settings: &DagSettings) -> SettingsLine {
 
 fn show_settings(line: &SettingsLine) -> String {
     let failover = match line.site_failover_s {
-        0 => "by hand".to_owned(),
+        0 => "manual".to_owned(),
         seconds => format!("{seconds} s"),
     };
     let hooks = line.hooks.iter().map(|(event, program, limit)| {
@@ -286,7 +286,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
     let dag_id = creation.dag_id(&answers)?;
     let fresh = answers.iter().any(|answer| answer.state() != NodeState::Member);
     if plan && fresh {
-        let verb = format!("be made of {} nodes", creation.members.len());
+        let verb = format!("be created with {} nodes", creation.members.len());
         return show_plan(&format!("DAG {}", dag.name), &verb, &[], form);
     }
     let founders = match answers.iter().find(|answer| answer.state() == NodeState::Member) {
@@ -309,7 +309,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
 }
 
 fn show(created: &Created) -> String {
-    let what = if created.changed { "created" } else { "existed already" };
+    let what = if created.changed { "created" } else { "already exists" };
     let nodes = if created.nodes == 1 { "node" } else { "nodes" };
     format!("DAG {} {what}: {} {nodes}, id {}", created.name, created.nodes, created.dag_id)
 }
@@ -358,7 +358,8 @@ impl Creation<'_> {
         if failure.why.is_empty() {
             return Ok(found);
         }
-        Err(failure.next(format!("start or repair what is named above, then: {}", self.again())))
+        Err(failure
+            .next(format!("start or repair the nodes listed above, then run: {}", self.again())))
     }
 
     /// The id that an earlier attempt gave out, or a new one.
@@ -375,7 +376,10 @@ impl Creation<'_> {
                     failure.why(format!("node {} is {}", node.name, node_state(answer.state())));
             }
             return Err(failure
-                .why("a node that is empty while others are members has lost its disk; it comes back by replacement, not by creation")
+                .why(
+                    "a node that is empty while others are members has lost its disk; replace the \
+                     node instead of creating the DAG again",
+                )
                 .next("dagctl node replace NODE"));
         }
         match ids.as_slice() {
@@ -414,7 +418,7 @@ impl Creation<'_> {
             Some(FoundingMember { node_id: node.node_id, store_id: node.store_id })
         };
         let founders: Option<Vec<_>> = answers.into_iter().map(founder).collect();
-        founders.ok_or_else(|| self.refuse().why("a node did not say who it is"))
+        founders.ok_or_else(|| self.refuse().why("a node did not report its identity"))
     }
 
     /// Nothing is formed over a disk that another one has taken the place of.
@@ -425,7 +429,7 @@ impl Creation<'_> {
             let founded = founders.iter().find(|founder| founder.node_id == node.node_id);
             if founded.is_none_or(|founder| founder.store_id != node.store_id) {
                 failure = failure.why(format!(
-                    "node {} has another disk than the DAG was founded on",
+                    "node {} does not have the disk that it had when the DAG was created",
                     node.name
                 ));
             }
@@ -500,7 +504,7 @@ impl Creation<'_> {
         }
         Err(Failure::new(
             Exit::Unknown,
-            "The DAG is created, but its control group has no leader yet.",
+            "The DAG was created, but its control group has no leader yet.",
         )
         .next("dagctl status --watch"))
     }
@@ -514,14 +518,14 @@ fn problems(entry: &NodeEntry, answer: &GetNodeResponse, digest: &[u8; 32]) -> V
     if node.node_id != entry.id {
         let (own, given) = (node.node_id, entry.id);
         problems.push(format!(
-            "{place} has the number {own} in its own settings, and {given} in the definition"
+            "{place} has the number {own} in its configuration file, but {given} in the definition"
         ));
     }
     let provisioned = answer.state() != NodeState::Unprovisioned;
     if provisioned && answer.definition_digest[..] != digest[..] {
         let (name, id) = (&answer.dag_name, hex(&answer.dag_id));
         problems.push(format!(
-            "{place} belongs to a DAG already: {name}, id {id}, with another definition"
+            "{place} already belongs to a DAG with a different definition: {name}, id {id}"
         ));
     }
     problems
@@ -563,10 +567,10 @@ mod tests {
     fn a_node_of_another_number_or_another_dag_is_named() {
         let empty = answer(NodeState::Unprovisioned, &[], 1);
         assert_eq!(problems(&entry(1, "a1"), &empty, &[9; 32]), Vec::<String>::new());
-        assert!(problems(&entry(2, "a2"), &empty, &[9; 32])[0].contains("number 1 in its own"));
+        assert!(problems(&entry(2, "a2"), &empty, &[9; 32])[0].contains("number 1 in its config"));
         let member = answer(NodeState::Member, &[7; 16], 1);
         assert!(
-            problems(&entry(1, "a1"), &member, &[8; 32])[0].contains("belongs to a DAG already")
+            problems(&entry(1, "a1"), &member, &[8; 32])[0].contains("already belongs to a DAG")
         );
         assert_eq!(problems(&entry(1, "a1"), &member, &[9; 32]), Vec::<String>::new());
     }

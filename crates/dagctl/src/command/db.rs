@@ -220,12 +220,12 @@ async fn create(
         let status = admin.get_status().await?;
         let mut verb = match Names::of(&status).list(&places(copies, &status)?).join(", ").as_str()
         {
-            "" => "be made, with copies where the placement rule puts them".to_owned(),
-            nodes => format!("be made, with copies on {nodes}"),
+            "" => "be created, with copies placed automatically".to_owned(),
+            nodes => format!("be created, with copies on {nodes}"),
         };
         let check = |name: &String| {
             let is_free = names::database(&status, name).is_err();
-            CheckLine::new("name-free", name, "a new name", is_free)
+            CheckLine::new("name-free", name, "an unused name", is_free)
         };
         let mut checks: Vec<CheckLine> = names.iter().map(check).collect();
         if survive == Some(Survive::Site) {
@@ -265,8 +265,8 @@ fn places(copies: &[String], status: &GetStatusResponse) -> Result<Vec<u64>> {
     let in_turn = (0..rounds).flat_map(|round| sites.values().filter_map(move |it| it.get(round)));
     let nodes: Vec<u64> = in_turn.map(|(_, node)| *node).collect();
     if count == 0 || count > nodes.len() {
-        let what = format!("Cannot make a database with {count} copies.");
-        let why = format!("{} nodes can hold one each", nodes.len());
+        let what = format!("Cannot create a database with {count} copies.");
+        let why = format!("only {} nodes can hold a copy, and each holds at most one", nodes.len());
         let next = format!("dagctl db create NAME --copies {}", nodes.len());
         return Err(Failure::new(Exit::Usage, what).why(why).next(next));
     }
@@ -294,7 +294,7 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<V
             return Ok(lines);
         }
         if Instant::now() >= end {
-            let what = "The databases are made, and not all of them are mounted yet.";
+            let what = "The databases were created, but not all of them are mounted yet.";
             return Err(Failure::new(Exit::Unknown, what).next("dagctl status --watch"));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -317,9 +317,9 @@ pub async fn create_one(
     };
     let what = format!("Cannot create database {name}.");
     let answer = admin.change(&what, CREATE, &request, Client::create_database).await?;
-    answer
-        .database
-        .ok_or_else(|| Failure::new(Exit::Failed, what).why("the node's answer names no database"))
+    answer.database.ok_or_else(|| {
+        Failure::new(Exit::Failed, what).why("the node's response contains no database")
+    })
 }
 
 async fn list(admin: &Admin, form: Form) -> Result {
@@ -399,7 +399,7 @@ async fn verify(
     }
     Err(Failure::new(
         Exit::Unhealthy,
-        format!("Not all copies are equal: {}.", differing.join(", ")),
+        format!("Not all copies are identical: {}.", differing.join(", ")),
     )
     .next("dagctl copies"))
 }

@@ -65,8 +65,9 @@ pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
     let (mut lines, log_end) = read(&request, admin).await?;
     if request.after_index > log_end {
         eprintln!(
-            "The cursor is at {}, and this node's log ends at {log_end}: the node is behind, or the cursor is of \
-             another DAG or a lost site. Remove the file to begin with the oldest event.",
+            "The cursor is at {}, but this node's log ends at {log_end}: the node is behind, or \
+             the cursor belongs to another DAG or a lost site. Remove the file to start from the \
+             oldest event.",
             request.after_index
         );
     }
@@ -122,9 +123,9 @@ fn read_cursor(file: &Path) -> Result<u64> {
         text => text.with_context(|| format!("Cannot read {}.", file.display()))?,
     };
     text.trim_start_matches('\u{feff}').trim().parse().map_err(|_| {
-        Failure::new(Exit::Usage, format!("{} is no cursor.", file.display()))
-            .why("it holds something else than the index of an event")
-            .next("name a file that is not there yet, to begin with the oldest event")
+        Failure::new(Exit::Usage, format!("{} is not a cursor file.", file.display()))
+            .why("it does not contain an event index")
+            .next("specify a file that does not exist yet to start from the oldest event")
     })
 }
 

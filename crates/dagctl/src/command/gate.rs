@@ -133,7 +133,7 @@ fn confirmation(known: &GateConfirmation, names: &Names) -> ConfirmationLine {
 }
 
 fn show(shown: &Shown) -> String {
-    let mut text = format!("As {} knows:\n", shown.answered_by);
+    let mut text = format!("As seen by {}:\n", shown.answered_by);
     for line in &shown.gates {
         text.push_str(&paragraph(line));
     }
@@ -144,21 +144,23 @@ fn paragraph(line: &GateLine) -> String {
     let mut text = format!("\n{}: ", line.node);
     match line.state {
         "open" => text.push_str(&format!(
-            "open since {}, opening {}, {} left",
+            "open for {}, opening {}, {} left",
             span(line.since_ms),
             line.opening.as_deref().unwrap_or("-"),
             span(line.left_ms.unwrap_or(0))
         )),
-        "closed" => text.push_str(&format!("closed since {}", span(line.since_ms))),
-        "none" => text.push_str("a witness holds no databases and has no gate"),
-        _ => text
-            .push_str("not known: it was not heard lately, and its lease is over unless renewed"),
+        "closed" => text.push_str(&format!("closed for {}", span(line.since_ms))),
+        "none" => text.push_str("a witness serves no databases and has no gate"),
+        _ => text.push_str(
+            "unknown: the node has not reported recently, and its lease has expired unless it was \
+             renewed",
+        ),
     }
-    text.push_str(&format!(" (said {} ago)\n", span(line.age_ms)));
+    text.push_str(&format!(" (reported {} ago)\n", span(line.age_ms)));
     for (head, words) in [
         ("why", &line.closed_because),
-        ("it does not ask", &line.silent_because),
-        ("the control leader said", &line.refused_because),
+        ("not requesting a grant", &line.silent_because),
+        ("the control leader responded", &line.refused_because),
     ] {
         if let Some(words) = words {
             text.push_str(&format!("  {head}: {words}\n"));
@@ -179,10 +181,10 @@ fn confirmed(known: &ConfirmationLine) -> String {
         let silent = if site.silent.is_empty() {
             String::new()
         } else {
-            format!(", silent: {}", site.silent.join(", "))
+            format!(", unreachable: {}", site.silent.join(", "))
         };
-        let heard = if site.heard.is_empty() { "nobody".into() } else { site.heard.join(", ") };
-        text.push_str(&format!("    site {}: heard {heard}{silent}\n", site.site));
+        let heard = if site.heard.is_empty() { "none".into() } else { site.heard.join(", ") };
+        text.push_str(&format!("    site {}: reachable: {heard}{silent}\n", site.site));
     }
     if known.holds {
         return text;
@@ -205,7 +207,7 @@ mod tests {
             ..GateStatus::default()
         };
         let text = paragraph(&line(&gate, &Names::default()));
-        for part in ["closed since 12.0 s", "why: the lease ended", "it does not ask: it knows"] {
+        for part in ["closed for 12.0 s", "why: the lease ended", "a grant: it knows"] {
             assert!(text.contains(part), "{text}");
         }
     }
@@ -233,6 +235,6 @@ mod tests {
         let known = GateConfirmation { sites: vec![voice], ..GateConfirmation::default() };
         let text = confirmed(&confirmation(&known, &Names::default()));
         assert!(text.contains("may not grant"), "{text}");
-        assert!(text.contains("site beta: heard nobody, silent: 3, 4"), "{text}");
+        assert!(text.contains("site beta: reachable: none, unreachable: 3, 4"), "{text}");
     }
 }

@@ -40,7 +40,7 @@ struct FindingLine {
 /// Shows the findings; ends with code 3 where one is not allowed.
 pub async fn run(args: &LintArgs, admin: &Admin, form: Form) -> Result {
     let names = Names::of(&admin.get_status().await?);
-    let answer = admin.ask("Cannot judge the DAG.", &LintDagRequest {}, Client::lint_dag).await?;
+    let answer = admin.ask("Cannot check the DAG.", &LintDagRequest {}, Client::lint_dag).await?;
     for allowed in &args.allow {
         check_code(allowed, &answer.codes)?;
     }
@@ -63,7 +63,7 @@ fn check_code(allowed: &str, known: &[String]) -> Result {
         return Ok(());
     }
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
-    let failure = Failure::new(Exit::Usage, format!("There is no code `{allowed}`."));
+    let failure = Failure::new(Exit::Usage, format!("Unknown lint code `{allowed}`."));
     Err(failure.why(suggestion(allowed, &known, "codes")))
 }
 
@@ -75,9 +75,9 @@ fn line(found: LintFinding, allow: &[String]) -> FindingLine {
 
 fn show(shown: &Shown) -> String {
     let age = shown.age_ms.map_or("unknown".to_owned(), span);
-    let mut text = format!("As {} knows, {age} old: ", shown.answered_by);
+    let mut text = format!("As seen by {}, {age} old: ", shown.answered_by);
     text.push_str(&match shown.findings.len() {
-        0 => "nothing was found".into(),
+        0 => "no findings".into(),
         count => format!("{count} findings"),
     });
     for FindingLine { code, subject, found, why, advice, allowed } in &shown.findings {

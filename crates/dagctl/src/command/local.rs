@@ -90,7 +90,7 @@ impl Nodes {
 pub fn parse_timeouts(text: &str) -> Result<Timeouts, String> {
     let all = [Timeouts::Fast, Timeouts::Default, Timeouts::Wan];
     let found = all.into_iter().find(|timeouts| timeouts.name() == text);
-    found.ok_or_else(|| "fast, default and wan are known".to_owned())
+    found.ok_or_else(|| "valid values are fast, default and wan".to_owned())
 }
 
 /// A node's line in `local status`.
@@ -151,11 +151,14 @@ async fn start_again(
     let same = args.shape.as_ref().is_none_or(|wanted| wanted == shape);
     if !same || !args.settings.is_empty() || args.timeouts.is_some() || args.tls {
         let here = folder.display();
-        let what = "There is a cluster here already, which was ended.";
+        let what = "A stopped cluster already exists here.";
         return Err(Failure::new(Exit::Failed, what)
-            .why(format!("{here} has one of the shape {shape}, with its settings and its mail"))
+            .why(format!(
+                "{here} contains a cluster of the shape {shape}, with its configuration and mail"
+            ))
             .next(format!(
-                "dagctl local up --cluster {here}    (or a new one: --cluster ANOTHER-FOLDER)"
+                "dagctl local up --cluster {here}    (or for a new cluster: --cluster \
+                 ANOTHER-DIRECTORY)"
             )));
     }
     let cluster = LocalCluster::start_again(folder, timeout).await?;
@@ -169,14 +172,14 @@ async fn up(args: UpArgs, folder: &Path, timeout: Option<Duration>, form: Form) 
         return start_again(&args, &shape, folder, timeout, form).await;
     }
     let Some(shape) = &args.shape else {
-        return Err(Failure::new(Exit::Usage, "Cannot start a cluster without its shape.")
-            .why(format!("{} has none that was ended", folder.display()))
+        return Err(Failure::new(Exit::Usage, "Cannot start a cluster without a shape.")
+            .why(format!("{} contains no stopped cluster to restart", folder.display()))
             .next("dagctl local up two-site-witness"));
     };
     if folder.join("nodes").exists() && !folder.join(FILE).exists() {
-        let what = "Cannot start a cluster over the files of another.";
+        let what = "Cannot start a cluster over the files of another cluster.";
         return Err(Failure::new(Exit::Failed, what)
-            .why(format!("{} holds what an earlier cluster left", folder.display()))
+            .why(format!("{} contains files left by an earlier cluster", folder.display()))
             .next(format!("dagctl local down --wipe --cluster {}", folder.display())));
     }
     let cluster = LocalCluster::make(&UpOptions {
@@ -214,11 +217,11 @@ fn down(folder: &Path, wipe: bool, form: Form) -> Result {
     }
     let text = match (running, wipe) {
         (true, false) => format!(
-            "down; all of it is in {}, and `dagctl local up` starts it again",
+            "stopped; its data is kept in {}, and `dagctl local up` starts it again",
             folder.display()
         ),
-        (true, true) => "down, and nothing is left of it".to_owned(),
-        (false, _) => "nothing is left of it".to_owned(),
+        (true, true) => "stopped, and its data was removed".to_owned(),
+        (false, _) => "the cluster's data was removed".to_owned(),
     };
     form.print(&serde_json::json!({ "folder": folder, "wiped": wipe }), |_| text)
 }
@@ -341,7 +344,7 @@ fn open(folder: &Path) -> Result<LocalCluster> {
 }
 
 fn no_cluster(folder: &Path) -> Failure {
-    Failure::new(Exit::Unreachable, format!("No local cluster runs in {}.", folder.display()))
+    Failure::new(Exit::Unreachable, format!("No local cluster is running in {}.", folder.display()))
         .next("dagctl local up three-node")
 }
 
@@ -374,5 +377,5 @@ pub fn find_shape(shape: &str) -> Result<Shape> {
     let known: Vec<String> = known.into_iter().collect();
     Err(Failure::new(Exit::Usage, format!("There is no shape `{shape}`."))
         .why(format!("known shapes: {}", known.join(", ")))
-        .next("dagctl local up FOLDER    (with dag.toml and one settings file per node)"))
+        .next("dagctl local up DIRECTORY    (with dag.toml and one configuration file per node)"))
 }

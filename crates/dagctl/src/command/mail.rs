@@ -193,7 +193,7 @@ async fn restore(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
     });
     form.print(&answer, |_| {
         format!(
-            "{}: {} messages restored ({}), {} there before, {} folders made",
+            "{}: {} messages restored ({}), {} already present, {} folders created",
             into,
             done.restored,
             bytes(done.bytes),
@@ -214,5 +214,5 @@ fn show_plan(folders: &[FolderPlan]) -> String {
             bytes(folder.bytes),
         ]
     });
-    table(["FROM", "TO", "IN SNAPSHOT", "THERE", "COME BACK", "SIZE"], rows)
+    table(["FROM", "TO", "IN SNAPSHOT", "THERE", "TO RESTORE", "SIZE"], rows)
 }

@@ -147,15 +147,15 @@ impl MailboxCommand {
     fn plan(&self) -> Option<(&[String], String)> {
         let one = std::slice::from_ref;
         Some(match self {
-            Self::Create { addresses, plan: true, .. } => (addresses, "be made".into()),
+            Self::Create { addresses, plan: true, .. } => (addresses, "be created".into()),
             Self::SetQuota(args) if args.plan => (one(&args.address), "be changed".into()),
             Self::Delete { mailboxes, plan: true } => (mailboxes, "be deleted".into()),
-            Self::Undelete { mailbox, plan: true } => (one(mailbox), "be there again".into()),
+            Self::Undelete { mailbox, plan: true } => (one(mailbox), "be undeleted".into()),
             Self::AddAddress { mailbox, addresses, plan: true } => {
-                (one(mailbox), format!("receive for {}", addresses.join(", ")))
+                (one(mailbox), format!("receive mail for {}", addresses.join(", ")))
             }
             Self::RemoveAddress { mailbox, addresses, plan: true } => {
-                (one(mailbox), format!("no longer receive for {}", addresses.join(", ")))
+                (one(mailbox), format!("no longer receive mail for {}", addresses.join(", ")))
             }
             Self::Move(args) if args.plan => (one(&args.mailbox), "be moved".into()),
             _ => return None,
@@ -235,7 +235,7 @@ pub async fn create(addresses: &[String], db: Option<String>, admin: &Admin, for
         });
     }
     form.print(&lines, |lines| show(lines))?;
-    form.say(format!("\nNext: dagctl mail import FILE-OR-FOLDER --to {}", addresses[0]));
+    form.say(format!("\nNext: dagctl mail import FILE-OR-DIRECTORY --to {}", addresses[0]));
     Ok(())
 }
 
@@ -375,7 +375,7 @@ fn page(shown: &Shown) -> String {
 pub async fn set_quota(args: &SetQuotaArgs, admin: &Admin, form: Form) -> Result {
     let (settings, mask) = changed(args);
     if mask.is_empty() {
-        return Err(Failure::new(Exit::Usage, "Nothing was named that should change.")
+        return Err(Failure::new(Exit::Usage, "No change was specified.")
             .next(format!("dagctl mailbox set-quota {} --storage 2GiB", args.address)));
     }
     let client = connect(admin).await?;
@@ -472,7 +472,7 @@ pub fn show(lines: &[MailboxLine]) -> String {
         let state = if line.reserved_only {
             "creation interrupted".to_owned()
         } else if let Some(until) = &line.undelete_until {
-            format!("deleted; can be brought back until {until}")
+            format!("deleted; can be undeleted until {until}")
         } else if let Some(to) = &line.moving_to {
             format!("moving to {to}")
         } else {

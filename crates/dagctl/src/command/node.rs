@@ -171,7 +171,7 @@ pub async fn run(command: Node, admin: &Admin, form: Form) -> Result {
 }
 
 fn words(changed: &Changed) -> String {
-    let so = if changed.was_so { "was so already" } else { "done" };
+    let so = if changed.was_so { "no change needed" } else { "done" };
     format!("{}: {so}", changed.object)
 }
 
@@ -179,7 +179,7 @@ fn words(changed: &Changed) -> String {
 fn plan(node: String, change: &Change, status: &GetStatusResponse, form: Form) -> Result {
     let now = maintenance(status, Names::of(status).number(&node)?);
     let (verb, was_so) = match change {
-        Change::UndrainNode(_) => ("end its maintenance", now != "drained"),
+        Change::UndrainNode(_) => ("leave maintenance", now != "drained"),
         Change::Node(NodeActivation { blocked: true, .. }) => ("be blocked", now == "blocked"),
         Change::Node(_) => ("be allowed to serve again", now.is_empty()),
         _ => ("have these limits", false),
@@ -223,7 +223,8 @@ async fn drain(
     let Some(whole) = shown.operations.first() else { return Ok(()) };
     whole.judge().map_err(|failure| {
         failure.next(format!(
-            "dagctl node drain {node} --skip CHECK    (or take it back: dagctl node undrain {node})"
+            "dagctl node drain {node} --skip CHECK    (or undo the drain: dagctl node undrain \
+             {node})"
         ))
     })
 }

@@ -58,7 +58,7 @@ pub async fn run(ops: Ops, admin: &Admin, form: Form) -> Result {
                 let known = one(operation, admin).await?;
                 let check =
                     CheckLine::new("operation-running", known.state, "Running", known.end_ms == 0);
-                let verb = format!("be ended: {}", known.plan);
+                let verb = format!("be cancelled: {}", known.plan);
                 return show_plan(&format!("Operation {operation}"), &verb, &[check], form);
             }
             let request = CancelOperationRequest { operation, reason: how.reason };
@@ -74,8 +74,8 @@ async fn one(operation: u64, admin: &Admin) -> Result<Operation> {
     let known = list(admin).await?;
     let newest = known.iter().map(|known| known.operation).max();
     known.into_iter().find(|known| known.operation == operation).ok_or_else(|| {
-        let limit = newest.map_or("there was none yet".to_owned(), |newest| {
-            format!("the newest is {newest}, and of those that are over the last 100 are kept")
+        let limit = newest.map_or("no operation has run yet".to_owned(), |newest| {
+            format!("the newest is {newest}; only the last 100 finished operations are kept")
         });
         Failure::new(Exit::Failed, format!("There is no operation {operation}."))
             .why(limit)
@@ -113,7 +113,7 @@ fn show(line: &OperationLine) -> String {
     );
     for step in &line.steps {
         let how = match (&step.ended, step.succeeded) {
-            (None, _) => "under way",
+            (None, _) => "in progress",
             (Some(_), true) => "done",
             (Some(_), false) => "FAILED",
         };

@@ -84,10 +84,10 @@ impl std::str::FromStr for CopyName {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some((database, node)) = text.split_once(['\\', '/']) {
-            return Err(format!("a copy is written DATABASE@NODE: {database}@{node}"));
+            return Err(format!("specify a copy as DATABASE@NODE: {database}@{node}"));
         }
         let parts = text.split_once('@').filter(|(db, node)| !db.is_empty() && !node.is_empty());
-        let (database, node) = parts.ok_or("a copy is written DATABASE@NODE, such as DB1@n2")?;
+        let (database, node) = parts.ok_or("specify a copy as DATABASE@NODE, such as DB1@n2")?;
         Ok(Self { database: database.to_owned(), node: node.to_owned() })
     }
 }
@@ -101,8 +101,8 @@ impl CopyName {
         let (found, place) =
             (if has { "one" } else { "none" }, if is_active { "active" } else { "passive" });
         let there = match exists {
-            true => CheckLine::new("copy-exists", found, "one there", has),
-            false => CheckLine::new("copy-absent", found, "none there yet", !has),
+            true => CheckLine::new("copy-exists", found, "an existing copy", has),
+            false => CheckLine::new("copy-absent", found, "no existing copy", !has),
         };
         let limit = "another copy is the active one";
         let active = CheckLine::new("not-active", place, limit, !is_active);
@@ -186,7 +186,7 @@ pub async fn run(build: Build, admin: &Admin, form: Form) -> Result {
         Build::Remove { copy, how } => return remove(&copy, how, &status, admin, form).await,
     };
     if args.how.plan {
-        return args.copy.plan("be built", kind != SeedKind::Add, &status, form);
+        return args.copy.plan("be seeded", kind != SeedKind::Add, &status, form);
     }
     let names = Names::of(&status);
     let request = SeedCopyRequest {
@@ -200,7 +200,7 @@ pub async fn run(build: Build, admin: &Admin, form: Form) -> Result {
         path: args.path.unwrap_or_default(),
         whole: args.whole,
     };
-    let (copy, doing) = (args.copy.to_string(), format!("Cannot build {}.", args.copy));
+    let (copy, doing) = (args.copy.to_string(), format!("Cannot seed {}.", args.copy));
     let begun = admin.change(&doing, ATTEMPT, &request, Client::seed_copy).await?;
     see(copy, begun.operation, args.follow, admin, form).await
 }
@@ -218,8 +218,8 @@ pub(super) async fn see(
         let begun = Begun { object, operation, state, outcome };
         return form.print(&begun, |begun| {
             format!(
-                "{}: begun as operation {operation}; it goes on by itself: \
-                 dagctl ops show {operation}",
+                "{}: started as operation {operation}, which continues in the background: dagctl \
+                 ops show {operation}",
                 begun.object
             )
         });

@@ -99,19 +99,25 @@ impl Object for Activated {
         let Self { site, lost, databases, wait_ms, .. } = self;
         let lost = lost.join(", ");
         if self.was_so {
-            return format!("{site} serves already; nothing was changed");
+            return format!("{site} is already active; nothing was changed");
         }
         if self.active {
             return match lost.is_empty() {
-                true => format!("{site} serves"),
+                true => format!("{site} is active"),
                 false => {
-                    format!("{site} serves without {lost}, which counts again when it is whole")
+                    format!(
+                        "{site} is active without {lost}, which rejoins once it has fully \
+                         recovered"
+                    )
                 }
             };
         }
         let mut text = self.situation();
         if *wait_ms > 0 {
-            text.push_str(&format!("\nGates there are surely closed in {}.", span(*wait_ms)));
+            text.push_str(&format!(
+                "\nThe gates there are guaranteed to be closed in {}.",
+                span(*wait_ms)
+            ));
         }
         let rows = databases
             .iter()
@@ -130,7 +136,7 @@ impl Object for Activated {
         }
         if databases.iter().any(|line| line.missing != "NOTHING") {
             text.push_str(
-                "What is missing comes back by itself when a node returns that has it.\n",
+                "Missing mail is recovered automatically when a node that has it returns.\n",
             );
         }
         text
@@ -143,21 +149,23 @@ impl Activated {
         let count = |fate: &str| self.databases.iter().filter(|line| line.fate == fate).count();
         let (lost, forked) = (self.lost.join(", "), self.forked.join(", "));
         let (begin, pause) = (count("goes on"), count("serves"));
-        let databases = format!("{begin} databases begin to serve, {pause} pause for a moment.");
+        let databases = format!("{begin} databases start serving, {pause} pause briefly.");
         match former {
             Some(_) if !forked.is_empty() => format!(
-                "FORKED: {forked} went on apart. {site} is chosen: they close, and what they took in is merged.\n{databases}"
+                "FORKED: {forked} continued separately (split brain). {site} is chosen: those \
+                 nodes stop serving, and the mail they accepted is merged.\n{databases}"
             ),
             Some(_) => format!(
-                "The nodes that answer are no majority of the control group. {site} goes on with them: {databases}\n\
-                 If the silent nodes run, they serve whoever reaches them: have them switched off. If you are wrong,\n\
-                 what they take in is merged when they are heard again."
+                "The reachable nodes are not a majority of the control group. {site} continues \
+                 with them: {databases}\nIf the unreachable nodes are still running, they serve \
+                 any client that can reach them: power them off.\nIf they keep running, the mail \
+                 they accept is merged when they are reachable again."
             ),
             None if lost.is_empty() && begin == 0 => {
                 format!("{} databases move to {site}, and nothing is lost.", count("moves"))
             }
             None if lost.is_empty() => format!("{site} takes over: {databases}"),
-            None => format!("{lost} is silent, and {site} goes on without it: {databases}"),
+            None => format!("{lost} is unreachable, and {site} continues without it: {databases}"),
         }
     }
 }
@@ -202,7 +210,7 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     }
     change.apply = format!("{} --apply {}", change.apply, answer.token);
     change.look = "dagctl site status".into();
-    change.end(answer.operation, "be the site that serves", admin, form).await
+    change.end(answer.operation, "become the active site", admin, form).await
 }
 
 /// The plan, once every node answers or is silent for good.
@@ -217,7 +225,7 @@ async fn settled(
         let unsure = answer.checks.iter().find(|it| it.name == "sites-settled" && !it.passed);
         let Some(unsure) = unsure.filter(|_| Instant::now() < end) else { return Ok(answer) };
         if !std::mem::replace(&mut told, true) {
-            form.say(format!("waiting for a word or for silence: {}", unsure.value));
+            form.say(format!("waiting for nodes to respond or time out: {}", unsure.value));
         }
         tokio::time::sleep(LOOK).await;
     }
@@ -283,8 +291,8 @@ mod tests {
         };
         let page = activated.headline();
         for words in [
-            "alpha is silent",
-            "3 databases begin",
+            "alpha is unreachable",
+            "3 databases start",
             "AFTER 2025-12-22T10:40:00.9Z",
             "1 pause",
             "UNKNOWN",

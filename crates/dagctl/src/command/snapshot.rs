@@ -213,7 +213,7 @@ fn show(lines: &[Line]) -> String {
         let kind = match (line.protected, line.scheduled) {
             (true, _) => "protected",
             (false, true) => "scheduled",
-            (false, false) => "by hand",
+            (false, false) => "manual",
         };
         let mut state = line.state.to_owned();
         if !line.findings.is_empty() {
@@ -244,7 +244,7 @@ async fn show_all(database: Option<String>, admin: &Admin, form: Form) -> Result
     let shown = Shown { snapshots: lines.collect(), missing };
     form.print(&shown, |shown| show(&shown.snapshots))?;
     for (node, why) in &shown.missing {
-        form.say(format!("{node} was not heard and may have more: {why}"));
+        form.say(format!("{node} could not be queried and may have more snapshots: {why}"));
     }
     Ok(())
 }
@@ -275,11 +275,11 @@ async fn create(
     let holder = holders(admin).await?.into_iter().find(|holder| Some(holder.id) == chosen);
     let holder = holder.ok_or_else(|| {
         Failure::new(Exit::Failed, &what)
-            .why("no copy of it is healthy, as far as was heard")
+            .why("none of its copies is known to be healthy")
             .next(format!("dagctl copies {}", request.database_name))
     })?;
     if plan {
-        let verb = format!("be kept in a snapshot on {}", holder.name);
+        let verb = format!("be saved as a snapshot on {}", holder.name);
         return show_plan(&request.database_name, &verb, &[], form);
     }
     form.say(format!("{} on {} ...", request.database_name, holder.name));
@@ -317,7 +317,7 @@ async fn delete(
     let now = gone.take_time.as_ref().map_or(0, millis);
     form.print(&line(&holder, &gone, now), |_| {
         format!(
-            "Snapshot {} lies in the trash of {} for seven days.",
+            "Snapshot {} was moved to the trash on {}, where it is kept for seven days.",
             gone.snapshot_id, holder.name
         )
     })
@@ -350,14 +350,14 @@ async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {
         return match verified.state() {
             api::SnapshotState::Good => Ok(()),
             _ => {
-                let what = format!("Snapshot {} is damaged.", verified.snapshot_id);
+                let what = format!("Snapshot {} is corrupt.", verified.snapshot_id);
                 let mut failure = Failure::new(Exit::Unhealthy, what);
                 failure.why = verified.findings;
                 Err(failure.next("dagctl snapshot list"))
             }
         };
     }
-    Err(Failure::new(Exit::Unknown, what).why("the node ended before its verdict"))
+    Err(Failure::new(Exit::Unknown, what).why("the node ended the verification without a result"))
 }
 
 #[derive(Debug, Serialize)]

@@ -156,7 +156,7 @@ fn finish(form: Form, shown: &Shown) -> Result {
 
 fn unhealthy(shown: &Shown) -> Failure {
     match shown.starting {
-        true => Failure::new(Exit::Unhealthy, "The DAG is starting; this takes seconds.")
+        true => Failure::new(Exit::Unhealthy, "The DAG is starting; this takes a few seconds.")
             .next("dagctl status --wait-healthy"),
         false => Failure::new(Exit::Unhealthy, "The DAG is not healthy."),
     }
@@ -173,7 +173,7 @@ fn reasons(shown: &Shown) -> Failure {
         failure = failure.why(format!("{}: {}", warning.code, warning.message));
     }
     for database in shown.databases.iter().filter(|database| database.active.is_none()) {
-        failure = failure.why(format!("database {} is mounted nowhere", database.name));
+        failure = failure.why(format!("database {} is not mounted on any node", database.name));
     }
     for copy in &shown.copies {
         if !is_well(&copy.status) {
@@ -182,7 +182,7 @@ fn reasons(shown: &Shown) -> Failure {
     }
     let lost = shown.nodes.iter().filter(|node| !node.reachable);
     for node in lost {
-        failure = failure.why(format!("node {} does not answer", node.name));
+        failure = failure.why(format!("node {} is not responding", node.name));
     }
     if has_news(shown) {
         failure = failure.why(&shown.message);
@@ -367,7 +367,9 @@ fn show_warnings(warnings: &[&WarningLine]) -> String {
         }
         if let Some(more) = alike.len().checked_sub(OF_A_CODE).filter(|more| *more > 0) {
             let code = &alike[0].code;
-            text.push_str(&format!("\n  and {more} more {code}; `dagctl status -o json` has all"));
+            text.push_str(&format!(
+                "\n  and {more} more {code}; `dagctl status -o json` lists all"
+            ));
         }
     }
     text
@@ -375,14 +377,14 @@ fn show_warnings(warnings: &[&WarningLine]) -> String {
 
 fn headline(shown: &Shown) -> String {
     if shown.dag_id.is_empty() {
-        return format!("{}: node {} belongs to no DAG", shown.state, shown.answered_by);
+        return format!("{}: node {} does not belong to a DAG", shown.state, shown.answered_by);
     }
     let health = match (shown.healthy, shown.starting) {
         (true, _) => "HEALTHY",
         (false, true) => "STARTING",
         (false, false) => "NOT HEALTHY",
     };
-    let leader = shown.control_leader.as_deref().unwrap_or("nobody");
+    let leader = shown.control_leader.as_deref().unwrap_or("no node");
     let age = shown.age_ms.map_or("unknown".to_owned(), span);
     let tolerance = match shown.failure_tolerance {
         Some(spare) => format!("each database can lose {spare} more of its voting copies"),

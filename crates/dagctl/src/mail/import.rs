@@ -127,8 +127,9 @@ impl Import<'_> {
     }
 
     fn failed(&self, error: &Error) -> Failure {
-        let what = format!("The import into mailbox {} is not at its end.", self.address);
-        failure(what, error).next("repeat the same command: what is stored is not stored again")
+        let what = format!("The import into mailbox {} did not finish.", self.address);
+        failure(what, error)
+            .next("run the same command again: messages already stored are not duplicated")
     }
 }
 
@@ -320,7 +321,9 @@ impl<'a> Work<'a> {
                 match copied.get(&content) {
                     Some(true) => self.report.store(&path, 0),
                     Some(false) => self.report.already_there += 1,
-                    None => self.report.fail(origin, "an equal mail was not stored".to_owned()),
+                    None => self
+                        .report
+                        .fail(origin, "an identical message could not be stored".to_owned()),
                 }
             }
         }

@@ -33,7 +33,7 @@ impl Progress {
     /// So many mails are in the mailbox.
     pub fn tell(&self, mails: u64) {
         let rate = mails as f64 / self.begun.elapsed().as_secs_f64().max(0.001);
-        self.bar.set_message(format!("{mails} mails, {rate:.0}/s"));
+        self.bar.set_message(format!("{mails} messages, {rate:.0}/s"));
     }
 
     /// Takes the bar away.

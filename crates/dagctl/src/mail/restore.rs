@@ -290,8 +290,8 @@ impl Restore<'_> {
     }
 
     fn failed(&self, error: &dag_client::Error) -> Failure {
-        let what = format!("Mailbox {} is not restored to its end.", self.address);
-        failure(what, error).next("repeat the same command: nothing is restored twice")
+        let what = format!("The restore of mailbox {} did not finish.", self.address);
+        failure(what, error).next("run the same command again: nothing is restored twice")
     }
 
     /// Brings one message back. Gives whether it is new, and its bytes.
@@ -325,7 +325,8 @@ impl Restore<'_> {
                 return Ok((false, bytes));
             }
         }
-        let what = format!("Message {} was restored {TURNS} times today.", message.email_id);
+        let what =
+            format!("Message {} has already been restored {TURNS} times today.", message.email_id);
         Err(Failure::new(Exit::Failed, what).next("dagctl mail restore ... --to FOLDER"))
     }
 

@@ -76,15 +76,17 @@ impl From<Failure> for Stop {
 
 impl From<std::io::Error> for Stop {
     fn from(error: std::io::Error) -> Self {
-        let what = "Cannot keep the record of what was imported.";
+        let what = "Cannot update the record of imported messages.";
         Self::Here(Failure::new(Exit::Failed, what).why(error))
     }
 }
 
 impl From<dag_client::Error> for Stop {
     fn from(error: dag_client::Error) -> Self {
-        let failure = failure("The import is not at its end.", &error);
-        Self::Here(failure.next("repeat the same command: what is stored is not stored again"))
+        let failure = failure("The import did not finish.", &error);
+        Self::Here(
+            failure.next("run the same command again: messages already stored are not duplicated"),
+        )
     }
 }
 
@@ -124,12 +126,17 @@ impl Sync<'_> {
         let failure = Failure::new(Exit::Failed, what).why(error);
         match error {
             Error::Certificate { shown: Some(shown), .. } => failure
-                .why("if that is the server's own certificate, name it; `openssl x509 -noout -fingerprint -sha256 -in FILE` prints it there")
-                .next(format!("the same with --fingerprint {shown}")),
-            Error::Login { .. } => failure.next("the same with the right password, or --login NAME"),
-            error if error.is_passing() => {
-                failure.next("repeat the same command: what is stored is not stored again")
+                .why(
+                    "if this is the server's own certificate, trust it by its fingerprint; to \
+                     check it, run `openssl x509 -noout -fingerprint -sha256 -in FILE` on the \
+                     server",
+                )
+                .next(format!("run the same command with --fingerprint {shown}")),
+            Error::Login { .. } => {
+                failure.next("run the same command with the correct password, or with --login NAME")
             }
+            error if error.is_passing() => failure
+                .next("run the same command again: messages already stored are not duplicated"),
             _ => failure,
         }
     }

@@ -124,7 +124,7 @@ fn page(shown: &Shown, with_methods: bool) -> String {
         text.push_str(&format!("\n\n{}", table(["FROM", "METHOD", "CALLS", "REFUSED"], rows)));
     }
     if !shown.silent_nodes.is_empty() {
-        text.push_str(&format!("\n\nNot heard: {}.", shown.silent_nodes.join(", ")));
+        text.push_str(&format!("\n\nUnreachable: {}.", shown.silent_nodes.join(", ")));
     }
     text
 }

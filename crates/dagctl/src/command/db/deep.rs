@@ -134,16 +134,17 @@ fn advice(database: &str, differing: &[Differing]) -> Vec<String> {
         .into_iter()
         .map(|node| {
             format!(
-                "the copy on {node} is alone with what it holds: `dagctl copy reseed \
-                 {database}@{node}` builds it anew; where it is active, `dagctl db move {database}` \
+                "the copy on {node} differs from the others: rebuild it with `dagctl copy reseed \
+                 {database}@{node}`; if it is the active copy, run `dagctl db move {database}` \
                  first"
             )
         })
         .collect();
     if differing.iter().any(|one| one.alone.is_empty()) {
         advice.push(
-            "where no majority of the copies agrees nobody can tell which one is right: look into \
-             the mailbox on each (`dagctl db move`), then reseed the others with `--from`"
+            "if no majority of the copies agrees, the correct copy cannot be determined \
+             automatically: inspect the mailbox on each copy (`dagctl db move`), then reseed the \
+             others with `--from`"
                 .into(),
         );
     }
@@ -154,7 +155,7 @@ fn advice(database: &str, differing: &[Differing]) -> Vec<String> {
 pub fn show(deep: &Deep) -> String {
     if deep.differing.is_empty() {
         let nodes = deep.nodes.join(", ");
-        return format!("{} mailboxes are the same on {nodes}", deep.compared);
+        return format!("{} mailboxes are identical on {nodes}", deep.compared);
     }
     let rows = deep.differing.iter().flat_map(|one| {
         one.copies.iter().map(|copy| {

@@ -96,7 +96,7 @@ pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         let at = Some(active.clone());
         let there =
             MoveLine { database: name.clone(), from: at.clone(), to: at, ..MoveLine::default() };
-        return form.print(&there, |_| format!("{name} is active on {active} already"));
+        return form.print(&there, |_| format!("{name} is already active on {active}"));
     }
     let order = MoveDatabaseRequest { database_name: database, ..order };
     let line = line(&move_when_ready(&order, admin, form).await?, &names);
@@ -127,10 +127,10 @@ async fn all(
         Some(node_id) => {
             let node = Names::of(status).name(node_id);
             let wish = EvacuateNode { node_id, draining: false, skip };
-            (What::Evacuate(wish), format!("Cannot move everything away from {node}."))
+            (What::Evacuate(wish), format!("Cannot move all databases off {node}."))
         }
         None => {
-            let doing = format!("Cannot move everything to {site}.");
+            let doing = format!("Cannot move all databases to {site}.");
             (What::ToSite(MoveToSite { site, skip }), doing)
         }
     };
@@ -213,7 +213,7 @@ async fn move_when_ready(
         };
         if !std::mem::replace(&mut told, true) {
             let node = Names::of(&status).name(node);
-            form.say(format!("waiting for the copy on {node}: it catches up"));
+            form.say(format!("waiting for the copy on {node} to catch up"));
         }
         tokio::time::sleep(LOOK).await;
     }
@@ -300,8 +300,9 @@ pub async fn rebalance(how: &ChangeArgs, admin: &Admin, form: Form) -> Result {
 /// Shows what balancing would do. Gives how many databases it would move.
 pub async fn plan_balance(admin: &Admin, form: Form) -> Result<usize> {
     let names = Names::of(&admin.get_status().await?);
-    let plan =
-        admin.ask("Cannot plan the balance.", &PlanBalanceRequest {}, Client::plan_balance).await?;
+    let plan = admin
+        .ask("Cannot plan the rebalance.", &PlanBalanceRequest {}, Client::plan_balance)
+        .await?;
     let moves = plan.moves.iter().map(|planned| BalanceLine {
         database: planned.database_name.clone(),
         from: Some(names.name(planned.from_node)),

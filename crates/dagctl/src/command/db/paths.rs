@@ -100,15 +100,15 @@ fn plan(args: &MovePathArgs, answer: &MovePathResponse, names: &Names) -> Planne
 fn show(planned: &Planned) -> String {
     let Planned { database, to, moves } = planned;
     if moves.is_empty() {
-        return format!("{database} lies in {to} already; there is nothing to do");
+        return format!("{database} is already stored in {to}; there is nothing to do");
     }
     let mut lines = Vec::new();
     for CopyMove { node, from, bytes: size, linked, active } in moves {
         if *active {
-            lines.push(format!("{node}: another copy takes over from the active one here"));
+            lines.push(format!("{node}: the active copy is here, so another copy takes over"));
         }
-        let how = if *linked { "gets a second name" } else { "is copied" };
-        lines.push(format!("{node}: {} in {from} {how} in {to}", bytes(*size)));
+        let how = if *linked { "is hard-linked" } else { "is copied" };
+        lines.push(format!("{node}: {} in {from} {how} to {to}", bytes(*size)));
     }
     lines.join("\n")
 }
@@ -130,9 +130,9 @@ mod tests {
         let planned = Planned { database: "DB1".into(), to: "/new".into(), moves };
         let shown = show(&planned);
         let lines: Vec<&str> = shown.lines().collect();
-        assert_eq!(lines[0], "n2: 1.0 GiB in /old gets a second name in /new");
-        assert!(lines[1].starts_with("n1: another copy takes over"), "{shown}");
-        assert_eq!(lines[2], "n1: 1.0 GiB in /old is copied in /new");
+        assert_eq!(lines[0], "n2: 1.0 GiB in /old is hard-linked to /new");
+        assert!(lines[1].starts_with("n1: the active copy is here"), "{shown}");
+        assert_eq!(lines[2], "n1: 1.0 GiB in /old is copied to /new");
         let nothing = show(&Planned { moves: Vec::new(), ..planned });
         assert!(nothing.contains("already"), "{nothing}");
     }

@@ -64,15 +64,18 @@ impl Object for Forming {
         let Self { database, generation, verdict, verdict_reason, .. } = self;
         match (&self.taken, self.formed) {
             (Some(taken), true) => {
-                format!("{database} is as it was at {taken}; its other copies are built from it")
+                format!(
+                    "{database} was restored to its state at {taken}; its other copies are \
+                     reseeded from it"
+                )
             }
             (Some(taken), false) => {
-                format!("{database} goes on as it was at {taken}: {verdict_reason}")
+                format!("{database} continues from its state at {taken}: {verdict_reason}")
             }
             (None, _) => {
                 let node = self.node.as_deref().unwrap_or("no copy");
                 let after = self.missing_after.as_ref().map_or_else(String::new, |after| {
-                    format!("\nnothing is missing of what was acknowledged before {after}")
+                    format!("\neverything acknowledged before {after} is preserved")
                 });
                 format!(
                     "{database}: generation {generation}, from {node}\n\
@@ -101,7 +104,7 @@ pub async fn run(args: ReformArgs, admin: &Admin, form: Form) -> Result {
     let again = format!("dagctl db reform {database}");
     change.apply = format!("{again} --apply {}", answer.token);
     change.look = format!("{again} --plan");
-    change.end(answer.operation, "be formed anew", admin, form).await
+    change.end(answer.operation, "be re-formed", admin, form).await
 }
 
 /// Has one database formed anew, or only planned.
@@ -110,7 +113,7 @@ pub(super) async fn ask(
     admin: &Admin,
 ) -> Result<ReformDatabaseResponse> {
     request.request_id = uuid::Uuid::new_v4().to_string();
-    let doing = format!("Cannot form {} anew.", request.database_name);
+    let doing = format!("Cannot re-form {}.", request.database_name);
     admin.change(&doing, ATTEMPT, &request, Client::reform_database).await
 }
 

@@ -61,7 +61,7 @@ pub async fn run(args: &ReformArgs, admin: &Admin, form: Form) -> Result {
         form.print(&all, show)?;
         let apply = format!("{} --apply {}", command(args), all.token);
         let checks = all.databases.iter().map(|line| line.change.checks.as_slice());
-        return plan_results(checks, "be formed anew", &apply);
+        return plan_results(checks, "be re-formed", &apply);
     }
     accepted(args, &all)?;
     let begun = begin(&mut all, &args.how.reason, admin).await;
@@ -97,12 +97,12 @@ fn nothing_lost(status: &GetStatusResponse) -> String {
     let silent = status.nodes.iter().filter(silent);
     let silent: Vec<String> = silent
         .filter_map(|node| Some((node.node.as_ref()?, node.last_heard_ms)))
-        .map(|(node, heard)| format!("{} was last heard {} ago", node.name, span(heard)))
+        .map(|(node, heard)| format!("{} last responded {} ago", node.name, span(heard)))
         .collect();
     match silent.as_slice() {
-        [] => "No database has lost its majority.".to_owned(),
+        [] => "No database has lost quorum.".to_owned(),
         silent => format!(
-            "No database is known to have lost its majority. But {}: look again in some seconds.",
+            "No database is known to have lost quorum, but {}. Check again in a few seconds.",
             silent.join(", ")
         ),
     }
@@ -191,18 +191,18 @@ fn token(databases: &[Line]) -> String {
 /// A loss is accepted by the token of the plan that stated it.
 fn accepted(args: &ReformArgs, all: &All) -> Result {
     let refused = |why: &str| {
-        let failure = Failure::new(Exit::Refused, "No database was formed anew.").why(why);
+        let failure = Failure::new(Exit::Refused, "No database was re-formed.").why(why);
         Err(failure.next(format!("{} --plan", command(args))))
     };
     let possible = || all.databases.iter().filter(|line| line.refused.is_none());
     match &args.apply {
         None if possible().all(|line| line.change.object.verdict == "ZERO") => Ok(()),
         None => refused(
-            "loss-acknowledged: mail that was acknowledged may be lost; a plan says of which \
-             databases, and its token accepts that",
+            "loss-acknowledged: acknowledged mail may be lost; run with --plan to see which \
+             databases are affected, then pass the plan's token to --apply to accept the loss",
         ),
         Some(token) if *token == all.token => Ok(()),
-        Some(_) => refused("plan-token: the world moved since the plan was made"),
+        Some(_) => refused("plan-token: the state of the DAG has changed since the plan was made"),
     }
 }
 
@@ -221,7 +221,8 @@ async fn begin(all: &mut All, reason: &str, admin: &Admin) -> BTreeMap<u64, usiz
         match answer {
             Ok(answer) => {
                 begun.insert(answer.operation, at);
-                all.databases[at].refused = Some(format!("operation {} goes on", answer.operation));
+                all.databases[at].refused =
+                    Some(format!("operation {} is still running", answer.operation));
             }
             Err(failure) => all.databases[at].refused = Some(failure.why.join("; ")),
         }
@@ -239,7 +240,7 @@ fn judge(all: &All) -> Result {
     let mut not_formed = all.databases.iter().filter(|line| !line.change.object.formed).peekable();
     let next =
         not_formed.peek().map(|line| format!("dagctl copies {}", line.change.object.database));
-    let mut failure = Failure::new(Exit::Refused, "Not every database was formed anew.");
+    let mut failure = Failure::new(Exit::Refused, "Not every database was re-formed.");
     for line in not_formed {
         let why = line.refused.as_deref().unwrap_or("unknown");
         failure = failure.why(format!("{}: {why}", line.change.object.database));
@@ -252,8 +253,8 @@ fn show(all: &All) -> String {
         let shown = &change.object;
         let state = match (refused, shown.formed) {
             (Some(refused), _) => refused.clone(),
-            (None, true) => format!("serves in generation {}", shown.generation),
-            (None, false) => format!("would go on in generation {}", shown.generation),
+            (None, true) => format!("serving in generation {}", shown.generation),
+            (None, false) => format!("would continue in generation {}", shown.generation),
         };
         let estimate =
             shown.estimated_loss.map_or("?".to_owned(), |lost| format!("{lost} entries"));
@@ -264,9 +265,9 @@ fn show(all: &All) -> String {
     let mut text = table(["DATABASE", "FROM", "LOSS", "ESTIMATE", ""], rows);
     if all.databases.iter().any(|line| line.change.object.verdict != "ZERO") {
         text.push_str(
-            "\n\nUNKNOWN: the lost voters are a majority by themselves, and may have agreed to what \
-             no other copy has.\nThe estimate is what the copy lacks of all that any copy was last \
-             heard to have.",
+            "\n\nUNKNOWN: the lost voters form a majority on their own, and may have committed \
+             changes that no other copy has.\nThe estimate is how far the copy is behind the most \
+             advanced position that any copy last reported.",
         );
     }
     text
@@ -352,10 +353,10 @@ mod tests {
             }],
             ..GetStatusResponse::default()
         };
-        assert_eq!(nothing_lost(&heard(900)), "No database has lost its majority.");
+        assert_eq!(nothing_lost(&heard(900)), "No database has lost quorum.");
         let early = nothing_lost(&heard(3_100));
-        assert!(early.contains("a1 was last heard 3.1 s ago"), "{early}");
-        assert_eq!(nothing_lost(&heard(9_000)), "No database has lost its majority.");
+        assert!(early.contains("a1 last responded 3.1 s ago"), "{early}");
+        assert_eq!(nothing_lost(&heard(9_000)), "No database has lost quorum.");
     }
 
     #[test]

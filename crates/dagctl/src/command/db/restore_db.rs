@@ -51,9 +51,10 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
     let admin = &admin.clone().because(args.how.reason.clone());
     let (holder, snapshot) = find(admin, &args.from_snapshot).await?;
     if !snapshot.database_name.eq_ignore_ascii_case(&args.database) {
-        let what = format!("Snapshot {} is not of {}.", snapshot.snapshot_id, args.database);
+        let what =
+            format!("Snapshot {} is not a snapshot of {}.", snapshot.snapshot_id, args.database);
         return Err(Failure::new(Exit::Usage, what)
-            .why(format!("it is of {}", snapshot.database_name))
+            .why(format!("it is a snapshot of {}", snapshot.database_name))
             .next(format!("dagctl snapshot list {}", args.database)));
     }
     let Some(to) = args.to.clone() else {
@@ -67,7 +68,7 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
     };
     let state = ask(&holder, request(!args.apply), &args.database).await?;
     let left = |state: &RestoreDatabaseResponse| {
-        let words = format!("{} mailboxes are still to come; {}", state.waiting, state.trouble);
+        let words = format!("{} mailboxes remain to be restored; {}", state.waiting, state.trouble);
         (args.apply && state.waiting > 0).then(|| words.trim_end_matches("; ").to_owned())
     };
     let look = async || ask(&holder, request(false), &args.database).await;
@@ -102,7 +103,7 @@ async fn in_place(
 ) -> Result {
     let (database, id) = (&args.database, &snapshot.snapshot_id);
     if snapshot.state() == SnapshotState::Bad {
-        let what = format!("Snapshot {id} is damaged: nothing is given out of it.");
+        let what = format!("Snapshot {id} is corrupt and cannot be used for a restore.");
         let next = format!("dagctl snapshot list {database}");
         return Err(Failure::new(Exit::Refused, what).next(next));
     }
@@ -132,10 +133,12 @@ fn page(restored: &Restored) -> String {
     let taken = restored.taken.as_deref().unwrap_or("an unknown time");
     let Restored { database, to, waiting_mailboxes, .. } = restored;
     match restored.applied {
-        true => format!("The mailboxes of {database} are in {to}, as they were at {taken}"),
+        true => {
+            format!("The mailboxes of {database} were restored to {to}, as they were at {taken}")
+        }
         false => format!(
-            "Nothing was done. {waiting_mailboxes} mailboxes of {database} would come to {to} as they were at \
-             {taken}; all that came or changed later would be lost"
+            "Nothing was changed. {waiting_mailboxes} mailboxes of {database} would be restored \
+             to {to} as they were at {taken}; all later messages and changes would be lost"
         ),
     }
 }

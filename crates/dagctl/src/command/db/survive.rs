@@ -88,8 +88,10 @@ pub async fn run(args: SetArgs, admin: &Admin, form: Form) -> Result {
         let checks: Vec<CheckLine> = lines.into_iter().rev().flat_map(|line| line.checks).collect();
         return Err(plan_result(&checks, "The databases", "change", &typed_command()));
     }
-    Err(Failure::new(Exit::Unknown, "The choice is noted, and not all voters have changed yet.")
-        .why("they do by themselves, once the witness answers and the copies are level")
+    Err(Failure::new(Exit::Unknown, "The setting was saved, but not all voters have changed yet.")
+        .why(
+            "they change automatically once the witness is reachable and the copies have caught up",
+        )
         .next("dagctl status"))
 }
 
@@ -108,7 +110,12 @@ pub async fn plan_new(admin: &Admin) -> Result<(Vec<CheckLine>, String)> {
 async fn ask(request: &SetSurviveRequest, admin: &Admin) -> Result<Vec<PlanLine>> {
     let names = Names::of(&admin.get_status().await?);
     let answer = admin
-        .change("Cannot set what databases survive.", ATTEMPT, request, Client::set_survive)
+        .change(
+            "Cannot set which failures the databases survive.",
+            ATTEMPT,
+            request,
+            Client::set_survive,
+        )
         .await?;
     let ms = |us: u64| us as f64 / 1000.0;
     let line = |plan: api::SurvivePlan| PlanLine {

@@ -67,10 +67,10 @@ impl ServerArgs {
     fn password(&self, of: &str) -> Result<String> {
         let Some(file) = &self.password_file else {
             if !io::stdin().is_terminal() {
-                return Err(refused("nobody is there to type the password")
-                    .next("the same with --password-file FILE"));
+                return Err(refused("there is no terminal to prompt for the password")
+                    .next("run the same command with --password-file FILE"));
             }
-            return rpassword::prompt_password(format!("Password of {of}: ")).map_err(refused);
+            return rpassword::prompt_password(format!("Password for {of}: ")).map_err(refused);
         };
         let text = mail_files::read_list(file)
             .map_err(|error| refused(format!("{}: {error}", file.display())))?;
@@ -121,7 +121,8 @@ fn accounts(text: &str, master: Option<&(String, String)>) -> Result<Vec<Account
         let address = columns.next().unwrap_or(user);
         if !address.contains('@') {
             return Err(format!(
-                "line {line}: {address} is no address; write the address as the last column"
+                "line {line}: {address} is not an email address; add the address as the last \
+                 column"
             ));
         }
         let master = master.map(|(name, _)| name.clone());
@@ -129,7 +130,7 @@ fn accounts(text: &str, master: Option<&(String, String)>) -> Result<Vec<Account
         accounts.push(Account { login, address: address.to_owned() });
     }
     if accounts.is_empty() {
-        return Err("no account stands in it".to_owned());
+        return Err("it contains no accounts".to_owned());
     }
     Ok(accounts)
 }
@@ -164,7 +165,7 @@ mod tests {
     fn a_line_that_cannot_be_used_is_named() {
         for (text, why) in [
             ("ann@example.org,x\nben@example.org\n", "line 2: ben@example.org has no password"),
-            ("ann,x\n", "line 1: ann is no address"),
+            ("ann,x\n", "line 1: ann is not an email address"),
             ("\n# none\n", "no account"),
         ] {
             let refusal = read(text, false).expect_err(text);

@@ -77,7 +77,7 @@ fn check_is_free(into: &Path) -> Result {
         return Ok(());
     }
     Err(Failure::new(Exit::Failed, format!("Cannot export into {}.", into.display()))
-        .why("it exists already, and nothing is written over"))
+        .why("it already exists and will not be overwritten"))
 }
 
 async fn open(args: &ExportArgs, admin: &Admin) -> Result<(Source, Vec<Folder>)> {

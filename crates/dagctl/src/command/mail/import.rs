@@ -139,13 +139,14 @@ pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
     let mut failure: Option<Failure> = None;
     for user in failed {
         let so_far =
-            failure.unwrap_or_else(|| Failure::new(Exit::Failed, "Some mails were left out."));
+            failure.unwrap_or_else(|| Failure::new(Exit::Failed, "Some messages were skipped."));
         let first = user.report.failures.first().map(|(origin, why)| format!("{origin}: {why}"));
         let why = user.error.clone().or(first).unwrap_or_default();
         failure = Some(so_far.why(format!("{}: {why}", user.address)));
     }
     if let Some(failure) = failure {
-        return Err(failure.next("dagctl mail import PATH --to ADDRESS    (names all of one user)"));
+        return Err(failure
+            .next("dagctl mail import PATH --to ADDRESS    (lists all failures for one user)"));
     }
     end(args, all.iter().map(|user| user.report.stored).sum(), "of some users")
 }
@@ -165,7 +166,7 @@ impl ImportArgs {
         let word = |path: &PathBuf| path.to_string_lossy().into_owned();
         let Some(server) = self.paths.iter().map(word).find(|word| Server::is_meant(word)) else {
             if self.server.accounts.is_some() {
-                let what = "--accounts lists accounts of an IMAP server.";
+                let what = "--accounts requires an IMAP server as the source.";
                 return Err(Failure::new(Exit::Usage, what)
                     .next("dagctl mail import imaps://SERVER --accounts FILE"));
             }
@@ -182,7 +183,8 @@ impl ImportArgs {
         };
         let refused = |why: String| Failure::new(Exit::Usage, "Cannot import.").why(why);
         if self.paths.len() > 1 || self.users {
-            let why = "mail of a server is imported by a command of its own, without other paths";
+            let why = "an import from a server cannot be combined with other paths; use a \
+                       separate command";
             return Err(refused(why.to_owned())
                 .next("dagctl mail import imaps://SERVER --to ADDRESS    (or --accounts FILE)"));
         }
@@ -202,11 +204,13 @@ fn check(path: &Path, form: SourceForm) -> Result {
     let facts =
         fs::metadata(path).map_err(|error| Failure::new(Exit::Failed, what()).why(error))?;
     if form == SourceForm::Maildir && !path.join("cur").is_dir() {
-        let why = "it has no folder `cur`: not a Maildir";
-        return Err(Failure::new(Exit::Failed, what()).why(why).next("the same without --format"));
+        let why = "it is not a Maildir: it has no `cur` directory";
+        return Err(Failure::new(Exit::Failed, what())
+            .why(why)
+            .next("run the same command without --format"));
     }
     if !facts.is_dir() && !facts.is_file() {
-        return Err(Failure::new(Exit::Failed, what()).why("it is neither a file nor a folder"));
+        return Err(Failure::new(Exit::Failed, what()).why("it is neither a file nor a directory"));
     }
     Ok(())
 }
@@ -331,7 +335,7 @@ fn users(trees: &[PathBuf]) -> Result<Vec<Goal>> {
         }
     }
     if goals.is_empty() {
-        let what = "There are no users below these paths.";
+        let what = "No users were found under these paths.";
         return Err(Failure::new(Exit::Failed, what)
             .why("--users expects PATH/DOMAIN/USER, such as /var/vmail/example.org/ann")
             .next("dagctl mail import PATH --to ADDRESS"));
@@ -362,7 +366,7 @@ fn show(users: &[OfUser]) -> String {
         let [source, stored, there, failed] = counts.map(|count| count.to_string());
         [address.clone(), source, stored, there, failed, error.clone().unwrap_or_default()]
     });
-    table(["ADDRESS", "IN SOURCE", "STORED", "THERE BEFORE", "LEFT OUT", "ERROR"], rows)
+    table(["ADDRESS", "IN SOURCE", "STORED", "ALREADY PRESENT", "SKIPPED", "ERROR"], rows)
 }
 
 #[cfg(test)]

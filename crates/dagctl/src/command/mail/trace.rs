@@ -114,7 +114,7 @@ async fn databases(
     let ids = status.databases.iter().map(|database| DatabaseId(database.database_id));
     let ids: Vec<DatabaseId> = ids.filter(|id| *id >= DatabaseId::FIRST_MAILBOX_DATABASE).collect();
     if ids.is_empty() {
-        return Err(Failure::new(Exit::Failed, "There is no database to look into.")
+        return Err(Failure::new(Exit::Failed, "There is no database to search.")
             .next("dagctl db create DB1"));
     }
     Ok(ids)

@@ -79,12 +79,12 @@ pub async fn delete(mailboxes: &[String], admin: &Admin, form: Form) -> Result {
     }
     form.print(&lines, |lines| {
         let line = |line: &Deleted| {
-            let until = line.undelete_until.as_deref().unwrap_or("its time is over");
-            format!("{} is deleted; it can be brought back until {until}", line.mailbox)
+            let until = line.undelete_until.as_deref().unwrap_or("its retention period expires");
+            format!("{} was deleted; it can be undeleted until {until}", line.mailbox)
         };
         lines.iter().map(line).collect::<Vec<_>>().join("\n")
     })?;
-    form.say(format!("\nBack: dagctl mailbox undelete {}", mailboxes[0]));
+    form.say(format!("\nTo undo: dagctl mailbox undelete {}", mailboxes[0]));
     Ok(())
 }
 
@@ -93,16 +93,16 @@ pub async fn undelete(mailbox: String, admin: &Admin, form: Form) -> Result {
     let client = connect(admin).await?;
     let request = UndeleteMailboxRequest { mailbox: mailbox.clone() };
     let back = client.undelete_mailbox(request).await;
-    let back = back.map_err(cannot(format!("bring mailbox {mailbox} back")))?;
+    let back = back.map_err(cannot(format!("undelete mailbox {mailbox}")))?;
     let line = Deleted { mailbox, mailbox_id: back.mailbox_id, undelete_until: None };
-    form.print(&line, |line| format!("{} is there again, as it was", line.mailbox))
+    form.print(&line, |line| format!("{} was undeleted", line.mailbox))
 }
 
 /// Removes a deleted mailbox for good, or says what that would do.
 pub async fn purge(mailbox: String, apply: bool, admin: &Admin, form: Form) -> Result {
     if !apply {
         let next = format!("dagctl mailbox purge {mailbox} --apply");
-        return Err(plan_result(&[], &mailbox, "be gone for good, with all its mail", &next));
+        return Err(plan_result(&[], &mailbox, "be permanently deleted, with all its mail", &next));
     }
     let client = connect(admin).await?;
     let request = PurgeMailboxRequest { mailbox: mailbox.clone() };
@@ -115,7 +115,9 @@ pub async fn purge(mailbox: String, apply: bool, admin: &Admin, form: Form) -> R
         }
     })?;
     let line = Deleted { mailbox, mailbox_id: purged.mailbox_id, undelete_until: None };
-    form.print(&line, |line| format!("{} is gone; its addresses are free", line.mailbox))
+    form.print(&line, |line| {
+        format!("{} was permanently deleted; its addresses can be reused", line.mailbox)
+    })
 }
 
 /// Gives a mailbox addresses and takes some from it.
@@ -131,7 +133,9 @@ pub async fn change_addresses(
     let changed = client.change_mailbox_addresses(request).await;
     let changed = changed.map_err(cannot(format!("change the addresses of {mailbox}")))?;
     let shown = Addresses { mailbox_id: changed.mailbox_id, addresses: changed.addresses };
-    form.print(&shown, |shown| format!("Mail for {} comes here", shown.addresses.join(", ")))
+    form.print(&shown, |shown| {
+        format!("This mailbox receives mail for {}", shown.addresses.join(", "))
+    })
 }
 
 /// Moves a mailbox, and waits for the end.
@@ -162,15 +166,15 @@ pub async fn relocate(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         trouble: Some(state.trouble).filter(|trouble| !trouble.is_empty()),
     };
     form.print(&moved, |moved| match &moved.moving_to {
-        Some(to) => format!("{} goes from {} to {to}", moved.mailbox, moved.database),
+        Some(to) => format!("{} moves from {} to {to}", moved.mailbox, moved.database),
         None => format!("{} is in {}", moved.mailbox, moved.database),
     })
 }
 
 fn progress(state: &MoveMailboxResponse) -> String {
     match state.trouble.as_str() {
-        "" => format!("{} of {} messages are there", state.copied_messages, state.messages),
-        trouble => format!("not yet, and tried again: {trouble}"),
+        "" => format!("{} of {} messages copied", state.copied_messages, state.messages),
+        trouble => format!("retrying: {trouble}"),
     }
 }
 

@@ -101,7 +101,7 @@ impl Object for Coming {
         let Self { node, ends, .. } = self;
         match (self.was_so, self.member) {
             (true, _) => {
-                format!("{node}: is a member with this store already; nothing was changed")
+                format!("{node}: already a member with this store; nothing was changed")
             }
             (false, true) => format!("{node}: {ends}"),
             (false, false) => format!("{node}:"),
@@ -127,7 +127,7 @@ impl Object for Leaving {
 
     fn headline(&self) -> String {
         match self.removed {
-            true => format!("{}: removed; stop it, and remove its root folder", self.node),
+            true => format!("{}: removed; stop the node and delete its data directory", self.node),
             false => format!("{}:", self.node),
         }
     }
@@ -146,7 +146,7 @@ pub async fn join(args: JoinArgs, admin: &Admin, form: Form) -> Result {
         },
     };
     let request = JoinNodeRequest { kind: JoinKind::New.into(), ..entry };
-    let ends = "a member; `dagctl copy add DB@NODE` gives it copies";
+    let ends = "now a member; add copies with `dagctl copy add DB@NODE`";
     carry(request, args.how, (&args.node, "join", ends), admin, form).await
 }
 
@@ -158,7 +158,7 @@ pub async fn replace(args: ReplaceArgs, node_id: u64, admin: &Admin, form: Form)
         admin_address: args.address.unwrap_or_default(),
         ..JoinNodeRequest::default()
     };
-    let ends = "back with a new store; the lost one never counts again";
+    let ends = "rejoined with a new store; the lost store is permanently excluded";
     carry(request, args.how, (&args.node, "be replaced", ends), admin, form).await
 }
 
@@ -174,8 +174,8 @@ pub async fn witness(command: Witness, admin: &Admin, form: Form) -> Result {
         ..JoinNodeRequest::default()
     };
     let node = if name.is_empty() { address } else { name };
-    let ends = "the witness; stop the old one, and remove its root folder";
-    carry(request, how, (node, "be the witness", ends), admin, form).await
+    let ends = "now the witness; stop the old witness and delete its data directory";
+    carry(request, how, (node, "become the witness", ends), admin, form).await
 }
 
 async fn carry(

@@ -26,7 +26,7 @@ struct Line {
 
 /// Asks each node that the command line names who it is, and tells it of the others.
 pub async fn reconnect(plan: bool, admin: &Admin, form: Form) -> Result {
-    const WHAT: &str = "Cannot tell the nodes where the others are.";
+    const WHAT: &str = "Cannot send the nodes each other's addresses.";
     let again = "dagctl --nodes HOST:PORT,HOST:PORT,... node reconnect";
     let answers = join_all(admin.nodes().iter().map(|node| get_node(admin.way(), &node.admin)));
     let (mut known, mut silent) = (BTreeMap::new(), Vec::new());
@@ -52,7 +52,7 @@ pub async fn reconnect(plan: bool, admin: &Admin, form: Form) -> Result {
         known.values().map(|(at, said)| addresses(at, said)).collect();
     if plan {
         let named: Vec<String> = known.values().map(|(at, _)| at.to_string()).collect();
-        return show_plan(&named.join(", "), "be told where the others are", &[], form);
+        return show_plan(&named.join(", "), "receive the addresses of the other nodes", &[], form);
     }
     for (at, said) in known.values() {
         let request = ListCopiesRequest {
@@ -71,7 +71,7 @@ pub async fn reconnect(plan: bool, admin: &Admin, form: Form) -> Result {
     let lines: Vec<Line> = known.values().zip(&addresses).map(line).collect();
     form.print(&lines, |lines| show(lines))?;
     for silent in silent {
-        form.say(format!("no answer from {silent}"));
+        form.say(format!("no response from {silent}"));
     }
     form.say("\nNext: dagctl status --wait-healthy");
     Ok(())
@@ -81,10 +81,10 @@ fn problem<'a>(dags: impl Iterator<Item = &'a [u8]>) -> Option<&'static str> {
     let mut dags: Vec<&[u8]> = dags.collect();
     dags.dedup();
     match dags[..] {
-        [] => Some("none of them answers"),
-        [[]] => Some("they belong to no DAG yet: dagctl dag create makes one"),
+        [] => Some("none of them responds"),
+        [[]] => Some("they do not belong to a DAG yet: create one with dagctl dag create"),
         [_] => None,
-        _ => Some("they are of different DAGs"),
+        _ => Some("they belong to different DAGs"),
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
         let judge = |dags: &[&[u8]]| problem(dags.iter().copied());
         assert_eq!(judge(&[b"a", b"a"]), None);
         assert!(judge(&[b"a", b"b"]).is_some_and(|why| why.contains("different")));
-        assert!(judge(&[b""]).is_some_and(|why| why.contains("no DAG")));
+        assert!(judge(&[b""]).is_some_and(|why| why.contains("not belong to a DAG")));
         assert!(judge(&[]).is_some());
     }
 }

@@ -88,13 +88,14 @@ impl Loss {
         let Self { databases, missing_ms, worst, unknown, command, .. } = self;
         let seconds = self.takeover_ms.div_ceil(1000);
         let mut text = format!(
-            "If {site} were lost now: `{command}` takes {databases} databases over in about {seconds} s"
+            "If {site} were lost now: `{command}` takes over {databases} databases in about \
+             {seconds} s"
         );
         if *databases > 0 {
-            text.push_str(&format!(", without the last {} at most ({worst})", span(*missing_ms)));
+            text.push_str(&format!(", missing at most the last {} ({worst})", span(*missing_ms)));
         }
         if !unknown.is_empty() {
-            text.push_str(&format!("; not known of: {}", unknown.join(", ")));
+            text.push_str(&format!("; unknown for: {}", unknown.join(", ")));
         }
         text
     }
@@ -137,7 +138,7 @@ mod tests {
         let loss = Loss::of(&status, "alpha", "beta").unwrap();
         assert_eq!((loss.databases, loss.missing_ms, &*loss.worst), (2, 38_100, "DB17"));
         let words = loss.words("alpha");
-        assert!(words.contains("(DB17)") && words.contains("not known of: DB18"), "{words}");
+        assert!(words.contains("(DB17)") && words.contains("unknown for: DB18"), "{words}");
         assert_eq!(Loss::of(&status, "beta", "alpha"), None, "nothing is active there");
     }
 }

@@ -86,7 +86,7 @@ impl Merged {
 pub async fn run(admin: &Admin, form: Form) -> Result {
     let status = admin.get_status().await?;
     if status.dag_id.is_empty() {
-        return Err(Failure::without_dag("There is no DAG yet, so no site serves."));
+        return Err(Failure::without_dag("There is no DAG yet, so no site is active."));
     }
     let sites: Vec<SiteLine> = status.sites.iter().map(|site| line(&status, site)).collect();
     form.print(&sites, |sites| show(sites))
@@ -137,13 +137,13 @@ fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
 fn show(sites: &[SiteLine]) -> String {
     let rows = sites.iter().map(|line| {
         let nodes = match line.silent_nodes.as_slice() {
-            [] => format!("{}, all answer", line.nodes),
-            silent => format!("{}, silent: {}", line.nodes, silent.join(", ")),
+            [] => format!("{}, all reachable", line.nodes),
+            silent => format!("{}, unreachable: {}", line.nodes, silent.join(", ")),
         };
         let whole = format!("{} of {}", line.whole_copies, line.copies);
         [line.site.clone(), line.state.to_owned(), line.active_databases.to_string(), whole, nodes]
     });
-    let mut lines = vec![table(["SITE", "STATE", "ACTIVE", "COPIES WHOLE", "NODES"], rows)];
+    let mut lines = vec![table(["SITE", "STATE", "ACTIVE", "HEALTHY COPIES", "NODES"], rows)];
     let pending: Vec<&str> =
         sites.iter().flat_map(|it| &it.merged.pending).map(|it| &**it).collect();
     for SiteLine { site, state, if_lost, missing, merged, .. } in sites {
@@ -156,16 +156,17 @@ fn show(sites: &[SiteLine]) -> String {
         let Merged { messages, changes, conflicts, unreadable, .. } = merged;
         if messages + changes > 0 {
             lines.push(format!(
-                "{messages} messages and {changes} changes that only {site} had are back."
+                "Recovered {messages} messages and {changes} changes that only {site} had."
             ));
         }
-        let head = format!("Changes in {site} that were not taken over:");
+        let head = format!("Changes in {site} that were not merged:");
         lines.extend(list(head, conflicts.iter().map(|(name, count)| format!("{name}  {count}"))));
         lines.extend(list("Old copies that could not be read:".into(), unreadable.iter().cloned()));
         lines.extend(if_lost.as_ref().map(|loss| loss.words(site)));
         if *state == "FORKED" {
             lines.push(format!(
-                "{site} goes on apart. Choose one: `dagctl site activate SITE --plan`"
+                "{site} is running separately (split brain). Choose one site: `dagctl site \
+                 activate SITE --plan`"
             ));
         }
     }

@@ -52,7 +52,7 @@ pub struct Report {
 }
 
 fn mails(count: u64) -> String {
-    format!("{count} {}", if count == 1 { "mail" } else { "mails" })
+    format!("{count} {}", if count == 1 { "message" } else { "messages" })
 }
 
 impl Report {
@@ -90,7 +90,7 @@ impl Report {
     pub fn text(&self, address: &str, plan: bool) -> String {
         let stored = if plan { "would be stored" } else { "stored" };
         let mut text = format!(
-            "{address}: {} in the source, {} {stored} ({}), {} there before, {} left out",
+            "{address}: {} in the source, {} {stored} ({}), {} already present, {} skipped",
             mails(self.in_source),
             self.stored,
             bytes(self.bytes),
@@ -98,7 +98,7 @@ impl Report {
             self.failed
         );
         if !plan {
-            text += &format!("; {:.1} s, {:.0} mails/s", self.seconds, self.rate);
+            text += &format!("; {:.1} s, {:.0} messages/s", self.seconds, self.rate);
         }
         if self.changed + self.removed > 0 {
             let done = if plan { "would change" } else { "changed" };
@@ -110,28 +110,30 @@ impl Report {
         }
         if self.kept > 0 {
             text += &format!(
-                "\nChanged at the server and here: {}; they stay as they are here.",
+                "\nChanged both on the server and here: {}; the local state is kept.",
                 mails(self.kept)
             );
         }
         if self.deleted > 0 {
             text += &format!(
-                "\nDeleted in the mailbox: {}; --again brings them back.",
+                "\nDeleted in the mailbox: {}; use --again to import them again.",
                 mails(self.deleted)
             );
         }
         if self.passed_over > 0 {
-            text += &format!("\nNo mail, or removed in its program: {}.", self.passed_over);
+            text +=
+                &format!("\nNot a message, or deleted in its mail client: {}.", self.passed_over);
         }
         if !self.renumbered.is_empty() {
             let folders = self.renumbered.join(", ");
             text += &format!(
-                "\nNew UIDs, because there were messages before: {folders}. Mail programs download them again."
+                "\nNew UIDs were assigned in folders that already had messages: {folders}. Mail \
+                 clients will download them again."
             );
         }
         if self.folders.len() > 1 {
             let row = |(folder, count): (&String, &u64)| [folder.clone(), count.to_string()];
-            text += &format!("\n\n{}", table(["FOLDER", "MAILS"], self.folders.iter().map(row)));
+            text += &format!("\n\n{}", table(["FOLDER", "MESSAGES"], self.folders.iter().map(row)));
         }
         text
     }
@@ -142,8 +144,8 @@ impl Report {
             return Ok(());
         }
         let what = match self.failed {
-            1 => "1 mail or file was left out.".to_owned(),
-            many => format!("{many} mails or files were left out."),
+            1 => "1 message or file was skipped.".to_owned(),
+            many => format!("{many} messages or files were skipped."),
         };
         let mut failure = Failure::new(Exit::Failed, what);
         let mut by_cause: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -159,7 +161,8 @@ impl Report {
             };
         }
         Err(failure.next(
-            "repeat the same command when that is mended: what is stored is not stored again",
+            "fix the cause and run the same command again: messages already stored are not \
+             duplicated",
         ))
     }
 }

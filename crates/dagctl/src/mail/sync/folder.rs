@@ -241,7 +241,7 @@ impl Sync<'_> {
         task.changes.bring = fit;
         for uid in large {
             let limit = MESSAGE_BYTES_MAX >> 20;
-            report.fail(task.origin(uid), format!("a mail may have {limit} MiB"));
+            report.fail(task.origin(uid), format!("the message exceeds the limit of {limit} MiB"));
         }
         if self.plan {
             for uid in &task.changes.bring {
@@ -273,7 +273,8 @@ impl Sync<'_> {
             // Deleted meanwhile, or the server cannot read them itself.
             let listing = session.open_folder(&folder, false).await?;
             for uid in missing.into_iter().filter(|uid| listing.mails.contains_key(uid)) {
-                let why = "the server lists it and does not hand it out; its log says why";
+                let why =
+                    "the server lists the message but does not return it; see the server's log";
                 report.fail(task.origin(uid), why.to_owned());
             }
         }

@@ -77,7 +77,7 @@ impl Record {
         let lock = File::create(path.with_extension("lock"))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
-                io::Error::other("another import of this account runs; wait for its end")
+                io::Error::other("another import of this account is running; wait for it to finish")
             }
             TryLockError::Error(error) => error,
         })?;
@@ -181,7 +181,8 @@ impl Folder {
 fn load(path: &Path, mailbox: &str) -> io::Result<BTreeMap<String, Folder>> {
     match fs::read_to_string(path) {
         Ok(text) => read(&text, mailbox).map_err(|why| {
-            let help = "move the file away: what is in the mailbox is then left as it is";
+            let help =
+                "move the file elsewhere; messages already in the mailbox are then left unchanged";
             io::Error::other(format!("{}: {why}; {help}", path.display()))
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
@@ -202,7 +203,7 @@ fn read(text: &str, of: &str) -> Result<BTreeMap<String, Folder>, String> {
     for (place, line) in whole.lines().enumerate() {
         match serde_json::from_str(line) {
             Ok(Line::Import { form, .. }) if form > FORM => {
-                return Err("a newer dagctl wrote it".to_owned());
+                return Err("it was written by a newer version of dagctl".to_owned());
             }
             // The mailbox was made anew since, and has nothing of all this.
             Ok(Line::Import { mailbox, .. }) if mailbox != of => return Ok(BTreeMap::new()),
@@ -275,6 +276,6 @@ mod tests {
         let path = scratch.path().join("ann.jsonl");
         fs::write(&path, "no record\n").expect("written");
         let error = Record::open(&path, "m1", "").expect_err("damaged").to_string();
-        assert!(error.contains("line 1") && error.contains("move the file away"), "{error}");
+        assert!(error.contains("line 1") && error.contains("move the file"), "{error}");
     }
 }
