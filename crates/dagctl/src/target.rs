@@ -48,10 +48,10 @@ pub struct Known {
 /// How the nodes were named.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TargetArgs {
-    /// Nodes to ask, as HOST:PORT of their `listen.admin`, separated by commas
+    /// Admin addresses (`listen.admin`) of the nodes to contact, as comma-separated HOST:PORT
     #[arg(long, global = true, help_heading = GLOBAL, value_delimiter = ',', env = "HOLDFAST_NODES")]
     pub nodes: Vec<HostPort>,
-    /// Folder of the local cluster to ask [default: data/local]
+    /// Directory of the local cluster to contact [default: data/local]
     #[arg(long, global = true, help_heading = GLOBAL, env = "HOLDFAST_CLUSTER")]
     pub cluster: Option<PathBuf>,
     #[command(flatten)]
@@ -177,13 +177,15 @@ impl Target {
     pub fn revive(&self) -> String {
         match &self.folder {
             Some(folder) => format!("dagctl local status --cluster {}", folder.display()),
-            None => "check that holdfastd runs there, with this port as `listen.admin`".to_owned(),
+            None => {
+                "check that holdfastd is running there, with this port as `listen.admin`".to_owned()
+            }
         }
     }
 }
 
 fn nothing_known(folder: &Path) -> Failure {
-    Failure::new(Exit::Unreachable, "There is no cluster to speak to.")
+    Failure::new(Exit::Unreachable, "There is no cluster to connect to.")
         .why(format!(
             "no --nodes and no HOLDFAST_NODES, no local cluster in {}, and no {INSTALLED}",
             folder.display()

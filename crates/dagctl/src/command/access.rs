@@ -24,50 +24,60 @@ use crate::way::{Way, lost};
 
 const ATTEMPT: Duration = Duration::from_secs(15);
 const WHOAMI: Duration = Duration::from_millis(1_500);
-const OPEN: &str = "Roles are not enforced: there is no grant, or no TLS.";
+const OPEN: &str = "Roles are not enforced, because no role has been granted or TLS is off.";
 
 /// What can be done with access.
 #[derive(Debug, clap::Subcommand)]
 pub enum Access {
-    /// All names with their roles; any single node answers
+    /// List all names and their roles. Works without quorum
     List,
-    /// Give roles; from the first grants on, nobody else is let in
+    /// Grant roles to names
+    ///
+    /// A name is the common name of a TLS certificate. The first grant turns access control on:
+    /// from then on, callers without a role are denied. Include all initial grants in one command.
     Grant {
-        /// Or one NAME and its roles. Roles: operator, viewer, support, provisioner, mail, delivery, creator
+        /// Names and the roles to grant. A single NAME followed by its roles also works. Roles:
+        /// operator, viewer, support, provisioner, mail, delivery, creator
         #[arg(required = true, value_name = "NAME=ROLE[,ROLE]")]
         grants: Vec<String>,
         #[command(flatten)]
         how: AccessArgs,
     },
-    /// Take roles away; connections that used them are closed
+    /// Revoke roles and close the connections that used them
     Revoke {
-        /// Or one NAME and its roles; a NAME alone loses all
+        /// Names and the roles to revoke. A single NAME followed by its roles also works. A NAME
+        /// without roles loses all of them
         #[arg(required = true, value_name = "NAME[=ROLE[,ROLE]]")]
         grants: Vec<String>,
         #[command(flatten)]
         how: AccessArgs,
     },
-    /// Shut names out whatever their roles, and close their connections: for stolen keys
+    /// Block names regardless of their roles and close their connections
+    ///
+    /// Use this command when a private key has been stolen.
     Block {
-        /// As `access callers` shows them
+        /// Names to block, as shown by `dagctl access callers`
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
         how: AccessArgs,
     },
-    /// Let blocked names in again, with every key that they have
+    /// Unblock names
+    ///
+    /// Every valid certificate for these names is accepted again, including one whose key was
+    /// stolen.
     Unblock {
-        /// As `access list` shows them
+        /// Names to unblock, as shown by `dagctl access list`
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
         how: AccessArgs,
     },
-    /// Your name and roles, as a node sees them
+    /// Show your name and roles as a node sees them
     Whoami,
-    /// Who has called the nodes since their starts, from where, and what
+    /// Show who has called each node since it started, from which address, and what they called
     Callers {
-        /// Only this one, with every method that it called
+        /// Show only this caller, with every method that it called
         name: Option<String>,
     },
 }
@@ -75,7 +85,7 @@ pub enum Access {
 /// Options of every change of access.
 #[derive(Debug, clap::Args)]
 pub struct AccessArgs {
-    /// Go on although this check fails
+    /// Proceed even if this check fails. Can be repeated
     #[arg(long, value_name = "CHECK", value_parser = active_manager::access::checks::SKIPPABLE)]
     skip: Vec<String>,
     #[command(flatten)]
@@ -176,7 +186,7 @@ fn read_grants(words: &[String], needs_roles: bool) -> Result<Vec<Grant>> {
     match grants.iter().find(|grant| needs_roles && grant.roles.is_empty()) {
         None => Ok(grants),
         Some(Grant { name, .. }) => {
-            Err(Failure::new(Exit::Usage, format!("`{name}` is given no role."))
+            Err(Failure::new(Exit::Usage, format!("No role was specified for `{name}`."))
                 .next(format!("dagctl access grant {name}=ROLE")))
         }
     }
@@ -200,7 +210,7 @@ fn show_changed(shown: &Changed, with_checks: bool) -> String {
         ]
     };
     let mut text = match shown.changed.is_empty() {
-        true => "Nothing changes: it is so already.".to_owned(),
+        true => "No changes are needed.".to_owned(),
         false => table(["NAME", "BEFORE", "AFTER"], shown.changed.iter().map(row)),
     };
     if with_checks && !shown.checks.is_empty() {
@@ -209,7 +219,8 @@ fn show_changed(shown: &Changed, with_checks: bool) -> String {
     if !shown.nodes_behind.is_empty() {
         let nodes = shown.nodes_behind.join(", ");
         text.push_str(&format!(
-            "\n\nNot yet enforced on {nodes}: it is once the control log gets there."
+            "\n\nNot yet enforced on {nodes}. The change takes effect there once the control log \
+             has been replicated."
         ));
     }
     text
@@ -231,7 +242,7 @@ async fn list(admin: &Admin, form: Form) -> Result {
 
 /// A front end's certificate may open only its own listener, so both are tried.
 async fn whoami(admin: &Admin, form: Form) -> Result {
-    let mut failure = Failure::new(Exit::Unreachable, "No node says who this is.");
+    let mut failure = Failure::new(Exit::Unreachable, "No node could identify this caller.");
     let addresses = admin.nodes().iter().flat_map(|node| [&node.admin, &node.clients]);
     let mut addresses: Vec<&HostPort> = addresses.collect();
     addresses.dedup();
@@ -244,7 +255,8 @@ async fn whoami(admin: &Admin, form: Form) -> Result {
             Err(status) => failure = failure.why(format!("{address}: {}", status.message())),
         }
     }
-    Err(failure.next("with a front end's certificate, name a node's `listen.clients` in --nodes"))
+    Err(failure
+        .next("with a front-end certificate, specify a node's `listen.clients` address in --nodes"))
 }
 
 async fn ask_who(way: &Way, address: &HostPort) -> Result<WhoAmIResponse, Status> {
@@ -270,7 +282,7 @@ fn identity(answer: WhoAmIResponse) -> Identity {
 
 fn show_identity(it: &Identity) -> String {
     let nameless =
-        || format!("Without a name ({})", it.nameless_because.as_deref().unwrap_or_default());
+        || format!("Unnamed caller ({})", it.nameless_because.as_deref().unwrap_or_default());
     let name = it.name.clone().unwrap_or_else(nameless);
     let mut lines = vec![format!(
         "{name} from {}, to {}: {}",
@@ -278,9 +290,12 @@ fn show_identity(it: &Identity) -> String {
         it.answered_by,
         roles(&it.roles, it.blocked)
     )];
-    lines.extend(it.by_settings.then(|| "That node's own settings name this operator.".to_owned()));
     lines.extend(
-        it.certificate_ends.as_ref().map(|ends| format!("The certificate ends at {ends}.")),
+        it.by_settings
+            .then(|| "This operator is listed in that node's configuration file.".to_owned()),
+    );
+    lines.extend(
+        it.certificate_ends.as_ref().map(|ends| format!("The certificate expires at {ends}.")),
     );
     lines.extend((!it.enforced).then(|| OPEN.to_owned()));
     lines.join("\n")

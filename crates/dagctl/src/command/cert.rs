@@ -22,38 +22,45 @@ use crate::way::check_private;
 /// What can be made.
 #[derive(Debug, clap::Subcommand)]
 pub enum Cert {
-    /// The authority of the DAG, and that of its front ends; keep their keys off the nodes
+    /// Create two certificate authorities (CAs): one for the DAG and one for its front ends
+    ///
+    /// Do not copy the CAs' private keys to the nodes.
     Authority {
-        /// Where the files lie
-        #[arg(long, value_name = "FOLDER", default_value = "tls")]
+        /// Directory in which to write the CA certificates and keys
+        #[arg(long, value_name = "DIR", default_value = "tls")]
         dir: PathBuf,
-        /// How long they hold
+        /// Validity period, in days or with a unit such as 52w
         #[arg(long, default_value_t = 3650, value_parser = validity_days)]
         days: u64,
     },
-    /// Certificates of nodes, for their addresses in dag.toml
+    /// Issue node certificates for the addresses in dag.toml
     Node {
-        /// Their names [default: all that have none yet]
+        /// Node names [default: all nodes that have no certificate yet]
         names: Vec<String>,
-        /// The DAG's definition [default: dag.toml here, else that of the local cluster or in /etc/holdfast]
+        /// DAG definition file [default: dag.toml in the current directory, otherwise in the local
+        /// cluster's directory or /etc/holdfast]
         #[arg(long, value_name = "FILE")]
         from: Option<PathBuf>,
-        /// A further address or host name of the one node named, which then need not stand in dag.toml
+        /// Additional IP address or host name for the certificate. Requires exactly one node name,
+        /// which then does not have to be in dag.toml
         #[arg(long, value_name = "HOST", value_parser = host, value_delimiter = ',')]
         address: Vec<String>,
         #[command(flatten)]
         how: IssueArgs,
     },
-    /// The certificate of a person: an operator, a viewer, support
+    /// Issue a certificate for a person, such as an operator, a viewer or support staff
     Operator {
-        /// Their name in grants and events
+        /// The person's name, as used in grants and the audit log
         name: String,
         #[command(flatten)]
         how: IssueArgs,
     },
-    /// The certificate of a mail server or gateway, from the front ends' authority where there is one
+    /// Issue a certificate for a front end, such as a mail server or the gateway
+    ///
+    /// The certificate is signed by the front ends' CA if there is one, and otherwise by the DAG's
+    /// CA.
     FrontEnd {
-        /// Its name; grants and events have clients/NAME
+        /// The front end's name. It appears as clients/NAME in grants and the audit log
         name: String,
         #[command(flatten)]
         how: IssueArgs,
@@ -63,13 +70,14 @@ pub enum Cert {
 /// Options of every certificate that an authority signs.
 #[derive(Debug, clap::Args)]
 pub struct IssueArgs {
-    /// Where the authority's files lie, and the new ones are put
-    #[arg(long, value_name = "FOLDER", default_value = "tls")]
+    /// Directory that contains the CA files and receives the new files
+    #[arg(long, value_name = "DIR", default_value = "tls")]
     dir: PathBuf,
-    /// How long it holds, at most as long as its authority
+    /// Validity period, in days or with a unit such as 52w. Limited to the remaining validity of
+    /// the CA
     #[arg(long, default_value_t = 365, value_parser = validity_days)]
     days: u64,
-    /// Replace the files of that name, with a new key
+    /// Replace an existing certificate of the same name, and generate a new key
     #[arg(long)]
     renew: bool,
 }
@@ -100,7 +108,8 @@ pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
                 nodes(&names, &from.or(here).unwrap_or_else(|| target.definition()), &address)?;
             let lines =
                 nodes.into_iter().map(|(name, hosts)| issue(Signer::Dag, &name, hosts, &how));
-            let next = "give each node its two files and the authorities' .pem files: docs/tls.md";
+            let next = "copy each node's certificate and key, and the CA .pem files, to that \
+                        node: docs/tls.md";
             (lines.collect::<Result<_>>()?, next.to_owned())
         }
         Cert::Operator { name, how } => {
@@ -139,7 +148,7 @@ fn authorities(folder: &Path, days: u64) -> Result<Vec<Line>> {
 /// The nodes meant, each with its hosts.
 fn nodes(names: &[String], file: &Path, further: &[String]) -> Result<Vec<(String, Vec<String>)>> {
     if !further.is_empty() && names.len() != 1 {
-        let failure = Failure::new(Exit::Usage, "An address belongs to one node.");
+        let failure = Failure::new(Exit::Usage, "An address can only be given for a single node.");
         return Err(failure.next("dagctl cert node NAME --address HOST"));
     }
     let dag = (further.is_empty() || file.exists()).then(|| DagFile::read(file)).transpose()?;
@@ -168,23 +177,24 @@ fn nodes(names: &[String], file: &Path, further: &[String]) -> Result<Vec<(Strin
 
 fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Result<Line> {
     let (file, folder) = (name.trim(), &how.dir);
-    let refused =
-        |why: String| Failure::new(Exit::Usage, format!("{file:.80?} cannot be a name.")).why(why);
+    let refused = |why: String| {
+        Failure::new(Exit::Usage, format!("{file:.80?} is not a valid name.")).why(why)
+    };
     let name =
         Name::of_subject(signer, &[file]).map_err(|why| refused(format!("that would be {why}")))?;
     if file.contains('/') || [AUTHORITY, CLIENTS_AUTHORITY].contains(&file) {
         return Err(refused(
-            "its files are named after it: no `/`, and not as an authority's".into(),
+            "the name is used for its files, so it must not contain `/` or match the name of a CA"
+                .into(),
         ));
     }
     let signing = if signer == Signer::Clients { CLIENTS_AUTHORITY } else { AUTHORITY };
     let key = TlsFiles::in_folder(folder, signing).key;
     if !key.exists() {
         let failure =
-            Failure::new(Exit::Failed, format!("There is no authority's key {}.", key.display()));
-        return Err(
-            failure.next("dagctl cert authority    (or name the folder of yours with --dir)")
-        );
+            Failure::new(Exit::Failed, format!("The CA key {} does not exist.", key.display()));
+        return Err(failure
+            .next("dagctl cert authority    (or specify the directory of your CA with --dir)"));
     }
     check_private(&key)?;
     if TlsFiles::in_folder(folder, file).certificate.exists() && !how.renew {
@@ -195,10 +205,11 @@ fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Res
     let end = after(how.days).min(authority.end()?);
     if end <= SystemTime::now() {
         let ended = TlsFiles::in_folder(folder, signing).certificate;
-        return Err(Failure::new(Exit::Failed, format!("{} has ended.", ended.display()))
-            .why(format!("it held until {}", date(end).unwrap_or_default()))
+        return Err(Failure::new(Exit::Failed, format!("{} has expired.", ended.display()))
+            .why(format!("it was valid until {}", date(end).unwrap_or_default()))
             .next(
-                "dagctl cert authority --dir FOLDER    (then \"Another authority\" in docs/tls.md)",
+                "dagctl cert authority --dir DIRECTORY    (then \"Another authority\" in \
+                 docs/tls.md)",
             ));
     }
     authority.issue_for_hosts(file, hosts.clone(), end)?.write(folder, file)?;
@@ -235,7 +246,7 @@ fn host(typed: &str) -> Result<String, String> {
     let with_port = typed.parse().or_else(|_| format!("{}:1", typed.trim()).parse::<HostPort>());
     with_port
         .map(|it: HostPort| host_of(&it.to_string()))
-        .map_err(|_| "give an address or a host name".into())
+        .map_err(|_| "specify an IP address or a host name".into())
 }
 
 fn quoted(name: &str) -> String {
@@ -244,12 +255,12 @@ fn quoted(name: &str) -> String {
 
 fn show(lines: &[Line]) -> String {
     let rows = lines.iter().map(|line| {
-        let ends = line.ends.clone().unwrap_or_else(|| "was there, and stays".to_owned());
+        let ends = line.ends.clone().unwrap_or_else(|| "already exists; kept".to_owned());
         let (certificate, key) =
             (line.certificate.display().to_string(), line.key.display().to_string());
         [line.name.clone(), certificate, key, ends, line.hosts.join(", ")]
     });
-    table(["NAME", "CERTIFICATE", "KEY", "ENDS", ""], rows)
+    table(["NAME", "CERTIFICATE", "KEY", "EXPIRES", ""], rows)
 }
 
 #[cfg(test)]
@@ -274,6 +285,6 @@ mod tests {
     #[test]
     fn an_authority_that_has_ended_signs_nothing() {
         let failure = issue_under(SystemTime::now() - Duration::from_secs(60)).unwrap_err();
-        assert!(failure.to_string().contains("authority.pem has ended"), "{failure}");
+        assert!(failure.to_string().contains("authority.pem has expired"), "{failure}");
     }
 }

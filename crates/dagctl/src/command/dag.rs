@@ -33,46 +33,55 @@ use crate::way::Way;
 /// What can be done with a DAG as a whole.
 #[derive(Debug, clap::Subcommand)]
 pub enum Dag {
-    /// Make a DAG of empty nodes; may be repeated after an interruption
+    /// Create a DAG from running nodes with empty data directories
+    ///
+    /// If the command is interrupted, run it again to resume.
     Create {
-        /// The definition [default: dag.toml of the local cluster, else the one in /etc/holdfast]
-        #[arg(long)]
+        /// DAG definition file [default: dag.toml in the local cluster's directory, otherwise in
+        /// /etc/holdfast]
+        #[arg(long, value_name = "FILE")]
         from: Option<PathBuf>,
-        /// Only show what would be done; nothing is changed
+        /// Show what would be done without changing anything
         #[arg(long)]
         plan: bool,
     },
-    /// The settings of the whole DAG; any single node answers
+    /// Show the DAG-wide settings and hooks. Works without quorum
     Settings,
-    /// Change settings of the whole DAG
+    /// Change DAG-wide settings
+    ///
+    /// Settings that you do not specify keep their values.
     Set(SetArgs),
-    /// Executables that are run when something happens
+    /// Manage hooks: executables that run when an event occurs
     #[command(subcommand)]
     Hook(HookCommand),
-    /// What all nodes can read; raise it once every node runs the new program
+    /// Show or raise the DAG version, which determines the formats and features in use
+    ///
+    /// Raise the version after every node has been upgraded.
     Version(VersionArgs),
 }
 
 /// What can be done with hooks.
 #[derive(Debug, Clone, clap::Subcommand)]
 pub enum HookCommand {
-    /// Run an executable when something happens
+    /// Run an executable whenever an event occurs
     Add {
-        /// Such as database-moved, gate-closed
+        /// Event name, such as database-moved, gate-closed or health-error
         event: String,
-        /// Its name in the folder `hooks` of each node's settings
+        /// File name of the executable, in the directory that `hooks` specifies in each node's
+        /// holdfast.toml
         program: String,
-        /// How long it may run before it is killed: 30s, 5m; a bare number is seconds
+        /// Kill the executable after this time, for example 30s or 5m. A number without a unit
+        /// means seconds
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::duration::seconds)]
         limit: Duration,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Do not run it any more
+    /// Remove a hook
     Remove {
-        /// The event
+        /// Event name
         event: String,
-        /// The executable
+        /// File name of the executable
         program: String,
         #[command(flatten)]
         how: ChangeArgs,
@@ -97,32 +106,35 @@ pub async fn hook(command: HookCommand, admin: &Admin, form: Form) -> Result {
 /// What is left out stays as it is.
 #[derive(Debug, Clone, clap::Args)]
 pub struct SetArgs {
-    /// Time between two moves of one database for balance or to another site: 10m; a bare number is
-    /// seconds
+    /// Minimum time between two moves of a database for rebalancing or to another site, for example
+    /// 10m. A number without a unit means seconds
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     move_block: Option<Duration>,
-    /// Time after which maintenance and suspensions are named in every status: 3d; a bare number is
-    /// seconds
+    /// Report drained nodes and suspended copies in every status after this time, for example 3d. A
+    /// number without a unit means seconds
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     nag_after: Option<Duration>,
-    /// Entries that a copy may miss and still be moved to
-    #[arg(long)]
+    /// Maximum number of log entries that the target copy of a move may be missing
+    #[arg(long, value_name = "ENTRIES")]
     copy_queue_max: Option<u64>,
-    /// Entries that a copy may have to apply and still be moved to
-    #[arg(long)]
+    /// Maximum number of log entries that the target copy of a move may still have to apply
+    #[arg(long, value_name = "ENTRIES")]
     replay_queue_max: Option<u64>,
-    /// Whether databases go back to their preferred copies by themselves
-    #[arg(long)]
+    /// Whether databases automatically move back to their preferred copies
+    #[arg(long, value_name = "BOOL")]
     auto_balance: Option<bool>,
-    /// Time between two snapshots of a database: 24h; a bare number is seconds; 0: none are taken by
-    /// schedule
+    /// Interval between scheduled snapshots of each database, for example 24h. A number without a
+    /// unit means seconds. 0 disables scheduled snapshots
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     snapshot_every: Option<Duration>,
-    /// How many of those that were taken by schedule are kept
-    #[arg(long)]
+    /// Number of scheduled snapshots to keep for each database
+    #[arg(long, value_name = "COUNT")]
     snapshots_kept: Option<u32>,
-    /// Give a site up by itself after so long a silence, where a witness in a third place agrees and at most 5 s of
-    /// mail are missing; 0: by hand only
+    /// Fail over to the other site automatically after the active site has been unreachable for
+    /// this time, for example 60s. A number without a unit means seconds. 0 disables this
+    ///
+    /// A witness at a third site must confirm the outage, and at most 5 seconds of mail may be
+    /// missing at the surviving site.
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     site_failover: Option<Duration>,
     #[command(flatten)]
@@ -209,7 +221,7 @@ fn line(settings: &DagSettings) -> SettingsLine {
 
 fn show_settings(line: &SettingsLine) -> String {
     let failover = match line.site_failover_s {
-        0 => "by hand".to_owned(),
+        0 => "manual".to_owned(),
         seconds => format!("{seconds} s"),
     };
     let hooks = line.hooks.iter().map(|(event, program, limit)| {
@@ -274,7 +286,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
     let dag_id = creation.dag_id(&answers)?;
     let fresh = answers.iter().any(|answer| answer.state() != NodeState::Member);
     if plan && fresh {
-        let verb = format!("be made of {} nodes", creation.members.len());
+        let verb = format!("be created with {} nodes", creation.members.len());
         return show_plan(&format!("DAG {}", dag.name), &verb, &[], form);
     }
     let founders = match answers.iter().find(|answer| answer.state() == NodeState::Member) {
@@ -297,7 +309,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
 }
 
 fn show(created: &Created) -> String {
-    let what = if created.changed { "created" } else { "existed already" };
+    let what = if created.changed { "created" } else { "already exists" };
     let nodes = if created.nodes == 1 { "node" } else { "nodes" };
     format!("DAG {} {what}: {} {nodes}, id {}", created.name, created.nodes, created.dag_id)
 }
@@ -346,7 +358,8 @@ impl Creation<'_> {
         if failure.why.is_empty() {
             return Ok(found);
         }
-        Err(failure.next(format!("start or repair what is named above, then: {}", self.again())))
+        Err(failure
+            .next(format!("start or repair the nodes listed above, then run: {}", self.again())))
     }
 
     /// The id that an earlier attempt gave out, or a new one.
@@ -363,7 +376,10 @@ impl Creation<'_> {
                     failure.why(format!("node {} is {}", node.name, node_state(answer.state())));
             }
             return Err(failure
-                .why("a node that is empty while others are members has lost its disk; it comes back by replacement, not by creation")
+                .why(
+                    "a node that is empty while others are members has lost its disk; replace the \
+                     node instead of creating the DAG again",
+                )
                 .next("dagctl node replace NODE"));
         }
         match ids.as_slice() {
@@ -402,7 +418,7 @@ impl Creation<'_> {
             Some(FoundingMember { node_id: node.node_id, store_id: node.store_id })
         };
         let founders: Option<Vec<_>> = answers.into_iter().map(founder).collect();
-        founders.ok_or_else(|| self.refuse().why("a node did not say who it is"))
+        founders.ok_or_else(|| self.refuse().why("a node did not report its identity"))
     }
 
     /// Nothing is formed over a disk that another one has taken the place of.
@@ -413,7 +429,7 @@ impl Creation<'_> {
             let founded = founders.iter().find(|founder| founder.node_id == node.node_id);
             if founded.is_none_or(|founder| founder.store_id != node.store_id) {
                 failure = failure.why(format!(
-                    "node {} has another disk than the DAG was founded on",
+                    "node {} does not have the disk that it had when the DAG was created",
                     node.name
                 ));
             }
@@ -488,7 +504,7 @@ impl Creation<'_> {
         }
         Err(Failure::new(
             Exit::Unknown,
-            "The DAG is created, but its control group has no leader yet.",
+            "The DAG was created, but its control group has no leader yet.",
         )
         .next("dagctl status --watch"))
     }
@@ -502,14 +518,14 @@ fn problems(entry: &NodeEntry, answer: &GetNodeResponse, digest: &[u8; 32]) -> V
     if node.node_id != entry.id {
         let (own, given) = (node.node_id, entry.id);
         problems.push(format!(
-            "{place} has the number {own} in its own settings, and {given} in the definition"
+            "{place} has the number {own} in its configuration file, but {given} in the definition"
         ));
     }
     let provisioned = answer.state() != NodeState::Unprovisioned;
     if provisioned && answer.definition_digest[..] != digest[..] {
         let (name, id) = (&answer.dag_name, hex(&answer.dag_id));
         problems.push(format!(
-            "{place} belongs to a DAG already: {name}, id {id}, with another definition"
+            "{place} already belongs to a DAG with a different definition: {name}, id {id}"
         ));
     }
     problems
@@ -551,10 +567,10 @@ mod tests {
     fn a_node_of_another_number_or_another_dag_is_named() {
         let empty = answer(NodeState::Unprovisioned, &[], 1);
         assert_eq!(problems(&entry(1, "a1"), &empty, &[9; 32]), Vec::<String>::new());
-        assert!(problems(&entry(2, "a2"), &empty, &[9; 32])[0].contains("number 1 in its own"));
+        assert!(problems(&entry(2, "a2"), &empty, &[9; 32])[0].contains("number 1 in its config"));
         let member = answer(NodeState::Member, &[7; 16], 1);
         assert!(
-            problems(&entry(1, "a1"), &member, &[8; 32])[0].contains("belongs to a DAG already")
+            problems(&entry(1, "a1"), &member, &[8; 32])[0].contains("already belongs to a DAG")
         );
         assert_eq!(problems(&entry(1, "a1"), &member, &[9; 32]), Vec::<String>::new());
     }

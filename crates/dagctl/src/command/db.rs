@@ -35,57 +35,77 @@ use crate::output::{Form, hex, state_name, table};
 /// What can be done with databases.
 #[derive(Debug, clap::Subcommand)]
 pub enum Db {
-    /// Make databases
+    /// Create databases
     Create {
-        /// Their names: letters, digits, '-' and '_'
+        /// Database names, consisting of letters, digits, '-' and '_'
         #[arg(required = true)]
         names: Vec<String>,
-        /// Nodes that get a copy, by preference; or how many there shall be [default: the placement rule]
-        #[arg(long, value_delimiter = ',')]
+        /// Nodes that get a copy, comma-separated in order of activation preference, or the number
+        /// of copies [default: chosen automatically]
+        #[arg(long, value_name = "NODES|COUNT", value_delimiter = ',')]
         copies: Vec<String>,
-        /// The loss that takes no mail and no command [default: site where the active one has one server; else node]
-        #[arg(long, value_enum, ignore_case = true)]
+        /// Failure to survive without data loss or operator action [default: site if the active
+        /// site has only one server, otherwise node]
+        #[arg(long, value_name = "FAILURE", value_enum, ignore_case = true)]
         survive: Option<Survive>,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Choose whether databases survive the loss of a node or of a site
+    /// Set whether databases survive the loss of a node or of a whole site
     Set(SetArgs),
-    /// All databases, and where they are active
+    /// List all databases and the nodes on which they are active
     List,
-    /// Remove empty databases; their copies lie in the trash for a while (Exchange: Remove-MailboxDatabase)
+    /// Remove empty databases
+    ///
+    /// Each node moves its copy to its trash, from which it is deleted later.
+    ///
+    /// Exchange equivalent: Remove-MailboxDatabase.
     Remove {
-        /// Their names
+        /// Databases to remove
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Make a database active on another copy (Exchange: Move-ActiveMailboxDatabase)
+    /// Switch a database over to another copy
+    ///
+    /// Exchange equivalent: Move-ActiveMailboxDatabase.
     Move(MoveArgs),
-    /// Move a database to another folder while it goes on (Exchange: Move-DatabasePath)
+    /// Move a database's files to another directory while it stays online
+    ///
+    /// Exchange equivalent: Move-DatabasePath.
     MovePath(MovePathArgs),
-    /// Let a database that lost its majority go on from the best copy that is left
+    /// Recover a database that has lost quorum from its best surviving copy. May lose recent
+    /// messages
+    ///
+    /// Run the command with --plan to see what may be lost, then with --apply and the plan's token.
     Reform(ReformArgs),
-    /// Let a database that no copy is left of go on from a snapshot
+    /// Restore a database that has no usable copy left from a snapshot
+    ///
+    /// Changes made after the snapshot are lost. Without --apply, the command only shows what it
+    /// would do.
     Restore(RestoreArgs),
-    /// Move databases back to their preferred copies (Exchange: RedistributeActiveDatabases)
+    /// Move databases back to their preferred copies
+    ///
+    /// Exchange equivalent: RedistributeActiveDatabases.ps1.
     Rebalance {
-        /// Only show it, as --plan does, and end with exit code 0
+        /// Show the moves without making them. Unlike --plan, exits with code 0 even if there are
+        /// moves to make
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Compare the content of all copies at one point of the log
+    /// Verify that all copies of a database have the same content at the same log position
     Verify {
-        /// Its name; all databases when left out
+        /// Database to verify [default: all databases]
+        #[arg(value_name = "DATABASE")]
         name: Option<String>,
-        /// How long to wait for copies that are behind, all databases together: 90s, 5m; a bare number
-        /// is seconds
+        /// Total time to wait for lagging copies, for example 90s or 5m. A number without a unit
+        /// means seconds
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::duration::seconds)]
         wait: Duration,
-        /// Read every mailbox of every copy there, and name those that differ
+        /// Also read every mailbox of every copy, and list the mailboxes that differ
         #[arg(long)]
         deep: bool,
     },
@@ -200,12 +220,12 @@ async fn create(
         let status = admin.get_status().await?;
         let mut verb = match Names::of(&status).list(&places(copies, &status)?).join(", ").as_str()
         {
-            "" => "be made, with copies where the placement rule puts them".to_owned(),
-            nodes => format!("be made, with copies on {nodes}"),
+            "" => "be created, with copies placed automatically".to_owned(),
+            nodes => format!("be created, with copies on {nodes}"),
         };
         let check = |name: &String| {
             let is_free = names::database(&status, name).is_err();
-            CheckLine::new("name-free", name, "a new name", is_free)
+            CheckLine::new("name-free", name, "an unused name", is_free)
         };
         let mut checks: Vec<CheckLine> = names.iter().map(check).collect();
         if survive == Some(Survive::Site) {
@@ -245,8 +265,8 @@ fn places(copies: &[String], status: &GetStatusResponse) -> Result<Vec<u64>> {
     let in_turn = (0..rounds).flat_map(|round| sites.values().filter_map(move |it| it.get(round)));
     let nodes: Vec<u64> = in_turn.map(|(_, node)| *node).collect();
     if count == 0 || count > nodes.len() {
-        let what = format!("Cannot make a database with {count} copies.");
-        let why = format!("{} nodes can hold one each", nodes.len());
+        let what = format!("Cannot create a database with {count} copies.");
+        let why = format!("only {} nodes can hold a copy, and each holds at most one", nodes.len());
         let next = format!("dagctl db create NAME --copies {}", nodes.len());
         return Err(Failure::new(Exit::Usage, what).why(why).next(next));
     }
@@ -274,7 +294,7 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<V
             return Ok(lines);
         }
         if Instant::now() >= end {
-            let what = "The databases are made, and not all of them are mounted yet.";
+            let what = "The databases were created, but not all of them are mounted yet.";
             return Err(Failure::new(Exit::Unknown, what).next("dagctl status --watch"));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -297,9 +317,9 @@ pub async fn create_one(
     };
     let what = format!("Cannot create database {name}.");
     let answer = admin.change(&what, CREATE, &request, Client::create_database).await?;
-    answer
-        .database
-        .ok_or_else(|| Failure::new(Exit::Failed, what).why("the node's answer names no database"))
+    answer.database.ok_or_else(|| {
+        Failure::new(Exit::Failed, what).why("the node's response contains no database")
+    })
 }
 
 async fn list(admin: &Admin, form: Form) -> Result {
@@ -379,7 +399,7 @@ async fn verify(
     }
     Err(Failure::new(
         Exit::Unhealthy,
-        format!("Not all copies are equal: {}.", differing.join(", ")),
+        format!("Not all copies are identical: {}.", differing.join(", ")),
     )
     .next("dagctl copies"))
 }

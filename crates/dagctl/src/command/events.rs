@@ -22,16 +22,17 @@ const AT_ONCE: u32 = 10_000;
 /// Which events.
 #[derive(Debug, Clone, clap::Args)]
 pub struct EventsArgs {
-    /// How many
-    #[arg(long, default_value_t = 50)]
+    /// Number of recent events to show
+    #[arg(long, value_name = "COUNT", default_value_t = 50)]
     last: u32,
-    /// Go on showing new ones, one a line, until interrupted
+    /// Keep printing new events, one per line, until interrupted
     #[arg(short, long)]
     follow: bool,
-    /// Only those of this name
+    /// Show only events caused by this caller
     #[arg(long, value_name = "NAME")]
     who: Option<String>,
-    /// For collectors: all since the last run with this file, one a line
+    /// Print all events since the last run with this cursor file, one per line. Intended for log
+    /// collectors
     #[arg(long, value_name = "FILE", conflicts_with = "last")]
     cursor: Option<PathBuf>,
 }
@@ -64,8 +65,9 @@ pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
     let (mut lines, log_end) = read(&request, admin).await?;
     if request.after_index > log_end {
         eprintln!(
-            "The cursor is at {}, and this node's log ends at {log_end}: the node is behind, or the cursor is of \
-             another DAG or a lost site. Remove the file to begin with the oldest event.",
+            "The cursor is at {}, but this node's log ends at {log_end}: the node is behind, or \
+             the cursor belongs to another DAG or a lost site. Remove the file to start from the \
+             oldest event.",
             request.after_index
         );
     }
@@ -121,9 +123,9 @@ fn read_cursor(file: &Path) -> Result<u64> {
         text => text.with_context(|| format!("Cannot read {}.", file.display()))?,
     };
     text.trim_start_matches('\u{feff}').trim().parse().map_err(|_| {
-        Failure::new(Exit::Usage, format!("{} is no cursor.", file.display()))
-            .why("it holds something else than the index of an event")
-            .next("name a file that is not there yet, to begin with the oldest event")
+        Failure::new(Exit::Usage, format!("{} is not a cursor file.", file.display()))
+            .why("it does not contain an event index")
+            .next("specify a file that does not exist yet to start from the oldest event")
     })
 }
 

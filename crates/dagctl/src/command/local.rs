@@ -22,43 +22,43 @@ use crate::way::Way;
 /// What can be done with a local cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Local {
-    /// Start the nodes of a shape: single-node, two-servers, three-node, two-site, two-site-witness,
-    /// many-databases, or a folder
+    /// Start a local cluster, or restart the one that was stopped
     Up(UpArgs),
-    /// End all nodes and give their addresses back
+    /// Stop all nodes and release their addresses
     Down {
-        /// Also delete the nodes' data, settings and logs
+        /// Also delete the nodes' data, configuration and logs
         #[arg(long)]
         wipe: bool,
     },
-    /// Which nodes run, and what they say of themselves
+    /// Show which nodes are running and the state that each reports
     Status,
-    /// Kill nodes with SIGKILL, as a power cut would
+    /// Kill nodes with SIGKILL to simulate a crash
     Kill(Nodes),
-    /// Start nodes again; those that run are asked to stop first
+    /// Restart nodes, stopping them gracefully first if they are running
     Restart(Nodes),
-    /// Stop nodes' processes where they stand (SIGSTOP)
+    /// Freeze nodes with SIGSTOP to simulate a hang
     Pause(Nodes),
-    /// Let paused nodes go on (SIGCONT)
+    /// Resume paused nodes with SIGCONT
     Resume(Nodes),
 }
 
 /// How a local cluster is started.
 #[derive(Debug, clap::Args)]
 pub struct UpArgs {
-    /// A shape's name, or a folder with dag.toml and a settings file per node [default: the cluster that
-    /// `local down` ended here]
+    /// Topology: single-node, two-servers, three-node, two-site, two-site-witness, many-databases,
+    /// or a directory with dag.toml and one configuration file per node [default: the cluster that
+    /// `dagctl local down` stopped]
     shape: Option<String>,
-    /// Folder of the programs [default: that of dagctl itself]
-    #[arg(long)]
+    /// Directory that contains the Holdfast binaries [default: the directory of dagctl]
+    #[arg(long, value_name = "DIR")]
     bins: Option<PathBuf>,
-    /// Change a setting of every node, for instance --set budget.requests=64
+    /// Override a configuration key on every node, for example budget.requests=64. Can be repeated
     #[arg(long = "set", value_name = "NAME=VALUE")]
     settings: Vec<Setting>,
-    /// Raft's timeouts: fast, default or wan [default: the shape's]
-    #[arg(long, value_parser = parse_timeouts)]
+    /// Raft timeout profile: fast, default or wan [default: the topology's profile]
+    #[arg(long, value_name = "PROFILE", value_parser = parse_timeouts)]
     timeouts: Option<Timeouts>,
-    /// Make certificates for the nodes, and have them speak TLS
+    /// Create certificates for the nodes and enable TLS
     #[arg(long)]
     tls: bool,
 }
@@ -66,10 +66,10 @@ pub struct UpArgs {
 /// Nodes by name.
 #[derive(Debug, clap::Args)]
 pub struct Nodes {
-    /// Names as `dagctl local status` shows them
+    /// Node names, as shown by `dagctl local status`
     #[arg(required_unless_present = "all")]
     names: Vec<String>,
-    /// All nodes at the same moment
+    /// Act on all nodes at the same time
     #[arg(long, conflicts_with = "names")]
     all: bool,
 }
@@ -90,7 +90,7 @@ impl Nodes {
 pub fn parse_timeouts(text: &str) -> Result<Timeouts, String> {
     let all = [Timeouts::Fast, Timeouts::Default, Timeouts::Wan];
     let found = all.into_iter().find(|timeouts| timeouts.name() == text);
-    found.ok_or_else(|| "fast, default and wan are known".to_owned())
+    found.ok_or_else(|| "valid values are fast, default and wan".to_owned())
 }
 
 /// A node's line in `local status`.
@@ -151,11 +151,14 @@ async fn start_again(
     let same = args.shape.as_ref().is_none_or(|wanted| wanted == shape);
     if !same || !args.settings.is_empty() || args.timeouts.is_some() || args.tls {
         let here = folder.display();
-        let what = "There is a cluster here already, which was ended.";
+        let what = "A stopped cluster already exists here.";
         return Err(Failure::new(Exit::Failed, what)
-            .why(format!("{here} has one of the shape {shape}, with its settings and its mail"))
+            .why(format!(
+                "{here} contains a cluster of the shape {shape}, with its configuration and mail"
+            ))
             .next(format!(
-                "dagctl local up --cluster {here}    (or a new one: --cluster ANOTHER-FOLDER)"
+                "dagctl local up --cluster {here}    (or for a new cluster: --cluster \
+                 ANOTHER-DIRECTORY)"
             )));
     }
     let cluster = LocalCluster::start_again(folder, timeout).await?;
@@ -169,14 +172,14 @@ async fn up(args: UpArgs, folder: &Path, timeout: Option<Duration>, form: Form) 
         return start_again(&args, &shape, folder, timeout, form).await;
     }
     let Some(shape) = &args.shape else {
-        return Err(Failure::new(Exit::Usage, "Cannot start a cluster without its shape.")
-            .why(format!("{} has none that was ended", folder.display()))
+        return Err(Failure::new(Exit::Usage, "Cannot start a cluster without a shape.")
+            .why(format!("{} contains no stopped cluster to restart", folder.display()))
             .next("dagctl local up two-site-witness"));
     };
     if folder.join("nodes").exists() && !folder.join(FILE).exists() {
-        let what = "Cannot start a cluster over the files of another.";
+        let what = "Cannot start a cluster over the files of another cluster.";
         return Err(Failure::new(Exit::Failed, what)
-            .why(format!("{} holds what an earlier cluster left", folder.display()))
+            .why(format!("{} contains files left by an earlier cluster", folder.display()))
             .next(format!("dagctl local down --wipe --cluster {}", folder.display())));
     }
     let cluster = LocalCluster::make(&UpOptions {
@@ -214,11 +217,11 @@ fn down(folder: &Path, wipe: bool, form: Form) -> Result {
     }
     let text = match (running, wipe) {
         (true, false) => format!(
-            "down; all of it is in {}, and `dagctl local up` starts it again",
+            "stopped; its data is kept in {}, and `dagctl local up` starts it again",
             folder.display()
         ),
-        (true, true) => "down, and nothing is left of it".to_owned(),
-        (false, _) => "nothing is left of it".to_owned(),
+        (true, true) => "stopped, and its data was removed".to_owned(),
+        (false, _) => "the cluster's data was removed".to_owned(),
     };
     form.print(&serde_json::json!({ "folder": folder, "wiped": wipe }), |_| text)
 }
@@ -341,7 +344,7 @@ fn open(folder: &Path) -> Result<LocalCluster> {
 }
 
 fn no_cluster(folder: &Path) -> Failure {
-    Failure::new(Exit::Unreachable, format!("No local cluster runs in {}.", folder.display()))
+    Failure::new(Exit::Unreachable, format!("No local cluster is running in {}.", folder.display()))
         .next("dagctl local up three-node")
 }
 
@@ -374,5 +377,5 @@ pub fn find_shape(shape: &str) -> Result<Shape> {
     let known: Vec<String> = known.into_iter().collect();
     Err(Failure::new(Exit::Usage, format!("There is no shape `{shape}`."))
         .why(format!("known shapes: {}", known.join(", ")))
-        .next("dagctl local up FOLDER    (with dag.toml and one settings file per node)"))
+        .next("dagctl local up DIRECTORY    (with dag.toml and one configuration file per node)"))
 }

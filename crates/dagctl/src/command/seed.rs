@@ -25,15 +25,23 @@ const ATTEMPT: Duration = Duration::from_secs(8);
 /// What can be done about copies as a whole.
 #[derive(Debug, clap::Subcommand)]
 pub enum Build {
-    /// Fill a copy that failed or is missing from another one
+    /// Seed a failed or missing copy: fill it with the data of another copy
     Seed(SeedArgs),
-    /// Build a copy anew, sound or not; the old one goes on until the new one is built
+    /// Rebuild a copy from another copy, even if it is healthy
+    ///
+    /// The old copy stays in use until the new one is complete.
+    ///
+    /// Exchange equivalent: Update-MailboxDatabaseCopy.
     Reseed(SeedArgs),
-    /// Make one copy more (Exchange: Add-MailboxDatabaseCopy)
+    /// Add a copy of a database to a node and seed it
+    ///
+    /// Exchange equivalent: Add-MailboxDatabaseCopy.
     Add(SeedArgs),
-    /// Take a copy away; its node keeps it in its trash for seven days
+    /// Remove a copy. Its node keeps the files in its trash for seven days
+    ///
+    /// Exchange equivalent: Remove-MailboxDatabaseCopy.
     Remove {
-        /// The copy, as DATABASE@NODE
+        /// Database copy, as DATABASE@NODE
         copy: CopyName,
         #[command(flatten)]
         how: ChangeArgs,
@@ -43,21 +51,22 @@ pub enum Build {
 /// Which copy, and how.
 #[derive(Debug, clap::Args)]
 pub struct SeedArgs {
-    /// The copy, as DATABASE@NODE
+    /// Database copy, as DATABASE@NODE
     copy: CopyName,
-    /// From the copy on this node [default: a passive copy of the same site]
-    #[arg(long)]
+    /// Seed from the copy on this node [default: a passive copy in the same site]
+    #[arg(long, value_name = "NODE")]
     from: Option<String>,
-    /// At most so much, such as 100MB/s
-    #[arg(long)]
+    /// Maximum transfer rate, for example 100MB/s
+    #[arg(long, value_name = "RATE")]
     limit: Option<Rate>,
-    /// In this folder of the node, which is the database's from then on
-    #[arg(long)]
+    /// Directory on the node in which to store the copy from now on
+    #[arg(long, value_name = "DIR")]
     path: Option<String>,
-    /// Send everything, also what the old copy there has and could give
+    /// Transfer all data instead of reusing what the old copy already has
     #[arg(long)]
     whole: bool,
-    /// Show how it goes on until it is over; interrupting this harms nothing
+    /// Show progress until the operation finishes. Interrupting the command does not stop the
+    /// operation
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]
@@ -75,10 +84,10 @@ impl std::str::FromStr for CopyName {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some((database, node)) = text.split_once(['\\', '/']) {
-            return Err(format!("a copy is written DATABASE@NODE: {database}@{node}"));
+            return Err(format!("specify a copy as DATABASE@NODE: {database}@{node}"));
         }
         let parts = text.split_once('@').filter(|(db, node)| !db.is_empty() && !node.is_empty());
-        let (database, node) = parts.ok_or("a copy is written DATABASE@NODE, such as DB1@n2")?;
+        let (database, node) = parts.ok_or("specify a copy as DATABASE@NODE, such as DB1@n2")?;
         Ok(Self { database: database.to_owned(), node: node.to_owned() })
     }
 }
@@ -92,8 +101,8 @@ impl CopyName {
         let (found, place) =
             (if has { "one" } else { "none" }, if is_active { "active" } else { "passive" });
         let there = match exists {
-            true => CheckLine::new("copy-exists", found, "one there", has),
-            false => CheckLine::new("copy-absent", found, "none there yet", !has),
+            true => CheckLine::new("copy-exists", found, "an existing copy", has),
+            false => CheckLine::new("copy-absent", found, "no existing copy", !has),
         };
         let limit = "another copy is the active one";
         let active = CheckLine::new("not-active", place, limit, !is_active);
@@ -177,7 +186,7 @@ pub async fn run(build: Build, admin: &Admin, form: Form) -> Result {
         Build::Remove { copy, how } => return remove(&copy, how, &status, admin, form).await,
     };
     if args.how.plan {
-        return args.copy.plan("be built", kind != SeedKind::Add, &status, form);
+        return args.copy.plan("be seeded", kind != SeedKind::Add, &status, form);
     }
     let names = Names::of(&status);
     let request = SeedCopyRequest {
@@ -191,7 +200,7 @@ pub async fn run(build: Build, admin: &Admin, form: Form) -> Result {
         path: args.path.unwrap_or_default(),
         whole: args.whole,
     };
-    let (copy, doing) = (args.copy.to_string(), format!("Cannot build {}.", args.copy));
+    let (copy, doing) = (args.copy.to_string(), format!("Cannot seed {}.", args.copy));
     let begun = admin.change(&doing, ATTEMPT, &request, Client::seed_copy).await?;
     see(copy, begun.operation, args.follow, admin, form).await
 }
@@ -209,8 +218,8 @@ pub(super) async fn see(
         let begun = Begun { object, operation, state, outcome };
         return form.print(&begun, |begun| {
             format!(
-                "{}: begun as operation {operation}; it goes on by itself: \
-                 dagctl ops show {operation}",
+                "{}: started as operation {operation}, which continues in the background: dagctl \
+                 ops show {operation}",
                 begun.object
             )
         });

@@ -24,67 +24,69 @@ use crate::snapshots::{CALL, Client, Holder, Listed, Reader, find, holders, list
 /// What can be done with snapshots.
 #[derive(Debug, clap::Subcommand)]
 pub enum SnapshotCommand {
-    /// Every snapshot, asked of every node; needs no quorum
+    /// List the snapshots on all nodes. Works without quorum
     List {
-        /// Only those of this database
+        /// List only the snapshots of this database
         database: Option<String>,
     },
-    /// Take one now, of a passive copy
+    /// Take a snapshot of a database now
     Create {
-        /// The database
+        /// Database name
         database: String,
-        /// Of the copy on this node [default: the last passive one by preference]
+        /// Take the snapshot of the copy on this node [default: the least preferred passive copy]
         #[arg(long)]
         node: Option<String>,
-        /// Keep it until somebody deletes it
+        /// Keep the snapshot until it is deleted explicitly
         #[arg(long)]
         protect: bool,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Put one into the trash of its node, where it lies for seven days
+    /// Delete a snapshot. Its node keeps it in its trash for seven days
     Delete {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
-        /// Do it in spite of this check: snapshot-protected
-        #[arg(long, value_parser = ["snapshot-protected"])]
+        /// Proceed even if this check fails
+        #[arg(long, value_name = "CHECK", value_parser = ["snapshot-protected"])]
         skip: Option<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Read every byte of one; a damaged one is never used again
+    /// Read a whole snapshot to check it for corruption
+    ///
+    /// A corrupt snapshot is never used again.
     Verify {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
     },
-    /// The mailboxes in it
+    /// List the mailboxes in a snapshot
     Mailboxes {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
     },
-    /// The folders of a mailbox in it
+    /// List a mailbox's folders in a snapshot
     Folders {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
-        /// An address that the mailbox had, or its id
+        /// Address that the mailbox had when the snapshot was taken, or its ID
         address: String,
     },
-    /// The messages of a folder in it
+    /// List a folder's messages in a snapshot
     Messages {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
-        /// An address that the mailbox had, or its id
+        /// Address that the mailbox had when the snapshot was taken, or its ID
         address: String,
-        /// The folder's path, levels joined by /
+        /// Folder path, with levels separated by /
         folder: String,
     },
-    /// One message of it, byte for byte, to standard output
+    /// Write one message from a snapshot, unmodified, to standard output
     Fetch {
-        /// Its id, or how that begins
+        /// Snapshot ID, or a unique prefix of it
         snapshot: String,
-        /// An address that the mailbox had, or its id
+        /// Address that the mailbox had when the snapshot was taken, or its ID
         address: String,
-        /// As `snapshot messages` shows it
+        /// Email ID of the message, as shown by `dagctl snapshot messages`
         email_id: String,
     },
 }
@@ -211,7 +213,7 @@ fn show(lines: &[Line]) -> String {
         let kind = match (line.protected, line.scheduled) {
             (true, _) => "protected",
             (false, true) => "scheduled",
-            (false, false) => "by hand",
+            (false, false) => "manual",
         };
         let mut state = line.state.to_owned();
         if !line.findings.is_empty() {
@@ -242,7 +244,7 @@ async fn show_all(database: Option<String>, admin: &Admin, form: Form) -> Result
     let shown = Shown { snapshots: lines.collect(), missing };
     form.print(&shown, |shown| show(&shown.snapshots))?;
     for (node, why) in &shown.missing {
-        form.say(format!("{node} was not heard and may have more: {why}"));
+        form.say(format!("{node} could not be queried and may have more snapshots: {why}"));
     }
     Ok(())
 }
@@ -273,11 +275,11 @@ async fn create(
     let holder = holders(admin).await?.into_iter().find(|holder| Some(holder.id) == chosen);
     let holder = holder.ok_or_else(|| {
         Failure::new(Exit::Failed, &what)
-            .why("no copy of it is healthy, as far as was heard")
+            .why("none of its copies is known to be healthy")
             .next(format!("dagctl copies {}", request.database_name))
     })?;
     if plan {
-        let verb = format!("be kept in a snapshot on {}", holder.name);
+        let verb = format!("be saved as a snapshot on {}", holder.name);
         return show_plan(&request.database_name, &verb, &[], form);
     }
     form.say(format!("{} on {} ...", request.database_name, holder.name));
@@ -315,7 +317,7 @@ async fn delete(
     let now = gone.take_time.as_ref().map_or(0, millis);
     form.print(&line(&holder, &gone, now), |_| {
         format!(
-            "Snapshot {} lies in the trash of {} for seven days.",
+            "Snapshot {} was moved to the trash on {}, where it is kept for seven days.",
             gone.snapshot_id, holder.name
         )
     })
@@ -348,14 +350,14 @@ async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {
         return match verified.state() {
             api::SnapshotState::Good => Ok(()),
             _ => {
-                let what = format!("Snapshot {} is damaged.", verified.snapshot_id);
+                let what = format!("Snapshot {} is corrupt.", verified.snapshot_id);
                 let mut failure = Failure::new(Exit::Unhealthy, what);
                 failure.why = verified.findings;
                 Err(failure.next("dagctl snapshot list"))
             }
         };
     }
-    Err(Failure::new(Exit::Unknown, what).why("the node ended before its verdict"))
+    Err(Failure::new(Exit::Unknown, what).why("the node ended the verification without a result"))
 }
 
 #[derive(Debug, Serialize)]

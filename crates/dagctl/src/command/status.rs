@@ -34,7 +34,8 @@ const OF_A_START: [&str; 9] = [
 /// How the status is shown.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct StatusArgs {
-    /// Show it again after this time: 10s, 1m; a bare number is seconds
+    /// Refresh the status at this interval, for example 10s or 1m, or every 2s if no value is
+    /// given. A number without a unit means seconds
     #[arg(
         short,
         long,
@@ -44,7 +45,7 @@ pub struct StatusArgs {
         value_parser = units::duration::seconds
     )]
     watch: Option<Duration>,
-    /// End with code 0 as soon as all is well; give up at --timeout
+    /// Wait until the DAG is healthy, for at most --timeout, and then exit with code 0
     #[arg(long, alias = "exit-when-healthy")]
     wait_healthy: bool,
 }
@@ -155,7 +156,7 @@ fn finish(form: Form, shown: &Shown) -> Result {
 
 fn unhealthy(shown: &Shown) -> Failure {
     match shown.starting {
-        true => Failure::new(Exit::Unhealthy, "The DAG is starting; this takes seconds.")
+        true => Failure::new(Exit::Unhealthy, "The DAG is starting; this takes a few seconds.")
             .next("dagctl status --wait-healthy"),
         false => Failure::new(Exit::Unhealthy, "The DAG is not healthy."),
     }
@@ -172,7 +173,7 @@ fn reasons(shown: &Shown) -> Failure {
         failure = failure.why(format!("{}: {}", warning.code, warning.message));
     }
     for database in shown.databases.iter().filter(|database| database.active.is_none()) {
-        failure = failure.why(format!("database {} is mounted nowhere", database.name));
+        failure = failure.why(format!("database {} is not mounted on any node", database.name));
     }
     for copy in &shown.copies {
         if !is_well(&copy.status) {
@@ -181,7 +182,7 @@ fn reasons(shown: &Shown) -> Failure {
     }
     let lost = shown.nodes.iter().filter(|node| !node.reachable);
     for node in lost {
-        failure = failure.why(format!("node {} does not answer", node.name));
+        failure = failure.why(format!("node {} is not responding", node.name));
     }
     if has_news(shown) {
         failure = failure.why(&shown.message);
@@ -366,7 +367,9 @@ fn show_warnings(warnings: &[&WarningLine]) -> String {
         }
         if let Some(more) = alike.len().checked_sub(OF_A_CODE).filter(|more| *more > 0) {
             let code = &alike[0].code;
-            text.push_str(&format!("\n  and {more} more {code}; `dagctl status -o json` has all"));
+            text.push_str(&format!(
+                "\n  and {more} more {code}; `dagctl status -o json` lists all"
+            ));
         }
     }
     text
@@ -374,14 +377,14 @@ fn show_warnings(warnings: &[&WarningLine]) -> String {
 
 fn headline(shown: &Shown) -> String {
     if shown.dag_id.is_empty() {
-        return format!("{}: node {} belongs to no DAG", shown.state, shown.answered_by);
+        return format!("{}: node {} does not belong to a DAG", shown.state, shown.answered_by);
     }
     let health = match (shown.healthy, shown.starting) {
         (true, _) => "HEALTHY",
         (false, true) => "STARTING",
         (false, false) => "NOT HEALTHY",
     };
-    let leader = shown.control_leader.as_deref().unwrap_or("nobody");
+    let leader = shown.control_leader.as_deref().unwrap_or("no node");
     let age = shown.age_ms.map_or("unknown".to_owned(), span);
     let tolerance = match shown.failure_tolerance {
         Some(spare) => format!("each database can lose {spare} more of its voting copies"),

@@ -27,25 +27,29 @@ const LOOK: Duration = Duration::from_millis(200);
 /// A database that is to be moved, and how.
 #[derive(Debug, Clone, clap::Args)]
 pub struct MoveArgs {
-    /// The database
+    /// Database to move
     #[arg(required_unless_present_any = ["from_node", "all"], conflicts_with = "from_node")]
     database: Option<String>,
-    /// To the copy on this node [default: the best copy]
-    #[arg(long)]
+    /// Activate the copy on this node [default: the best copy]
+    #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// To the best copy in this site; its copies become the majority of the voters first
-    #[arg(long, conflicts_with = "to")]
+    /// Activate the best copy in this site, after giving that site's copies the majority of the
+    /// votes
+    #[arg(long, value_name = "SITE", conflicts_with = "to")]
     to_site: Option<String>,
-    /// Every database that is active in another site
+    /// With --to-site, move every database that is active in another site
     #[arg(long, requires = "to_site", conflicts_with_all = ["database", "apply"])]
     all: bool,
-    /// Every database that is active on this node
-    #[arg(long, conflicts_with_all = ["to", "to_site", "apply"])]
+    /// Move every database that is active on this node
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["to", "to_site", "apply"])]
     from_node: Option<String>,
-    /// Do what was planned under this token; refused when the world moved since
+    /// Execute the plan that --plan printed with this token. Rejected if the state has changed
+    /// since then
     #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
     apply: Option<String>,
-    /// Move although this check fails
+    /// Proceed even if this check fails. Can be repeated. Checks that can be skipped: node-policy,
+    /// database-policy, site-policy, activation-suspended, copy-queue, replay-queue,
+    /// preferred-active, move-block-time, redundancy
     #[arg(long, value_name = "CHECK")]
     skip: Vec<String>,
     #[command(flatten)]
@@ -92,7 +96,7 @@ pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         let at = Some(active.clone());
         let there =
             MoveLine { database: name.clone(), from: at.clone(), to: at, ..MoveLine::default() };
-        return form.print(&there, |_| format!("{name} is active on {active} already"));
+        return form.print(&there, |_| format!("{name} is already active on {active}"));
     }
     let order = MoveDatabaseRequest { database_name: database, ..order };
     let line = line(&move_when_ready(&order, admin, form).await?, &names);
@@ -123,10 +127,10 @@ async fn all(
         Some(node_id) => {
             let node = Names::of(status).name(node_id);
             let wish = EvacuateNode { node_id, draining: false, skip };
-            (What::Evacuate(wish), format!("Cannot move everything away from {node}."))
+            (What::Evacuate(wish), format!("Cannot move all databases off {node}."))
         }
         None => {
-            let doing = format!("Cannot move everything to {site}.");
+            let doing = format!("Cannot move all databases to {site}.");
             (What::ToSite(MoveToSite { site, skip }), doing)
         }
     };
@@ -209,7 +213,7 @@ async fn move_when_ready(
         };
         if !std::mem::replace(&mut told, true) {
             let node = Names::of(&status).name(node);
-            form.say(format!("waiting for the copy on {node}: it catches up"));
+            form.say(format!("waiting for the copy on {node} to catch up"));
         }
         tokio::time::sleep(LOOK).await;
     }
@@ -296,8 +300,9 @@ pub async fn rebalance(how: &ChangeArgs, admin: &Admin, form: Form) -> Result {
 /// Shows what balancing would do. Gives how many databases it would move.
 pub async fn plan_balance(admin: &Admin, form: Form) -> Result<usize> {
     let names = Names::of(&admin.get_status().await?);
-    let plan =
-        admin.ask("Cannot plan the balance.", &PlanBalanceRequest {}, Client::plan_balance).await?;
+    let plan = admin
+        .ask("Cannot plan the rebalance.", &PlanBalanceRequest {}, Client::plan_balance)
+        .await?;
     let moves = plan.moves.iter().map(|planned| BalanceLine {
         database: planned.database_name.clone(),
         from: Some(names.name(planned.from_node)),

@@ -17,18 +17,19 @@ const ATTEMPT: Duration = Duration::from_secs(10);
 /// Where a database goes.
 #[derive(Debug, clap::Args)]
 pub struct MovePathArgs {
-    /// The database
+    /// Database to move
     database: String,
-    /// Its folder from then on, absolute, and of this database alone
+    /// New directory: an absolute path that only this database uses
     #[arg(long, value_name = "DIR")]
     to: String,
-    /// Only the copy on this node; may be repeated [default: all copies]
+    /// Move only the copy on this node. Can be repeated [default: all copies]
     #[arg(long)]
     node: Vec<String>,
-    /// Where files have to be copied: at most so much, such as 100MB/s
-    #[arg(long)]
+    /// Maximum transfer rate if files must be copied, for example 100MB/s
+    #[arg(long, value_name = "RATE")]
     limit: Option<units::Rate>,
-    /// Show how it goes on until it is over; interrupting this harms nothing
+    /// Show progress until the operation finishes. Interrupting the command does not stop the
+    /// operation
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]
@@ -99,15 +100,15 @@ fn plan(args: &MovePathArgs, answer: &MovePathResponse, names: &Names) -> Planne
 fn show(planned: &Planned) -> String {
     let Planned { database, to, moves } = planned;
     if moves.is_empty() {
-        return format!("{database} lies in {to} already; there is nothing to do");
+        return format!("{database} is already stored in {to}; there is nothing to do");
     }
     let mut lines = Vec::new();
     for CopyMove { node, from, bytes: size, linked, active } in moves {
         if *active {
-            lines.push(format!("{node}: another copy takes over from the active one here"));
+            lines.push(format!("{node}: the active copy is here, so another copy takes over"));
         }
-        let how = if *linked { "gets a second name" } else { "is copied" };
-        lines.push(format!("{node}: {} in {from} {how} in {to}", bytes(*size)));
+        let how = if *linked { "is hard-linked" } else { "is copied" };
+        lines.push(format!("{node}: {} in {from} {how} to {to}", bytes(*size)));
     }
     lines.join("\n")
 }
@@ -129,9 +130,9 @@ mod tests {
         let planned = Planned { database: "DB1".into(), to: "/new".into(), moves };
         let shown = show(&planned);
         let lines: Vec<&str> = shown.lines().collect();
-        assert_eq!(lines[0], "n2: 1.0 GiB in /old gets a second name in /new");
-        assert!(lines[1].starts_with("n1: another copy takes over"), "{shown}");
-        assert_eq!(lines[2], "n1: 1.0 GiB in /old is copied in /new");
+        assert_eq!(lines[0], "n2: 1.0 GiB in /old is hard-linked to /new");
+        assert!(lines[1].starts_with("n1: the active copy is here"), "{shown}");
+        assert_eq!(lines[2], "n1: 1.0 GiB in /old is copied to /new");
         let nothing = show(&Planned { moves: Vec::new(), ..planned });
         assert!(nothing.contains("already"), "{nothing}");
     }

@@ -19,9 +19,10 @@ const LOOK: Duration = Duration::from_millis(100);
 /// A loss that takes no mail and no command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Survive {
-    /// Any one machine; with two copies the witness votes
+    /// Survive the loss of any one node. With two copies, the witness votes
     Node,
-    /// Any one place; needs a witness in a third one, and each request waits for another place
+    /// Survive the loss of any one site. Requires a witness at a third site, and each request waits
+    /// for a second site
     Site,
 }
 
@@ -37,14 +38,14 @@ impl From<Survive> for i32 {
 /// What is changed.
 #[derive(Debug, clap::Args)]
 pub struct SetArgs {
-    /// Their names
+    /// Databases to change
     #[arg(required_unless_present = "all")]
     names: Vec<String>,
-    /// Every database
+    /// Change every database
     #[arg(long, conflicts_with = "names")]
     all: bool,
-    /// The loss that takes no mail and no command
-    #[arg(long, value_enum, ignore_case = true)]
+    /// Failure to survive without data loss or operator action
+    #[arg(long, value_name = "FAILURE", value_enum, ignore_case = true)]
     survive: Survive,
     #[command(flatten)]
     how: ChangeArgs,
@@ -87,8 +88,10 @@ pub async fn run(args: SetArgs, admin: &Admin, form: Form) -> Result {
         let checks: Vec<CheckLine> = lines.into_iter().rev().flat_map(|line| line.checks).collect();
         return Err(plan_result(&checks, "The databases", "change", &typed_command()));
     }
-    Err(Failure::new(Exit::Unknown, "The choice is noted, and not all voters have changed yet.")
-        .why("they do by themselves, once the witness answers and the copies are level")
+    Err(Failure::new(Exit::Unknown, "The setting was saved, but not all voters have changed yet.")
+        .why(
+            "they change automatically once the witness is reachable and the copies have caught up",
+        )
         .next("dagctl status"))
 }
 
@@ -107,7 +110,12 @@ pub async fn plan_new(admin: &Admin) -> Result<(Vec<CheckLine>, String)> {
 async fn ask(request: &SetSurviveRequest, admin: &Admin) -> Result<Vec<PlanLine>> {
     let names = Names::of(&admin.get_status().await?);
     let answer = admin
-        .change("Cannot set what databases survive.", ATTEMPT, request, Client::set_survive)
+        .change(
+            "Cannot set which failures the databases survive.",
+            ATTEMPT,
+            request,
+            Client::set_survive,
+        )
         .await?;
     let ms = |us: u64| us as f64 / 1000.0;
     let line = |plan: api::SurvivePlan| PlanLine {

@@ -10,21 +10,22 @@ use crate::failure::{Failure, Result};
 
 /// How mail is read from a server.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "With imaps://SERVER")]
+#[command(next_help_heading = "Options for imaps://SERVER")]
 pub struct ServerArgs {
-    /// A list of accounts, one a line: LOGIN,PASSWORD[,ADDRESS]; with --master LOGIN[,ADDRESS]
+    /// File that lists one account per line as LOGIN,PASSWORD[,ADDRESS], or as LOGIN[,ADDRESS] with
+    /// --master
     #[arg(long, value_name = "FILE", conflicts_with_all = ["to", "users"])]
     pub accounts: Option<PathBuf>,
-    /// The name to log in with [default: the address]
+    /// Login name on the source server [default: the address in --to]
     #[arg(long, value_name = "NAME", requires = "to")]
     login: Option<String>,
-    /// A master user of the server, who may log in for all others
+    /// Master user on the source server, which can log in on behalf of other users
     #[arg(long, value_name = "NAME")]
     master: Option<String>,
-    /// The password is the first line of this file [default: asked for]
+    /// Read the password from the first line of this file [default: prompt for it]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// SHA-256 of the server's certificate, where no authority signed it
+    /// Trust the server certificate with this SHA-256 fingerprint, for example a self-signed one
     #[arg(long, value_name = "SHA256")]
     pub fingerprint: Option<Fingerprint>,
 }
@@ -66,10 +67,10 @@ impl ServerArgs {
     fn password(&self, of: &str) -> Result<String> {
         let Some(file) = &self.password_file else {
             if !io::stdin().is_terminal() {
-                return Err(refused("nobody is there to type the password")
-                    .next("the same with --password-file FILE"));
+                return Err(refused("there is no terminal to prompt for the password")
+                    .next("run the same command with --password-file FILE"));
             }
-            return rpassword::prompt_password(format!("Password of {of}: ")).map_err(refused);
+            return rpassword::prompt_password(format!("Password for {of}: ")).map_err(refused);
         };
         let text = mail_files::read_list(file)
             .map_err(|error| refused(format!("{}: {error}", file.display())))?;
@@ -120,7 +121,8 @@ fn accounts(text: &str, master: Option<&(String, String)>) -> Result<Vec<Account
         let address = columns.next().unwrap_or(user);
         if !address.contains('@') {
             return Err(format!(
-                "line {line}: {address} is no address; write the address as the last column"
+                "line {line}: {address} is not an email address; add the address as the last \
+                 column"
             ));
         }
         let master = master.map(|(name, _)| name.clone());
@@ -128,7 +130,7 @@ fn accounts(text: &str, master: Option<&(String, String)>) -> Result<Vec<Account
         accounts.push(Account { login, address: address.to_owned() });
     }
     if accounts.is_empty() {
-        return Err("no account stands in it".to_owned());
+        return Err("it contains no accounts".to_owned());
     }
     Ok(accounts)
 }
@@ -163,7 +165,7 @@ mod tests {
     fn a_line_that_cannot_be_used_is_named() {
         for (text, why) in [
             ("ann@example.org,x\nben@example.org\n", "line 2: ben@example.org has no password"),
-            ("ann,x\n", "line 1: ann is no address"),
+            ("ann,x\n", "line 1: ann is not an email address"),
             ("\n# none\n", "no account"),
         ] {
             let refusal = read(text, false).expect_err(text);

@@ -26,36 +26,38 @@ use crate::output::{Form, table};
 /// How an import goes.
 #[derive(Debug, clap::Args)]
 pub struct ImportArgs {
-    /// Files or folders: mbox, Maildir, eml, emlx, MH, Thunderbird, Takeout; gzip and bzip2 too.
-    /// Or imaps://SERVER
+    /// Files or directories (mbox, Maildir, eml, emlx, MH, Thunderbird or Google Takeout,
+    /// optionally compressed with gzip or bzip2), or imaps://SERVER
     #[arg(required = true)]
     paths: Vec<PathBuf>,
-    /// The address that gets them
-    #[arg(long, required_unless_present_any = ["users", "accounts"])]
+    /// Address of the destination mailbox
+    #[arg(long, value_name = "ADDRESS", required_unless_present_any = ["users", "accounts"])]
     to: Option<String>,
-    /// The paths are trees of many users, such as /var/vmail/DOMAIN/USER: each into its own mailbox
+    /// Treat each path as a tree of users, such as /var/vmail with DOMAIN/USER below it, and import
+    /// each user into their own mailbox
     #[arg(long, conflicts_with = "to")]
     users: bool,
-    /// Make the mailbox if it is not there
+    /// Create the mailbox if it does not exist
     #[arg(long)]
     create: bool,
-    /// With --create: the database [default: the directory chooses]
-    #[arg(long, requires = "create")]
+    /// Database for the mailboxes that --create creates [default: chosen automatically]
+    #[arg(long, value_name = "DATABASE", requires = "create")]
     db: Option<String>,
-    /// What the paths are
+    /// Format of the source files
     #[arg(long, value_enum, default_value_t)]
     format: SourceForm,
-    /// Mails that are stored together
-    #[arg(long, default_value_t = 256)]
+    /// Number of messages to store in one batch
+    #[arg(long, value_name = "COUNT", default_value_t = 256)]
     in_flight: usize,
-    /// Also what somebody deleted in the mailbox since an earlier import
+    /// Also import messages that were deleted from the mailbox after an earlier import
     #[arg(long)]
     again: bool,
-    /// Say what would come in and what not, and do nothing
+    /// Show what would be imported and skipped without changing anything
     #[arg(long)]
     plan: bool,
-    /// Where it is noted what came, for the next import [default: ~/.local/state/holdfast/imports]
-    #[arg(long, value_name = "FOLDER", env = "HOLDFAST_IMPORTS")]
+    /// Directory that records what was imported, for later runs [default:
+    /// ~/.local/state/holdfast/imports]
+    #[arg(long, value_name = "DIR", env = "HOLDFAST_IMPORTS")]
     records: Option<PathBuf>,
     #[command(flatten)]
     server: ServerArgs,
@@ -64,14 +66,14 @@ pub struct ImportArgs {
 /// What a path is to be taken for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 enum SourceForm {
-    /// By its names and its content.
+    /// Detect the format from file names and content
     #[default]
     Auto,
-    /// Many mails in one file.
+    /// Many messages in one file
     Mbox,
-    /// A folder with `cur` and `new`.
+    /// A directory that contains `cur` and `new`
     Maildir,
-    /// A mail per file.
+    /// One message per file
     Eml,
 }
 
@@ -137,13 +139,14 @@ pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
     let mut failure: Option<Failure> = None;
     for user in failed {
         let so_far =
-            failure.unwrap_or_else(|| Failure::new(Exit::Failed, "Some mails were left out."));
+            failure.unwrap_or_else(|| Failure::new(Exit::Failed, "Some messages were skipped."));
         let first = user.report.failures.first().map(|(origin, why)| format!("{origin}: {why}"));
         let why = user.error.clone().or(first).unwrap_or_default();
         failure = Some(so_far.why(format!("{}: {why}", user.address)));
     }
     if let Some(failure) = failure {
-        return Err(failure.next("dagctl mail import PATH --to ADDRESS    (names all of one user)"));
+        return Err(failure
+            .next("dagctl mail import PATH --to ADDRESS    (lists all failures for one user)"));
     }
     end(args, all.iter().map(|user| user.report.stored).sum(), "of some users")
 }
@@ -163,7 +166,7 @@ impl ImportArgs {
         let word = |path: &PathBuf| path.to_string_lossy().into_owned();
         let Some(server) = self.paths.iter().map(word).find(|word| Server::is_meant(word)) else {
             if self.server.accounts.is_some() {
-                let what = "--accounts lists accounts of an IMAP server.";
+                let what = "--accounts requires an IMAP server as the source.";
                 return Err(Failure::new(Exit::Usage, what)
                     .next("dagctl mail import imaps://SERVER --accounts FILE"));
             }
@@ -180,7 +183,8 @@ impl ImportArgs {
         };
         let refused = |why: String| Failure::new(Exit::Usage, "Cannot import.").why(why);
         if self.paths.len() > 1 || self.users {
-            let why = "mail of a server is imported by a command of its own, without other paths";
+            let why = "an import from a server cannot be combined with other paths; use a \
+                       separate command";
             return Err(refused(why.to_owned())
                 .next("dagctl mail import imaps://SERVER --to ADDRESS    (or --accounts FILE)"));
         }
@@ -200,11 +204,13 @@ fn check(path: &Path, form: SourceForm) -> Result {
     let facts =
         fs::metadata(path).map_err(|error| Failure::new(Exit::Failed, what()).why(error))?;
     if form == SourceForm::Maildir && !path.join("cur").is_dir() {
-        let why = "it has no folder `cur`: not a Maildir";
-        return Err(Failure::new(Exit::Failed, what()).why(why).next("the same without --format"));
+        let why = "it is not a Maildir: it has no `cur` directory";
+        return Err(Failure::new(Exit::Failed, what())
+            .why(why)
+            .next("run the same command without --format"));
     }
     if !facts.is_dir() && !facts.is_file() {
-        return Err(Failure::new(Exit::Failed, what()).why("it is neither a file nor a folder"));
+        return Err(Failure::new(Exit::Failed, what()).why("it is neither a file nor a directory"));
     }
     Ok(())
 }
@@ -329,7 +335,7 @@ fn users(trees: &[PathBuf]) -> Result<Vec<Goal>> {
         }
     }
     if goals.is_empty() {
-        let what = "There are no users below these paths.";
+        let what = "No users were found under these paths.";
         return Err(Failure::new(Exit::Failed, what)
             .why("--users expects PATH/DOMAIN/USER, such as /var/vmail/example.org/ann")
             .next("dagctl mail import PATH --to ADDRESS"));
@@ -360,7 +366,7 @@ fn show(users: &[OfUser]) -> String {
         let [source, stored, there, failed] = counts.map(|count| count.to_string());
         [address.clone(), source, stored, there, failed, error.clone().unwrap_or_default()]
     });
-    table(["ADDRESS", "IN SOURCE", "STORED", "THERE BEFORE", "LEFT OUT", "ERROR"], rows)
+    table(["ADDRESS", "IN SOURCE", "STORED", "ALREADY PRESENT", "SKIPPED", "ERROR"], rows)
 }
 
 #[cfg(test)]

@@ -17,18 +17,19 @@ use crate::output::Form;
 /// Which node joins, and where it is.
 #[derive(Debug, clap::Args)]
 pub struct JoinArgs {
-    /// Its name, as in its own settings
+    /// Node name, as set in its holdfast.toml
     node: String,
-    /// Where its holdfastd listens for operators; all else it says itself
+    /// The node's admin address (`listen.admin`). The node reports its ID and other addresses
+    /// itself
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "from")]
     address: Option<String>,
-    /// The site it stands in; a witness may stand in a place of its own
+    /// Site of the node. A witness can be at a site of its own
     #[arg(long, required_unless_present = "from")]
     site: Option<String>,
-    /// It votes, and holds no copy of a database
+    /// Add the node as a witness, which votes but holds no database copies
     #[arg(long)]
     witness: bool,
-    /// Number, addresses and site as a dag.toml has them for this node
+    /// Read the node's ID, addresses and site from this dag.toml
     #[arg(long, value_name = "FILE", conflicts_with_all = ["address", "site", "witness"])]
     from: Option<PathBuf>,
     #[command(flatten)]
@@ -38,9 +39,9 @@ pub struct JoinArgs {
 /// Which node is lost, and where the new machine is.
 #[derive(Debug, clap::Args)]
 pub struct ReplaceArgs {
-    /// The node; the new machine has its number and its name
+    /// Name of the lost node. The new server must have the same node ID and name
     pub node: String,
-    /// Where the new machine listens for operators [default: where the lost one did]
+    /// The new server's admin address [default: the lost node's address]
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
     #[command(flatten)]
@@ -50,7 +51,7 @@ pub struct ReplaceArgs {
 /// Which node leaves.
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
-    /// The node
+    /// Node name
     node: String,
     #[command(flatten)]
     how: ChangeArgs,
@@ -59,12 +60,14 @@ pub struct RemoveArgs {
 /// What can be done with the witness.
 #[derive(Debug, clap::Subcommand)]
 pub enum Witness {
-    /// Let a new, empty witness take the place of the one there is, which may be dead
+    /// Replace the witness with a new, empty one
+    ///
+    /// The old witness does not have to be reachable.
     Replace {
-        /// Where the new witness listens for operators, its name before that if it shall be checked
+        /// The new witness's admin address. Prefix it with NODE/ to verify the node's name
         #[arg(long, value_name = "[NODE/]HOST:PORT")]
         to: String,
-        /// The place it stands in [default: that of the old one]
+        /// Site of the new witness [default: the old witness's site]
         #[arg(long)]
         site: Option<String>,
         #[command(flatten)]
@@ -98,7 +101,7 @@ impl Object for Coming {
         let Self { node, ends, .. } = self;
         match (self.was_so, self.member) {
             (true, _) => {
-                format!("{node}: is a member with this store already; nothing was changed")
+                format!("{node}: already a member with this store; nothing was changed")
             }
             (false, true) => format!("{node}: {ends}"),
             (false, false) => format!("{node}:"),
@@ -124,7 +127,7 @@ impl Object for Leaving {
 
     fn headline(&self) -> String {
         match self.removed {
-            true => format!("{}: removed; stop it, and remove its root folder", self.node),
+            true => format!("{}: removed; stop the node and delete its data directory", self.node),
             false => format!("{}:", self.node),
         }
     }
@@ -143,7 +146,7 @@ pub async fn join(args: JoinArgs, admin: &Admin, form: Form) -> Result {
         },
     };
     let request = JoinNodeRequest { kind: JoinKind::New.into(), ..entry };
-    let ends = "a member; `dagctl copy add DB@NODE` gives it copies";
+    let ends = "now a member; add copies with `dagctl copy add DB@NODE`";
     carry(request, args.how, (&args.node, "join", ends), admin, form).await
 }
 
@@ -155,7 +158,7 @@ pub async fn replace(args: ReplaceArgs, node_id: u64, admin: &Admin, form: Form)
         admin_address: args.address.unwrap_or_default(),
         ..JoinNodeRequest::default()
     };
-    let ends = "back with a new store; the lost one never counts again";
+    let ends = "rejoined with a new store; the lost store is permanently excluded";
     carry(request, args.how, (&args.node, "be replaced", ends), admin, form).await
 }
 
@@ -171,8 +174,8 @@ pub async fn witness(command: Witness, admin: &Admin, form: Form) -> Result {
         ..JoinNodeRequest::default()
     };
     let node = if name.is_empty() { address } else { name };
-    let ends = "the witness; stop the old one, and remove its root folder";
-    carry(request, how, (node, "be the witness", ends), admin, form).await
+    let ends = "now the witness; stop the old witness and delete its data directory";
+    carry(request, how, (node, "become the witness", ends), admin, form).await
 }
 
 async fn carry(
