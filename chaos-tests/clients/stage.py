@@ -51,7 +51,7 @@ class Stage(unittest.TestCase):
         self.restart_front()
 
     def tearDown(self) -> None:
-        self.assertNotIn("answered BAD", self.log())
+        self.assertNotIn("responded with BAD", self.log())
 
     def sh(self, command: str, text: str = "") -> str:
         done = subprocess.run(

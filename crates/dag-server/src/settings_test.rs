@@ -65,13 +65,13 @@ fn every_problem_is_named_at_once() {
         "root:",
         "attempt:",
         "listen.peers: 10.0.0.1:7401 is not loopback",
-        "listen.clients: the others need a fixed port",
-        "listen.admin: 10.0.0.1:7401 is the address of listen.peers",
+        "listen.clients: a fixed port is required",
+        "listen.admin: 10.0.0.1:7401 is already used by listen.peers",
         "budget.memory:",
         "budget.requests:",
         "budget.cache:",
         "budget.message:",
-        "budget.in_flight_per_database: more than",
+        "budget.in_flight_per_database: must not exceed",
         "budget.in_flight_per_database: the largest message",
     ] {
         assert!(problems.iter().any(|p| p.starts_with(start)), "{start} not in {problems:#?}");
@@ -173,8 +173,8 @@ fn the_listener_for_http_is_off_unless_set_and_beyond_loopback_it_needs_a_certif
     assert_eq!(with("192.0.2.1:7404", "insecure = true\n"), "");
     // The certificate of nodes is not shown to browsers.
     let tls = "tls.certificate = \"c\"\ntls.key = \"k\"\ntls.authority = \"a\"\n";
-    assert!(with("192.0.2.1:7404", tls).contains("give [web] its certificate and key"));
-    assert!(with("127.0.0.3:7402", "").contains("is the address of listen.clients"));
+    assert!(with("192.0.2.1:7404", tls).contains("set the certificate and key in [web]"));
+    assert!(with("127.0.0.3:7402", "").contains("is already used by listen.clients"));
     assert!(with("127.0.0.3:0", "").contains("a fixed port"));
     let alone = parse(&format!("web.certificate = \"c\"\nweb.key = \"k\"\n{LEAST}")).unwrap();
     assert!(alone.problems()[0].starts_with("web: a certificate for a listener that is not there"));

@@ -206,7 +206,10 @@ async fn without_tls_nobody_has_a_name() -> anyhow::Result<()> {
         made.is_some_and(|it| it["who"] == "(no name: no TLS)" && it["reason"] == "first"),
         "{events:#}"
     );
-    ensure!(ask::refused(&cluster, "access grant operator=operator")?.contains("need TLS"));
+    ensure!(
+        ask::refused(&cluster, "access grant operator=operator")?
+            .contains("configure TLS on the nodes")
+    );
     ensure!(ask::json(&cluster, "access whoami")?["nameless_because"] == "no TLS");
     Ok(())
 }

@@ -202,7 +202,7 @@ async fn no_date_stops_mail() -> anyhow::Result<()> {
         sent += 1;
     }
     ensure!(names.iter().all(|name| {
-        cluster.log_tail(name).is_ok_and(|log| !log.contains("a connection is closed"))
+        cluster.log_tail(name).is_ok_and(|log| !log.contains("closing a connection"))
     }));
     Ok(())
 }

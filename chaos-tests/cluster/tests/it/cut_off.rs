@@ -50,7 +50,10 @@ async fn a_site_that_is_cut_off_acknowledges_nothing_after_its_lease_and_follows
     for node in left {
         let explained = trial.cluster.try_dagctl(["gate", "explain", node])?;
         let words = String::from_utf8_lossy(&explained.stdout).into_owned();
-        ensure!(explained.status.code() == Some(3) && words.contains("the lease ended"), "{words}");
+        ensure!(
+            explained.status.code() == Some(3) && words.contains("the lease expired"),
+            "{words}"
+        );
         let told = journal_after(&trial, node, from)?;
         let ended = told.iter().any(|entry| matches!(entry.event, Event::GateClosed { .. }));
         ensure!(ended, "{node} closed no gate");

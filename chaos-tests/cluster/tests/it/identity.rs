@@ -63,7 +63,7 @@ async fn a_node_does_not_start_from_the_disk_of_another_number() -> anyhow::Resu
     rewrite(&cluster, "n3", "node_id = 3", "node_id = 2")?;
     let started = cluster.restart(&["n3".to_owned()]).await;
     let words = format!("{:#}", started.expect_err("another number than the disk's"));
-    ensure!(words.contains("ended at its start"), "{words}");
+    ensure!(words.contains("exited during startup"), "{words}");
     Ok(())
 }
 

@@ -139,7 +139,7 @@ async fn a_suspended_copy_rests_until_it_is_resumed() -> anyhow::Result<()> {
         let copies = status["copies"].as_array().into_iter().flatten();
         let mut own = copies.filter(|copy| copy["database"] == "DB1" && copy["node"] == rests[..]);
         let words = own.next().map(|copy| copy["message"].to_string()).unwrap_or_default();
-        is_suspended(status) && words.contains("a slow disk; it needs a seed in about")
+        is_suspended(status) && words.contains("a slow disk; it will need a reseed in about")
     };
     ask::wait_for(
         &cluster,

@@ -196,15 +196,15 @@ async fn folders_that_cannot_be_a_databases_are_refused_and_nothing_is_left_ther
     std::os::unix::fs::symlink(&beside, root.with_file_name("link"))?;
     let copies = root.join("copies");
     for (to, words) in [
-        ("relative/folder".into(), "must be absolute"),
-        (root.with_file_name("../away").display().to_string(), "without dots"),
+        ("relative/folder".into(), "must be an absolute path"),
+        (root.with_file_name("../away").display().to_string(), "without . or .."),
         (beside.join("full").display().to_string(), "not empty"),
         (beside.join("file").display().to_string(), "it is a file"),
         (root.with_file_name("link").join("db1").display().to_string(), "symbolic link"),
-        (copies.join(two.to_string()).display().to_string(), "the folder of database"),
+        (copies.join(two.to_string()).display().to_string(), "the directory of database"),
         (copies.join(one.to_string()).join("in").display().to_string(), "inside the other"),
-        (root.join("other").display().to_string(), "this node's root"),
-        ("/proc/db1".into(), "cannot make files"),
+        (root.join("other").display().to_string(), "this node's data directory"),
+        ("/proc/db1".into(), "cannot create files"),
     ] {
         let said = ask::refused(&cluster, &format!("db move-path DB1 --to {to} --node n1"))?;
         ensure!(said.contains(words), "{to}: {said}");
@@ -230,6 +230,6 @@ async fn folders_that_cannot_be_a_databases_are_refused_and_nothing_is_left_ther
         &cluster,
         &format!("db move-path DB2 --to {} --node {passive}", shared.display()),
     )?;
-    ensure!(said.contains("the folder of database"), "{said}");
+    ensure!(said.contains("the directory of database"), "{said}");
     ask::expect_equal(&cluster, "DB1", 3)
 }

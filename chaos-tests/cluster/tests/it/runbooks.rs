@@ -39,7 +39,7 @@ async fn planned_switchover() -> anyhow::Result<()> {
     ask::refused_by_check(
         &trial.cluster,
         &format!("db move DB1 --to {active} --apply {token}"),
-        "the world moved",
+        "the plan is out of date",
     )?;
     let there = ask::json(&trial.cluster, &format!("db move DB1 --to {target}"))?;
     ensure!(there["moved"] == false && there["to"] == target.as_str(), "{there}");
@@ -413,7 +413,7 @@ async fn disk_replaced() -> anyhow::Result<()> {
     let end = std::time::Instant::now() + within;
     loop {
         let operations = ask::json(&trial.cluster, "ops list")?.to_string();
-        if operations.contains("OWNER is gone") {
+        if operations.contains("OWNER file is missing") {
             break;
         }
         ensure!(std::time::Instant::now() < end, "no seed was refused: {operations}");

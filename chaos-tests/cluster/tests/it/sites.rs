@@ -240,7 +240,8 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
     // A disk of before its node's last start is refused, and its node says so.
     let admin = cluster.node("a1")?.admin.to_string();
     let status = cluster.try_dagctl(["status", "--nodes", &admin])?;
-    ensure!(String::from_utf8_lossy(&status.stdout).contains("turned back"), "{status:?}");
+    let shown = String::from_utf8_lossy(&status.stdout);
+    ensure!(shown.contains("turned back") || shown.contains("rolled back"), "{status:?}");
     cluster.kill_all(&ALPHA.names())?;
     BETA.activate(&cluster, "")?;
     ALPHA.nodes.iter().try_for_each(|node| wipe(&cluster, node))?;

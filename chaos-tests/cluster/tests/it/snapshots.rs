@@ -193,7 +193,7 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is
         format!("mail export {ADDRESS} {}/out --from-snapshot {id}", folder.display()),
     ] {
         let (code, words) = ended(&cluster, &command)?;
-        ensure!(code == 1 && words.contains("damaged"), "{command}: {code}: {words}");
+        ensure!(code == 1 && words.contains("is corrupt"), "{command}: {code}: {words}");
     }
     let listed = ask::json(&cluster, "snapshot list DB1")?;
     ensure!(listed["snapshots"][0]["state"] == "Bad", "{listed}");

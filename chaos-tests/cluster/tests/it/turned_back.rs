@@ -89,7 +89,7 @@ async fn a_copy_on_a_disk_that_was_turned_back_is_built_anew() -> anyhow::Result
     let said = |status: &Value| {
         let copies = status["copies"].as_array().into_iter().flatten();
         let mut here = copies.filter(|copy| copy["node"] == victim.as_str());
-        here.any(|copy| copy["message"].as_str().is_some_and(|why| why.contains("turned back")))
+        here.any(|copy| copy["message"].as_str().is_some_and(|why| why.contains("rolled back")))
     };
     ask::wait_for(&cluster, "the status says why", Duration::from_secs(20), said)?;
     let anew = |status: &Value| status["healthy"] == true && replica(status, &victim) > before;
@@ -133,7 +133,7 @@ async fn disk_turned_back() -> anyhow::Result<()> {
     };
     ask::wait_for(&cluster, "the mail is kept", Duration::from_secs(120), told)?;
     let log = std::fs::read_to_string(&cluster.node(&active)?.log)?;
-    ensure!(log.contains("its copy here begins anew"), "the control group lost nothing");
+    ensure!(log.contains("resetting this node's copy of it"), "the control group lost nothing");
     let snapshots = ask::json(&cluster, "snapshot list")?;
     let id = snapshots["snapshots"][0]["snapshot_id"].as_str().context("a snapshot")?;
     ask::json(&cluster, &format!("mail restore {ADDRESS} --from-snapshot {id}"))?;

@@ -145,7 +145,7 @@ async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
     cluster.restart(&["w".into()]).await?;
     deliver(&cluster, "full", 100).await?;
     cluster.kill("n2")?;
-    let is_told = || fs::read_to_string(&told).is_ok_and(|it| it.contains("goes on with n1 alone"));
+    let is_told = || fs::read_to_string(&told).is_ok_and(|it| it.contains("running on n1 alone"));
     ask::wait_for(&cluster, "status and hook", CALM, |it| {
         has_code(it, "WITNESS_NOT_VOTING") && is_told()
     })?;
@@ -174,7 +174,7 @@ async fn a_witness_from_an_old_image_does_not_vote() -> anyhow::Result<()> {
     put_back(&cluster, "w", &image)?;
     cluster.restart(&["w".into()]).await?;
     let says_why =
-        |it: &Value| has_code(it, "WITNESS_LOG_FAILED") && it.to_string().contains("turned back");
+        |it: &Value| has_code(it, "WITNESS_LOG_FAILED") && it.to_string().contains("rolled back");
     ask::wait_for(&cluster, "the status says why", CALM, says_why)?;
     cluster.restart(&["n2".into()]).await?;
     ask::wait_healthy(&cluster, CALM)?;

@@ -135,7 +135,7 @@ async fn a_root_that_lost_its_record_is_not_formatted_again() {
     std::fs::remove_file(node.folder.join("node.meta")).unwrap();
     let (code, said) = run(&node.settings);
     assert_eq!(code, Some(1));
-    assert!(said.contains("the root is damaged"), "{said}");
+    assert!(said.contains("the data directory is corrupt"), "{said}");
 }
 
 #[tokio::test]

@@ -20,7 +20,8 @@ async fn beyond_the_budget_a_request_is_refused_at_once_and_told_when_to_come_ag
         assert!(sent < 400, "{stored} stored, {refused} refused, {unknown} unknown");
         let client = nodes.mail(&nodes.until_mounted("DB1").await).await;
         let send = |i: usize| {
-            let (mut client, request) = (client.clone(), delivery(&mailbox, &format!("d{i}"), &body));
+            let (mut client, request) =
+                (client.clone(), delivery(&mailbox, &format!("d{i}"), &body));
             async move { client.deliver_message(request).await }
         };
         for answer in join_all((sent..sent + 20).map(send)).await {

@@ -259,7 +259,7 @@ async fn a_node_of_another_authority_is_no_peer() {
     assert_eq!(hears, [3]);
     let log = |name: &str| std::fs::read_to_string(&nodes.cluster.node(name).unwrap().log).unwrap();
     let log = log("n1") + &log("n2");
-    assert!(log.contains("turned away by TLS") && log.contains("UnknownIssuer"), "{log}");
+    assert!(log.contains("TLS handshake failed") && log.contains("UnknownIssuer"), "{log}");
 }
 
 #[tokio::test]

@@ -184,7 +184,7 @@ async fn open_to_the_network_it_needs_a_certificate_before_anything_is_opened() 
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{said}");
     assert!(said.contains("listen.web: 0.0.0.0:7404 is not loopback"), "{said}");
-    assert!(said.contains("give [web] its certificate and key"), "{said}");
+    assert!(said.contains("set the certificate and key in [web]"), "{said}");
     assert!(!root.exists(), "nothing was begun");
 }
 
@@ -214,8 +214,10 @@ async fn the_log_is_json_and_its_level_changes_while_the_node_runs() {
         }
     };
     change("loud");
-    until(&|line| line["error"].as_str().is_some_and(|why| why.contains("\"loud\" is no level")))
-        .await;
+    until(&|line| {
+        line["error"].as_str().is_some_and(|why| why.contains("\"loud\" is not a valid level"))
+    })
+    .await;
     change("info");
     until(&|line| line["log_level"] == "info" && line["node"] == 1).await;
     nodes.create_database("DB1").await;

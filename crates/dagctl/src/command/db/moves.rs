@@ -58,7 +58,7 @@ pub struct MoveArgs {
 
 /// What became of one database.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct MoveLine {
+pub(crate) struct MoveLine {
     database: String,
     from: Option<String>,
     to: Option<String>,
@@ -149,7 +149,7 @@ async fn many((what, reason, doing): (What, &str, &str), admin: &Admin, form: Fo
 
 /// Plans the move of each database that is active on this node, or anywhere. What is at home already is
 /// left out.
-pub(super) async fn plan_all(
+pub(crate) async fn plan_all(
     from: Option<u64>,
     order: &MoveDatabaseRequest,
     status: &GetStatusResponse,
@@ -176,7 +176,7 @@ pub(super) async fn plan_all(
 }
 
 /// Shows plans for several databases, and gives their exit code.
-pub(super) fn show_plans(lines: &[MoveLine], form: Form) -> Result {
+pub(crate) fn show_plans(lines: &[MoveLine], form: Form) -> Result {
     form.print(&lines, |lines| {
         let rows = lines.iter().map(|line| {
             let failing = line.checks.iter().find(|check| !check.passed && !check.skipped);
