@@ -1,8 +1,9 @@
-# Alert rules for Prometheus, version 2.42 or newer. They expect the nodes under the job `holdfast`; docs/monitoring.md says how
-# to scrape them.
+# Alert rules for Prometheus 2.42 or later. They expect the nodes to be scraped under the job `holdfast`; see
+# docs/monitoring.md.
 #
-# Every node tells what is wrong in the whole DAG, by what it knows. `max by (code)` makes one alert of it,
-# also when only one node is left to tell. `dagctl status` names databases and nodes, and what helps.
+# Every node reports the health of the whole cluster as it sees it. `max by (code)` merges these reports into one
+# alert, which fires as long as at least one node is reporting. `dagctl status` shows the affected databases and
+# nodes, and what to do.
 groups:
   - name: holdfast
     rules:
@@ -12,8 +13,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Mail of a database is not served ({{ $labels.code }})"
-          description: "{{ $value }} databases are mounted nowhere or lost most of their copies. `dagctl status` names them."
+          summary: "A database is unavailable ({{ $labels.code }})"
+          description: "{{ $value }} database(s) are not mounted or have lost quorum. Run `dagctl status` to see which, and start any nodes that are down."
           runbook: docs/runbooks/database-reformed.md
 
       - alert: HoldfastSitesForked
@@ -22,8 +23,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Two sites were activated apart, and both serve"
-          description: "Choose one with `dagctl site activate SITE --plan`; the other's mail is merged."
+          summary: "Split brain: two sites were activated independently and both are serving mail"
+          description: "Choose the site that is to continue with `dagctl site activate SITE --plan`. The other site's mail is then merged into it."
           runbook: docs/runbooks/active-site-lost.md
 
       - alert: HoldfastControlGroupDown
@@ -32,8 +33,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Nodes may not serve, or nothing can be changed ({{ $labels.code }})"
-          description: "The control group lacks voters, or a node is cut off from it. `dagctl gate explain` says who is missing."
+          summary: "The control group is unavailable, or a node is not allowed to serve ({{ $labels.code }})"
+          description: "The control group has no leader or no quorum, or a node is cut off from it. Run `dagctl gate explain` to see which nodes are missing."
           runbook: docs/runbooks/active-site-lost.md
 
       - alert: HoldfastNodeLost
@@ -42,8 +43,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A node is away, or cut off from others ({{ $labels.code }})"
-          description: "Its databases are active elsewhere where they have copies. `dagctl status` names it."
+          summary: "A node is unreachable or disconnected from other nodes ({{ $labels.code }})"
+          description: "Its databases fail over to other copies if they still have quorum. Run `dagctl status` to see which node is affected."
           runbook: docs/runbooks/node-lost.md
 
       - alert: HoldfastWitnessLost
@@ -52,8 +53,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The witness does not answer"
-          description: "While it is away no site can be taken over."
+          summary: "The witness is unreachable"
+          description: "Until it is back, the failure of a server or a site can stop mail service. Postpone other maintenance."
           runbook: docs/runbooks/witness-lost.md
 
       - alert: HoldfastRedundancyLost
@@ -62,8 +63,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "One more loss stops mail or changes ({{ $labels.code }})"
-          description: "A node that does not come back is replaced. `dagctl copies` says which copies are missing."
+          summary: "Redundancy is reduced ({{ $labels.code }})"
+          description: "One more failure can stop mail service or prevent changes. Run `dagctl copies` to see which copies are missing, and replace any node that will not return."
           runbook: docs/runbooks/node-replaced.md
 
       - alert: HoldfastCopyFailed
@@ -72,11 +73,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A copy has failed and was not replaced by itself ({{ $labels.code }})"
-          description: "`dagctl copies` says why."
+          summary: "A database copy has failed, has stalled or differs from the others ({{ $labels.code }})"
+          description: "The copy has not been repaired automatically. Run `dagctl copies` to see the cause."
           runbook: docs/runbooks/copy-failed.md
 
-      # Before writes are refused, too: at twice the reserve.
+      # Fires at twice the reserve, before the node starts to reject writes.
       - alert: HoldfastDiskLow
         expr: holdfast_disk_free_bytes < 2 * holdfast_disk_reserve_bytes
         for: 1m
@@ -84,8 +85,8 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: "{{ $value | humanize1024 }}B are free. Below the reserve the node refuses mail."
-          runbook: docs/runbooks/path-move.md
+          description: "Free space is down to {{ $value | humanize1024 }}B. Below budget.disk_reserve, the node rejects all writes."
+          runbook: docs/runbooks/disk-full.md
 
       - alert: HoldfastCertificateEnds
         expr: holdfast_certificate_end_seconds - time() < 14 * 86400
@@ -93,8 +94,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate `{{ $labels.certificate }}` of {{ $labels.instance }} ends soon"
-          description: "It ends in {{ $value | humanizeDuration }}. A new one is read without a restart."
+          summary: "The `{{ $labels.certificate }}` certificate of {{ $labels.instance }} expires soon"
+          description: "It expires in {{ $value | humanizeDuration }}. The node loads a renewed certificate without a restart."
           runbook: docs/runbooks/certificate-renewed.md
 
       - alert: HoldfastWritesSlow
@@ -103,8 +104,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Mail is stored slowly on {{ $labels.instance }}"
-          description: "One delivery of a hundred takes more than {{ $value | humanizeDuration }}. The log's lines `a slow call` say where the time goes; another node may be quicker."
+          summary: "Mail delivery is slow on {{ $labels.instance }}"
+          description: "The 99th percentile of delivery and append latency is {{ $value | humanizeDuration }}. The slow call entries in the node's log show where the time is spent. Consider a switchover to another node."
           runbook: docs/runbooks/planned-switchover.md
 
       - alert: HoldfastNotScraped
@@ -113,17 +114,17 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus"
-          description: "The node is down, or its listener `web` cannot be reached. `dagctl status` tells which."
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+          description: "The node is down, or its `web` listener is unreachable. Run `dagctl status` to find out which."
           runbook: docs/runbooks/node-lost.md
 
-      # Nothing of this keeps mail back, and each may be as somebody wants it. A day is long enough to say so.
+      # These conditions do not stop mail and may be intentional, so the alert waits for a day.
       - alert: HoldfastNeedsCare
         expr: max by (code) (holdfast_health{code=~"CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
         for: 1d
         labels:
           severity: info
         annotations:
-          summary: "Something was left as it should not stay ({{ $labels.code }})"
-          description: "`dagctl status` says what, and which command helps."
+          summary: "A warning has persisted for a day ({{ $labels.code }})"
+          description: "Run `dagctl status` to see the details and the recommended action."
           runbook: docs/health.md
