@@ -43,11 +43,19 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Version and commit; tools/commit.rs finds it out.
 const PROGRAM: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HOLDFAST_COMMIT"), ")");
 
-/// One node of a Holdfast DAG.
+const EXAMPLES: &str = "\
+Examples:
+  # Validate /etc/holdfast/holdfast.toml
+  holdfastd --check
+
+  # Run in the foreground with another configuration file
+  holdfastd --config /srv/holdfast/n1.toml";
+
+/// Run one node of a Holdfast database availability group (DAG)
 #[derive(Debug, Parser)]
-#[command(name = "holdfastd", version = PROGRAM)]
+#[command(name = "holdfastd", version = PROGRAM, after_help = EXAMPLES)]
 struct Arguments {
-    /// The node's settings file
+    /// The node's configuration file
     #[arg(
         long,
         visible_alias = "config",
@@ -55,7 +63,7 @@ struct Arguments {
         default_value = "/etc/holdfast/holdfast.toml"
     )]
     settings: PathBuf,
-    /// Check the settings and end
+    /// Validate the configuration and exit
     #[arg(long)]
     check: bool,
 }
@@ -92,13 +100,13 @@ fn main() -> ExitCode {
         Err(error) => {
             eprintln!("holdfastd: {error}");
             if !arguments.settings.exists() {
-                eprintln!("say where the node's settings are: holdfastd --settings FILE");
+                eprintln!("To use another configuration file, run: holdfastd --settings FILE");
             }
             return ExitCode::from(EXIT_SETTINGS);
         }
     };
     if arguments.check {
-        println!("{}: fine", arguments.settings.display());
+        println!("{}: the configuration is valid", arguments.settings.display());
         return ExitCode::SUCCESS;
     }
     if let Err(error) = logging::install(settings.node(), &settings.log_level, settings.log_format)

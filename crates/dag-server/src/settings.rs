@@ -27,7 +27,7 @@ use crate::tls::web::{WebSettings, WebTls};
 #[derive(Debug, Error)]
 pub enum Error {
     /// The file cannot be read.
-    #[error("read {path}: {source}")]
+    #[error("cannot read {path}: {source}")]
     Read {
         /// The file.
         path: PathBuf,
@@ -119,7 +119,7 @@ fn text(bytes: Vec<u8>) -> Result<String, String> {
     String::from_utf8(bytes).map_err(|error| {
         let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        format!("line {line} has a letter that is not UTF-8; save the file as UTF-8")
+        format!("line {line} contains a character that is not valid UTF-8; save the file as UTF-8")
     })
 }
 
@@ -204,35 +204,39 @@ impl Settings {
                 problems.push(problem());
             }
         };
-        check(self.node_id > 0, &|| "node_id: 0 is no node; number nodes from 1".into());
+        check(self.node_id > 0, &|| "node_id: must be at least 1".into());
         check(is_name(&self.name), &|| {
-            format!("name: {:?} needs 1 to 63 letters, digits, '-', '_' or '.'", self.name)
+            format!(
+                "name: {:?} must consist of 1 to 63 letters, digits, '-', '_' or '.'",
+                self.name
+            )
         });
         check(self.root.is_absolute(), &|| {
-            format!("root: {} is relative; give the whole path", self.root.display())
+            format!("root: {} is a relative path; use an absolute path", self.root.display())
         });
         let attempt = Duration::from_millis(50)..=Duration::from_secs(30);
         check(attempt.contains(&self.attempt.0), &|| {
-            format!("attempt: {} is outside 50ms to 30s", self.attempt)
+            format!("attempt: {} is out of range; use 50ms to 30s", self.attempt)
         });
         let log_level = crate::logging::problem(&self.log_level);
         check(log_level.is_none(), &|| log_level.clone().unwrap_or_default());
-        check(self.worker_threads <= 256, &|| "worker_threads: more than 256".into());
+        check(self.worker_threads <= 256, &|| "worker_threads: must be at most 256".into());
         self.listen.check(self.insecure || self.tls.is_some(), &mut check);
         self.listen.check_web(self.insecure || self.web.is_some(), &mut check);
         check(self.web.is_none() || self.listen.web.is_some(), &|| {
-            "web: a certificate for a listener that is not there; give listen.web its address, or take [web] out"
+            "web: a certificate is configured, but listen.web is not set; set listen.web or \
+             remove the [web] section"
                 .into()
         });
         check(self.journal_limit >= Size::mib(1), &|| {
-            format!("journal_limit: {} is below 1MiB", self.journal_limit)
+            format!("journal_limit: {} is below the minimum of 1MiB", self.journal_limit)
         });
         self.budget.check(&mut check);
         check(self.scrub.every.0 >= Duration::from_secs(1), &|| {
-            format!("scrub.every: {} is below 1s", self.scrub.every)
+            format!("scrub.every: {} is below the minimum of 1s", self.scrub.every)
         });
         check(self.scrub.compare.0 >= Duration::from_secs(1), &|| {
-            format!("scrub.compare: {} is below 1s", self.scrub.compare)
+            format!("scrub.compare: {} is below the minimum of 1s", self.scrub.compare)
         });
         problems.extend(self.tls.as_ref().and_then(|tls| tls.operator().err()));
         problems

@@ -100,7 +100,7 @@ fn files_of_tls_that_are_missing_are_named_with_everything_else() {
     let wrong = LEAST.replace("node_id = 3", "node_id = 0");
     std::fs::write(&file, format!("{wrong}\n[tls]\ncertificate = \"gone.pem\"")).unwrap();
     let problems = Settings::load(&file).unwrap_err().to_string();
-    for part in ["node_id: 0 is no node", "tls.key: not given", "tls.authority: not given"] {
+    for part in ["node_id: must be at least 1", "tls.key: not set", "tls.authority: not set"] {
         assert!(problems.contains(part), "{problems}");
     }
 }
@@ -177,7 +177,7 @@ fn the_listener_for_http_is_off_unless_set_and_beyond_loopback_it_needs_a_certif
     assert!(with("127.0.0.3:7402", "").contains("is the address of listen.clients"));
     assert!(with("127.0.0.3:0", "").contains("a fixed port"));
     let alone = parse(&format!("web.certificate = \"c\"\nweb.key = \"k\"\n{LEAST}")).unwrap();
-    assert!(alone.problems()[0].starts_with("web: a certificate for a listener that is not there"));
+    assert!(alone.problems()[0].starts_with("web: a certificate is configured, but listen.web"));
 }
 
 #[test]

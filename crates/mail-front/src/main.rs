@@ -37,18 +37,27 @@ use crate::settings::Settings;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// LMTP and IMAP in front of a Holdfast DAG
+const EXAMPLES: &str = "\
+Examples:
+  # Validate /etc/holdfast/front.toml
+  holdfast-front --check
+
+  # Try IMAP and LMTP on a local test cluster
+  holdfast-front --local";
+
+/// Run the LMTP and IMAP gateway for a Holdfast database availability group (DAG)
 #[derive(Parser)]
-#[command(name = "holdfast-front", version)]
+#[command(name = "holdfast-front", version, after_help = EXAMPLES)]
 struct Arguments {
-    /// The settings
+    /// The gateway's configuration file
     #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/front.toml")]
     config: PathBuf,
-    /// Only check the settings and the files that they name
+    /// Validate the configuration and the files that it refers to, and exit
     #[arg(long)]
     check: bool,
-    /// Serve the cluster of `dagctl local up`, to this machine only, with one password for all
-    #[arg(long, value_name = "FOLDER", num_args = 0..=1, default_missing_value = "data/local", conflicts_with = "config")]
+    /// Serve the test cluster that `dagctl local up` started in DIR, on loopback only and with one
+    /// password for all users [default: data/local]
+    #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = "data/local", conflicts_with = "config")]
     local: Option<PathBuf>,
 }
 
@@ -69,7 +78,7 @@ async fn main() -> ExitCode {
 fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
     let settings = match &arguments.local {
         Some(folder) => Settings::local(folder)
-            .context("no local cluster; `dagctl local up two-servers` makes one")?,
+            .context("no local cluster found; start one with `dagctl local up two-servers`")?,
         None => Settings::load(&arguments.config)
             .with_context(|| arguments.config.display().to_string())?,
     };
