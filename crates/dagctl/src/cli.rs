@@ -13,9 +13,11 @@ use crate::command::{
     node as nodes, ops, site, snapshot, status,
 };
 use crate::demo;
+use crate::examples;
 use crate::exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, print};
+use crate::reference;
 use crate::target::TargetArgs;
 use crate::waiting;
 
@@ -25,17 +27,20 @@ pub const PROGRAM: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HOLDFAS
 /// The heading of the options that every command takes; help lists them after the command's own.
 pub const GLOBAL: &str = "Global options";
 
-/// Administers a Holdfast DAG.
+/// Administer a Holdfast database availability group (DAG)
 ///
-/// Without --nodes, commands speak to the local cluster in data/local (or --cluster FOLDER), and else to the
-/// node whose settings are in /etc/holdfast.
+/// A DAG is a cluster of nodes that replicate mailbox databases. Without --nodes, dagctl contacts
+/// the local cluster in data/local (or --cluster) if there is one, and otherwise the node that is
+/// configured in /etc/holdfast/holdfast.toml.
 #[derive(Debug, Parser)]
 #[command(name = "dagctl", version = PROGRAM, about, disable_help_subcommand = true, max_term_width = 100)]
+#[command(after_help = examples::help("dagctl"), mut_subcommands = |command| examples::attach(command, "dagctl"))]
 pub struct Cli {
-    /// Form of the answer
-    #[arg(short, long, global = true, help_heading = GLOBAL, value_enum, default_value_t)]
+    /// Output format
+    #[arg(short, long, global = true, help_heading = GLOBAL, value_name = "FORMAT", value_enum, default_value_t)]
     pub output: Form,
-    /// How long to keep trying before giving up: 90s, 5m; a bare number is seconds [default: 30s]
+    /// How long to keep retrying before giving up, for example 90s or 5m. A number without a unit
+    /// means seconds [default: 30s]
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = units::duration::seconds)]
     pub timeout: Option<Duration>,
     #[command(flatten)]
@@ -47,101 +52,135 @@ pub struct Cli {
 /// What can be done.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a cluster of real nodes on this machine
+    /// Run a test cluster of real nodes on this machine
     #[command(subcommand)]
     Local(local::Local),
-    /// Make a DAG of empty nodes
+    /// Create the DAG and manage its settings, hooks and version
     #[command(subcommand)]
     Dag(dag::Dag),
-    /// Mailbox databases: create, list, verify
+    /// Create, move, verify and recover mailbox databases
     #[command(subcommand)]
     Db(db::Db),
-    /// How the DAG is (Exchange: Test-ReplicationHealth); any single node answers
+    /// Show the health of the DAG. Works without quorum
+    ///
+    /// Exchange equivalent: Test-ReplicationHealth.
     Status(status::StatusArgs),
-    /// Every copy with its queues (Exchange: Get-MailboxDatabaseCopyStatus)
+    /// List database copies with their state and replication lag
+    ///
+    /// Exchange equivalent: Get-MailboxDatabaseCopyStatus.
     Copies {
-        /// Only those of this database
+        /// List only the copies of this database
         database: Option<String>,
-        /// Only those on this node
+        /// List only the copies on this node
         #[arg(long)]
         node: Option<String>,
     },
-    /// Nodes: list, drain, undrain, block, allow, join, replace, remove (Exchange: Set-MailboxServer)
+    /// List, drain, add, replace and remove nodes
+    ///
+    /// Exchange equivalent: Set-MailboxServer.
     #[command(subcommand)]
     Node(nodes::Node),
-    /// The witness: replace (Exchange: Set-DatabaseAvailabilityGroup -WitnessServer)
+    /// Manage the witness, a node that votes but holds no database copies
+    ///
+    /// Exchange equivalent: Set-DatabaseAvailabilityGroup -WitnessServer.
     #[command(subcommand)]
     Witness(members::Witness),
-    /// Sites: activate, status (Exchange: Stop-, Restore- and Start-DatabaseAvailabilityGroup)
+    /// Show and activate sites, for switchovers and disaster recovery
+    ///
+    /// Exchange equivalent: Stop-, Restore- and Start-DatabaseAvailabilityGroup.
     #[command(subcommand)]
     Site(site::Site),
-    /// Copies: suspend, resume, seed, reseed, add, remove (Exchange: Update-MailboxDatabaseCopy)
+    /// Add, remove, suspend, resume and reseed database copies
     #[command(subcommand)]
     Copy(nodes::Copy),
-    /// Who did what, the newest last; any single node answers
+    /// Show the audit log, oldest event first. Works without quorum
     Events(events::EventsArgs),
-    /// Long operations: list, show, wait, cancel
+    /// List, follow and cancel long-running operations
+    ///
+    /// Without a subcommand, lists the operations.
     Ops {
         /// What to do with them [default: list]
         #[command(subcommand)]
         what: Option<ops::Ops>,
     },
-    /// Why nodes may or may not serve (Exchange: Datacenter Activation Coordination)
+    /// Show why nodes may or may not serve databases
+    ///
+    /// Each node has a gate that prevents split brain: the node serves databases only while its
+    /// gate is open. Without a subcommand, explains every gate.
+    ///
+    /// Exchange equivalent: Datacenter Activation Coordination.
     Gate {
         /// What to ask [default: explain]
         #[command(subcommand)]
         what: Option<gate::Gate>,
     },
-    /// What is wrong with layout and settings while everything still works; changes nothing
+    /// Check the topology and settings for risks, without changing anything
     Lint(lint::LintArgs),
-    /// Mailboxes: create, list, show, quota
+    /// Create, move and delete mailboxes, and manage their addresses and quotas
     Mailbox {
         #[command(subcommand)]
         command: MailboxCommand,
-        /// Why, for the audit
-        #[arg(long, global = true, default_value = "", hide_default_value = true)]
+        /// Reason for the request, recorded in the audit log
+        #[arg(
+            long,
+            global = true,
+            value_name = "TEXT",
+            default_value = "",
+            hide_default_value = true
+        )]
         reason: String,
     },
-    /// Databases as they were: list, create, delete, verify, and what is in them
+    /// Create, verify and browse point-in-time snapshots of databases
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Mail: import, list, fetch, export, restore, trace
+    /// Import, export, list, restore and trace messages
     Mail {
         #[command(subcommand)]
         command: mail::MailCommand,
-        /// Why, for the audit
-        #[arg(long, global = true, default_value = "", hide_default_value = true)]
+        /// Reason for the request, recorded in the audit log
+        #[arg(
+            long,
+            global = true,
+            value_name = "TEXT",
+            default_value = "",
+            hide_default_value = true
+        )]
         reason: String,
     },
-    /// Who may do what: list, grant, revoke, block, whoami (Exchange: role groups)
+    /// Manage roles and access control
+    ///
+    /// Exchange equivalent: role groups.
     #[command(subcommand)]
     Access(access::Access),
-    /// Make certificates: authority, node, operator, front-end
+    /// Create TLS certificates for nodes, people and front ends
     #[command(subcommand)]
     Cert(cert::Cert),
-    /// A cluster of two sites, mail in, its active node killed, every mail back
+    /// Demonstrate a failover on a local two-site cluster
+    ///
+    /// Starts the cluster, kills the active node during delivery, and verifies that every message
+    /// is intact.
     Demo(demo::DemoArgs),
-    /// The script that completes commands in a shell
+    /// Print the tab completion script for a shell
     Completion {
-        /// Which shell
+        /// Shell to print the script for
         shell: completion::Shell,
     },
-    /// Write the manual pages into a folder; for packages
+    /// Write the manual pages to a directory, for packaging
     #[command(hide = true)]
     Man {
-        /// Made when it is not there
+        /// Output directory, created if it does not exist
         folder: PathBuf,
     },
-    /// What may follow these words; for that script
+    /// Print the words that may follow, for the completion script
     #[command(hide = true)]
     Complete {
-        /// As typed so far
+        /// Words typed so far
         #[arg(last = true)]
         words: Vec<String>,
     },
-    /// Help on commands, or on a topic: commands, exit-codes
+    /// Show help for a command or a topic
     Help {
-        /// A command or a topic
+        /// A command, or one of the topics `commands` and `exit-codes`
         topic: Vec<String>,
     },
 }
@@ -218,14 +257,14 @@ fn help(topic: &[String]) -> Result {
         return print(&exit::page());
     }
     if topic == ["commands"] {
-        return print(completion::page().trim_end());
+        return print(reference::page().trim_end());
     }
     let mut command = Cli::command();
     command.build();
     let mut found = &mut command;
     for name in topic {
         found = found.find_subcommand_mut(name).ok_or_else(|| {
-            Failure::new(exit::Exit::Usage, format!("There is no help on `{name}`."))
+            Failure::new(exit::Exit::Usage, format!("Unknown command or help topic `{name}`."))
                 .next("dagctl help")
         })?;
     }
@@ -255,6 +294,15 @@ mod tests {
             assert!(global.contains(&option) && !own.contains(&option), "{option} in {help}");
         }
         assert!(own.contains("--to <") && !global.contains("--to <"), "{help}");
+    }
+
+    #[test]
+    fn help_lists_the_checks_that_a_move_can_skip() {
+        let checks = active_manager::check::SKIPPABLE.join(", ");
+        for command in [["dagctl", "db", "move", "--help"], ["dagctl", "node", "drain", "--help"]] {
+            let help = Cli::try_parse_from(command).unwrap_err().to_string();
+            assert!(help.contains(&checks), "{help}");
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //! | [`demo`] | the whole story in a minute |
 //! | [`waiting`] | what a command waits for, said while it waits |
 //! | [`usage`] | the right form of a command that was mistyped |
+//! | [`examples`], [`reference`](mod@reference) | the examples in help; the generated command reference |
 //! | [`output`], [`failure`], [`exit`] | what people and programs get to see |
 
 mod admin;
@@ -23,12 +24,16 @@ mod command;
 mod connect;
 mod definition;
 mod demo;
+#[cfg(test)]
+mod docs_test;
+mod examples;
 mod exit;
 mod failure;
 mod mail;
 mod names;
 mod operation;
 mod output;
+mod reference;
 mod snapshots;
 mod target;
 mod time;

@@ -108,7 +108,8 @@ impl TryFrom<Vec<String>> for Networks {
     fn try_from(texts: Vec<String>) -> Result<Self, String> {
         let read = |text: &String| {
             let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-            network.map_err(|_| format!("`{text}` is no network such as 192.0.2.0/24"))
+            network
+                .map_err(|_| format!("invalid network `{text}`; use a form such as 192.0.2.0/24"))
         };
         texts.iter().map(read).collect::<Result<_, _>>().map(Self)
     }
@@ -160,32 +161,33 @@ impl Settings {
         let has_logins = listen.imap.or(listen.imaps).or(listen.reading_room).is_some();
         ensure!(
             !settings.nodes.is_empty(),
-            "`nodes` is missing: the `listen.clients` of the servers"
+            "`nodes` is missing; list the `listen.clients` address of each node"
         );
         ensure!(
             has_logins || listen.lmtp.is_some(),
-            "[listen] names none of lmtp, imap, imaps, reading_room"
+            "no listener is configured; set lmtp, imap, imaps or reading_room in [listen]"
         );
-        ensure!(tls.is_some() || listen.imaps.is_none(), "listen.imaps needs [tls]");
+        ensure!(tls.is_some() || listen.imaps.is_none(), "listen.imaps requires a [tls] section");
         ensure!(
             tls.is_some() || settings.insecure || !has_logins,
-            "IMAP takes no password without [tls]; in a network of your own: insecure = true"
+            "IMAP logins require TLS; add a [tls] section, or set insecure = true on a trusted \
+             network"
         );
         ensure!(
             auth.passwd_file.is_none() || auth.dovecot_socket.is_none(),
-            "[auth] takes passwd_file or dovecot_socket, not both"
+            "set either passwd_file or dovecot_socket in [auth], not both"
         );
         let has_users = [&auth.passwd_file, &auth.dovecot_socket, &auth.master_file]
             .iter()
             .any(|it| it.is_some());
         ensure!(
             has_users || !has_logins,
-            "nobody could log in: [auth] needs passwd_file or dovecot_socket"
+            "IMAP is enabled, but no user can log in; set passwd_file or dovecot_socket in [auth]"
         );
-        ensure!(settings.patience_seconds.as_secs() > 0, "patience_seconds is at least 1");
+        ensure!(settings.patience_seconds.as_secs() > 0, "patience_seconds must be at least 1");
         ensure!(
             settings.hostname.bytes().all(|it| it.is_ascii_graphic()),
-            "hostname is one word of ASCII"
+            "hostname must consist of printable ASCII characters without spaces"
         );
         Ok(settings)
     }
@@ -193,7 +195,8 @@ impl Settings {
     /// For the cluster in a folder of `dagctl local`.
     pub fn local(folder: &Path) -> anyhow::Result<Self> {
         let dag: toml::Table = toml::from_str(&read_text(&folder.join("dag.toml"))?)?;
-        let nodes = dag.get("nodes").and_then(|it| it.as_array()).context("it has no nodes")?;
+        let nodes =
+            dag.get("nodes").and_then(|it| it.as_array()).context("dag.toml lists no nodes")?;
         let here = |port| Some((Ipv4Addr::LOCALHOST, port).into());
         Ok(Self {
             nodes: nodes
@@ -224,8 +227,21 @@ fn seconds<'de, D: Deserializer<'de>>(source: D) -> Result<Duration, D::Error> {
 pub fn read_text(file: &Path) -> anyhow::Result<String> {
     let text = String::from_utf8(fs::read(file)?).ok().filter(|text| !text.contains('\0'));
     Ok(text
-        .context("it is not UTF-8; save it so")?
+        .context("the file is not valid UTF-8; save it as UTF-8")?
         .trim_start_matches('\u{feff}')
         .replace("\r\n", "\n")
         .replace('\r', "\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::sample::Sample;
+
+    use super::Settings;
+
+    #[test]
+    fn the_packaged_file_documents_every_key_with_its_type_and_default() {
+        let sample = Sample::parse(include_str!("../../../packaging/front.toml")).unwrap();
+        assert_eq!(sample.problems::<Settings>(), Vec::<String>::new());
+    }
 }

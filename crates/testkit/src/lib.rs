@@ -13,6 +13,7 @@
 //! | [`http`] | asks a program by HTTP |
 //! | [`mail`] | mails that anyone can make again |
 //! | [`power`] | a disk whose power goes off |
+//! | [`sample`] | the annotated configuration files of `packaging/`, checked against the code |
 //! | [`scratch`] | a cluster of a test, in a temporary folder, gone with the test |
 
 pub mod authority;
@@ -25,6 +26,7 @@ pub mod power;
 pub mod process;
 pub mod ready;
 pub mod record;
+pub mod sample;
 pub mod scratch;
 pub mod shape;
 pub mod shipped;

@@ -3,7 +3,8 @@
 //! The page `docs/commands.md` is what the command line says of itself, and a test of `dagctl` holds
 //! the two together; here all other texts are held to the page: documents, and strings and comments
 //! of the sources, wherever `dagctl` stands right behind a quotation mark or a backtick, or begins a
-//! line of a document's code.
+//! line of a document's code. This check knows only names, because strings in the sources have
+//! placeholders. `dagctl`'s own tests also parse the documents' command lines in full.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -45,11 +46,12 @@ fn texts(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
             found.push(path);
         }
     }
-    for top in ["crates", "chaos-tests", "docs", "proto", "tools", "cluster-configs"] {
+    for top in ["crates", "chaos-tests", "docs", "proto", "tools", "cluster-configs", "packaging"] {
         collect(&root.join(top), &mut found)?;
     }
     // The checks' own examples are no advice to anybody.
-    found.retain(|path| !path.ends_with("xtask/src/commands.rs") && !path.ends_with(PAGE));
+    let exempt = ["xtask/src/commands.rs", "dagctl/src/docs_test.rs", PAGE];
+    found.retain(|path| !exempt.iter().any(|exempt| path.ends_with(exempt)));
     found.sort();
     Ok(found)
 }
@@ -89,18 +91,20 @@ fn named(text: &str, document: bool) -> Vec<String> {
 
 impl Known {
     fn of(page: &str) -> Self {
-        let quoted = |text: &str, start: &str| -> BTreeSet<String> {
-            let words = text.split('`').skip(1).step_by(2);
-            words.filter(|word| word.starts_with(start)).map(str::to_owned).collect()
-        };
-        let row = |line: &str| {
-            let mut cells = line.strip_prefix("| `dagctl ")?.split(" | ");
-            let command = cells.next()?.trim_end_matches('`').to_owned();
-            Some((command, quoted(cells.next()?, "--")))
-        };
-        let commands = page.lines().filter_map(row).collect();
-        let head = page.split("\n| ").next().unwrap_or_default();
-        let mut everywhere = quoted(head, "--");
+        let mut commands = BTreeMap::new();
+        let mut everywhere = BTreeSet::new();
+        // Each heading is followed by a table whose first column has the options.
+        for section in page.split("\n##") {
+            let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
+            let names = rows.filter_map(|row| row.split(" | ").next());
+            let words = names.flat_map(|names| names.split(['`', ' ']));
+            let options = words.filter(|word| word.starts_with("--")).map(str::to_owned);
+            let heading = section.lines().next().unwrap_or_default().trim_start_matches(['#', ' ']);
+            match heading.strip_prefix("dagctl ") {
+                Some(command) => drop(commands.insert(command.to_owned(), options.collect())),
+                None => everywhere.extend(options),
+            }
+        }
         everywhere.extend(["--help".to_owned(), "--version".to_owned()]);
         Self { commands, everywhere }
     }
@@ -109,6 +113,10 @@ impl Known {
     fn problem(&self, line: &str) -> Option<String> {
         let mut command = String::new();
         let mut words = line.split(' ').peekable();
+        // Global options may precede the command, each with its value.
+        while words.next_if(|word| self.everywhere.contains(*word)).is_some() {
+            words.next();
+        }
         while let Some(word) = words.peek().filter(|word| is_word(word)) {
             let longer =
                 if command.is_empty() { (*word).to_owned() } else { format!("{command} {word}") };
@@ -146,14 +154,20 @@ fn is_word(word: &str) -> bool {
 mod tests {
     use super::*;
 
-    const PAGE: &str = "Options of every command: `--output`.\n\n| command | options | what |\n\
-                        | `dagctl status` | `--watch` | a |\n| `dagctl node` |  | b |\n\
-                        | `dagctl node drain` | `--reason` | c |\n";
+    const PAGE: &str = "# Commands\n## Global options\n| `-o`, `--output <FORMAT>` | a |\n\
+                        ## dagctl status\n| `-w`, `--watch [<TIME>]` | not `--wait` |\n\
+                        ## dagctl node\n### dagctl node drain\n| `--reason <TEXT>` | c |\n";
 
     #[test]
     fn a_command_or_option_that_does_not_exist_is_named() {
         let known = Known::of(PAGE);
-        for line in ["status", "status --watch 5", "node drain n1 --reason x", "node", "NAME x"] {
+        for line in [
+            "status",
+            "status --watch 5",
+            "node drain n1 --reason x",
+            "--output json status --watch",
+            "NAME x",
+        ] {
             assert_eq!(known.problem(line), None, "{line}");
         }
         for line in ["site start", "node stop n1", "status --wait", "node drain --watch"] {

@@ -1,10 +1,11 @@
-//! The documents lead somewhere: links between them, paths and tests in backticks, and a row for
+//! The documents lead somewhere: links between them with their anchors, paths and tests in backticks, and a row for
 //! each reason of an error.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 /// Every dead link, missing file and missing test, in words.
 pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
@@ -13,11 +14,10 @@ pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
     for document in documents(root)? {
         let text = std::fs::read_to_string(&document)
             .with_context(|| format!("read {}", document.display()))?;
-        let folder = document.parent().unwrap_or(root);
         let name = document.strip_prefix(root).unwrap_or(&document).display().to_string();
         for link in links(&text) {
-            if !folder.join(link).exists() {
-                problems.push(format!("{name}: the link to {link} leads nowhere"));
+            if let Some(problem) = broken(&link, &document)? {
+                problems.push(format!("{name}: broken link {link}: {problem}"));
             }
         }
         for path in named_paths(&text) {
@@ -54,7 +54,7 @@ fn name_of_reason(line: &str) -> Option<&str> {
     (known && !code.is_empty()).then_some(name)
 }
 
-/// The Markdown files at the top and below `docs/`.
+/// The Markdown files at the top, and below `docs/` and `cluster-configs/`.
 fn documents(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(root)? {
@@ -63,7 +63,9 @@ fn documents(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
             found.push(path);
         }
     }
-    collect(&root.join("docs"), "md", &mut found)?;
+    for top in ["docs", "cluster-configs"] {
+        collect(&root.join(top), "md", &mut found)?;
+    }
     found.sort();
     Ok(found)
 }
@@ -98,14 +100,56 @@ fn functions(root: &Path) -> anyhow::Result<HashSet<String>> {
     Ok(names)
 }
 
-/// Targets of `[text](target)` inside the repository, without their anchors.
-fn links(text: &str) -> Vec<&str> {
-    text.split("](")
-        .skip(1)
-        .filter_map(|rest| rest.split_once(')').map(|(target, _)| target))
-        .map(|target| target.split('#').next().unwrap_or(target))
-        .filter(|target| !target.is_empty() && !target.contains("://"))
-        .collect()
+fn markdown(text: &str) -> Parser<'_> {
+    Parser::new_ext(text, Options::ENABLE_TABLES)
+}
+
+/// The targets of links and images inside the repository, with their anchors.
+fn links(text: &str) -> Vec<String> {
+    let target = |event| match event {
+        Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => Some(dest_url),
+        _ => None,
+    };
+    let targets = markdown(text).filter_map(target).map(|target| target.into_string());
+    targets.filter(|target| !target.contains([':', '@'])).collect()
+}
+
+/// Why a link in this document is broken, if it is.
+fn broken(link: &str, document: &Path) -> anyhow::Result<Option<&'static str>> {
+    let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = if path.is_empty() { document.to_owned() } else { document.with_file_name(path) };
+    if !target.exists() {
+        return Ok(Some("the file does not exist"));
+    }
+    if anchor.is_empty() || target.extension().is_none_or(|extension| extension != "md") {
+        return Ok(None);
+    }
+    let text =
+        std::fs::read_to_string(&target).with_context(|| format!("read {}", target.display()))?;
+    Ok((!anchors(&text).contains(anchor)).then_some("the page has no such heading"))
+}
+
+/// The anchors that GitHub and mdBook give to a page's headings. A repeated heading gets a number.
+fn anchors(text: &str) -> HashSet<String> {
+    let mut anchors = HashSet::new();
+    let mut title = String::new();
+    for event in markdown(text) {
+        match event {
+            Event::Start(Tag::Heading { .. }) => title.clear(),
+            Event::Text(text) | Event::Code(text) => title.push_str(&text),
+            Event::End(TagEnd::Heading(_)) => {
+                let mut first = title.trim().to_lowercase().replace(' ', "-");
+                first.retain(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_'));
+                let (mut anchor, mut repeats) = (first.clone(), 0);
+                while !anchors.insert(anchor) {
+                    repeats += 1;
+                    anchor = format!("{first}-{repeats}");
+                }
+            }
+            _ => {}
+        }
+    }
+    anchors
 }
 
 /// Words in backticks that can only be files of this repository.
@@ -119,10 +163,15 @@ fn named_paths(text: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Words in backticks that can only be tests: their names are sentences.
+/// Words in backticks that can only be tests: their names are sentences. Metric names are just as long.
 fn named_tests(text: &str) -> Vec<&str> {
     let sentence = |word: &&str| word.matches('_').count() >= 4 && word.chars().all(is_of_name);
-    text.split('`').skip(1).step_by(2).filter(sentence).collect()
+    text.split('`')
+        .skip(1)
+        .step_by(2)
+        .filter(sentence)
+        .filter(|word| !word.starts_with("holdfast_"))
+        .collect()
 }
 
 fn is_of_name(character: char) -> bool {
@@ -135,8 +184,22 @@ mod tests {
 
     #[test]
     fn only_links_inside_the_repository_are_followed() {
-        let text = "[a](b.md#c) [d](https://e) [f](#g)";
-        assert_eq!(links(text), ["b.md"]);
+        let text = "[a](b.md#c) [d](https://e) [f](#g) `[h](i)` [j][k]\n\n[k]: l.md";
+        assert_eq!(links(text), ["b.md#c", "#g", "l.md"]);
+    }
+
+    #[test]
+    fn a_link_needs_its_file_and_its_heading() {
+        let folder = tempfile::tempdir().unwrap();
+        let page = folder.path().join("a.md");
+        let text = "# RPO, and `db reform`?\n## Steps\n## Steps\n```sh\n# comment\n```\n";
+        std::fs::write(&page, text).unwrap();
+        for link in ["a.md", "a.md#rpo-and-db-reform", "#steps", "#steps-1"] {
+            assert_eq!(broken(link, &page).unwrap(), None, "{link}");
+        }
+        for link in ["b.md", "a.md#rpo", "#Steps", "#steps-2", "#comment"] {
+            assert!(broken(link, &page).unwrap().is_some(), "{link}");
+        }
     }
 
     #[test]
@@ -147,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_test_is_a_sentence_in_backticks() {
-        let text = "`a_b_c_d_e` and `the_name_of_things` and `A_b_c_d_e` and `x/a_b_c_d_e`";
+        let text = "`a_b_c_d_e` and `the_name_of_things` and `A_b_c_d_e` and `x/a_b_c_d_e` and `holdfast_b_c_d_e`";
         assert_eq!(named_tests(text), ["a_b_c_d_e"]);
     }
 

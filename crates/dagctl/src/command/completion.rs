@@ -128,51 +128,6 @@ fn option_of<'a>(command: &'a Command, word: &str) -> Option<&'a clap::Arg> {
     option.get_num_args().is_some_and(|range| range.min_values() > 0).then_some(option)
 }
 
-/// `dagctl help commands`: every command with its options, one a row. The documents are checked
-/// against this page, and so are the words in which nodes name commands.
-pub fn page() -> String {
-    let mut root = Cli::command();
-    root.build();
-    let mut rows = String::new();
-    add_rows(&root, "dagctl", &mut rows);
-    format!(
-        "# Commands of dagctl\nWhat `dagctl help commands` prints. Options of every command: {}.\n\n\
-         | command | options | what it does |\n| --- | --- | --- |\n{rows}",
-        options(&root).join(" ")
-    )
-}
-
-fn add_rows(command: &Command, path: &str, rows: &mut String) {
-    for known in command.get_subcommands().filter(|known| !known.is_hide_set()) {
-        let path = format!("{path} {}", known.get_name());
-        if path.ends_with(" help") && path != "dagctl help" {
-            continue;
-        }
-        let about = known.get_about().map(ToString::to_string).unwrap_or_default();
-        let about = about.replace('|', "or");
-        rows.push_str(&format!("| `{path}` | {} | {about} |\n", options(known).join(" ")));
-        add_rows(known, &path, rows);
-    }
-}
-
-/// The command's own options; those of every command stand above the table.
-fn options(command: &Command) -> Vec<String> {
-    let (top, root) = (command.get_name() == "dagctl", Cli::command());
-    let is_everywhere = |known: &clap::Arg| {
-        root.get_arguments().any(|it| it.is_global_set() && it.get_id() == known.get_id())
-    };
-    let own = command.get_arguments().filter(|known| is_everywhere(known) == top);
-    let own = own.filter(|known| !known.is_hide_set() && known.get_id() != "help");
-    let mut names: Vec<String> = own
-        .flat_map(|known| {
-            let aliases = known.get_all_aliases().unwrap_or_default();
-            known.get_long().into_iter().chain(aliases).map(|name| format!("`--{name}`"))
-        })
-        .collect();
-    names.sort();
-    names
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,16 +164,5 @@ mod tests {
         assert_eq!(named("copy reseed"), Some(Named::Copy));
         assert_eq!(named("node drain --reason"), None);
         assert_eq!(named("node"), None);
-    }
-
-    #[test]
-    fn the_page_of_commands_is_that_of_this_version() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
-        let written = std::fs::read_to_string(path).expect("docs/commands.md");
-        let page = page();
-        for (ours, theirs) in page.trim_end().lines().zip(written.trim_end().lines()) {
-            assert_eq!(ours, theirs, "make it anew: dagctl help commands > docs/commands.md");
-        }
-        assert_eq!(page.trim_end().lines().count(), written.trim_end().lines().count());
     }
 }
