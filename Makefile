@@ -100,7 +100,7 @@ recording: prepare ## At a release: what the commands of its DAG version write, 
 	@test -n "$(VERSION)" || { echo "Give the DAG version that is released: make recording VERSION=3"; exit 2; }
 	@! test -e chaos-tests/recorded/version-$(VERSION).gz || { echo "Version $(VERSION) is recorded already, and is frozen."; exit 2; }
 	rm -rf target/recording && mkdir -p target/recording
-	HOLDFAST_RECORD=$(CURDIR)/target/recording $(BUILD) test --locked -p mailbox -p active-manager --tests 9>&2
+	HOLDFAST_RECORD=$(CURDIR)/target/recording $(BUILD) test --locked -p mailbox -p active-manager --lib --test it 9>&2
 	cat target/recording/* | gzip -9n >chaos-tests/recorded/version-$(VERSION).gz
 
 .PHONY: lint
@@ -110,6 +110,10 @@ lint: build ## Formatting, clippy, and the rules of ARCHITECTURE.md
 	$(BIN)/xtask docs
 	$(BIN)/xtask logs
 	$(BUILD) clippy --locked --workspace --lib --bins --tests --examples 9>&2 -- -D warnings
+
+.PHONY: book
+book: ## The manual as a searchable site in target/book; needs mdBook 0.5 and Python 3
+	mdbook build docs
 
 .PHONY: api
 api: ## buf: the API's style, and nothing taken back that callers rely on (`tools/buf keep` renews)

@@ -16,7 +16,8 @@ use prost::Message as _;
 use recorded::{Machine, RowChange, Rows, Step, digest};
 
 /// Each released version of the DAG, and the newest version of mailbox commands that its nodes read.
-const RELEASED: [(u32, u32); 2] = [(1, 4), (2, 10)];
+const RELEASED: [(u32, u32); 2] = [(1, 4), (2, LAST_RELEASED)];
+const LAST_RELEASED: u32 = 10;
 
 #[derive(Default)]
 struct State(Rows);
@@ -114,10 +115,12 @@ fn a_dag_of_a_released_version_gets_no_newer_mailbox_command() {
         let recorded = mailbox::Command::decode_from(step.command).unwrap();
         let Some(operation) = recorded.operation else { continue };
         let plain = mailbox::Command::new("id", dag_types::Millis(1), operation).traced();
-        assert!(plain.version <= recorded.version.max(4), "{plain:?} needs a newer version now");
-        for (dag, readable) in RELEASED.into_iter().filter(|(_, it)| plain.version <= *it) {
+        // What the operation itself needs; the node rejects it where the DAG is older.
+        let needed = plain.clone().by_rules_of(|| 0).version;
+        assert!(needed <= LAST_RELEASED, "{plain:?} needs a newer version now");
+        for (dag, readable) in RELEASED {
             let proposed = plain.clone().by_rules_of(|| version_in(DagVersion(dag)));
-            assert!(proposed.version <= readable, "DAG version {dag} gets {proposed:?}");
+            assert!(proposed.version <= readable.max(needed), "DAG {dag} gets {proposed:?}");
         }
     }
 }

@@ -91,6 +91,8 @@ pub struct Node {
     pub steps: Steps,
     /// The raise of the DAG's version that its leader may still withdraw.
     pub(crate) tentative_raise: Mutex<TentativeRaise>,
+    /// Held by the control leader during a raise, so that one that fails does not withdraw another.
+    pub(crate) raising: tokio::sync::Mutex<()>,
     /// Copies that are stopped while it is decided which one their database goes on from.
     pub held: Held,
     /// Why copies of this node have failed.
@@ -193,6 +195,7 @@ impl Node {
             operations: Operations::default(),
             steps: Steps::of(&store.root),
             tentative_raise: Mutex::default(),
+            raising: tokio::sync::Mutex::default(),
             held: Held::default(),
             failed: Failures::default(),
             scrubs: Scrubs::default(),

@@ -102,7 +102,8 @@ fn without_environment(text: &str, kind: ErrorKind) -> String {
     let mut text = text.to_owned();
     if kind == ErrorKind::MissingRequiredArgument {
         for option in ["cluster", "nodes", "tls-authority", "tls-certificate", "tls-key"] {
-            let name = option.to_uppercase().replace('-', "_");
+            let name =
+                if option.starts_with("tls") { "FILE".into() } else { option.to_uppercase() };
             text = text.replace(&format!(" --{option} <{name}>"), "");
         }
     }

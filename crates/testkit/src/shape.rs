@@ -361,7 +361,7 @@ mod tests {
     fn a_setting_is_changed_on_every_node_and_read_as_toml() {
         let mut shape = shape();
         shape.set(&"limits.requests=7".parse().expect("a setting")).expect("set");
-        shape.set(&"log_level=debug".parse().expect("a setting")).expect("set");
+        shape.set(&"log.level=debug".parse().expect("a setting")).expect("set");
         for table in &shape.settings {
             assert_eq!(table["limits"]["requests"].as_integer(), Some(7));
             assert_eq!(table["log"]["level"].as_str(), Some("debug"));
@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_setting_is_told_as_it_was_written() {
-        for text in ["log_level=debug", "limits.requests=7", "budget.memory=1GiB"] {
+        for text in ["log.level=debug", "limits.requests=7", "budget.memory=1GiB"] {
             assert_eq!(text.parse::<Setting>().expect("a setting").to_string(), text);
         }
     }

@@ -88,6 +88,10 @@ fn parse(text: &str) -> Result<Duration, &'static str> {
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return Err(NO_UNIT);
     }
+    // Releases accepted milliseconds up to `u64::MAX`, which is beyond what `jiff` reads.
+    if let Some(Ok(millis)) = text.strip_suffix("ms").map(str::parse) {
+        return Ok(Duration::from_millis(millis));
+    }
     // `SignedDuration` has the larger range, and only `jiff::Span` knows days and weeks.
     let signed = text.parse::<SignedDuration>().or_else(|_| {
         let span: jiff::Span = text.parse().map_err(|_| UNREADABLE)?;

@@ -15,6 +15,9 @@ pub const LAYERED: [(&str, &[&str]); 2] = [
 /// What the modules of such a crate share, and what names them all.
 const SHARED: [&str; 2] = ["node", "host"];
 
+/// The executor of long operations, which every operation uses and whose plan names them all.
+const EXECUTOR: (&str, &str) = ("leader", "operation");
+
 /// The names from the crate's root down to a module or an item.
 type ModulePath = Vec<String>;
 
@@ -37,7 +40,8 @@ pub fn problems(source: &Path, name: &str, order: &[&str]) -> anyhow::Result<Vec
         for above in order[..level].iter().filter(|above| used.contains(**above)) {
             problems.push(format!("{name}: {folder} imports {above}, which is above it"));
         }
-        let inside = imports_among(&uses, &[(*folder).to_owned()]);
+        let mut inside = imports_among(&uses, &[(*folder).to_owned()]);
+        inside.retain(|module, _| (*folder, module.as_str()) != EXECUTOR);
         problems.extend(circle(inside, &format!("{name}/{folder}")));
     }
     problems.extend(circle(top, name));

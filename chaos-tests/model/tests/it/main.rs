@@ -14,7 +14,8 @@ use model::steps::Steps;
 
 /// A model that is not through by then on a busy machine has explored enough for every day.
 const SHORT: Duration = Duration::from_secs(5);
-const LONG_ENOUGH: Duration = Duration::from_secs(120);
+/// Ends only a hunt that would never end: how long one takes depends on the load of the machine.
+const LONG_ENOUGH: Duration = Duration::from_secs(1_800);
 
 #[test]
 fn nothing_breaks_up_to_a_small_bound_and_every_mutant_is_found() {

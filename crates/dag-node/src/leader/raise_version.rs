@@ -73,6 +73,7 @@ impl Leader {
         to: DagVersion,
         caller: &Caller,
     ) -> Result<(), Problem> {
+        let _one_at_a_time = self.node.raising.lock().await;
         let ask = |version: DagVersion| {
             let request =
                 api::RequireDagVersionRequest { dag_version: version.0, control_term: lead.term };
@@ -80,7 +81,8 @@ impl Leader {
         };
         let asked: Result<Vec<()>, Problem> = ask(to).await.into_iter().collect();
         if let Err(problem) = asked {
-            ask(lead.state.dag.version()).await;
+            // Another raise may have committed while this one waited.
+            ask(lead.state.dag.version().max(self.node.dag_version())).await;
             return Err(problem);
         }
         let order = RaiseVersion { version: to.0, term: lead.term };
@@ -138,7 +140,7 @@ impl Node {
             let root = &node.store.root;
             let mut raise = node.tentative_raise.lock().expect("no panic while held");
             let noted = root.dag_version();
-            match raise.decide(noted, version, request.control_term) {
+            match raise.decide(noted, version.max(node.dag_version()), request.control_term) {
                 lower if lower < noted => root.withdraw_version(lower),
                 version => root.require_version(version),
             }

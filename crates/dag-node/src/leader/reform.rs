@@ -22,6 +22,7 @@ use active_manager::reform::{
     self, LostSince, Survivor, Verdict, in_started_sites, plan_reform, survivors,
 };
 use active_manager::report::{CopyReport, Reports};
+use active_manager::restore::SnapshotPlace;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{CopyStatus, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
@@ -31,7 +32,6 @@ use tokio::time::Instant;
 
 use super::operation::{Execution, Plan, StepError, StepResult, Steps, begun_by};
 use super::orders::{Leadership, peer_error, refuse, show_checks};
-use super::restore::snapshot_of;
 use super::{Caller, Leader, Look};
 use crate::cluster::reports::STALE;
 use crate::cluster::reports::cluster::whole;
@@ -183,6 +183,22 @@ pub(super) struct Ready {
     pub order: Order,
     /// What came of it, for people.
     pub outcome: String,
+}
+
+/// The snapshot that a request names; none: a database goes on from its best copy.
+fn snapshot_of(request: &api::ReformDatabaseRequest) -> Result<Option<SnapshotPlace>, Problem> {
+    if request.snapshot_id.is_empty() {
+        return Ok(None);
+    }
+    let (id, node) = (snapshot_id(&request.snapshot_id)?, NodeId(request.snapshot_node_id));
+    Ok(Some(SnapshotPlace { node, snapshot: id.0 }))
+}
+
+pub(super) fn snapshot_id(text: &str) -> Result<SnapshotId, Problem> {
+    text.parse().map_err(|_| {
+        let text = format!("{text} is not a valid snapshot ID");
+        Problem::new(Reason::InvalidRequest, text).next("dagctl snapshot list")
+    })
 }
 
 impl Leader {

@@ -10,35 +10,15 @@ use active_manager::reform;
 use active_manager::report::Reports;
 use active_manager::restore::{SnapshotPlace, missing, plan_restore};
 use bytes::Bytes;
-use dag_api::admin::v1 as api;
-use dag_api::{Problem, Reason};
+use dag_api::Problem;
 use dag_types::{DagVersion, NodeId};
-use seeding::snapshot::SnapshotId;
 
 use super::Leader;
 use super::operation::{Execution, StepError};
 use super::orders::Leadership;
-use super::reform::{Ready, Reform, check_all};
+use super::reform::{Ready, Reform, check_all, snapshot_id};
 use crate::cluster::reports::STALE;
 use crate::request::status;
-
-/// The snapshot that a request names; none: a database goes on from its best copy.
-pub(super) fn snapshot_of(
-    request: &api::ReformDatabaseRequest,
-) -> Result<Option<SnapshotPlace>, Problem> {
-    if request.snapshot_id.is_empty() {
-        return Ok(None);
-    }
-    let (id, node) = (snapshot_id(&request.snapshot_id)?, NodeId(request.snapshot_node_id));
-    Ok(Some(SnapshotPlace { node, snapshot: id.0 }))
-}
-
-fn snapshot_id(text: &str) -> Result<SnapshotId, Problem> {
-    text.parse().map_err(|_| {
-        let text = format!("{text} is not a valid snapshot ID");
-        Problem::new(Reason::InvalidRequest, text).next("dagctl snapshot list")
-    })
-}
 
 impl Leader {
     /// The plan, by how things stand now.
