@@ -131,7 +131,7 @@ impl MoveCourse<'_> {
             Step::Voters(nodes) => {
                 format!("{undo}make nodes {} the voters of {}", list(nodes), self.name)
             }
-            Step::Transfer(node) => format!("{undo}hand {} to node {node}", self.name),
+            Step::Transfer(node) => format!("{undo}move {} to node {node}", self.name),
         }
     }
 

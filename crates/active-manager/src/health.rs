@@ -437,7 +437,8 @@ fn of_database(
     let tolerance = tolerance::of_database(state, reports, database);
     if database.replicas.len() > 1 && tolerance.sound_copies.len() < 2 {
         let sound = tolerance.sound_copies.len();
-        let message = format!("{name} has {sound} healthy copy of {}", database.replicas.len());
+        let copies = if sound == 1 { "copy" } else { "copies" };
+        let message = format!("{name} has {sound} healthy {copies} of {}", database.replicas.len());
         say(Code::DatabaseRedundancy, message);
     }
     match tolerance.can_lose {

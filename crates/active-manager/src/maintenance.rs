@@ -29,7 +29,8 @@ pub fn forgotten(state: &ControlState, now_ms: u64) -> Vec<Forgotten> {
         if let Some(age) = too_old(state, begun, now_ms) {
             let name = state.node(policy.id()).map_or_else(String::new, |node| node.name.clone());
             let words = format!(
-                "node {name} is in maintenance {}; `dagctl node undrain {name}` ends it",
+                "node {name} has been in maintenance {}; to end it, run `dagctl node undrain \
+                 {name}`",
                 said(begun, age)
             );
             let object = format!("node {name}");
@@ -44,8 +45,8 @@ pub fn forgotten(state: &ControlState, now_ms: u64) -> Vec<Forgotten> {
             let node = state.node(NodeId(policy.node)).map_or("", |node| &node.name);
             let what = if policy.suspended { "copy" } else { "activation of the copy" };
             let words = format!(
-                "the {what} of {name} on {node} is suspended {}; \
-                 `dagctl copy resume {name}@{node}` ends it",
+                "the {what} of {name} on {node} has been suspended {}; to resume it, run `dagctl \
+                 copy resume {name}@{node}`",
                 said(decided, age)
             );
             let object = format!("{name} on node {node}");
@@ -69,8 +70,8 @@ fn said(decided: Option<&Decided>, age_ms: u64) -> String {
         _ => format!("{} days", minutes / 1440),
     };
     match decided {
-        Some(by) if by.reason.is_empty() => format!("for {age} by {}", by.who),
-        Some(by) => format!("for {age} by {} ({})", by.who, by.reason),
+        Some(by) if by.reason.is_empty() => format!("for {age}, requested by {}", by.who),
+        Some(by) => format!("for {age}, requested by {} ({})", by.who, by.reason),
         None => format!("for {age}"),
     }
 }

@@ -222,10 +222,10 @@ fn choose(
             let places: Vec<String> =
                 database.replicas.iter().map(|copy| copy.node().to_string()).collect();
             let limit = format!("a copy; there are some on nodes {}", places.join(", "));
-            checks.push(
-                Check::new("copy-exists", has, value, limit)
-                    .advice("`dagctl copies DB` lists the copies; a witness has none"),
-            );
+            checks.push(Check::new("copy-exists", has, value, limit).advice(format!(
+                "`dagctl copies {}` lists the copies; a witness has none",
+                database.name
+            )));
             (has.then_some(*node), None)
         }
         Target::Best => {

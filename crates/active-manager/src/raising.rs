@@ -57,17 +57,18 @@ pub fn plan_raising(state: &ControlState, reports: &Reports) -> Raising {
 
 fn nodes_answer(state: &ControlState, silent: &[NodeId]) -> Check {
     let value = match silent.is_empty() {
-        true => "all answer".into(),
-        false => format!("silent: {}", names(state, silent)),
+        true => "all nodes respond".into(),
+        false => format!("unreachable: {}", names(state, silent)),
     };
     Check::new(
         "nodes-answer",
         silent.is_empty(),
         value,
-        "every node: one that is away may be older",
+        "every node, because an unreachable one may run an older release",
     )
     .advice(
-        "start that node; one that is lost for good goes with `dagctl node remove` or `dagctl node replace`",
+        "start that node; if it is permanently lost, use `dagctl node remove` or `dagctl node \
+         replace`",
     )
 }
 
@@ -77,22 +78,22 @@ fn newer_program(state: &ControlState, heard: &[&NodeReport], from: DagVersion) 
     let old = heard.iter().filter(|report| report.reads.newest < newest);
     let old: Vec<NodeId> = old.map(|report| report.node).collect();
     let value = match old.is_empty() {
-        true => format!("all read version {newest}"),
+        true => format!("all nodes support version {newest}"),
         false => format!("an older program runs on {}", names(state, &old)),
     };
-    Check::new("newer-program", old.is_empty(), value, "the same program on every node")
-        .advice("install the new program there first; `dagctl dag version`")
+    Check::new("newer-program", old.is_empty(), value, "the same release on every node")
+        .advice("install the new release there first; see `dagctl dag version`")
 }
 
 fn reads_that(state: &ControlState, heard: &[&NodeReport], to: DagVersion) -> Check {
     let cannot = heard.iter().filter(|report| report.reads.oldest > to);
     let cannot: Vec<NodeId> = cannot.map(|report| report.node).collect();
     let value = match cannot.is_empty() {
-        true => format!("all can be nodes of version {to}"),
-        false => format!("{} cannot be a node of version {to}", names(state, &cannot)),
+        true => format!("all nodes support version {to}"),
+        false => format!("{} cannot run at version {to}", names(state, &cannot)),
     };
-    Check::new("versions-meet", cannot.is_empty(), value, "a version that all programs read")
-        .advice("install the release between the two first, on every node")
+    Check::new("versions-meet", cannot.is_empty(), value, "a version that all nodes support")
+        .advice("install the intermediate release on every node first")
 }
 
 /// A raise that a node has noted on its disk, and that the leader who asked for it may still withdraw.

@@ -147,8 +147,8 @@ pub fn plan_reform(
     let estimate = estimate.filter(|_| verdict == Verdict::Unknown);
     if let Some(Estimate { end, lacks }) = &estimate {
         reason.push_str(&format!(
-            "; an estimate: by the last word of any copy its log ended at entry {end}, {lacks} more \
-             than the best copy's that is left"
+            "; estimate: the log was last reported to end at entry {end}, {lacks} beyond the \
+             best surviving copy"
         ));
     }
     let mut checks = alloc::vec![seed::control_majority(reports)];
@@ -427,8 +427,8 @@ fn verdict(
     };
     if gone.len() >= needed {
         let reason = format!(
-            "{} of {} voters are missing ({}), a majority by themselves: they may have agreed to \
-             what no other copy has",
+            "{} of {} voters are missing ({}), and they form a majority: they may have committed \
+             changes that no other copy has",
             gone.len(),
             voters.len(),
             names(state, &gone)
@@ -438,17 +438,20 @@ fn verdict(
     let is_older = database.generation() < state.control_generation();
     if is_older && gone.iter().any(|node| state.is_outside(*node)) {
         let gone = names(state, &gone);
-        return (Verdict::Unknown, format!("{gone} may have gone on under the old control group"));
+        return (
+            Verdict::Unknown,
+            format!("{gone} may have continued under the old control group"),
+        );
     }
     if left.iter().all(|left| agrees(&left)) && best.is_some() {
         let reason = format!(
-            "of {} voters {} are left, and no majority is without one of them",
+            "of {} voters, {} survive, and every majority includes at least one of them",
             voters.len(),
             voters.len() - gone.len()
         );
         return (Verdict::Zero, reason);
     }
-    let reason = "the voters were being changed: which majority agreed to what is not known";
+    let reason = "the voters were being changed: it is unknown which changes were committed";
     (Verdict::Unknown, reason.to_string())
 }
 

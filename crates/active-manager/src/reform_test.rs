@@ -89,7 +89,7 @@ fn one_of_two_is_lossless_and_one_of_three_is_not() {
     scene.copy("DB1", 1).last.index = 95;
     let three = plan(&scene, &left(&scene, &[(3, 5, 90)]), Some(Millis(0)));
     assert_eq!((three.verdict.clone(), fails(&three)), (Verdict::Unknown, vec![]));
-    assert!(three.reason.contains("5 more than the best copy's"), "{}", three.reason);
+    assert!(three.reason.contains("5 beyond the best surviving copy"), "{}", three.reason);
     assert_eq!((two.estimated_loss, three.estimated_loss), (None, Some(5)));
     assert_ne!(two.token, three.token);
 }

@@ -51,11 +51,13 @@ pub fn plan_restore(
         reform::survivor_gate(state, reports, from.node),
         reform::nothing_runs(state, database),
     ];
-    let mut reason = String::from("what came or changed after the snapshot was taken is lost");
+    let mut reason =
+        String::from("mail received and changes made after the snapshot was taken are lost");
     if !missing.is_empty() {
         let silent = reform::names(state, &missing);
         reason.push_str(&format!(
-            "; the copy of {silent} may hold it, and is given up: start that node first if you can"
+            "; the copy on {silent} may have them and will be abandoned: start that node first \
+             if you can"
         ));
     }
     let verdict = Verdict::Unknown;

@@ -183,8 +183,11 @@ fn target_copy(
         SeedKind::Add => Check::new("copy-absent", !has, value, "no copy on that node yet")
             .advice("use `dagctl copy reseed DB@NODE` to rebuild the existing copy"),
         SeedKind::Seed | SeedKind::Reseed => {
-            Check::new("copy-exists", has, value, "a copy on that node")
-                .advice("use `dagctl copy add DB@NODE` to create a copy there")
+            Check::new("copy-exists", has, value, "a copy on that node").advice(format!(
+                "use `dagctl copy add {}@{}` to create a copy there",
+                database.name,
+                state.name_of(node)
+            ))
         }
     }
 }

@@ -42,7 +42,7 @@ pub fn next(state: &ControlState, reports: &Reports, seed: &SeedRecord) -> NextP
         return NextPhase::GiveUp("cancelled".into());
     }
     if state.node(seed.node()).is_some_and(|node| node.store() != seed.store()) {
-        return NextPhase::GiveUp("its node came back with another store".into());
+        return NextPhase::GiveUp("its node returned with a different store".into());
     }
     let copy = reports.copy(seed.database(), seed.node());
     let Some(copy) = copy.filter(|_| reports.reaches(seed.node())) else { return NextPhase::Wait };
@@ -98,7 +98,7 @@ pub fn place(
     };
     let moving = state.running().find(|known| known.object == move_object(seed.database));
     if let Some(moving) = moving {
-        let value = format!("operation {} moves the database", moving.operation);
+        let value = format!("operation {} is moving the database", moving.operation);
         return Err(FailedCheck::new("operation-running", subject, value, "none"));
     }
     let checks = seed::place_checks(state, reports, record, seed);
@@ -106,9 +106,9 @@ pub fn place(
         return Err(refused);
     }
     reports.settled_voters(record.id()).ok_or_else(|| {
-        let value = "the group changes its voters";
-        FailedCheck::new("voters-settled", &subject, value, "no change under way")
-            .advice("it goes on by itself when that is over")
+        let value = "the group is changing its voters";
+        FailedCheck::new("voters-settled", &subject, value, "no change in progress")
+            .advice("the seed continues automatically when the change is complete")
     })
 }
 

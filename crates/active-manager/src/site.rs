@@ -223,7 +223,7 @@ pub fn named_are_silent(state: &ControlState, reports: &Reports, named: &[NodeId
     let value = match heard.is_empty() {
         true if named.is_empty() => "none specified".into(),
         true => "none of them responds".into(),
-        false => format!("{} answers", names(state, &heard)),
+        false => format!("{} responds", names(state, &heard)),
     };
     Check::new("lost-is-silent", heard.is_empty(), value, "only unreachable nodes")
         .advice("shut it down, or omit it from `--lost`: a node that responds loses no data")
@@ -334,8 +334,13 @@ fn third_witness(state: &ControlState) -> Option<NodeId> {
 pub fn third_place(state: &ControlState) -> Check {
     let witness = third_witness(state);
     let value = names(state, witness.as_slice());
-    Check::new("third-place", witness.is_some(), value, "a witness where no data node stands")
-        .advice("without one a person has to decide: `dagctl site activate SITE --plan`")
+    Check::new(
+        "third-place",
+        witness.is_some(),
+        value,
+        "a witness in a location without data nodes",
+    )
+    .advice("without one, an operator must decide: `dagctl site activate SITE --plan`")
 }
 
 /// None where a person has to decide: more than five seconds of mail may be missing, a database has no copy left,

@@ -81,7 +81,11 @@ impl<T: Object> Change<T> {
     }
 
     fn page(&self) -> String {
-        let steps: String = self.steps.iter().map(|step| format!("  {step}\n")).collect();
+        let steps: String = self
+            .steps
+            .iter()
+            .map(|step| format!("  {}\n", crate::wording::readable(step)))
+            .collect();
         format!("{}\n{steps}{}", self.object.headline(), show_checks(&self.checks))
     }
 }

@@ -12,6 +12,7 @@
 //! | [`mail`] | files of mail, the import, reading mailboxes |
 //! | [`demo`] | the whole story in a minute |
 //! | [`waiting`] | what a command waits for, said while it waits |
+//! | [`wording`] | current wording for recorded text that cannot change |
 //! | [`usage`] | the right form of a command that was mistyped |
 //! | [`examples`], [`reference`](mod@reference) | the examples in help; the generated command reference |
 //! | [`output`], [`failure`], [`exit`] | what people and programs get to see |
@@ -40,6 +41,7 @@ mod time;
 mod usage;
 mod waiting;
 mod way;
+mod wording;
 
 use std::process::ExitCode;
 

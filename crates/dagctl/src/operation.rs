@@ -19,6 +19,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
 use crate::time::time;
+use crate::wording::readable;
 
 /// How long one attempt to begin or end an operation may take.
 pub const ATTEMPT: Duration = Duration::from_secs(6);
@@ -228,11 +229,11 @@ impl Progress {
             ));
         }
         for step in known.steps.iter().filter(|step| alone && step.end_ms > 0) {
-            self.once(format!("{}: {}", step.what, step.outcome));
+            self.once(format!("{}: {}", readable(&step.what), readable(&step.outcome)));
         }
         if !alone && !running {
             let took = span(known.end_ms.saturating_sub(known.begin_ms));
-            self.once(format!("{}: {} in {took}", known.plan, known.state));
+            self.once(format!("{}: {} in {took}", readable(&known.plan), known.state));
         }
         if let Some(seed) = &known.seed {
             self.seed(known.operation, seed);

@@ -208,19 +208,19 @@ pub enum ProposeError {
     GateClosed(Closed),
     /// This copy leads, and has not heard from a quorum lately. Nothing was proposed; ask the same
     /// copy again.
-    #[error("the leader has not heard from a majority of its voters lately")]
+    #[error("the leader has not heard from a majority of its voters recently")]
     NoQuorum,
     /// Too much is under way. Nothing was proposed.
-    #[error("too many bytes are under way")]
+    #[error("too many bytes are in flight")]
     Overloaded,
     /// The command is too large. Nothing was proposed.
-    #[error("a command of {bytes} bytes; at most {MAX_COMMAND_BYTES} are taken")]
+    #[error("the command has {bytes} bytes; the limit is {MAX_COMMAND_BYTES}")]
     TooLarge {
         /// Its size.
         bytes: usize,
     },
     /// The deadline was over before anything was proposed.
-    #[error("the deadline was over before the command was proposed")]
+    #[error("the deadline passed before the command was proposed")]
     Deadline,
     /// A fault stopped the copy. Nothing was proposed.
     #[error("the copy is Failed: {reason}")]
@@ -233,7 +233,7 @@ pub enum ProposeError {
     NotRunning,
     /// It was proposed; whether it is or will be committed is not known. Repeat it with the same
     /// request id. Never to be reported as success or as refusal.
-    #[error("the outcome is unknown: {why}; repeat with the same request id")]
+    #[error("the outcome is unknown: {why}; retry with the same request ID")]
     OutcomeUnknown {
         /// What happened.
         why: &'static str,
@@ -293,7 +293,7 @@ impl From<Entry> for ReadError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum StartError {
     /// The node has a copy of this database running already.
-    #[error("a copy of database {database} runs here already")]
+    #[error("a copy of database {database} is already running on this node")]
     RunsAlready {
         /// The database.
         database: DatabaseId,
@@ -310,7 +310,7 @@ pub enum StartError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InitializeError {
     /// The log is not empty, or the copy voted already.
-    #[error("the group is initialised already")]
+    #[error("the group is already initialized")]
     Already,
     /// The members do not contain this copy on this node.
     #[error("the members do not contain this copy")]
@@ -701,12 +701,12 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     /// Whether an answer may go out: the same mount, and the gate open since the request came.
     fn still_answers(&self, serving: Serving, under: &Under) -> Result<(), &'static str> {
         if self.serves() != Some(serving) {
-            return Err("this copy stopped serving while the request was under way");
+            return Err("this copy stopped serving while the request was in progress");
         }
         match (under, &self.inner.gate) {
             (Under::Permit(permit), Some(gate)) => gate
                 .upholds(permit)
-                .map_err(|_| "the node's gate closed, or the deadline passed, under way"),
+                .map_err(|_| "the node's gate closed, or the deadline passed, during the request"),
             _ => Ok(()),
         }
     }
@@ -812,14 +812,14 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
         let unknown = |why| Err(ProposeError::OutcomeUnknown { why });
         match tokio::time::timeout_at(deadline, answered).await {
-            Err(_) => unknown("the deadline passed while it was under way"),
-            Ok(Err(_)) => unknown("the copy stopped while it was under way"),
+            Err(_) => unknown("the deadline passed while the request was in progress"),
+            Ok(Err(_)) => unknown("the copy stopped while the request was in progress"),
             Ok(Ok(Ok(written))) => Ok((log_id(&written.log_id), written.data)),
             // openraft's promise for this error: nothing was appended.
             Ok(Ok(Err(ClientWriteError::ForwardToLeader(forward)))) => {
                 Err(self.forwarded(&forward))
             }
-            Ok(Ok(Err(_))) => unknown("another leader's log took its place here"),
+            Ok(Ok(Err(_))) => unknown("another leader's log replaced the entry on this copy"),
         }
     }
 
@@ -873,7 +873,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         match waiting.await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(fault)) => Err(InitializeError::Write(fault.to_string())),
-            Err(_) => Err(InitializeError::Write("the log went away".to_owned())),
+            Err(_) => Err(InitializeError::Write("the log was closed".to_owned())),
         }
     }
 }

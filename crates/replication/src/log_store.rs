@@ -99,8 +99,8 @@ impl<R> LogStore<R> {
     fn holds_more(&self, from: u64) -> String {
         let to = self.agreed().unwrap_or(from);
         let reason = format!(
-            "entries {from} to {to} were agreed to, and the leader has none or others in their place: \
-             another node's disk was turned back to an older state"
+            "entries {from} to {to} were committed, but the leader lacks them or has different \
+             ones: another node's disk was rolled back to an older state"
         );
         self.fault.note_holds_more(from, &reason);
         reason

@@ -23,7 +23,8 @@ pub(crate) enum MembershipError {
     #[error("read a membership record: {0}")]
     Malformed(String),
     #[error(
-        "a membership record has version {found}, known is {WITH_WITNESS}; use a newer Holdfast"
+        "a membership record has version {found}, but this release supports up to \
+         {WITH_WITNESS}; use a newer Holdfast"
     )]
     UnknownVersion { found: u32 },
 }

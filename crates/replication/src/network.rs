@@ -165,7 +165,7 @@ fn rpc_error<R: AsyncRuntime>(error: LinkError) -> RpcError<R> {
 }
 
 fn unexpected<R: AsyncRuntime>() -> RpcError<R> {
-    rpc_error(LinkError::broken("an answer of another kind"))
+    rpc_error(LinkError::broken("unexpected response type"))
 }
 
 impl<R: AsyncRuntime> Connection<R> {

@@ -24,7 +24,7 @@ impl Offload {
             Self::Threads => match tokio::task::spawn_blocking(work).await {
                 Ok(value) => value,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                Err(_) => panic!("the runtime ended while work was under way"),
+                Err(_) => panic!("the runtime shut down while work was in progress"),
             },
         }
     }
@@ -43,5 +43,5 @@ impl Offload {
 fn words(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("a rule was broken: {}", text.unwrap_or("a panic without words"))
+    format!("internal error: {}", text.unwrap_or("panic without a message"))
 }

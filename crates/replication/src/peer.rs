@@ -86,18 +86,19 @@ pub enum Refusal {
         node: NodeId,
     },
     /// The node runs from another store than the registered one.
-    #[error("the node's store is not the registered one; it may come back only as a new store")]
+    #[error("the node's store is not the registered one; it can rejoin only as a new store")]
     UnknownStore,
     /// The node's start is older than one seen before, or a clone of it.
     #[error(
-        "the node's boot is older than boot {newest}, or a clone of it; a disk that was turned back may come back only as a new store"
+        "the node's boot is older than boot {newest}, or a clone of it; a disk that was rolled \
+         back can rejoin only as a new store"
     )]
     OlderBoot {
         /// The greatest boot counter seen.
         newest: u64,
     },
     /// The frame was meant for another node.
-    #[error("the frame was meant for node {meant}, this is another")]
+    #[error("the frame was meant for node {meant}, but reached a different node")]
     WrongNode {
         /// Whom it was meant for.
         meant: NodeId,
@@ -142,7 +143,7 @@ pub enum Refusal {
         detail: String,
     },
     /// The receiver has as much under way as it can hold.
-    #[error("the receiver has too much under way")]
+    #[error("the receiver has too many requests in progress")]
     Overloaded,
     /// The certificate is not that of the node that speaks.
     #[error("{detail}")]

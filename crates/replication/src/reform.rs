@@ -91,8 +91,9 @@ fn sole_member(
     state: &dyn StateStore,
     (replica, node): (ReplicaId, NodeId),
 ) -> Result<Position, MachineFault> {
-    let position = state::applied(state)?
-        .ok_or_else(|| MachineFault::new("the copy holds nothing: nothing can be made of it"))?;
+    let position = state::applied(state)?.ok_or_else(|| {
+        MachineFault::new("the copy is empty, so the database cannot be reformed from it")
+    })?;
     let members = BTreeMap::from([(replica.0, Member::copy(node))]);
     let members = RaftMembership::from(members);
     let stored = StoredMembership::new(Some(raft_log_id(position.0)), members);

@@ -299,7 +299,7 @@ impl Arriving<'_> {
             && !Mutant::EmptyStateSent.planted();
         if is_empty || begin.position_only != group.spec().log_only {
             return Err(Refusal::BadFrame {
-                detail: "a witness neither gives nor takes a state".to_owned(),
+                detail: "a witness does not send or receive database state".to_owned(),
             });
         }
         // One state at a time for a copy: a second arrival would remove the first one's folder.
@@ -339,7 +339,7 @@ impl Arriving<'_> {
                 }
                 pb::frame::Frame::SnapshotEnd(end) if end == tally.end() => break,
                 _ => {
-                    let detail = "the rows are not all there, or not as they were".to_owned();
+                    let detail = "the received rows are incomplete or corrupt".to_owned();
                     return Err(Refusal::BadFrame { detail });
                 }
             }
@@ -363,7 +363,8 @@ fn check_position(state: &dyn StateRead, meta: &SnapshotMeta) -> Result<(), Refu
     if found == meta.last_log_id.as_ref().map(log_id) {
         return Ok(());
     }
-    let detail = format!("the rows are of position {found:?}, the sender named another");
+    let detail =
+        format!("the rows are at position {found:?}, but the sender specified a different one");
     Err(Refusal::BadFrame { detail })
 }
 

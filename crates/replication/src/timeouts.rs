@@ -126,7 +126,8 @@ impl Timeouts {
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if self.heartbeat == 0 {
-            problems.push("heartbeat is 0 ms: a leader would never rest".to_owned());
+            problems
+                .push("heartbeat is 0 ms: a leader would send heartbeats continuously".to_owned());
         }
         if self.election_min <= 2 * self.heartbeat {
             problems.push(format!(

@@ -34,7 +34,7 @@ pub(crate) const KIND_MEMBERSHIP: u8 = 2;
 pub(crate) enum WireError {
     #[error("a frame lacks its {0}")]
     Missing(&'static str),
-    #[error("entry {index} arrived damaged: its checksum does not fit")]
+    #[error("entry {index} arrived damaged: its checksum does not match")]
     Checksum { index: u64 },
     #[error("entry {index} is malformed: {detail}")]
     Entry { index: u64, detail: String },

@@ -76,13 +76,19 @@ pub enum RootFault {
         detail: String,
     },
     /// Nobody has formatted it.
-    #[error("{folder} is not a node's root; it is made when the node is set up, never by itself")]
+    #[error(
+        "{folder} is not a node's data directory; one is created when the node is set up, \
+         never automatically"
+    )]
     NotFormatted {
         /// The root.
         folder: String,
     },
     /// It is somebody's already.
-    #[error("{folder} is the root of node {node} already; it is not formatted again")]
+    #[error(
+        "{folder} is already the data directory of node {node} and will not be formatted \
+         again"
+    )]
     Formatted {
         /// The root.
         folder: String,
@@ -96,7 +102,7 @@ pub enum RootFault {
         folder: String,
     },
     /// It is another node's.
-    #[error("{folder} belongs to node {found}, the settings say node {expected}")]
+    #[error("{folder} belongs to node {found}, but the configuration specifies node {expected}")]
     OtherNode {
         /// The root.
         folder: String,
@@ -106,7 +112,10 @@ pub enum RootFault {
         found: NodeId,
     },
     /// It is in another DAG.
-    #[error("this node belongs to the DAG {found}, not to {expected}; wipe it first if it should")]
+    #[error(
+        "this node belongs to the DAG {found}, not to {expected}; to move it to that DAG, \
+         erase its data directory first"
+    )]
     OtherDag {
         /// The DAG that asked.
         expected: DagId,
@@ -114,7 +123,10 @@ pub enum RootFault {
         found: DagId,
     },
     /// It is of a DAG that this program cannot be a node of. Nothing was changed.
-    #[error("{folder} is of a DAG of version {found}, and this program reads {reads}; {next}")]
+    #[error(
+        "{folder} belongs to a DAG at version {found}, but this release supports {reads}; \
+         {next}"
+    )]
     OtherVersion {
         /// The root.
         folder: String,
@@ -160,7 +172,7 @@ impl NodeRoot {
     ) -> Result<(), RootFault> {
         assert!(store != StoreId::NIL, "a store's id is made at random");
         let made = |operation| move |fault| disk_fault(operation, folder, &fault);
-        disk.create_dir_all(folder).map_err(made("make the root"))?;
+        disk.create_dir_all(folder).map_err(made("create the data directory"))?;
         match read_meta(disk, folder) {
             Ok(meta) => {
                 return Err(RootFault::Formatted { folder: shown(folder), node: meta.node });
@@ -183,8 +195,8 @@ impl NodeRoot {
             dag_version: DagVersion::FIRST,
         };
         replace_whole(disk, &folder.join(META), &meta.encode())
-            .map_err(made("write the root's record"))?;
-        sync_above(disk, folder).map_err(made("sync the folders above the root"))
+            .map_err(made("write the identity record"))?;
+        sync_above(disk, folder).map_err(made("sync the parents of the data directory"))
     }
 
     /// Locks a root and counts this start; `boot_id` is random, and new with every start. The start
@@ -203,7 +215,7 @@ impl NodeRoot {
         check_version(meta.dag_version, ReadableVersions::OURS, folder)?;
         let owner = format!("node {node} store {}\n", meta.store);
         let lock = take_lock(&*disk, &folder.join(LOCK), &owner)
-            .map_err(|fault| disk_fault("lock the root", folder, &fault))?
+            .map_err(|fault| disk_fault("lock the data directory", folder, &fault))?
             .ok_or_else(|| RootFault::InUse { folder: shown(folder) })?;
         meta.boot_counter += 1;
         meta.boot_id = boot_id;
@@ -386,7 +398,7 @@ impl NodeRoot {
         let written = replace_whole(&*self.disk, &self.folder.join(META), &held.meta.encode());
         written.map_err(|fault| {
             let full = disk::is_full(&fault);
-            let fault = disk_fault("write the root's record", &self.folder, &fault);
+            let fault = disk_fault("write the identity record", &self.folder, &fault);
             match full {
                 true => held.meta = before,
                 false => held.fault = Some(fault.clone()),
@@ -407,7 +419,7 @@ fn check_version(
     let next = match found > reads.newest {
         true => "start the newer program again",
         false => {
-            "start the release between the two first, on every node, and raise the version with it"
+            "run the intermediate release on every node first, and raise the DAG version with it"
         }
     };
     Err(RootFault::OtherVersion { folder: shown(folder), found, reads, next })
@@ -441,7 +453,7 @@ fn read_meta(disk: &dyn Disk, folder: &Path) -> Result<NodeMeta, RootFault> {
         Err(fault) if fault.kind() == io::ErrorKind::NotFound => {
             return Err(RootFault::NotFormatted { folder: shown(folder) });
         }
-        Err(fault) => return Err(disk_fault("read the root's record", folder, &fault)),
+        Err(fault) => return Err(disk_fault("read the identity record", folder, &fault)),
     };
     NodeMeta::decode(&bytes).map_err(|fault| RootFault::Record { folder: shown(folder), fault })
 }
@@ -467,7 +479,7 @@ mod tests {
         };
         assert!(told(3).is_empty() && told(4).is_empty());
         assert!(
-            told(2).contains("reads versions 3 to 4; start the release between"),
+            told(2).contains("supports versions 3 to 4; run the intermediate release"),
             "{}",
             told(2)
         );

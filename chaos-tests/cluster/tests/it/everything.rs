@@ -123,7 +123,7 @@ async fn happen(
                 trial.cluster.dagctl(["db", "move", database].into_iter().chain(skip))
             {
                 // A slow moment of the machine may have called an election.
-                let passing = error.to_string().contains("mounted nowhere");
+                let passing = error.to_string().contains("not mounted on any node");
                 ensure!(passing && Instant::now() < end, error);
                 ask::active(&trial.cluster, database)?;
             }

@@ -110,7 +110,7 @@ async fn node_joined() -> anyhow::Result<()> {
     let join = format!("node join n4 --address {at} --site alpha");
     let planned = trial.cluster.try_dagctl(format!("{join} --plan").split_whitespace())?;
     ensure!(planned.status.code() == Some(10), "{planned:?}");
-    for part in ["on the list of site alpha", "which DAG it belongs to", "site-list"] {
+    for part in ["on the member list of site alpha", "which DAG it belongs to", "site-list"] {
         ensure!(words(&planned).contains(part), "{}", words(&planned));
     }
     ensure!(joins(&trial.cluster, "JoinNode")?.is_empty(), "a plan is no operation");

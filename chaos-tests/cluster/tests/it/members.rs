@@ -107,7 +107,7 @@ async fn a_node_is_removed_under_load_and_nothing_that_needs_it() -> anyhow::Res
     let planned = trial.cluster.try_dagctl(["node", "remove", "b2", "--plan"])?;
     let words = String::from_utf8_lossy(&planned.stdout).into_owned();
     ensure!(planned.status.code() == Some(10), "{planned:?}");
-    for part in ["off the list of its site", "voters of the control group", "site-list"] {
+    for part in ["from its site's member list", "voters of the control group", "site-list"] {
         ensure!(words.contains(part), "{words}");
     }
     ensure!(removals(&trial.cluster)?.is_empty(), "a plan is no operation");

@@ -325,7 +325,7 @@ async fn database_reformed() -> anyhow::Result<()> {
     trial.cluster.restart(&lost).await?;
     ask::wait_healthy(&trial.cluster, Duration::from_secs(120))?;
     let events = trial.cluster.dagctl(["events", "--last", "1000"])?;
-    ensure!(events.contains("form database anew") && events.contains("fire"), "{events}");
+    ensure!(events.contains("reform database") && events.contains("fire"), "{events}");
     trial.fault("majority lost", &lost, from, Some(now()))?;
     trial.end(work).await
 }

@@ -191,7 +191,7 @@ async fn a_site_fails_over_by_itself_where_that_is_set() -> anyhow::Result<()> {
     cluster.dagctl(["dag", "set", "--site-failover", "10"])?;
     cluster.kill_all(&ALPHA.names())?;
     BETA.deliver(&cluster, &["second"]).await?;
-    ensure!(cluster.dagctl(["events", "--last", "200"])?.contains("site-failover: silent"));
+    ensure!(cluster.dagctl(["events", "--last", "200"])?.contains("site-failover: unreachable"));
     bring_alpha_back(&mut cluster).await.map(drop)
 }
 

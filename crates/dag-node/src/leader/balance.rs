@@ -67,7 +67,7 @@ pub struct ToSite {
 
 impl Evacuate {
     pub(super) fn words(&self) -> String {
-        format!("everything away from node {}: {}", self.node, names(&self.databases))
+        format!("move all databases off node {}: {}", self.node, names(&self.databases))
     }
 
     pub(super) fn moves(&self, at: &Execution) -> Vec<api::MoveDatabaseRequest> {
@@ -98,7 +98,7 @@ impl Rebalance {
 
 impl ToSite {
     pub(super) fn words(&self) -> String {
-        format!("everything to site {}: {}", self.site, names(&self.databases))
+        format!("move all databases to site {}: {}", self.site, names(&self.databases))
     }
 
     pub(super) fn moves(&self, at: &Execution) -> Vec<api::MoveDatabaseRequest> {

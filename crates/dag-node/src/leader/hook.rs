@@ -90,7 +90,7 @@ impl Steps for HookRun {
         let (_, known) = leader.record(at).await?;
         let (own, began) = (leader.node.id(), known.steps.last().map_or(0, |step| step.node));
         if known.state() == OperationState::Cancelling {
-            return Err(StepError::failed("cancelled; whether it ran is not known"));
+            return Err(StepError::failed("cancelled; it is unknown whether the hook ran"));
         }
         let said = run(&leader.node, at.operation, self).await;
         let said = match began == own.0 {
@@ -107,7 +107,10 @@ impl Steps for HookRun {
 /// Runs an executable to its end or its limit. Gives what it said, or why it failed.
 async fn run(node: &Node, operation: u64, run: &HookRun) -> Result<String, String> {
     let Some(folder) = &node.settings.hooks else {
-        return Err(format!("the settings of node {} name no folder of hooks", node.id()));
+        return Err(format!(
+            "the configuration of node {} does not specify a hooks directory",
+            node.id()
+        ));
     };
     let told = Told { operation, happened: &run.happened };
     let told = serde_json::to_string(&told).expect("texts and numbers can be written") + "\n";

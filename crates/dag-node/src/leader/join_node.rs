@@ -192,12 +192,15 @@ impl Join {
         let name = &self.name;
         let reached = match self.place {
             Place::New => format!("{name} is a member"),
-            Place::Store => format!("{name} is back with a new store"),
-            Place::Witness(old) => format!("{name} is the witness in the place of node {old}"),
+            Place::Store => format!("{name} has rejoined with a new store"),
+            Place::Witness(old) => format!("{name} is the witness, replacing node {old}"),
         };
         let unwanted = match stays || self.place == Place::Store {
-            true => format!("{name} stays as it is; the same command again goes on"),
-            false => format!("{name} does not join"),
+            true => format!(
+                "{name} is left in its current state; run the same command again to \
+                 continue"
+            ),
+            false => format!("{name} did not join"),
         };
         row.next(known, reached, unwanted)
     }
@@ -298,8 +301,9 @@ impl Leader {
         let joining = self.judge(&reports, &lead, &found).await?;
         let plan = planned(&lead.state, &found, joining.voters.clone(), &request.request_id);
         let was_so = found.settled && plan.copies.is_empty();
-        let end =
-            given_up.map(|operation| format!("cancel operation {operation}, for the disk before"));
+        let end = given_up.map(|operation| {
+            format!("cancel operation {operation}, which was for the previous disk")
+        });
         let response = api::JoinNodeResponse {
             checks: show_checks(&joining.checks),
             steps: end.into_iter().chain(plan.all_words()).collect(),
@@ -405,7 +409,7 @@ impl Leader {
         match tokio::time::timeout(HEARING, client.join_dag(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(refused)) => Err(peer_error(NodeId(planned.node), &refused)),
-            Err(_) => Err(silent("it does not answer".into())),
+            Err(_) => Err(silent("it does not respond".into())),
         }
     }
 
@@ -423,7 +427,7 @@ impl Leader {
                 || on_both_lists(state, status, &record.site, record.joining_since, own);
             level && listed
         };
-        let what = "it has the log, and more than half of its site's nodes have its admission";
+        let what = "it has the log, and a majority of its site's nodes have recorded its admission";
         self.until(at, what, CATCH_UP, has).await
     }
 
@@ -441,7 +445,7 @@ impl Leader {
             let (lead, known) = self.record(at).await?;
             let state = &lead.state;
             let Some(record) = state.database(database) else {
-                return Ok("there is no such database any more".into());
+                return Ok("the database no longer exists".into());
             };
             let copy = record.replica_on(node);
             let builds = state.seed(database, node).is_some();
@@ -453,10 +457,10 @@ impl Leader {
                 };
             }
             if copy.is_none() && !builds && database != DatabaseId::DIRECTORY {
-                return Ok("it has no copy there any more".into());
+                return Ok("the node no longer has a copy".into());
             }
             if known.state() == OperationState::Cancelling {
-                let text = "cancelled; a copy that is being built goes on by itself";
+                let text = "cancelled; any seed in progress continues in the background";
                 return Err(StepError::failed(text));
             }
             if !builds {

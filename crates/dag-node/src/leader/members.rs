@@ -27,7 +27,7 @@ impl Leader {
             });
             named && votes_of(status) == sorted(nodes)
         };
-        self.until(at, "exactly these nodes vote in the control group", PATIENCE, vote).await
+        self.until(at, "the control group has the requested voters", PATIENCE, vote).await
     }
 
     /// A node's record goes, and the control group is one member less.

@@ -95,8 +95,12 @@ impl Paths {
         let lies = |node: &u64| now.copies.iter().find(|(on, _)| on == node);
         let there = |node: &&u64| lies(node).is_none_or(|(_, path)| *path == self.path);
         let moved = self.nodes.iter().filter(there).count();
-        let outcome =
-            format!("{} lies in {} on {moved} of {} nodes", self.name, self.path, self.nodes.len());
+        let outcome = format!(
+            "{} is stored in {} on {moved} of {} nodes",
+            self.name,
+            self.path,
+            self.nodes.len()
+        );
         let cancelled = known.state() == OperationState::Cancelling;
         let failed = known.steps.iter().find(|step| step.ended() && !step.succeeded);
         if let Some(failed) = failed.filter(|_| !cancelled) {
@@ -148,7 +152,7 @@ impl Steps for Paths {
     fn describe(&self, step: &PathStep, _: bool) -> (u64, String) {
         match step {
             PathStep::HandOver(node) => {
-                (*node, format!("hand {} over from node {node}", self.name))
+                (*node, format!("move the active copy of {} off node {node}", self.name))
             }
             PathStep::Build(node) => {
                 (*node, format!("{}{} in {}", Self::BUILD, self.name, self.path))
@@ -297,7 +301,7 @@ impl Leader {
                     cancelled = true;
                 }
                 Some(_) => {}
-                None => return Err(StepError::failed("its record is gone")),
+                None => return Err(StepError::failed("its operation record no longer exists")),
             }
             tokio::time::sleep(LOOK).await;
         }
@@ -322,7 +326,7 @@ impl Node {
         let found = self.blocking(looking).await.ok_or_else(unreadable)?;
         let found = found.map_err(|refused: PathRefusal| {
             let problem = Problem::new(Reason::CheckFailed, refused.to_string()).check("path");
-            let problem = problem.database(database).next("name another folder");
+            let problem = problem.database(database).next("specify another directory");
             match refused {
                 PathRefusal::TooSmall { free, needed, .. } => problem.limit(free, needed),
                 _ => problem,
@@ -346,7 +350,7 @@ fn one_folder(
 ) -> Problem {
     let (one, other) = (state.name_of(one), state.name_of(other));
     let text =
-        format!("{one} and {other} run on one machine, and {path} would be the folder of both");
+        format!("{one} and {other} run on one machine, and {path} would be the directory of both");
     let next = format!("dagctl db move-path {} --node {one} --to {path}", database.name);
     Problem::new(Reason::CheckFailed, text).check("path").database(database.id()).next(next)
 }
@@ -360,7 +364,8 @@ fn concerned(
     for node in &request.node_ids {
         if database.replica_on(NodeId(*node)).is_none() {
             let text = format!(
-                "copy-exists: {0} has no copy on node {node}; `dagctl copies {0}` shows where it has",
+                "copy-exists: {0} has no copy on node {node}; `dagctl copies {0}` lists its \
+                 copies",
                 database.name
             );
             return Err(Problem::new(Reason::CheckFailed, text).check("copy-exists"));

@@ -291,7 +291,9 @@ impl Leader {
         let Some(plan) = Plan::of(&known) else {
             let outcome = "the control leader changed, and this version cannot read its plan";
             let end = self.end(operation, OperationState::Failed, outcome.into(), &caller);
-            return end.await.unwrap_or_else(|error| tracing::debug!(%error, "not ended"));
+            return end
+                .await
+                .unwrap_or_else(|error| tracing::debug!(%error, "failed to end an operation"));
         };
         tracing::info!(op = operation, plan = plan.words(), "resuming an operation");
         self.carry_on(&Execution { operation, plan, term, caller }).await;
@@ -441,7 +443,7 @@ impl Leader {
     /// An order of the operation. What the control log refuses is the step's own failure.
     pub(super) async fn order_at(&self, at: &Execution, order: Order) -> StepResult {
         match self.order(order, &at.caller).await {
-            Ok(_) => Ok("in the control log".into()),
+            Ok(_) => Ok("recorded in the control log".into()),
             Err(refused) if is_refusal(refused.reason) => Err(StepError::Failed(refused)),
             Err(lost) => Err(StepError::LetGo(lost)),
         }

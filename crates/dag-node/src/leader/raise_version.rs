@@ -55,7 +55,7 @@ impl Leader {
     async fn raise_by_itself(self) {
         let Ok(lead) = self.confirm(Instant::now() + STEP).await else { return };
         let plan = plan_raising(&lead.state, &self.node.cluster_reports(STALE));
-        let caller = Caller::node(&self.node, "every node has run the newer program for a day");
+        let caller = Caller::node(&self.node, "every node has run the new release for a day");
         let nodes = lead.state.nodes.iter().map(|node| node.id()).collect();
         match self.raise(&lead, nodes, plan.to, &caller).await {
             Ok(()) => tracing::info!(version = %plan.to, "raised the DAG's version"),
@@ -124,14 +124,18 @@ impl Node {
         let refused = |check, text: String| Problem::new(Reason::CheckFailed, text).check(check);
         let (_, known) = self.group(CONTROL)?.role();
         if request.control_term < known {
-            let text = format!("term {known} is known here, {} asks", request.control_term);
+            let text = format!(
+                "this node is in term {known}, but the request is from term {}",
+                request.control_term
+            );
             return Err(refused("control-term", text));
         }
         let version = DagVersion::of(request.dag_version);
         let (reads, current) = (ReadableVersions::OURS, self.dag_version());
         if !reads.includes(version) || version < current {
             let text = format!(
-                "version {version} was asked for; this program can be a node of {reads}, and the DAG has {current}"
+                "version {version} was requested, but this release supports {reads} and the DAG \
+                 is at version {current}"
             );
             return Err(refused("dag-version", text));
         }
@@ -148,7 +152,9 @@ impl Node {
         match noted.await {
             Some(Ok(())) => Ok(api::RequireDagVersionResponse {}),
             Some(Err(fault)) => Err(Problem::new(Reason::Internal, fault.to_string())),
-            None => Err(Problem::new(Reason::Internal, "noting the version ended early")),
+            None => {
+                Err(Problem::new(Reason::Internal, "recording the DAG version was interrupted"))
+            }
         }
     }
 }

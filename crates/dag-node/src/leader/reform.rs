@@ -98,7 +98,7 @@ impl Reform {
             lossless: found.verdict == Verdict::Zero,
             verdict: match found.missing_after {
                 None => format!("{}: {}", verdict_words(&found.verdict), found.reason),
-                after => format!("it lacks {}", missing_words(&found.verdict, after)),
+                after => format!("it is missing {}", missing_words(&found.verdict, after)),
             },
             snapshot: String::new(),
             next: state.next_generation(database).0,
@@ -117,7 +117,7 @@ impl Reform {
     pub(super) fn words(&self) -> String {
         let Self { name, node, verdict, .. } = self;
         let next = self.next_generation();
-        format!("{name} goes on from node {node} in generation {next}: {verdict}")
+        format!("{name} is reformed from the copy on node {node} in generation {next}: {verdict}")
     }
 
     pub(super) fn step_words(&self, step: ReformStep) -> String {
@@ -143,7 +143,7 @@ impl Reform {
         }
         let row = Row { forward: Self::STEPS.to_vec(), back: |_: &ReformStep| None, halves: false };
         let served = format!("{} serves in generation {}", self.name, self.next_generation());
-        row.next(&known, served, format!("{} is as it was", self.name))
+        row.next(&known, served, format!("{} is unchanged", self.name))
     }
 }
 
@@ -270,13 +270,13 @@ impl Leader {
         loop {
             let (lead, known) = self.record(at).await?;
             let Some(database) = lead.state.database(planned.id()) else {
-                return Err(StepError::failed(format!("there is no {} any more", planned.name)));
+                return Err(StepError::failed(format!("{} no longer exists", planned.name)));
             };
             if database.generation() >= planned.next_generation() {
                 return Ok(format!("generation {} is formed", planned.next_generation()));
             }
             if known.state() == OperationState::Cancelling {
-                let text = format!("cancelled; {} is as it was", planned.name);
+                let text = format!("cancelled; {} is unchanged", planned.name);
                 return Err(StepError::failed(text));
             }
             let ready = match planned.snapshot.is_empty() {
@@ -309,7 +309,7 @@ impl Leader {
         let found = self.plan_reform(lead, &reports, database, &left).await?;
         check_all(&found)?;
         if planned.lossless && found.verdict != Verdict::Zero {
-            let text = format!("the world moved since the plan: {}", found.reason);
+            let text = format!("the DAG has changed since the plan was created: {}", found.reason);
             return Err(StepError::failed(text));
         }
         let best = found.best.ok_or_else(|| StepError::failed("no copy is left"))?;
@@ -399,8 +399,8 @@ impl Leader {
                 return Err(StepError::failed(text));
             }
             if Instant::now() >= end {
-                let text = format!("generation {next} is formed, and does not serve after");
-                let text = format!("{text} {} s; `dagctl status` says why", SERVE.as_secs());
+                let text = format!("generation {next} was formed, but is not serving after");
+                let text = format!("{text} {} s; `dagctl status` shows why", SERVE.as_secs());
                 return Err(StepError::failed(text));
             }
             tokio::time::sleep(LOOK).await;
@@ -417,7 +417,7 @@ impl Leader {
         let plan = Plan::Reform(Reform::of(&state, &database, &found, &request));
         tracing::warn!(db = %database.database, "the database lost its majority but no mail; \
             reforming it automatically");
-        let caller = Caller::node(&self.node, "the majority of its voters is lost");
+        let caller = Caller::node(&self.node, "a majority of its voters was lost");
         if let Err(problem) = self.start(&request, plan, term, caller).await {
             tracing::debug!(problem = problem.message, "failed to reform a database");
         }

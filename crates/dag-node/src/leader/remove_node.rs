@@ -80,12 +80,12 @@ impl Leave {
         let name = &self.name;
         let undo = if undoes { UNDO } else { "" };
         match step {
-            LeaveStep::Retire => format!("{undo}take {name} off the list of its site"),
-            LeaveStep::Stay => format!("{undo}leave {name} on the list of its site"),
+            LeaveStep::Retire => format!("{undo}remove {name} from its site's member list"),
+            LeaveStep::Stay => format!("{undo}keep {name} on its site's member list"),
             LeaveStep::Voters(nodes) => {
                 format!("{undo}make nodes {} the voters of the control group", list(nodes))
             }
-            LeaveStep::Directory => format!("{undo}take the directory's copy away from {name}"),
+            LeaveStep::Directory => format!("{undo}remove the directory's copy from {name}"),
             LeaveStep::Remove => format!("{undo}remove {name}"),
         }
     }
@@ -135,7 +135,7 @@ impl Steps for Leave {
                 let listed = |lead: &Leadership, status: &GroupStatus| {
                     stays || list_is_on_disk(&lead.state, status, node, own)
                 };
-                let what = "the site's list is on more than half of its nodes";
+                let what = "a majority of the site's nodes have the new member list";
                 leader.until(at, what, PATIENCE, listed).await
             }
             LeaveStep::Voters(nodes) => leader.place_control_voters(at, nodes).await,
@@ -190,7 +190,8 @@ impl Leader {
             let voters = || self.node.cluster_reports(STALE).settled_voters(DatabaseId::DIRECTORY);
             let what = "the directory's voters are not being changed";
             self.until(at, what, PATIENCE, |_, _| voters().is_some()).await?;
-            let voters = voters().ok_or_else(|| StepError::failed("its voters change again"))?;
+            let voters =
+                voters().ok_or_else(|| StepError::failed("its voters are changing again"))?;
             let order = RemoveCopy { database: DatabaseId::DIRECTORY.0, node: node.0, voters };
             self.order_at(at, Order::RemoveCopy(order)).await?;
         }

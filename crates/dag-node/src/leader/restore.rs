@@ -51,7 +51,7 @@ impl Leader {
         check_all(&self.plan_restore(lead, &reports, database, from).await?)?;
         let Some(replica) = database.replica_on(from.node).map(|copy| copy.replica) else {
             return Err(StepError::failed(format!(
-                "node {} has no copy of it any more",
+                "node {} no longer has a copy of the database",
                 from.node
             )));
         };

@@ -111,7 +111,7 @@ impl Activate {
 
     pub(super) fn show(&self, found: &Activation) -> api::ActivateSiteResponse {
         let given_up =
-            self.lost.iter().map(|it| format!("give {it} up: no gate opens there any more"));
+            self.lost.iter().map(|it| format!("declare {it} lost: its gates can no longer open"));
         api::ActivateSiteResponse {
             checks: show_checks(&found.checks),
             steps: given_up.chain(self.steps.iter().map(|step| self.step_words(*step))).collect(),
@@ -125,8 +125,10 @@ impl Activate {
 
     pub(super) fn words(&self) -> String {
         match self.lost.as_slice() {
-            [] => format!("site {} serves", self.site),
-            lost => format!("site {} serves, and goes on without {}", self.site, lost.join(", ")),
+            [] => format!("site {} is active", self.site),
+            lost => {
+                format!("site {} is active and continues without {}", self.site, lost.join(", "))
+            }
         }
     }
 
@@ -138,7 +140,7 @@ impl Activate {
             ActivateStep::Confirm => format!("wait until {site} follows the new control group"),
             ActivateStep::Votes => format!("give {site} the majority of the control group"),
             ActivateStep::GoOn => {
-                format!("let {} databases go on in {site}", self.databases.len())
+                format!("recover {} databases in {site}", self.databases.len())
             }
         }
     }
@@ -361,17 +363,19 @@ impl Leader {
             }
             let served = lead.state.databases.len() - 1 - idle.len();
             if idle.is_empty() {
-                return Ok(format!("all {served} databases serve"));
+                return Ok(format!("all {served} databases are serving"));
             }
             if copyless.len() == idle.len() && begin.elapsed() >= wait + COPY {
                 let list = copyless.join(", ");
                 return Ok(format!(
-                    "{served} databases serve; no copy is here, and lost nodes are waited for: {list}"
+                    "{served} databases are serving; these have no copy here and must wait for \
+                     the lost nodes: {list}"
                 ));
             }
             if begin.elapsed() >= wait + GO_ON {
                 let list: Vec<&str> = idle.iter().map(|database| database.name.as_str()).collect();
-                let text = format!("{served} databases serve; these do not: {}", list.join(", "));
+                let text =
+                    format!("{served} databases are serving; these are not: {}", list.join(", "));
                 return Err(StepError::failed(text));
             }
             tokio::time::sleep(LOOK).await;
@@ -401,7 +405,7 @@ impl Leader {
                 format!("{}-{}-{number}", part_of(at.operation, database.database), at.term);
             let plan = Plan::Reform(Reform::of(&lead.state, database, &found, &request));
             if let Err(problem) = self.start(&request, plan, at.term, at.caller.clone()).await {
-                tracing::debug!(problem = problem.message, "a database was not formed anew");
+                tracing::debug!(problem = problem.message, "failed to reform a database");
             }
         }
         Ok(is_here)
@@ -456,14 +460,16 @@ pub(super) fn check_accepted(found: &Activation, site: &str, token: &str) -> Res
         "" => (
             "loss-acknowledged",
             format!(
-                "databases of which mail may be missing: {unknown}, needed: 0, or the token of a plan that names them"
+                "databases that may be missing mail: {unknown}, needed: 0, or the token of a \
+                 plan that names them"
             ),
         ),
         token if token == found.token => return Ok(()),
         _ => (
             "plan-token",
             format!(
-                "{token}, needed: the token of a current plan; the world moved since the plan was made"
+                "{token}, needed: the token of a current plan; the DAG has changed since the \
+                 plan was created"
             ),
         ),
     };

@@ -33,8 +33,10 @@ impl Leader {
         if self.status_at(due.witness).await?.nodes.iter().any(is_heard) {
             return Ok(());
         }
-        let reason =
-            format!("site-failover: silent for {} s, to the witness too", silence_ms / 1000);
+        let reason = format!(
+            "site-failover: unreachable for {} s, also from the witness",
+            silence_ms / 1000
+        );
         if due.is_outlasted {
             return self.give_up_outlasted(&due, &Caller::node(&self.node, reason)).await;
         }

@@ -43,7 +43,7 @@ pub enum StartStep {
 
 impl StartSite {
     pub(super) fn words(&self) -> String {
-        format!("site {} is whole, and counts again", self.site)
+        format!("site {} has recovered and rejoined the DAG", self.site)
     }
 }
 
@@ -64,7 +64,7 @@ impl Steps for StartSite {
     fn describe(&self, step: &StartStep, _: bool) -> (u64, String) {
         let site = &self.site;
         let words = match step {
-            StartStep::Start => format!("let gates open in {site}"),
+            StartStep::Start => format!("allow gates to open in {site}"),
             StartStep::Votes => format!("let {site} vote in the control group"),
         };
         (0, words)
@@ -112,7 +112,7 @@ pub(super) fn look(look: &Look<'_>, whole: &mut WholeSince) {
         look.order(
             about,
             Order::SettleVoters(order),
-            "its sites were given up, or are back".into(),
+            "a site was declared lost or has rejoined".into(),
         );
     }
 }
@@ -127,7 +127,7 @@ fn note_merges(look: &Look<'_>) {
         };
         if let Some(end) = said.filter(|end| end.round == pending.round) {
             let (messages, changes) = (end.result.messages, end.result.changes);
-            let reason = format!("{messages} messages and {changes} changes are back");
+            let reason = format!("{messages} messages and {changes} changes were recovered");
             look.order(format!("merge on node {}", end.node), Order::EndMerge(end), reason);
         }
     }
@@ -144,7 +144,11 @@ fn restore_votes(look: &Look<'_>) {
         || state.nodes.iter().any(|node| node.is_joining() || node.is_leaving());
     if now != wanted && wanted.iter().all(runs) && !is_changing {
         let order = PlaceControlVoters { nodes: wanted.iter().map(|node| node.0).collect(), term };
-        look.order(MEMBERS.into(), Order::PlaceControlVoters(order), "nodes are back".into());
+        look.order(
+            MEMBERS.into(),
+            Order::PlaceControlVoters(order),
+            "lost nodes have returned".into(),
+        );
     }
 }
 
@@ -171,7 +175,7 @@ fn is_misplaced(look: &Look<'_>, database: &DatabaseRecord) -> bool {
 
 impl Leader {
     async fn start_site(self, site: String, term: u64) {
-        let caller = Caller::node(&self.node, format!("every copy in {site} is whole"));
+        let caller = Caller::node(&self.node, format!("every copy in {site} is healthy"));
         let request = self.node.new_id();
         match self.start(&request, Plan::StartSite(StartSite { site }), term, caller).await {
             Ok(op) => tracing::info!(op, "a site that was declared lost is rejoining the DAG"),

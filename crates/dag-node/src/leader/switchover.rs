@@ -133,7 +133,7 @@ impl Move {
     }
 
     fn gone(&self) -> Problem {
-        let text = format!("{} has no copy any more where the plan wants one", self.name);
+        let text = format!("{} no longer has a copy on a node that the plan requires", self.name);
         let problem = Problem::new(Reason::CheckFailed, text).check("copy-exists");
         problem.database(DatabaseId(self.database))
     }
@@ -361,7 +361,7 @@ fn replica(lead: &Leadership, planned: &Move, node: u64) -> Option<u64> {
 
 fn not_mounted(database: DatabaseId, to: NodeId) -> Problem {
     let text = format!(
-        "the copy on node {to} did not mount within {} s; `dagctl status` says why",
+        "the copy on node {to} did not mount within {} s; `dagctl status` shows why",
         MOUNT.as_secs()
     );
     Problem::new(Reason::CheckFailed, text).check("mounted").database(database)
@@ -376,7 +376,7 @@ fn check_token(asked: &str, plan: &MovePlan) -> Result<(), Problem> {
 }
 
 fn no_plan(database: &DatabaseRecord) -> Problem {
-    let text = format!("{} is mounted nowhere, so there is nothing to move", database.name);
+    let text = format!("{} is not mounted on any node, so there is nothing to move", database.name);
     Problem::new(Reason::CheckFailed, text).check("active").database(database.id())
 }
 
@@ -407,8 +407,8 @@ fn words(step: &MoveStep) -> String {
             format!("make nodes {} the voters", list(&nodes))
         }
         MoveStep::HoldWrites => "hold new writes".into(),
-        MoveStep::AwaitMatch(node) => format!("wait until node {node} has everything"),
-        MoveStep::Transfer(node) => format!("hand leadership to node {node}"),
+        MoveStep::AwaitMatch(node) => format!("wait until node {node} has caught up"),
+        MoveStep::Transfer(node) => format!("transfer leadership to node {node}"),
         MoveStep::AwaitMount(node) => format!("wait until node {node} serves"),
     }
 }

@@ -110,7 +110,7 @@ impl Leader {
         let plan = Activate::of(&found, &site, &request.request_id, true);
         let mut response = plan.show(&found);
         let name = state.name_of(former.node);
-        response.steps.insert(0, format!("form the control group anew from the copy on {name}"));
+        response.steps.insert(0, format!("reform the control group from the copy on {name}"));
         response.former_node = former.node.0;
         response.forked_nodes =
             survey.apart().filter(|_| reports.is_forked()).map(|it| it.0).collect();

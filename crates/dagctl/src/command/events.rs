@@ -13,6 +13,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};
 use crate::time::time;
+use crate::wording::readable;
 
 /// How often it is looked for new events.
 const LOOK: Duration = Duration::from_millis(500);
@@ -154,8 +155,8 @@ fn one(line: &EventLine) -> [String; 7] {
         line.time.clone().unwrap_or_default(),
         with(named(&line.who_named, &line.who), " as ", &line.role),
         line.from.clone(),
-        line.action.clone(),
-        with(named(&line.object_named, &line.object), ": ", &line.change),
+        readable(&line.action),
+        with(named(&line.object_named, &line.object), ": ", &readable(&line.change)),
         outcome.to_owned(),
         line.reason.clone(),
     ]

@@ -9,6 +9,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::operation::{ATTEMPT, OperationLine, follow, list};
 use crate::output::{Form, table};
+use crate::wording::readable;
 
 /// Long operations.
 #[derive(Debug, clap::Subcommand)]
@@ -93,7 +94,7 @@ pub fn show_all(lines: &[OperationLine]) -> String {
             line.state.clone(),
             line.who.clone(),
             line.began.clone().unwrap_or_default(),
-            line.outcome.clone(),
+            readable(&line.outcome),
         ]
     });
     table(["OP", "KIND", "OBJECT", "STATE", "WHO", "BEGAN", "OUTCOME"], rows)
@@ -106,10 +107,10 @@ fn show(line: &OperationLine) -> String {
         line.kind,
         line.object,
         line.state,
-        line.plan,
+        readable(&line.plan),
         line.who,
         line.began.as_deref().unwrap_or("?"),
-        line.outcome
+        readable(&line.outcome)
     );
     for step in &line.steps {
         let how = match (&step.ended, step.succeeded) {
@@ -117,7 +118,8 @@ fn show(line: &OperationLine) -> String {
             (Some(_), true) => "done",
             (Some(_), false) => "FAILED",
         };
-        text.push_str(&format!("\n  {}. {}: {how}; {}", step.step, step.what, step.outcome));
+        let (what, outcome) = (readable(&step.what), readable(&step.outcome));
+        text.push_str(&format!("\n  {}. {what}: {how}; {outcome}", step.step));
     }
     text
 }

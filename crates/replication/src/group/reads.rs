@@ -35,7 +35,7 @@ pub enum ReadError {
     #[error("a majority of the voters did not confirm this leader in time")]
     NoQuorum,
     /// The deadline was over first.
-    #[error("the deadline was over before the read was safe")]
+    #[error("the deadline passed before the read was safe")]
     Deadline,
     /// The group is stopped, Failed or being replaced.
     #[error("the copy is not running")]

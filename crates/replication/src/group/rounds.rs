@@ -94,8 +94,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         rounds.send(proposal).map_err(|_| ProposeError::NotRunning)?;
         let unknown = |why| Err(ProposeError::OutcomeUnknown { why });
         match tokio::time::timeout_at(deadline, answered).await {
-            Err(_) => unknown("the deadline passed while it was under way"),
-            Ok(Err(_)) => unknown("the copy stopped while it was under way"),
+            Err(_) => unknown("the deadline passed while the request was in progress"),
+            Ok(Err(_)) => unknown("the copy stopped while the request was in progress"),
             Ok(Ok(outcome)) => outcome,
         }
     }

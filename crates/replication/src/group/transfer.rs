@@ -98,7 +98,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         match answer {
             Answer::Readiness(readiness) if readiness.may_campaign => Ok(()),
             Answer::Readiness(_) => Err(TransferError::MayNotCampaign),
-            _ => Err(LinkError::broken("an answer of another kind").into()),
+            _ => Err(LinkError::broken("unexpected response type").into()),
         }
     }
 

@@ -252,7 +252,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         } else if !self.gate_is_open() {
             "the node's gate is closed"
         } else if self.leading().is_none() {
-            "it does not lead any more"
+            "it is no longer the leader"
         } else if !inner.may_mount.load(Ordering::SeqCst) {
             "it may not be mounted here"
         } else {

@@ -64,7 +64,7 @@ impl ControlClient {
     ) -> Result<Answer, LinkError> {
         let (answer, answered) = oneshot::channel();
         let call = Call { group, call, pace, answer };
-        self.calls.try_send(call).map_err(|_| LinkError::broken("too many calls wait"))?;
+        self.calls.try_send(call).map_err(|_| LinkError::broken("too many calls are waiting"))?;
         match tokio::time::timeout_at(deadline, answered).await {
             Err(_) => Err(LinkError::Deadline),
             Ok(Err(_)) => Err(LinkError::broken("the control stream ended")),

@@ -57,7 +57,9 @@ pub(crate) async fn serve<R: AsyncRuntime>(
             StreamKind::Bulk => snapshot::receive(&table, from, pipe).await,
             StreamKind::Seed => match seeds {
                 Some(seeds) => seeds.serve(from, pipe).await,
-                None => tracing::warn!(peer = %from, "a seed stream, and nobody gives seeds here"),
+                None => {
+                    tracing::warn!(peer = %from, "this node does not serve seeds")
+                }
             },
         }
     };
@@ -153,7 +155,9 @@ async fn answer<R: AsyncRuntime>(
         Call::Vote(call) => Box::pin(vote(&group, &call, false)).await,
         Call::PreVote(call) => Box::pin(vote(&group, &call, true)).await,
         Call::Transfer(call) => Box::pin(transfer(&group, from, &call)).await,
-        Call::Gate(_) => Err(Refusal::BadFrame { detail: "a gate's message for a group".into() }),
+        Call::Gate(_) => {
+            Err(Refusal::BadFrame { detail: "a gate message was addressed to a group".into() })
+        }
         Call::Readiness(_) => Ok(Answer::Readiness(pb::Readiness {
             may_campaign: group.is_candidate(),
             last: group.last().map(|last| pb::LogId { term: last.term, index: last.index }),
@@ -280,7 +284,9 @@ impl<R: AsyncRuntime> AppendServer<R> {
         // A later call of a session that is over here was on its way when it ended.
         let Some(end) = self.sessions.get(&session) else { return Ok(()) };
         if call.group != Some(end.group) {
-            return Err(Refusal::BadFrame { detail: "a session of two groups".to_owned() });
+            return Err(Refusal::BadFrame {
+                detail: "one session addressed two groups".to_owned(),
+            });
         }
         match end.queue.try_send(call) {
             Ok(()) => Ok(()),

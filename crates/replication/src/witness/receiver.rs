@@ -17,7 +17,7 @@ pub(crate) fn admit<R: AsyncRuntime>(
     if copy.is_log_only() {
         let is_readable = |entry: &&RaftEntry| body(entry).is_some() && !is_abridged(entry);
         return match request.entries.iter().find(is_readable) {
-            Some(entry) => Err(refuse(&entry.log_id, "a witness takes nothing unsealed")),
+            Some(entry) => Err(refuse(&entry.log_id, "a witness accepts only sealed entries")),
             None => Ok(request),
         };
     }
@@ -45,7 +45,7 @@ pub(crate) fn admit<R: AsyncRuntime>(
     for entry in &mut request.entries {
         let EntryPayload::Normal(Payload(payload)) = &mut entry.payload else { continue };
         let opened = key.and_then(|key| key.unseal(log_id(&entry.log_id), payload));
-        *payload = opened.ok_or_else(|| refuse(&entry.log_id, "its seal does not open"))?;
+        *payload = opened.ok_or_else(|| refuse(&entry.log_id, "it cannot be decrypted"))?;
     }
     Ok(request)
 }

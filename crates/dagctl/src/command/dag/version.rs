@@ -51,7 +51,7 @@ pub async fn run(args: VersionArgs, admin: &Admin, form: Form) -> Result {
     let request =
         RaiseDagVersionRequest { plan_only: !args.raise || args.how.plan, reason: args.how.reason };
     let answer = admin
-        .change("The DAG's version is as it was.", ATTEMPT, &request, Client::raise_dag_version)
+        .change("The DAG's version was not changed.", ATTEMPT, &request, Client::raise_dag_version)
         .await?;
     let shown = shown(&answer, &names);
     let can_rise = shown.newest_dag_version > shown.dag_version;
@@ -95,12 +95,15 @@ fn page(shown: &Versions, with_checks: bool) -> String {
     let mut text = match (raised, shown.can_be_raised()) {
         (true, _) => format!("The DAG has version {dag_version} now\n\n"),
         (false, true) => {
-            format!("The DAG has version {dag_version}; {newest_dag_version} is possible\n\n")
+            format!(
+                "The DAG has version {dag_version}; it can be raised to \
+                 {newest_dag_version}\n\n"
+            )
         }
         (false, false) => format!("The DAG has version {dag_version}\n\n"),
     };
     let rows = nodes.iter().map(|node| {
-        let heard = if node.silent { "silent" } else { "" };
+        let heard = if node.silent { "unreachable" } else { "" };
         let reads = match node.oldest_dag_version == node.newest_dag_version {
             true => node.newest_dag_version.to_string(),
             false => format!("{} to {}", node.oldest_dag_version, node.newest_dag_version),

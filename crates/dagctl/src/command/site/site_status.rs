@@ -141,7 +141,13 @@ fn show(sites: &[SiteLine]) -> String {
             silent => format!("{}, unreachable: {}", line.nodes, silent.join(", ")),
         };
         let whole = format!("{} of {}", line.whole_copies, line.copies);
-        [line.site.clone(), line.state.to_owned(), line.active_databases.to_string(), whole, nodes]
+        let state = match line.state {
+            "given up" => "declared lost",
+            "coming back" => "rejoining",
+            "silent" => "unreachable",
+            other => other,
+        };
+        [line.site.clone(), state.to_owned(), line.active_databases.to_string(), whole, nodes]
     });
     let mut lines = vec![table(["SITE", "STATE", "ACTIVE", "HEALTHY COPIES", "NODES"], rows)];
     let pending: Vec<&str> =
