@@ -109,6 +109,20 @@ impl Admin {
         best.ok_or_else(|| self.nobody("Cannot read the DAG's status.", &refused))
     }
 
+    /// Asks all nodes concurrently, and returns the responses that arrive within `limit`.
+    pub async fn ask_all<Q: Clone, T>(
+        &self,
+        limit: Duration,
+        request: &Q,
+        call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
+    ) -> Vec<T> {
+        let ask = async |node: &Known| {
+            let asked = attempt(self.way(), &node.admin, limit, request, &call);
+            tokio::time::timeout(limit, asked).await.ok()?.ok()
+        };
+        join_all(self.target.nodes.iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
     /// Asks the nodes one after the other for something that each knows by itself.
     pub async fn ask<Q: Clone, T>(
         &self,

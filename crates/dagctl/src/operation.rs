@@ -25,6 +25,9 @@ use crate::wording::readable;
 pub const ATTEMPT: Duration = Duration::from_secs(6);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(100);
+/// How often the other nodes are asked too, and how long they may take.
+const ASK_OTHERS_EVERY: Duration = Duration::from_secs(3);
+const ASK_OTHERS_LIMIT: Duration = Duration::from_secs(1);
 /// Of many databases that were refused for one reason a few tell it.
 const REASONS: usize = 7;
 /// Columns of the bar.
@@ -118,6 +121,16 @@ pub async fn list(admin: &Admin) -> Result<Vec<Operation>> {
     Ok(answer.await?.operations)
 }
 
+/// Returns the operations as listed by a node that has seen all of `wanted` end, if there is one. The node that is
+/// being followed never sees their end if it is cut off, or if the operation removes it from the DAG.
+async fn ended_elsewhere(wanted: &BTreeSet<u64>, admin: &Admin) -> Option<Vec<Operation>> {
+    let request = ListOperationsRequest {};
+    let listings = admin.ask_all(ASK_OTHERS_LIMIT, &request, Client::list_operations).await;
+    listings.into_iter().map(|listing| listing.operations).find(|known| {
+        wanted.iter().all(|number| known.iter().any(|it| it.operation == *number && it.end_ms > 0))
+    })
+}
+
 /// Begins an operation on many databases and follows it to its end; it goes on by itself from there. Gives
 /// whether what it asks for was so before, and the operation with its parts: none where nothing had to be done.
 pub async fn run_on_many(
@@ -171,11 +184,16 @@ pub async fn follow_all(
     let mut progress = Progress { form, told: BTreeSet::new(), phases: BTreeMap::new() };
     // Of those that are over the nodes keep only the last hundred.
     let mut lines = BTreeMap::new();
+    let mut asked_others = begun;
     let late = loop {
-        let (known, why) = match list(admin).await {
+        let (mut known, why) = match list(admin).await {
             Ok(known) => (known, Vec::new()),
             Err(failure) => (Vec::new(), failure.why),
         };
+        if why.is_empty() && asked_others.elapsed() >= ASK_OTHERS_EVERY {
+            known = ended_elsewhere(wanted, admin).await.unwrap_or(known);
+            asked_others = Instant::now();
+        }
         for known in &known {
             if wanted.contains(&known.operation) || wanted.contains(&known.parent) {
                 progress.tell(known, wanted.len() == 1 && known.parent == 0);

@@ -382,3 +382,49 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
     ensure!(moves == 1, "{text}");
     Ok(())
 }
+
+/// The node that `dagctl` asks first keeps reporting the operation as running, because it hears nobody.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off()
+-> anyhow::Result<()> {
+    use cluster::cuts;
+    const TEST: &str =
+        "operations::the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off";
+    let (_turn, patience) = (cluster::turn().await, Duration::from_secs(60));
+    if !cuts::in_own_network(TEST)? {
+        return Ok(());
+    }
+    if !cuts::prepare_both_ways()? {
+        eprintln!("NOT RUN, for root only: {TEST}");
+        return Ok(());
+    }
+    let mut cluster = testkit::scratch::Scratch::shape("three-node").up().await?;
+    let names = cluster.names();
+    cluster.kill_all(&names)?;
+    for name in &names {
+        let user = cuts::own_user(cluster.node(name)?.id);
+        cluster.start_through(name, user);
+    }
+    cluster.restart(&names).await?;
+    cluster.dagctl(["dag", "create"])?;
+    ask::wait_healthy(&cluster, patience)?;
+    cluster.dagctl(["db", "create", "DB1", "--copies", "n2,n3,n1"])?;
+    ask::wait_healthy(&cluster, patience)?;
+    let target = if ask::active(&cluster, "DB1")? == "n2" { "n3" } else { "n2" };
+    let begun = ask::json(&cluster, &format!("copy reseed DB1@{target} --whole --limit 1B/s"))?;
+    let number = begun["operation"].as_u64().with_context(|| format!("no operation: {begun}"))?;
+    let (first, others) = (cluster.node("n1")?.admin, cluster.node("n2")?.admin);
+    let end = std::time::Instant::now() + patience;
+    while ask::json(&cluster, &format!("ops show {number} --nodes {first}")).is_err() {
+        ensure!(std::time::Instant::now() < end, "n1 never lists the operation");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    cuts::cut_between(&cluster, &["n1"], &["n2", "n3"])?;
+    cuts::cut_between(&cluster, &["n2", "n3"], &["n1"])?;
+    let third = cluster.node("n3")?.admin;
+    ask::json(&cluster, &format!("ops cancel {number} --nodes {others},{third} --timeout 60"))?;
+
+    let waited = cluster.try_dagctl(["ops", "wait", &number.to_string(), "--timeout", "40"])?;
+    ensure!(said(&waited).contains("Cancelled"), "{}", said(&waited));
+    Ok(())
+}
