@@ -639,8 +639,10 @@ fn tell(journal: &dyn Journal, copy: CopyOf, event: &replication::Event) {
 fn options(formation: &Formation, settings: &NodeSettings) -> replication::Options {
     let timeouts = formation.definition().database_timeouts.unwrap_or_default();
     let largest = replication::MAX_COMMAND_BYTES as u64;
-    let group_bytes = settings.budget.in_flight_per_database.0.max(largest);
-    let node_bytes = settings.budget.in_flight.0.max(group_bytes).min(u64::from(u32::MAX));
+    // Groups count bytes in 32 bits.
+    let most = u64::from(u32::MAX);
+    let group_bytes = settings.budget.in_flight_per_database.0.clamp(largest, most);
+    let node_bytes = settings.budget.in_flight.0.clamp(group_bytes, most);
     replication::Options {
         timeouts: replication::Timeouts {
             heartbeat: timeouts.heartbeat_ms.into(),

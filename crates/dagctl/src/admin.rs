@@ -300,7 +300,7 @@ pub async fn attempt<Q: Clone, T>(
     call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
 ) -> Result<T, Status> {
     let connect = ATTEMPT.min(deadline);
-    let channel = way.connect(admin, |to| to.connect_timeout(connect).timeout(deadline)).await?;
+    let channel = way.connect(admin, connect, |to| to.timeout(deadline)).await?;
     let mut client =
         DagAdminServiceClient::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4);
     Ok(call(&mut client, request.clone()).await.map_err(lost)?.into_inner())

@@ -52,8 +52,8 @@ impl Holder {
         request: &Q,
         call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
-        let shape = |to: tonic::transport::Endpoint| to.connect_timeout(CONNECT).timeout(limit);
-        let channel = self.way.connect(&self.admin, shape).await?;
+        let shape = |to: tonic::transport::Endpoint| to.timeout(limit);
+        let channel = self.way.connect(&self.admin, CONNECT, shape).await?;
         Ok(call(&mut client(channel, &self.way), request.clone()).await.map_err(lost)?.into_inner())
     }
 

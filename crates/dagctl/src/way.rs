@@ -107,6 +107,7 @@ impl Way {
     pub async fn connect(
         &self,
         address: &HostPort,
+        limit: std::time::Duration,
         shape: impl FnOnce(Endpoint) -> Endpoint,
     ) -> Result<Channel, Status> {
         let endpoint = Endpoint::from_shared(self.url(address))
@@ -115,7 +116,9 @@ impl Way {
             None => endpoint,
             Some(tls) => tls.secure(endpoint).map_err(Status::invalid_argument)?,
         };
-        let connected = shape(endpoint).connect().await;
+        // tonic's own timeout ends before the TLS handshake, which a frozen node never answers.
+        let connected = tokio::time::timeout(limit, shape(endpoint).connect()).await;
+        let connected = connected.map_err(|_| Status::unavailable("is not responding"))?;
         connected.map_err(|error| {
             Status::unavailable(match Trouble::of(&error) {
                 Some(trouble) => advice(trouble),

@@ -65,7 +65,10 @@ struct Arguments {
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (result, code) = match open(&arguments) {
-        Ok(_) if arguments.check => (Ok(()), 0),
+        Ok(_) if arguments.check => {
+            println!("{}: the configuration is valid", arguments.config.display());
+            (Ok(()), 0)
+        }
         Ok(gateway) => (run::serve(gateway.into()).await, 1),
         // A service manager does not start it again after this code.
         Err(error) => (Err(error), 2),

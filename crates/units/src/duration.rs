@@ -12,7 +12,8 @@ use serde::{Deserialize, Deserializer};
 
 use crate::{NO_UNIT, ParseError, TOO_LARGE, TextVisitor, UNREADABLE};
 
-const FORMS: &str = "a number with ms, s, m, h, d or w, such as 150ms, 90s, 1h30m or 7d";
+const FORMS: &str = "a number with ms, s, m, h, d or w, such as 150ms, 90s, 1h30m or 7d; \
+                     larger units come first, and days and weeks take no fraction";
 const DAY_SECONDS: u64 = 86_400;
 
 /// The longest duration that any release accepted.
@@ -166,6 +167,7 @@ mod tests {
             ("-5s", UNREADABLE),
             ("5s ago", UNREADABLE),
             ("5x", UNREADABLE),
+            ("1.5d", "no fraction"),
             ("150", NO_UNIT),
             ("3 months", "no fixed length"),
             ("18446744073709552s", TOO_LARGE),

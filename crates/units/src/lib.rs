@@ -30,7 +30,7 @@ pub struct ParseError {
 
 const NO_UNIT: &str = "the unit is missing";
 const TOO_LARGE: &str = "it is too large";
-const UNREADABLE: &str = "it is not a non-negative number with a known unit";
+const UNREADABLE: &str = "it is not in an accepted form";
 
 /// Deserializes a value from its text. A number is parsed as text too, so that its error lists the accepted forms.
 struct TextVisitor<T>(PhantomData<T>);

@@ -206,3 +206,14 @@ async fn no_date_stops_mail() -> anyhow::Result<()> {
     }));
     Ok(())
 }
+
+/// A frozen node accepts connections and never completes a handshake.
+#[tokio::test(flavor = "multi_thread")]
+async fn with_tls_a_frozen_node_is_unreachable_and_a_raise_is_rejected() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let Secured(cluster) = Secured::up(Scratch::shape("three-node")).await?;
+    cluster.pause("n3")?;
+    let is_missed = |status: &Value| status["warnings"].to_string().contains("NODE_UNREACHABLE");
+    ask::wait_for(&cluster, "n3 is unreachable", CALM, is_missed)?;
+    ask::refused_by_check(&cluster, "dag version --raise --timeout 60", "nodes-answer")
+}

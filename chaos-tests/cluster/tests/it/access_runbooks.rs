@@ -124,7 +124,7 @@ async fn all_operator_keys_are_lost() -> anyhow::Result<()> {
         let shows = |at| {
             let status = cluster.json_as("operator", &format!("status --nodes {at}"));
             status.is_ok_and(|it| {
-                it["warnings"].to_string().contains("make rescue an operator") == is_shown
+                it["warnings"].to_string().contains("makes rescue an operator") == is_shown
             })
         };
         ask::wait_for(&cluster, "every status", CALM, |_| {
@@ -194,7 +194,9 @@ async fn a_released_dag_gets_its_first_grants_under_load() -> anyhow::Result<()>
     for (done, name) in names.iter().enumerate() {
         if done > 0 {
             let words = ask::refused(&cluster, grant)?;
-            ensure!(words.contains("an older program runs on") && words.contains(name), "{words}");
+            // Only a control leader that is upgraded already can name the nodes that are not.
+            let is_named = words.contains(name) || words.contains("the node that would execute");
+            ensure!(words.contains("an older program runs on") && is_named, "{words}");
         }
         ask::json(&cluster, &format!("node drain {name} --skip move-block-time --timeout 60"))?;
         cluster.stop(name)?;

@@ -300,17 +300,27 @@ async fn killed_at(step: usize, leader: bool) -> anyhow::Result<()> {
     cluster.restart(std::slice::from_ref(&victim)).await?;
     let anew = |status: &Value| generation(status, "DB1") == 2;
     let formed = ask::wait_for(&cluster, "generation 2", Duration::from_secs(60), anew);
-    if formed.is_err() {
+    // On a busy machine every lease may expire before the control leader is back. The gates then stay closed until
+    // a node of the other site returns, although the new generation is on record.
+    let status = ask::status(&cluster)?;
+    let mut copies = status["copies"].as_array().into_iter().flatten();
+    let recorded = copies.any(|copy| copy["database"] == "DB1" && copy["generation"] == 2);
+    let mut nodes = status["nodes"].as_array().into_iter().flatten();
+    let waits_for_alpha = recorded && nodes.all(|node| node["gate"] != "open");
+    if formed.is_err() && !waits_for_alpha {
         // A restart before the record of the new generation is the end of the operation, and
         // nothing has changed: the same plan again goes through.
         let found = possible(&cluster, "DB1")?;
         let token = found["token"].as_str().context("a token")?.to_owned();
         ask::json(&cluster, &format!("db reform DB1 --apply {token} --timeout 60"))?;
     }
-    ask::wait_for(&cluster, "generation 2", Duration::from_secs(30), anew)?;
+    if !waits_for_alpha {
+        ask::wait_for(&cluster, "generation 2", Duration::from_secs(30), anew)?;
+    }
     drop(running.wait());
     cluster.restart(&names(&["a1", "a2"])).await?;
-    let whole = |status: &Value| status["healthy"] == true && sound(status, "DB1") == 3;
+    let whole =
+        |status: &Value| status["healthy"] == true && anew(status) && sound(status, "DB1") == 3;
     ask::wait_for(&cluster, "three sound copies again", Duration::from_secs(120), whole)?;
     ask::expect_equal(&cluster, "DB1", 3)
 }

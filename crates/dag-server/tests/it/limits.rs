@@ -46,6 +46,15 @@ async fn beyond_the_budget_a_request_is_refused_at_once_and_told_when_to_come_ag
 }
 
 #[tokio::test]
+async fn a_node_runs_with_budgets_beyond_four_gibibytes() {
+    let settings = ["budget.in_flight=8G", "budget.in_flight_per_database=5GB"];
+    let (nodes, _) = Nodes::with_database("single-node", &settings).await;
+    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    nodes.deliver(&mailbox, "d1", b"hello").await;
+    assert_eq!(nodes.fetch(&mailbox, 1).await, b"hello");
+}
+
+#[tokio::test]
 async fn a_message_beyond_the_limit_is_refused_with_both_numbers() {
     let (nodes, _) = Nodes::with_database("single-node", &["budget.message=64KiB"]).await;
     let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();

@@ -260,7 +260,7 @@ async fn whoami(admin: &Admin, form: Form) -> Result {
 }
 
 async fn ask_who(way: &Way, address: &HostPort) -> Result<WhoAmIResponse, Status> {
-    let channel = way.connect(address, |to| to.connect_timeout(WHOAMI).timeout(WHOAMI)).await?;
+    let channel = way.connect(address, WHOAMI, |to| to.timeout(WHOAMI)).await?;
     let answer = IdentityServiceClient::new(channel).who_am_i(WhoAmIRequest {}).await;
     Ok(answer.map_err(lost)?.into_inner())
 }

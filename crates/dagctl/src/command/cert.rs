@@ -126,7 +126,7 @@ pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
             let line =
                 issue(signer, name.strip_prefix("clients/").unwrap_or(&name), Vec::new(), &how)?;
             let next = format!(
-                "dagctl access grant {}=mail    (or: delivery, creator)",
+                "dagctl access grant {}=mail    (a gateway that creates mailboxes needs mail,creator)",
                 quoted(&line.name)
             );
             (vec![line], next)

@@ -123,7 +123,7 @@ pub struct SetArgs {
     /// Whether databases automatically move back to their preferred copies
     #[arg(long, value_name = "BOOL")]
     auto_balance: Option<bool>,
-    /// Interval between scheduled snapshots of each database, for example 24h. A number without a
+    /// Interval between scheduled snapshots of each database, from 10s to 40d. A number without a
     /// unit means seconds. 0 disables scheduled snapshots
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     snapshot_every: Option<Duration>,

@@ -53,7 +53,11 @@ pub async fn run(args: &LintArgs, admin: &Admin, form: Form) -> Result {
     let count = shown.findings.iter().filter(|finding| !finding.allowed).count();
     match count {
         0 => Ok(()),
-        _ => Err(Failure::new(Exit::Unhealthy, format!("{count} findings are not allowed."))),
+        _ => {
+            let findings = if count == 1 { "finding needs" } else { "findings need" };
+            Err(Failure::new(Exit::Unhealthy, format!("{count} {findings} attention."))
+                .why("Fix each one, or accept it with --allow CODE."))
+        }
     }
 }
 

@@ -231,7 +231,10 @@ fn show(lines: &[Line]) -> String {
             state,
         ]
     });
-    table(["SNAPSHOT", "DATABASE", "NODE", "AGE", "INDEX", "SIZE", "ALONE", "KIND", "STATE"], rows)
+    table(
+        ["SNAPSHOT", "DATABASE", "NODE", "AGE", "INDEX", "SIZE", "EXCLUSIVE", "KIND", "STATE"],
+        rows,
+    )
 }
 
 async fn show_all(database: Option<String>, admin: &Admin, form: Form) -> Result {

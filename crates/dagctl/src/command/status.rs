@@ -384,14 +384,15 @@ fn headline(shown: &Shown) -> String {
         (false, true) => "STARTING",
         (false, false) => "NOT HEALTHY",
     };
-    let leader = shown.control_leader.as_deref().unwrap_or("no node");
+    let leader = shown.control_leader.as_ref();
+    let leader = leader.map_or("has no leader".to_owned(), |node| format!("led by {node}"));
     let age = shown.age_ms.map_or("unknown".to_owned(), span);
     let tolerance = match shown.failure_tolerance {
         Some(spare) => format!("each database can lose {spare} more of its voting copies"),
         None => "no database yet".to_owned(),
     };
     format!(
-        "DAG {} ({}): {health}; {tolerance}\ncontrol group led by {leader}, voters {}; \
+        "DAG {} ({}): {health}; {tolerance}\ncontrol group {leader}, voters {}; \
          as seen by {}, {age} old",
         shown.dag_name,
         shown.dag_id.get(..8).unwrap_or(&shown.dag_id),

@@ -104,7 +104,7 @@ pub async fn run(args: ReformArgs, admin: &Admin, form: Form) -> Result {
     let again = format!("dagctl db reform {database}");
     change.apply = format!("{again} --apply {}", answer.token);
     change.look = format!("{again} --plan");
-    change.end(answer.operation, "be re-formed", admin, form).await
+    change.end(answer.operation, "be reformed", admin, form).await
 }
 
 /// Has one database formed anew, or only planned.
@@ -113,7 +113,7 @@ pub(super) async fn ask(
     admin: &Admin,
 ) -> Result<ReformDatabaseResponse> {
     request.request_id = uuid::Uuid::new_v4().to_string();
-    let doing = format!("Cannot re-form {}.", request.database_name);
+    let doing = format!("Cannot reform {}.", request.database_name);
     admin.change(&doing, ATTEMPT, &request, Client::reform_database).await
 }
 

@@ -61,7 +61,7 @@ pub async fn run(args: &ReformArgs, admin: &Admin, form: Form) -> Result {
         form.print(&all, show)?;
         let apply = format!("{} --apply {}", command(args), all.token);
         let checks = all.databases.iter().map(|line| line.change.checks.as_slice());
-        return plan_results(checks, "be re-formed", &apply);
+        return plan_results(checks, "be reformed", &apply);
     }
     accepted(args, &all)?;
     let begun = begin(&mut all, &args.how.reason, admin).await;
@@ -191,7 +191,7 @@ fn token(databases: &[Line]) -> String {
 /// A loss is accepted by the token of the plan that stated it.
 fn accepted(args: &ReformArgs, all: &All) -> Result {
     let refused = |why: &str| {
-        let failure = Failure::new(Exit::Refused, "No database was re-formed.").why(why);
+        let failure = Failure::new(Exit::Refused, "No database was reformed.").why(why);
         Err(failure.next(format!("{} --plan", command(args))))
     };
     let possible = || all.databases.iter().filter(|line| line.refused.is_none());
@@ -240,7 +240,7 @@ fn judge(all: &All) -> Result {
     let mut not_formed = all.databases.iter().filter(|line| !line.change.object.formed).peekable();
     let next =
         not_formed.peek().map(|line| format!("dagctl copies {}", line.change.object.database));
-    let mut failure = Failure::new(Exit::Refused, "Not every database was re-formed.");
+    let mut failure = Failure::new(Exit::Refused, "Not every database was reformed.");
     for line in not_formed {
         let why = line.refused.as_deref().unwrap_or("unknown");
         failure = failure.why(format!("{}: {why}", line.change.object.database));

@@ -120,7 +120,11 @@ pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
         let report = one(args, goal, admin, &client, form).await?;
         form.print(&report, |report| report.text(address, args.plan))?;
         report.check()?;
-        return end(args, report.stored + report.changed + report.removed, address);
+        return end(
+            args,
+            report.stored + report.changed + report.removed,
+            &format!("Mailbox {address}"),
+        );
     }
     let mut all = Vec::new();
     for goal in goals {
@@ -148,7 +152,7 @@ pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
         return Err(failure
             .next("dagctl mail import PATH --to ADDRESS    (lists all failures for one user)"));
     }
-    end(args, all.iter().map(|user| user.report.stored).sum(), "of some users")
+    end(args, all.iter().map(|user| user.report.stored).sum(), "Some mailboxes")
 }
 
 impl ImportArgs {
@@ -215,9 +219,9 @@ fn check(path: &Path, form: SourceForm) -> Result {
     Ok(())
 }
 
-fn end(args: &ImportArgs, stored: u64, whose: &str) -> Result {
+fn end(args: &ImportArgs, stored: u64, subject: &str) -> Result {
     match args.plan && stored > 0 {
-        true => Err(plan_result(&[], &format!("Mailbox {whose}"), "be changed", &typed_command())),
+        true => Err(plan_result(&[], subject, "be changed", &typed_command())),
         false => Ok(()),
     }
 }
