@@ -14,7 +14,8 @@ fn what_people_forgot_is_named_with_the_command_that_ends_it() {
     let found = forgotten(&scene.control, NOW + after);
     assert_eq!(
         found[0].words,
-        "node n2 is in maintenance for 4 h by ann (because); `dagctl node undrain n2` ends it"
+        "node n2 has been in maintenance for 4 h, requested by ann (because); to end it, run \
+         `dagctl node undrain n2`"
     );
     assert!(found[1].words.contains("activation of the copy of DB1 on n3"), "{found:?}");
     scene.done(Order::UndrainNode(NodeOrder { node: 2 }));

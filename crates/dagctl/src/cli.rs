@@ -301,7 +301,8 @@ mod tests {
         let checks = active_manager::check::SKIPPABLE.join(", ");
         for command in [["dagctl", "db", "move", "--help"], ["dagctl", "node", "drain", "--help"]] {
             let help = Cli::try_parse_from(command).unwrap_err().to_string();
-            assert!(help.contains(&checks), "{help}");
+            let unwrapped = help.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(unwrapped.contains(&checks), "{help}");
         }
     }
 

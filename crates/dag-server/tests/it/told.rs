@@ -58,7 +58,7 @@ async fn the_node_that_takes_a_step_journals_it_and_why_it_serves_no_more() {
             _ => None,
         })
         .collect();
-    assert_eq!(reasons, ["it does not lead any more"]);
+    assert_eq!(reasons, ["it is no longer the leader"]);
 }
 
 #[tokio::test]
