@@ -168,6 +168,11 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
         ensure!(refused.contains("dag version --raise"), "{refused}");
     }
     let newest = ReadableVersions::OURS.newest.0;
+    // The control leader may still have a node's report from before its last restart.
+    ask::wait_for(&trial.cluster, "the leader knows every node's release", CALM, |_| {
+        let shown = ask::json(&trial.cluster, "dag version");
+        shown.is_ok_and(|shown| shown["newest_dag_version"] == newest)
+    })?;
     trial.cluster.stop(&nodes[3])?;
     ask::refused_by_check(&trial.cluster, "dag version --raise", "nodes-answer")?;
     trial.cluster.restart(&nodes[3..4]).await?;
