@@ -13,6 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use testkit::cluster::LocalCluster;
+use testkit::scratch::{Scratch, ScratchCluster};
 
 /// Set where a test runs in a network of its own.
 const OWN: &str = "HOLDFAST_OWN_NETWORK";
@@ -71,6 +72,32 @@ pub fn prepare_both_ways() -> anyhow::Result<bool> {
     ip(&["rule", "add", "pref", "100", "lookup", "local"])?;
     ip(&["rule", "del", "pref", "0"])?;
     Ok(true)
+}
+
+/// Starts a cluster in a network of its own, with each node as its own user, so that links can be cut
+/// in either direction. The nodes do not belong to a DAG yet. `test` is the test's full name.
+///
+/// Returns `None` if the test has already run in another process, or cannot run without root.
+pub async fn separable_cluster(
+    test: &str,
+    scratch: Scratch,
+) -> anyhow::Result<Option<ScratchCluster>> {
+    if !in_own_network(test)? {
+        return Ok(None);
+    }
+    if !prepare_both_ways()? {
+        eprintln!("NOT RUN, for root only: {test}");
+        return Ok(None);
+    }
+    let mut cluster = scratch.up().await?;
+    let names = cluster.names();
+    cluster.kill_all(&names)?;
+    for name in &names {
+        let user = own_user(cluster.node(name)?.id);
+        cluster.start_through(name, user);
+    }
+    cluster.restart(&names).await?;
+    Ok(Some(cluster))
 }
 
 /// The command that starts a node as a user of its own, who may still open root's files.

@@ -391,21 +391,8 @@ async fn the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off()
     const TEST: &str =
         "operations::the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off";
     let (_turn, patience) = (cluster::turn().await, Duration::from_secs(60));
-    if !cuts::in_own_network(TEST)? {
-        return Ok(());
-    }
-    if !cuts::prepare_both_ways()? {
-        eprintln!("NOT RUN, for root only: {TEST}");
-        return Ok(());
-    }
-    let mut cluster = testkit::scratch::Scratch::shape("three-node").up().await?;
-    let names = cluster.names();
-    cluster.kill_all(&names)?;
-    for name in &names {
-        let user = cuts::own_user(cluster.node(name)?.id);
-        cluster.start_through(name, user);
-    }
-    cluster.restart(&names).await?;
+    let scratch = testkit::scratch::Scratch::shape("three-node");
+    let Some(cluster) = cuts::separable_cluster(TEST, scratch).await? else { return Ok(()) };
     cluster.dagctl(["dag", "create"])?;
     ask::wait_healthy(&cluster, patience)?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "n2,n3,n1"])?;

@@ -8,21 +8,10 @@ use testkit::scratch::{Scratch, ScratchCluster};
 
 /// None: the test has run in another process, or cannot run.
 async fn apart(test: &str) -> anyhow::Result<Option<ScratchCluster>> {
-    if !cuts::in_own_network(&format!("sites_apart::{test}"))? {
+    let test = format!("sites_apart::{test}");
+    let Some(cluster) = cuts::separable_cluster(&test, Scratch::shape("two-site")).await? else {
         return Ok(None);
-    }
-    if !cuts::prepare_both_ways()? {
-        eprintln!("NOT RUN, for root only: {test}");
-        return Ok(None);
-    }
-    let mut cluster = Scratch::shape("two-site").up().await?;
-    let names = cluster.names();
-    cluster.kill_all(&names)?;
-    for name in &names {
-        let user = cuts::own_user(cluster.node(name)?.id);
-        cluster.start_through(name, user);
-    }
-    cluster.restart(&names).await?;
+    };
     cluster.dagctl(["dag", "create"])?;
     fill(&cluster)?;
     cuts::cut_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
