@@ -398,7 +398,7 @@ impl Node {
         if !self.failed.note(database, spec.replica, why) {
             return;
         }
-        tracing::error!(db = %database, why, "the copy is Failed");
+        tracing::error!(db = %database, why, "the copy has failed");
         let copy = CopyOf::new(database, spec.generation, spec.replica);
         self.journal.write(&Event::ReplicaFailed { copy, why });
         let node = self.clone();

@@ -28,7 +28,7 @@ impl CopyFault {
                 db = %self.journal.database,
                 replica = %self.journal.replica,
                 reason,
-                "the copy is Failed"
+                "the copy has failed"
             );
             self.journal.tell(Event::Failed { reason: reason.to_owned() });
             self.wake.notify_one();

@@ -223,7 +223,7 @@ pub enum ProposeError {
     #[error("the deadline passed before the command was proposed")]
     Deadline,
     /// A fault stopped the copy. Nothing was proposed.
-    #[error("the copy is Failed: {reason}")]
+    #[error("the copy has failed: {reason}")]
     Failed {
         /// What failed.
         reason: String,

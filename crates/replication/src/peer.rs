@@ -128,7 +128,7 @@ pub enum Refusal {
     #[error("the copy is not running now")]
     NotRunning,
     /// A fault stopped the copy.
-    #[error("the copy is Failed")]
+    #[error("the copy has failed")]
     Failed,
     /// The copy started a moment ago and may have promised a leader what it forgot.
     #[error("the copy started a moment ago and does not vote yet")]

@@ -195,7 +195,7 @@ pub(super) fn look(look: &Look<'_>, failed: &mut Waiting) {
             node: node.0,
             ..SeedCopy::default()
         };
-        let why = format!("the copy is Failed: {why}");
+        let why = format!("the copy has failed: {why}");
         look.order(copy_object(database.0, node.0), Order::SeedCopy(order), why);
     }
 }

@@ -248,7 +248,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     fn why_dismounted(&self) -> &'static str {
         let inner = &*self.inner;
         if inner.fault.reason().is_some() {
-            "the copy is Failed"
+            "the copy has failed"
         } else if !self.gate_is_open() {
             "the node's gate is closed"
         } else if self.leading().is_none() {
