@@ -1,5 +1,5 @@
-# Alert rules for Prometheus 2.42 or later. They expect the nodes to be scraped under the job `holdfast`; see
-# docs/monitoring.md.
+# Alert rules for Prometheus 2.42 or later. They expect the nodes to be scraped under the job `holdfast`, and
+# the gateways under the job `holdfast-front`; see docs/monitoring.md.
 #
 # Every node reports the health of the whole cluster as it sees it. `max by (code)` merges these reports into one
 # alert, which fires as long as at least one node is reporting. `dagctl status` shows the affected databases and
@@ -7,6 +7,17 @@
 groups:
   - name: holdfast
     rules:
+      # The other alerts of this group resolve when the last node stops reporting.
+      - alert: HoldfastClusterDown
+        expr: absent(up{job="holdfast"} == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No Holdfast node is reachable"
+          description: "All nodes are down, Prometheus cannot reach any of them, or the scrape job `holdfast` is missing. Run `dagctl status` to find out which."
+          runbook: docs/runbooks/whole-dag-powered-off.md
+
       - alert: HoldfastDatabaseDown
         expr: max by (code) (holdfast_health{code=~"DATABASE_NOT_MOUNTED|DATABASE_MAJORITY_LOST|DIRECTORY_NOT_MOUNTED"}) > 0
         for: 1m
@@ -128,3 +139,58 @@ groups:
           summary: "A warning has persisted for a day ({{ $labels.code }})"
           description: "Run `dagctl status` to see the details and the recommended action."
           runbook: docs/health.md
+
+  # Gateways are optional, so these rules are silent if the job `holdfast-front` does not exist.
+  - name: holdfast-front
+    rules:
+      - alert: HoldfastAllGatewaysDown
+        expr: max(up{job="holdfast-front"}) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No Holdfast gateway is reachable"
+          description: "Mail clients cannot log in, and mail servers queue their messages. Run `systemctl status holdfast-front` on each gateway."
+          runbook: docs/runbooks/gateway-down.md
+
+      - alert: HoldfastGatewayDown
+        expr: up{job="holdfast-front"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The gateway {{ $labels.instance }} is unreachable"
+          description: "The gateway is down, or its `web` listener is unreachable. Run `systemctl status holdfast-front` on it."
+          runbook: docs/runbooks/gateway-down.md
+
+      # The window is shorter than the wait, so a single burst of deferrals does not fire the alert.
+      - alert: HoldfastGatewayDefersMail
+        expr: increase(holdfast_front_deferrals_total[10m]) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The gateway {{ $labels.instance }} keeps deferring mail"
+          description: "Messages are waiting in the mail servers' queues. Run `journalctl -u holdfast-front` on the gateway to see why."
+          runbook: docs/runbooks/gateway-down.md
+
+      # The metric is 0 if the gateway has no such certificate.
+      - alert: HoldfastGatewayCertificateEnds
+        expr: (holdfast_front_certificate_end_seconds > 0) - time() < 14 * 86400
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The server certificate of the gateway {{ $labels.instance }} has less than 14 days left"
+          description: "Once it has expired, mail clients reject the gateway. Replace the files listed under `[tls]` in front.toml."
+          runbook: docs/runbooks/certificate-renewed.md
+
+      - alert: HoldfastGatewayClientCertificateEnds
+        expr: (holdfast_front_client_certificate_end_seconds > 0) - time() < 14 * 86400
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The client certificate of the gateway {{ $labels.instance }} has less than 14 days left"
+          description: "Once it has expired, the nodes reject the gateway. Replace the files listed under `[nodes_tls]` in front.toml."
+          runbook: docs/runbooks/certificate-renewed.md

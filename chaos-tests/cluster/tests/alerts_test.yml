@@ -1,0 +1,122 @@
+# Unit tests of the alert rules with their real waiting times. Each check lists every alert that fires at that time.
+# Run them with `promtool test rules` on this file.
+rule_files: [../../../crates/dag-server/monitoring/alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: the death of the last node is critical until one returns
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x4 0x9 1x9'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="DATABASE_NOT_MOUNTED"}'
+        values: '1x4 stale'
+    promql_expr_test:
+      - eval_time: 4m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastDatabaseDown", severity="critical"}', value: 1}
+      - eval_time: 7m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastClusterDown", severity="critical"}', value: 1}
+      - eval_time: 16m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+
+  - name: one node that reports is no total outage, and no gateway is required
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x60'
+      - series: 'up{job="holdfast", instance="n2"}'
+        values: '0x60'
+    promql_expr_test:
+      - eval_time: 30m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastNotScraped", severity="warning", instance="n2"}', value: 1}
+
+  - name: a missing job is critical
+    interval: 1m
+    input_series:
+      - series: 'up{job="other", instance="x"}'
+        values: '1x60'
+    promql_expr_test:
+      - eval_time: 2m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastClusterDown", severity="critical"}', value: 1}
+
+  - name: one gateway down is a warning, and all of them are critical
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x60'
+      - series: 'up{job="holdfast-front", instance="g1"}'
+        values: '1 0x59'
+      - series: 'up{job="holdfast-front", instance="g2"}'
+        values: '1x9 0x49'
+    promql_expr_test:
+      - eval_time: 3m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 8m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastGatewayDown", severity="warning", instance="g1"}', value: 1}
+      - eval_time: 12m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastGatewayDown", severity="warning", instance="g1"}', value: 1}
+          - {labels: '{alertname="HoldfastAllGatewaysDown", severity="critical"}', value: 1}
+
+  - name: deferrals must persist
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x60'
+      - series: 'holdfast_front_deferrals_total{instance="burst"}'
+        values: '0 0 50x58'
+      - series: 'holdfast_front_deferrals_total{instance="g1"}'
+        values: '0+1x30 30x29'
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 20m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastGatewayDefersMail", severity="warning", instance="g1"}', value: 1}
+      - eval_time: 45m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+
+  - name: certificates warn 14 days ahead and after expiry, unless there are none
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x60'
+      - series: 'holdfast_front_certificate_end_seconds{instance="g1"}'
+        values: '1210200x29 9000000x29'
+      - series: 'holdfast_front_client_certificate_end_seconds{instance="g1"}'
+        values: '9000000x39 60x19'
+      - series: 'holdfast_front_certificate_end_seconds{instance="plain"}'
+        values: '0x60'
+      - series: 'holdfast_front_client_certificate_end_seconds{instance="plain"}'
+        values: '0x60'
+    promql_expr_test:
+      - eval_time: 5m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 15m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastGatewayCertificateEnds", severity="warning", instance="g1"}', value: 1}
+      - eval_time: 35m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 45m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastGatewayClientCertificateEnds", severity="warning", instance="g1"}', value: 1}
