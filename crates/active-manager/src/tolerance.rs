@@ -28,6 +28,8 @@ pub struct Tolerance {
     /// Voters that run, for people. One that hears no active copy votes, and nobody knows what it lacks: it
     /// counts for nothing else.
     running: usize,
+    /// Voters on reachable nodes that are being opened or replay their log, for people.
+    starting: usize,
     /// Copies that are sound and reachable, learners included.
     pub sound_copies: Vec<NodeId>,
     /// How many more voters may be lost, whichever they are; none: it has no majority now.
@@ -44,6 +46,13 @@ impl Tolerance {
     pub fn words(&self) -> String {
         let name = &self.name;
         match self.can_lose {
+            None if self.starting > 0 && 2 * (self.running + self.starting) > self.voters => {
+                format!(
+                    "{name} has no majority yet: {} of {} voters live and {} starting; wait for them \
+                 (`dagctl copies {name}` shows their progress)",
+                    self.running, self.voters, self.starting
+                )
+            }
             None => {
                 format!("{name} has no majority: {} of {} voters live", self.running, self.voters)
             }
@@ -78,9 +87,14 @@ pub fn of_database(
         reports.reaches(node) && copy.is_some_and(|copy| disconnected.contains(&copy.status))
     };
     let voters = database.replicas.iter().filter(|copy| copy.voter);
-    let more = voters.filter(|copy| hears_nobody(copy.node())).count();
+    let more = voters.clone().filter(|copy| hears_nobody(copy.node())).count();
+    let is_starting = |node: NodeId| {
+        let copy = reports.copy(database.id(), node);
+        reports.reaches(node) && copy.is_some_and(|copy| copy.status == CopyStatus::Initializing)
+    };
+    let starting = voters.filter(|copy| is_starting(copy.node())).count();
     let group = of_group(state, database, sound);
-    Tolerance { running: group.running + more, ..group }
+    Tolerance { running: group.running + more, starting, ..group }
 }
 
 /// How the control group stands.
@@ -108,6 +122,7 @@ fn of_group(
         voters,
         can_lose: live_voters.len().checked_sub(majority),
         running: live_voters.len(),
+        starting: 0,
         live_names: live_voters.iter().map(|node| state.name_of(*node)).collect(),
         live_voters,
         sound_copies: live.map(|copy| copy.node()).collect(),

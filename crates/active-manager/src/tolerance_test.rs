@@ -21,6 +21,17 @@ fn a_database_names_the_losses_that_it_survives() {
 }
 
 #[test]
+fn voters_that_are_starting_are_waited_for_only_if_they_restore_the_majority() {
+    let mut scene = Scene::new("A1 A2 A3", &["DB7"]);
+    scene.lose(3);
+    scene.copy("DB7", 2).status = CopyStatus::Initializing;
+    assert_eq!(of(&scene, "DB7").can_lose, None);
+    assert!(of(&scene, "DB7").words().contains("1 of 3 voters live and 1 starting"));
+    scene.lose(1);
+    assert_eq!(of(&scene, "DB7").words(), "DB7 has no majority: 0 of 3 voters live");
+}
+
+#[test]
 fn a_learner_is_redundancy_and_no_vote() {
     let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
     scene.lose(1);

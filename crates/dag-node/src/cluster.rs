@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`peers`], [`peer_calls`] | knows the other nodes and calls them |
 //! | [`reports`] | collects what every node reports, and derives the DAG's health |
+//! | [`outages`] | logs when another node is lost, and when it returns |
 //! | [`gate`] | holds the lease without which no database serves |
 //! | [`steps`] | executes each step of a long operation once |
 //! | [`notes`], [`failovers`] | sends events to the control leader |
@@ -11,6 +12,7 @@
 pub mod failovers;
 pub mod gate;
 pub mod notes;
+pub mod outages;
 pub mod peer_calls;
 pub mod peers;
 pub mod reports;

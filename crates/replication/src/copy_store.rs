@@ -35,6 +35,8 @@ pub struct OpenCopy {
     /// Held while space is taken back, which may take minutes.
     tidying: Mutex<()>,
     on_fault: OnceLock<OnFault>,
+    /// The flusher's first fault. It may come during a replay, before any group listens.
+    flush_fault: OnceLock<String>,
 }
 
 type OnFault = Box<dyn Fn(&str) + Send + Sync>;
@@ -71,6 +73,7 @@ impl OpenCopy {
             slot: RwLock::new(slot),
             tidying: Mutex::default(),
             on_fault: OnceLock::new(),
+            flush_fault: OnceLock::new(),
         })
     }
 
@@ -124,7 +127,15 @@ impl OpenCopy {
     /// Called with the words of a fault that the flusher met.
     pub(crate) fn on_fault(&self, tell: OnFault) {
         // A copy that is started again keeps its first listener, which told of the first fault.
-        let _ = self.on_fault.set(tell);
+        if self.on_fault.set(tell).is_ok() {
+            self.report_flush_fault();
+        }
+    }
+
+    fn report_flush_fault(&self) {
+        if let (Some(tell), Some(fault)) = (self.on_fault.get(), self.flush_fault.get()) {
+            tell(fault);
+        }
     }
 
     /// An empty state for an arriving snapshot. What an earlier attempt left is removed.
@@ -217,9 +228,8 @@ impl Flushable for OpenCopy {
     }
 
     fn failed(&self, fault: FlushFault) {
-        if let Some(tell) = self.on_fault.get() {
-            tell(&fault.to_string());
-        }
+        let _ = self.flush_fault.set(fault.to_string());
+        self.report_flush_fault();
     }
 }
 

@@ -46,6 +46,13 @@ pub(crate) struct LogStore<R> {
 /// Gives the last entry that the copy applied.
 pub(crate) type Applied = Arc<dyn Fn() -> Option<LogId> + Send + Sync>;
 
+/// The last entry that is known to be committed. A commit that was noted beyond what survived of
+/// the log says nothing that could be applied here.
+pub(crate) fn committed_in_log(log: &CopyLog) -> Option<LogId> {
+    let last = log.bounds().last;
+    log.committed().filter(|at| Some(*at) <= last)
+}
+
 impl<R> Clone for LogStore<R> {
     fn clone(&self) -> Self {
         Self::new(self.log.clone(), self.applied.clone(), self.fault.clone(), self.offload)
@@ -243,10 +250,7 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogStore<R> {
     }
 
     async fn read_committed(&mut self) -> Result<Option<RaftLogId>, io::Error> {
-        // A commit that was noted beyond what survived of the log says nothing that could be
-        // applied here.
-        let last = self.log.bounds().last;
-        Ok(self.log.committed().filter(|at| Some(*at) <= last).map(raft_log_id))
+        Ok(committed_in_log(&self.log).map(raft_log_id))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types<R>>) -> io::Result<()>

@@ -35,9 +35,14 @@ impl Offload {
         self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, String> {
-        // What the work leaves behind half done is not used any more: the copy fails.
-        self.run(move || catch_unwind(AssertUnwindSafe(work)).map_err(|panic| words(&*panic))).await
+        self.run(move || caught(work)).await
     }
+}
+
+/// Runs `work` on this thread, and returns the message of a panic as an error.
+pub(crate) fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    // What the work leaves behind half done is not used any more: the copy fails.
+    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| words(&*panic))
 }
 
 fn words(panic: &(dyn std::any::Any + Send)) -> String {

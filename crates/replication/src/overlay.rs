@@ -2,8 +2,14 @@
 //!
 //! Entries of one batch see the effects of those before them, and the store sees the batch as a
 //! whole or not at all.
+//!
+//! A command must cost about the same whether it is applied alone, as on its first run, or late in
+//! a large batch, as on replay. Therefore a scan visits only the changes within its range, and a
+//! batch ends once it [is full](Overlay::is_full) of deletions, which scans would have to skip.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use dag_types::Write;
@@ -17,19 +23,27 @@ type Changes = HashMap<Bytes, Option<Bytes>, FixedState>;
 
 /// What a delivery changes, about.
 const ROWS_OF_AN_ENTRY: usize = 12;
+/// The most rows that are reserved in advance, because a batch may end early.
+const RESERVED_ROWS_MAX: usize = 16 << 10;
+/// The most deletions that an entry inherits from the earlier entries of its batch.
+const DELETIONS_MAX: usize = 16;
 
 /// A store, and changes that are not written yet.
 pub(crate) struct Overlay<'a> {
     below: &'a dyn StateRead,
     changes: Changes,
+    /// The same changes in key order. The first scan builds it, so deliveries do not pay for it.
+    ordered: OnceLock<BTreeMap<Bytes, Option<Bytes>>>,
+    deletions: usize,
 }
 
 impl<'a> Overlay<'a> {
     /// With room for what this many entries change: otherwise the map grows eight times in a batch, and
     /// moves what it has each time.
     pub fn new(below: &'a dyn StateRead, entries: usize) -> Self {
-        let rows = entries * ROWS_OF_AN_ENTRY;
-        Self { below, changes: Changes::with_capacity_and_hasher(rows, FixedState::default()) }
+        let rows = (entries * ROWS_OF_AN_ENTRY).min(RESERVED_ROWS_MAX);
+        let changes = Changes::with_capacity_and_hasher(rows, FixedState::default());
+        Self { below, changes, ordered: OnceLock::new(), deletions: 0 }
     }
 
     pub fn write(&mut self, write: Write) {
@@ -37,7 +51,16 @@ impl<'a> Overlay<'a> {
             Write::Put { key, value } => (key, Some(value)),
             Write::Delete { key } => (key, None),
         };
+        self.deletions += usize::from(value.is_none());
+        if let Some(ordered) = self.ordered.get_mut() {
+            ordered.insert(key.clone(), value.clone());
+        }
         self.changes.insert(key, value);
+    }
+
+    /// Whether the changes must be written to the store before the next entry is applied.
+    pub fn is_full(&self) -> bool {
+        self.deletions > DELETIONS_MAX
     }
 
     /// The changes, in no order, one for each key.
@@ -50,15 +73,27 @@ impl<'a> Overlay<'a> {
     }
 
     /// The changes of a range, in key order.
-    fn changed(&self, from: &[u8], to: &[u8]) -> Vec<Change<'_>> {
-        let is_asked_for = |(key, _): &Change<'_>| from <= &key[..] && &key[..] < to;
-        let mut changed: Vec<Change<'_>> = self.changes.iter().filter(is_asked_for).collect();
-        changed.sort_unstable_by_key(|(key, _)| *key);
-        changed
+    fn changed(&self, from: &[u8], to: &[u8]) -> impl DoubleEndedIterator<Item = Change<'_>> {
+        let ordered = self.ordered.get_or_init(|| {
+            let changes = self.changes.iter().inspect(count_visit);
+            changes.map(|(key, value)| (key.clone(), value.clone())).collect()
+        });
+        ordered.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))).inspect(count_visit)
     }
 }
 
 type Change<'a> = (&'a Bytes, &'a Option<Bytes>);
+
+#[cfg(test)]
+thread_local! {
+    /// The changes that scans on this thread have visited.
+    pub(crate) static VISITED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+fn count_visit(_: &Change<'_>) {
+    #[cfg(test)]
+    VISITED.set(VISITED.get() + 1);
+}
 
 impl StateRead for Overlay<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
@@ -78,8 +113,8 @@ impl StateRead for Overlay<'_> {
             next.push(0);
             Bytes::from(next)
         };
-        let changes = self.changed(from, to).into_iter();
-        merge(changes, below, Bytes::copy_from_slice(from), after, Bytes::lt, limit)
+        let changes = self.changed(from, to);
+        merge(changes, below, Bytes::copy_from_slice(from), after, Bytes::lt, limit, self.deletions)
     }
 
     fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
@@ -87,9 +122,17 @@ impl StateRead for Overlay<'_> {
             return Ok(Vec::new());
         }
         let below = |to: &[u8], limit| self.below.scan_back(from, to, limit);
-        let changes = self.changed(from, to).into_iter().rev();
+        let changes = self.changed(from, to).rev();
         // `to` is exclusive, so the last key seen is where the next page ends.
-        merge(changes, below, Bytes::copy_from_slice(to), Bytes::clone, Bytes::gt, limit)
+        merge(
+            changes,
+            below,
+            Bytes::copy_from_slice(to),
+            Bytes::clone,
+            Bytes::gt,
+            limit,
+            self.deletions,
+        )
     }
 }
 
@@ -104,14 +147,19 @@ fn merge<'a>(
     next: impl Fn(&Bytes) -> Bytes,
     before: impl Fn(&Bytes, &Bytes) -> bool,
     limit: usize,
+    deletions: usize,
 ) -> Result<Vec<Row>, StateError> {
     let mut changes = changes.peekable();
     let mut rows = Vec::new();
     let mut below = Vec::new().into_iter().peekable();
     let mut below_ended = false;
+    // Deletions may hide rows of a page. Pages grow, so that a long run of deleted rows within one
+    // entry takes few of them even if the limit is 1.
+    let mut spare = deletions.min(DELETIONS_MAX);
     while rows.len() < limit {
         if below.peek().is_none() && !below_ended {
-            let wanted = limit - rows.len();
+            let wanted = (limit - rows.len()).saturating_add(spare);
+            spare *= 2;
             let read = page(&at, wanted)?;
             below_ended = read.len() < wanted;
             if let Some((last, _)) = read.last() {
@@ -223,6 +271,19 @@ mod tests {
             assert!(overlay.scan(&key(from), &key(to), 5).unwrap().is_empty());
             assert!(overlay.scan_back(&key(from), &key(to), 5).unwrap().is_empty());
         }
+    }
+
+    #[test]
+    fn a_scan_sees_what_was_written_after_an_earlier_scan() {
+        let below = below();
+        let mut overlay = Overlay::new(&below, 1);
+        put(&mut overlay, 1, "new");
+        assert_eq!(numbers(&overlay.scan(&key(0), &key(5), 9).unwrap()), [0, 1, 2, 4]);
+        put(&mut overlay, 3, "new");
+        overlay.write(Write::Delete { key: key(1) });
+        overlay.write(Write::Delete { key: key(2) });
+        assert_eq!(numbers(&overlay.scan(&key(0), &key(5), 9).unwrap()), [0, 3, 4]);
+        assert_eq!(numbers(&overlay.scan_back(&key(0), &key(5), 9).unwrap()), [4, 3, 0]);
     }
 
     #[test]

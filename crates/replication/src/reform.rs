@@ -20,13 +20,9 @@ use storage::log::CopyLog;
 use storage::state::{self, Position, StateStore};
 
 use crate::machine::{Machine, MachineFault};
+use crate::replay::Replay;
 use crate::rows;
-use crate::state_machine::apply_offline;
-use crate::types::{Member, RaftEntry, RaftMembership, StoredMembership, raft_log_id};
-use crate::wire::payload_of;
-
-/// Bytes of log that are held at a time.
-const CHUNK_BYTES: usize = 1 << 20;
+use crate::types::{Member, RaftMembership, StoredMembership, raft_log_id};
 
 /// That entries may be lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,19 +55,10 @@ pub fn level(
             break;
         }
         let to = loss.as_ref().map_or(end, agreed);
-        let read = log.read(from, to, CHUNK_BYTES);
-        let entries = read.map_err(|fault| MachineFault::new(fault.to_string()))?;
-        let entries: Result<Vec<RaftEntry>, MachineFault> =
-            entries.into_iter().map(decode).collect();
-        let entries = entries?;
-        let Some(last) = entries.last() else {
-            return Err(MachineFault::new(format!("the log has no entry {from}")));
-        };
-        let at = LogId { term: last.log_id.leader_id.term, index: last.log_id.index };
-        let chain = log.chain_at(at.index).ok_or_else(|| {
-            MachineFault::new(format!("the log does not know the chain at entry {at}"))
-        })?;
-        apply_offline(machine, state, &entries, (at, chain))?;
+        let mut replay = Replay::between(from, to);
+        while !replay.is_done() {
+            replay.apply_next(machine, log, state)?;
+        }
     }
     sole_member(state, (replica, node))
 }
@@ -109,11 +96,4 @@ fn jump(machine: &dyn Machine, state: &dyn StateStore, random: u32) -> Result<()
         done = next;
     }
     Ok(())
-}
-
-fn decode(entry: storage::log::LogEntry) -> Result<RaftEntry, MachineFault> {
-    let payload = payload_of(u32::from(entry.kind), entry.payload).map_err(|detail| {
-        MachineFault::new(format!("entry {} of the log: {detail}", entry.id.index))
-    })?;
-    Ok(RaftEntry { log_id: raft_log_id(entry.id), payload })
 }

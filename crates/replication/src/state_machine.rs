@@ -32,6 +32,7 @@ use dag_types::{Chain, Lineage, LogId, Mutant, NodeId};
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend};
+use storage::log::CopyLog;
 use storage::state::{self, StateRead, StateStore};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -245,28 +246,19 @@ impl CopyState {
         }
     }
 
-    /// Applies a batch whole. The caller holds the fence.
-    fn apply_batch(&self, entries: &[RaftEntry]) -> Result<Vec<Reply>, MachineFault> {
-        let store = self.store.state();
-        let before = self.seen.borrow().clone();
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+    /// Applies all entries, in as many batches as they need. The caller holds the fence.
+    fn apply_all(&self, entries: &[RaftEntry]) -> Result<Vec<Reply>, MachineFault> {
+        let Some(last) = entries.last().map(|last| log_id(&last.log_id)) else {
             return Ok(Vec::new());
         };
-        let expected = before.applied.map_or(0, |applied| applied.index + 1);
-        assert_eq!(first.log_id.index, expected, "entries are applied in order, without a gap");
-        let mut batch = Batch {
-            machine: self.machine.as_deref(),
-            view: Overlay::new(&*store, entries.iter().map(commands).sum()),
-            seen: before,
-        };
-        let replies = entries.iter().map(|entry| batch.apply(entry)).collect::<Result<_, _>>()?;
-        let last = log_id(&last.log_id);
-        let chain = self.chain_at(last)?;
-        let Batch { mut view, mut seen, .. } = batch;
-        view.write(state::applied_write(last, chain));
-        store.write(view.into_writes())?;
-        seen.applied = Some(last);
-        self.seen.send_replace(seen);
+        let (store, machine) = (self.store.state(), self.machine.as_deref());
+        let mut replies = Vec::with_capacity(entries.len());
+        while replies.len() < entries.len() {
+            let (rest, before) = (&entries[replies.len()..], self.seen.borrow().clone());
+            let (more, seen) = apply_batch(machine, self.store.log(), &*store, before, rest)?;
+            replies.extend(more);
+            self.seen.send_replace(seen);
+        }
         if entries.last().is_some_and(keeps_state) {
             let now = Instant::now();
             *self.kept() = Some(Kept { at: last, view: self.view(), since: now, used: now });
@@ -289,11 +281,6 @@ impl CopyState {
             Ok(Body::DigestMark { .. }) | Err(_) => false,
             Ok(body) => body.commands().iter().all(is_brief),
         }
-    }
-
-    fn chain_at(&self, at: LogId) -> Result<Chain, MachineFault> {
-        let gone = || MachineFault::new(format!("the log does not know the chain at entry {at}"));
-        self.store.log().chain_at(at.index).ok_or_else(gone)
     }
 
     fn failed(&self, fault: impl std::fmt::Display) -> io::Error {
@@ -333,7 +320,7 @@ impl CopyState {
 }
 
 impl Seen {
-    fn read(state: &dyn StateRead) -> Result<Self, MachineFault> {
+    pub fn read(state: &dyn StateRead) -> Result<Self, MachineFault> {
         let (mounted, mount) = rows::mounted(state)?.unzip();
         Ok(Self {
             applied: state::applied(state)?.map(|(at, _)| at),
@@ -346,25 +333,35 @@ impl Seen {
     }
 }
 
-/// Applies entries to a state that no group uses, in one batch that ends at `position`.
-pub(crate) fn apply_offline(
-    machine: &dyn Machine,
+/// Applies the first of these entries, as many as fit one batch and at least one, with one atomic
+/// write. Returns a reply for each entry that was applied.
+pub(crate) fn apply_batch(
+    machine: Option<&dyn Machine>,
+    log: &CopyLog,
     store: &dyn StateStore,
+    seen: Seen,
     entries: &[RaftEntry],
-    (at, chain): (LogId, Chain),
-) -> Result<(), MachineFault> {
-    let seen = Seen::read(store)?;
-    let mut batch = Batch {
-        machine: Some(machine),
-        view: Overlay::new(store, entries.iter().map(commands).sum()),
-        seen,
-    };
+) -> Result<(Vec<Reply>, Seen), MachineFault> {
+    let expected = seen.applied.map_or(0, |applied| applied.index + 1);
+    assert_eq!(entries[0].log_id.index, expected, "entries are applied in order, without a gap");
+    let entries = &entries[..entries.len().min(BATCH_ENTRIES)];
+    let view = Overlay::new(store, entries.iter().map(commands).sum());
+    let mut batch = Batch { machine, view, seen };
+    let mut replies = Vec::new();
     for entry in entries {
-        batch.apply(entry)?;
+        replies.push(batch.apply(entry)?);
+        if batch.view.is_full() {
+            break;
+        }
     }
-    let mut view = batch.view;
-    view.write(state::applied_write(at, chain));
-    Ok(store.write(view.into_writes())?)
+    let last = log_id(&entries[replies.len() - 1].log_id);
+    let gone = || MachineFault::new(format!("the log does not know the chain at entry {last}"));
+    let chain = log.chain_at(last.index).ok_or_else(gone)?;
+    let Batch { mut view, mut seen, .. } = batch;
+    view.write(state::applied_write(last, chain));
+    store.write(view.into_writes())?;
+    seen.applied = Some(last);
+    Ok((replies, seen))
 }
 
 /// A batch while it is applied.
@@ -526,7 +523,7 @@ impl<R: AsyncRuntime> StateMachine<R> {
             copy.store.log().uncache_before(entries[0].log_id.index);
         }
         let offload = if copy.is_brief(&entries, most) { Offload::InPlace } else { copy.offload };
-        let applied = offload.run_caught(move || copy.apply_batch(&entries)).await;
+        let applied = offload.run_caught(move || copy.apply_all(&entries)).await;
         drop(fence);
         self.took = began.elapsed();
         let replies = self.well(applied)?;

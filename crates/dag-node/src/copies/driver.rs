@@ -8,6 +8,7 @@
 //! not hold up the others; each such step is under way at most once.
 
 pub mod plan;
+mod replays;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex};
@@ -24,11 +25,12 @@ use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaI
 use futures::{StreamExt, stream};
 use prost::Message as _;
 use replication::peer::PeerRegistry as _;
-use replication::{Group, GroupSpec, Role};
+use replication::{Group, GroupSpec, Replay, Role};
 use seeding::SeedFault;
 use tokio::time::Instant;
 
 use crate::cluster::gate::keeper::settle;
+use crate::cluster::outages::OutageLog;
 use crate::cluster::reports::{INTERVAL, PATIENCE, SEEDING, Word};
 use crate::copies::turned_back;
 use crate::formation::Formation;
@@ -38,6 +40,7 @@ use crate::store::Opened;
 use crate::store::closed::passes;
 use crate::store::machine::{View, machine};
 use plan::{Action, Origin, Place, Running, Situation};
+use replays::{ReplayOutcome, Replays};
 
 /// How long nothing is looked at while nothing happens.
 const LOOK: Duration = Duration::from_millis(500);
@@ -60,6 +63,7 @@ pub async fn run(node: Arc<Node>) {
         applied: None,
         under_way: Arc::default(),
         not_before: BTreeMap::new(),
+        replays: Replays::new(),
     };
     while !node.stopping.is_cancelled() {
         if let Ok(member) = node.member() {
@@ -74,11 +78,13 @@ pub async fn run(node: Arc<Node>) {
             () = node.stopping.cancelled() => {}
         }
     }
+    driver.replays.join().await;
 }
 
 /// Asks the others for their copies, once a second, and more often while a copy is built: its next step
 /// waits for what is heard.
 pub async fn collect_reports(node: Arc<Node>) {
+    let mut outages = OutageLog::default();
     while !node.stopping.is_cancelled() {
         if let Ok(member) = node.member() {
             node.store.addresses.learn([node.store.own_addresses(&node.settings)]);
@@ -92,6 +98,7 @@ pub async fn collect_reports(node: Arc<Node>) {
                 hear(&node, member, id, word)
             });
             futures::future::join_all(asking.collect::<Vec<_>>()).await;
+            outages.update(&node, member);
             for group in member.registry.status() {
                 node.store.acknowledged.note(&group);
                 turned_back::keep_mail(&node, &group);
@@ -146,7 +153,7 @@ pub async fn keep_house(node: Arc<Node>) {
 }
 
 /// A copy that this store was given.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct CopyPlace {
     database: DatabaseId,
     generation: Generation,
@@ -203,6 +210,7 @@ struct Driver {
     under_way: Arc<Mutex<HashSet<Step>>>,
     /// When a copy is tried again.
     not_before: BTreeMap<DatabaseId, Instant>,
+    replays: Replays,
 }
 
 /// A step that is under way at most once.
@@ -323,7 +331,7 @@ impl Driver {
     }
 
     /// Opens copies side by side, because opening mostly waits for the disk, and starts each group
-    /// as soon as its copy is open.
+    /// as soon as its copy is open and has replayed its log.
     async fn start_all(&mut self, member: &Member, starts: Vec<Action>) {
         let now = Instant::now();
         let due = |database: &DatabaseId| self.not_before.get(database).is_none_or(|at| *at <= now);
@@ -336,7 +344,10 @@ impl Driver {
             }
             _ => None,
         });
-        let places: Vec<CopyPlace> = places.collect();
+        let mut places: Vec<CopyPlace> = places.collect();
+        let replaying = self.replays.databases();
+        self.finish_replays(member, &places).await;
+        places.retain(|place| !replaying.contains(&place.database));
         let node = self.node.clone();
         let mut opening = stream::iter(places)
             .map(|place| {
@@ -347,7 +358,7 @@ impl Driver {
             .buffer_unordered(OPENING);
         while let Some((place, opened)) = opening.next().await {
             match opened {
-                Some(Ok(opened)) => self.start(member, place, opened).await,
+                Some(Ok(opened)) => self.replay_or_start(member, place, opened).await,
                 Some(Err(fault)) => self.not_opened(place, &fault),
                 None => {}
             }
@@ -389,10 +400,51 @@ impl Driver {
         }
     }
 
-    async fn start(&mut self, member: &Member, place: CopyPlace, opened: Opened) {
+    /// The control group replays as it starts, because nothing else can be decided without it. A
+    /// witness applies no commands.
+    async fn replay_or_start(&mut self, member: &Member, place: CopyPlace, opened: Opened) {
         let CopyPlace { database, generation, replica, .. } = place;
         let copy = CopyOf::new(database, generation, replica);
         journal_opening(&self.node, copy, &opened.path, opened.born);
+        self.node.store.acknowledged.recall(database, opened.copy.log());
+        if database == DatabaseId::CONTROL || place.log_only {
+            return self.start(member, place, opened).await;
+        }
+        match Replay::of_committed(&opened.copy) {
+            Ok(replay) if replay.is_done() => self.start(member, place, opened).await,
+            Ok(replay) => self.replays.begin(&self.node, place, opened, replay),
+            Err(fault) => self.fail(database, generation, replica, &fault.to_string()),
+        }
+    }
+
+    /// Starts the copies that have replayed their log, and closes those that are no longer wanted.
+    async fn finish_replays(&mut self, member: &Member, wanted: &[CopyPlace]) {
+        for (place, opened, outcome) in self.replays.collect(wanted) {
+            let CopyPlace { database, generation, replica, .. } = place;
+            match outcome {
+                ReplayOutcome::Complete => {
+                    self.start(member, place, opened).await;
+                    continue;
+                }
+                ReplayOutcome::Failed(fault) => {
+                    self.fail(database, generation, replica, &format!("replay the log: {fault}"));
+                }
+                ReplayOutcome::Cancelled => {}
+            }
+            drop(opened);
+            self.close(database, CopyOf::new(database, generation, replica)).await;
+            self.node.wake.notify_one();
+        }
+    }
+
+    async fn close(&self, database: DatabaseId, copy: CopyOf) {
+        if let Some(path) = self.node.close_copy(database).await {
+            self.node.journal.write(&Event::ReplicaClosed { copy, path: &path });
+        }
+    }
+
+    async fn start(&mut self, member: &Member, place: CopyPlace, opened: Opened) {
+        let CopyPlace { database, generation, replica, .. } = place;
         // The gate says more once the group is there.
         let may_mount = database == DatabaseId::CONTROL;
         let candidacy = if may_mount { Candidacy::Freely } else { Candidacy::Never };
@@ -404,7 +456,6 @@ impl Driver {
             may_mount,
             log_only: place.log_only,
         };
-        self.node.store.acknowledged.recall(database, opened.copy.log());
         match member.registry.start(spec, opened.copy, machine(database, &self.node.watchers)).await
         {
             Ok(group) => {
@@ -448,7 +499,7 @@ impl Driver {
     fn fail(&self, database: DatabaseId, generation: Generation, replica: ReplicaId, why: &str) {
         let copy = CopyOf::new(database, generation, replica);
         self.node.failed.note(database, replica, why);
-        tracing::error!(db = %database, why, "the copy is Failed");
+        tracing::error!(db = %database, why, "the copy has failed");
         self.node.journal.write(&Event::ReplicaFailed { copy, why });
     }
 
@@ -505,12 +556,8 @@ impl Driver {
         let spec = group.spec();
         drop(group);
         member.registry.stop(database).await;
-        let node = self.node.clone();
-        node.seeds.close_source(database);
-        if let Some(path) = node.close_copy(database).await {
-            let copy = CopyOf::new(database, spec.generation, spec.replica);
-            self.node.journal.write(&Event::ReplicaClosed { copy, path: &path });
-        }
+        self.node.seeds.close_source(database);
+        self.close(database, CopyOf::new(database, spec.generation, spec.replica)).await;
         self.node.failed.forget(database);
         tracing::info!(db = %database, replica = %spec.replica, "copy stopped: it is no longer \
             assigned to this node");

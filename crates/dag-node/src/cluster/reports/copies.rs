@@ -3,7 +3,7 @@
 use active_manager::control::{ControlState, CopyPolicy, DatabaseRecord, ReplicaRecord};
 use dag_api::admin::v1 as api;
 use dag_types::{CopyStatus, DatabaseId, Generation, LogId, Millis, ReplicaId};
-use replication::{GroupStatus, Role};
+use replication::{GroupStatus, Replay, Role};
 
 use super::{queues, seeds};
 use crate::node::Node;
@@ -110,7 +110,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     let group = node.member().ok().and_then(|member| member.registry.get(record.id()));
     // The copy that it replaces may still be closing.
     let Some(group) = group.filter(|group| group.replica() == replica.id()) else {
-        return with_status(copy, CopyStatus::Initializing, "it is being opened".into());
+        return with_status(copy, CopyStatus::Initializing, why_not_started(node, record.id()));
     };
     let status = group.status();
     let (word, message) = judge(&status, !group_needs_mount(record));
@@ -135,6 +135,15 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         ..copy
     };
     with_status(copy, word, message)
+}
+
+/// What a copy of this node is doing while its group has not started.
+fn why_not_started(node: &Node, database: DatabaseId) -> String {
+    let replay = node.store.copy(database).and_then(|copy| Replay::of_committed(&copy).ok());
+    match replay.map_or(0, |replay| replay.remaining()) {
+        0 => "it is being opened".into(),
+        remaining => format!("it is replaying its log (entries left: {remaining})"),
+    }
 }
 
 /// What was decided about a copy of this node that does not run because it is suspended.

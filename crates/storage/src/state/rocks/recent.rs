@@ -101,6 +101,11 @@ impl Recent {
     /// the engine before anybody else reads.
     pub fn settle(&mut self) -> Result<(Vec<Change>, usize), StateError> {
         self.ensure_well()?;
+        // Every scan settles, and draining even an empty map costs as much as its capacity, which is
+        // that of the largest batch since the last flush.
+        if self.pending.is_empty() {
+            return Ok((Vec::new(), 0));
+        }
         self.settlements += 1;
         let changes: Vec<Change> = self.pending.drain().collect();
         for (key, value) in &changes {
@@ -216,6 +221,14 @@ mod tests {
         assert!(recent.settlements > 5, "rows went to the engine several times");
         settle(&mut recent, &mut engine);
         assert_eq!(engine, plain);
+    }
+
+    #[test]
+    fn nothing_is_settled_while_nothing_is_pending() {
+        let (mut recent, mut engine) = (Recent::default(), Engine::new());
+        recent.add(vec![put(1, &Bytes::new())]).unwrap();
+        (0..3).for_each(|_| settle(&mut recent, &mut engine));
+        assert_eq!((recent.settlements, engine.len()), (1, 1));
     }
 
     #[test]
