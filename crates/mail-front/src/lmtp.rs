@@ -90,7 +90,10 @@ impl Session<'_> {
                 None => "503 5.5.1 send LHLO first",
             },
             (Command::Rcpt(address), Some(open)) if !open.has_begun() => {
-                &open.add_recipient(address).await
+                let reply = open.add_recipient(address).await;
+                self.gateway.metrics.count_deferral(&reply);
+                self.connection.line(reply);
+                return Ok(());
             }
             (Command::Data, Some(open)) if open.has_recipients() && !open.has_begun() => {
                 return self.data().await;
@@ -166,6 +169,7 @@ impl Session<'_> {
     async fn finish(&mut self) {
         let Some(transaction) = self.transaction.take() else { return };
         for reply in transaction.deliver().await {
+            self.gateway.metrics.count_deferral(&reply);
             self.gateway.metrics.recipients.count(match &reply[..1] {
                 "2" => "stored",
                 "4" => "deferred",

@@ -12,9 +12,11 @@ pub struct Metrics {
     pub registry: Registry,
     pub connections: Labelled<Gauge>,
     pub recipients: Results,
+    pub deferrals: Counter,
     pub logins: Results,
     pub commands: Results,
     pub certificate_ends: Gauge,
+    pub client_certificate_ends: Gauge,
 }
 
 #[derive(Default)]
@@ -35,6 +37,11 @@ impl Metrics {
             "Per-recipient LMTP replies to a message, by result",
             all.recipients.0.clone(),
         );
+        all.registry.register(
+            "deferrals",
+            "Recipients that got a temporary failure, at RCPT or after the message",
+            all.deferrals.clone(),
+        );
         all.registry.register("logins", "Login attempts, by result", all.logins.0.clone());
         all.registry.register(
             "commands",
@@ -46,6 +53,20 @@ impl Metrics {
             "Expiry time of the certificate, in seconds since the Unix epoch; 0 without TLS",
             all.certificate_ends.clone(),
         );
+        all.registry.register(
+            "client_certificate_end_seconds",
+            "Expiry time of the certificate presented to the nodes, in seconds since the Unix \
+             epoch; 0 without TLS",
+            all.client_certificate_ends.clone(),
+        );
         all
+    }
+
+    /// Counts an LMTP reply about one recipient if it is a temporary failure. The limit on recipients
+    /// is none: the mail server sends the rest in another transaction.
+    pub fn count_deferral(&self, reply: &str) {
+        if reply.starts_with('4') && !reply.starts_with("452 4.5.3") {
+            self.deferrals.inc();
+        }
     }
 }

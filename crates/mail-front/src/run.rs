@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sd_notify::NotifyState;
+use server_tls::pem;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
@@ -81,6 +82,13 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
 async fn refresh(gateway: &Gateway) {
     if let Some(certificate) = &gateway.certificate {
         certificate.reload();
+    }
+    if let Some(tls) = &gateway.settings.nodes_tls {
+        // A file that cannot be read does not replace the certificate in use, so its date stays.
+        let expiry = |text: &[u8]| pem::expiry(&pem::chain(text)?[0]);
+        if let Ok((_, expiry)) = pem::load("nodes_tls.certificate", &tls.certificate, expiry) {
+            gateway.metrics.client_certificate_ends.set(expiry.as_secs() as i64);
+        }
     }
     gateway.authenticator.refresh().await;
 }
