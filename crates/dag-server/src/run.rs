@@ -21,6 +21,7 @@ use dag_node::formation::{LoadError, Stage};
 use dag_node::host::Host as _;
 use dag_node::journal::{CopyOf, Event, Journal as _};
 use dag_node::node::Node;
+use dag_node::settings::Listen;
 use dag_node::store::{Store, StoreError};
 use dag_node::tasks;
 use thiserror::Error;
@@ -77,6 +78,7 @@ const JOURNAL: Duration = Duration::from_millis(20);
 /// Runs a node until it is told to stop.
 pub fn run(settings: Settings) -> Result<(), Error> {
     let tls = settings.open_tls().map_err(|problems| Error::System(problems.join("; ")))?;
+    check_addresses(&settings.listen)?;
     let store = store::open(&settings)?;
     let stage = Stage::load(&*store.disk, store.root.folder())?;
     check_belonging(&store, &stage)?;
@@ -144,6 +146,22 @@ fn check_belonging(store: &Store, stage: &Stage) -> Result<(), Error> {
              file, or rejoin this node with a new store"
         ),
     }))
+}
+
+/// Fails if the machine does not have a listening address yet. The service manager retries until it
+/// does, and those attempts must not count as boots of the data directory.
+fn check_addresses(listen: &Listen) -> Result<(), Error> {
+    let required = [("peers", listen.peers), ("clients", listen.clients), ("admin", listen.admin)];
+    for (name, address) in required.into_iter().chain(listen.web.map(|web| ("web", web))) {
+        let mut any_port = address;
+        any_port.set_port(0);
+        if let Err(source) = TcpListener::bind(any_port)
+            && source.kind() == std::io::ErrorKind::AddrNotAvailable
+        {
+            return Err(Error::Listen { name, address, source });
+        }
+    }
+    Ok(())
 }
 
 fn bind(name: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
