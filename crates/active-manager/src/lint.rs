@@ -271,6 +271,11 @@ impl Lint<'_> {
         self.state.node(node).map_or_else(|| node.to_string(), |known| known.name.clone())
     }
 
+    fn voter_list(&self, voters: &[NodeId]) -> String {
+        let noun = if voters.len() == 1 { "voter" } else { "voters" };
+        alloc::format!("{} {noun}: {}", voters.len(), self.names(voters.iter().copied()))
+    }
+
     fn names(&self, nodes: impl IntoIterator<Item = NodeId>) -> String {
         let names: Vec<String> = nodes.into_iter().map(|node| self.name(node)).collect();
         names.join(", ")

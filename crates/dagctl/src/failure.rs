@@ -7,6 +7,7 @@ use serde::Serialize;
 use tonic::Status;
 
 use crate::exit::Exit;
+use crate::wording::readable;
 
 /// What a command comes to.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
@@ -28,6 +29,8 @@ pub struct Failure {
     pub check: Option<String>,
     /// It was tried until the time was over.
     pub gave_up: bool,
+    /// The reasons may contain recorded text, which is translated for display.
+    pub is_recorded: bool,
 }
 
 /// How a failure looks with `-o json`.
@@ -44,7 +47,16 @@ impl Failure {
     /// A failure without reasons yet.
     pub fn new(exit: Exit, what: impl Into<String>) -> Self {
         let (what, why) = (what.into(), Vec::new());
-        Self { exit, what, why, next: None, reason: None, check: None, gave_up: false }
+        Self {
+            exit,
+            what,
+            why,
+            next: None,
+            reason: None,
+            check: None,
+            gave_up: false,
+            is_recorded: false,
+        }
     }
 
     /// What needs a DAG was asked of a node that has none.
@@ -58,6 +70,11 @@ impl Failure {
     pub fn why(mut self, why: impl ToString) -> Self {
         self.why.push(why.to_string());
         self
+    }
+
+    /// Adds a reason that a node gave or that the control log recorded.
+    pub fn why_recorded(self, why: impl ToString) -> Self {
+        Self { is_recorded: true, ..self.why(why) }
     }
 
     /// Names the command that helps.
@@ -81,7 +98,7 @@ impl Failure {
             Reason::CheckFailed | Reason::LastOperator => Exit::Refused,
             _ => Exit::Failed,
         };
-        let mut failure = Self::new(exit, what).why(&problem.message);
+        let mut failure = Self::new(exit, what).why_recorded(&problem.message);
         failure.next = problem.facts.next.clone();
         failure.reason = Some(problem.reason.as_str());
         failure.check = problem.facts.check.clone();
@@ -126,6 +143,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.what)?;
         for why in &self.why {
+            let why = if self.is_recorded { readable(why) } else { why.clone() };
             write!(f, "\n  {}", why.replace('\n', "\n  "))?;
         }
         match &self.next {

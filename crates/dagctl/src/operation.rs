@@ -104,7 +104,7 @@ impl OperationLine {
         let mut failure = Failure::new(Exit::Refused, what);
         let reasons: Vec<&str> = self.outcome.split("; ").collect();
         for why in reasons.iter().take(REASONS) {
-            failure = failure.why(why);
+            failure = failure.why_recorded(why);
         }
         if reasons.len() > REASONS {
             let more = reasons.len() - REASONS;

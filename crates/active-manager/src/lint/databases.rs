@@ -43,7 +43,7 @@ impl Lint<'_> {
         }
         let voters = voters(Some(database));
         if voters.len() > 1 && database.voters().count().is_multiple_of(2) {
-            let found = format!("{} voters: {}", voters.len(), self.names(voters.iter().copied()));
+            let found = self.voter_list(&voters);
             let advice = match self.state.nodes.iter().any(|node| node.witness) {
                 true => format!("`dagctl db set {name} --survive node` lets the witness vote"),
                 false => format!("{another}: three copies in a site tolerate the loss of one"),
@@ -110,7 +110,7 @@ impl Lint<'_> {
             if count(most) >= count(least) + UNEVEN {
                 let [on, off] = [most, least].map(|node| self.name(*node));
                 let [many, few] = [most, least].map(count);
-                let found = format!("{many} databases prefer {on}, and {few} prefer {off}");
+                let found = format!("{on} is preferred by {many} databases, and {off} by {few}");
                 let advice = "rotate the node order in `dagctl db create --copies`, or omit the \
                               option to place copies by load";
                 self.of_dag(Code::UnevenPreferences, &format!("site {site}"), found, advice);

@@ -21,7 +21,7 @@ impl Lint<'_> {
 
     fn control_voters(&mut self) {
         let voters = voters(self.state.database(DatabaseId::CONTROL));
-        let found = format!("{} voters: {}", voters.len(), self.names(voters.iter().copied()));
+        let found = self.voter_list(&voters);
         // One node alone is told as a single site; a second finding says nothing more.
         if voters.len() < 3 && self.state.nodes.len() > 1 {
             let advice = "give the DAG three voters: two data nodes and a witness, or three data \
@@ -47,7 +47,7 @@ impl Lint<'_> {
             return self.control_majority();
         };
         if !voters.contains(&witness.id()) {
-            let found = format!("it is not one of the {} control voters", voters.len());
+            let found = "it does not vote in the control group".to_string();
             let advice = "omit the witness, or let it vote instead of a data node";
             self.of_node(Code::WitnessWithoutVote, witness, found, advice);
         } else if sites.len() > 1 && sites.contains_key(witness.site.as_str()) {
@@ -81,7 +81,10 @@ impl Lint<'_> {
     fn sites(&mut self) {
         let sites = data_sites(self.state);
         if let (1, Some((site, nodes))) = (sites.len(), sites.iter().next()) {
-            let found = format!("{} nodes, all in site {site}", nodes.len());
+            let found = match nodes.len() {
+                1 => format!("1 node, in site {site}"),
+                count => format!("{count} nodes, all in site {site}"),
+            };
             let advice = "add a second site with its own nodes if mail must stay available \
                           during a site outage";
             return self.of_dag(Code::SingleSite, &self.state.dag.name, found, advice);

@@ -47,8 +47,9 @@ impl Lint<'_> {
         let left: u64 = limited.iter().map(|limit| u64::from(*limit)).sum();
         let left = left - u64::from(largest);
         if left < databases as u64 {
+            let noun = if databases == 1 { "database" } else { "databases" };
             let found = format!(
-                "{databases} databases, but capacity for only {left} without the largest node"
+                "{databases} {noun}, but capacity for only {left} without the largest node"
             );
             let advice = "raise the limits with `dagctl node limit NODE --maximum-active N`";
             self.of_dag(Code::MaximaTooLow, "nodes", found, advice);

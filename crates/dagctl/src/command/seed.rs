@@ -227,11 +227,12 @@ pub(super) async fn see(
     // Copies take their time: only a limit that was named ends the watching.
     let ended = follow(operation, admin.timeout(), admin, form).await?.swap_remove(0);
     let begun = Begun { object, operation, state: ended.state, outcome: ended.outcome };
-    form.print(&begun, |begun| format!("{}: {}: {}", begun.object, begun.state, begun.outcome))?;
+    let outcome = crate::wording::readable(&begun.outcome);
+    form.print(&begun, |begun| format!("{}: {}: {outcome}", begun.object, begun.state))?;
     match begun.state.as_str() {
         "Done" => Ok(()),
         state => Err(Failure::new(Exit::Failed, format!("{}: {state}.", begun.object))
-            .why(&begun.outcome)
+            .why_recorded(&begun.outcome)
             .next(format!("dagctl ops show {operation}"))),
     }
 }

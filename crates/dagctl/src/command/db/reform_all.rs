@@ -243,7 +243,7 @@ fn judge(all: &All) -> Result {
     let mut failure = Failure::new(Exit::Refused, "Not every database was reformed.");
     for line in not_formed {
         let why = line.refused.as_deref().unwrap_or("unknown");
-        failure = failure.why(format!("{}: {why}", line.change.object.database));
+        failure = failure.why_recorded(format!("{}: {why}", line.change.object.database));
     }
     next.map_or(Ok(()), |next| Err(failure.next(next)))
 }
@@ -252,7 +252,7 @@ fn show(all: &All) -> String {
     let rows = all.databases.iter().map(|Line { change, refused }| {
         let shown = &change.object;
         let state = match (refused, shown.formed) {
-            (Some(refused), _) => refused.clone(),
+            (Some(refused), _) => crate::wording::readable(refused),
             (None, true) => format!("serving in generation {}", shown.generation),
             (None, false) => format!("would continue in generation {}", shown.generation),
         };

@@ -138,7 +138,7 @@ pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
         };
         all.push(OfUser { address: goal.address, report, error });
     }
-    form.print(&all, |all| show(all))?;
+    form.print(&all, |all| show(all, args.plan))?;
     let failed = all.iter().filter(|user| user.error.is_some() || user.report.failed > 0);
     let mut failure: Option<Failure> = None;
     for user in failed {
@@ -363,14 +363,15 @@ fn folders(of: &Path) -> Result<Vec<(String, PathBuf)>> {
     Ok(found)
 }
 
-fn show(users: &[OfUser]) -> String {
+fn show(users: &[OfUser], is_plan: bool) -> String {
     let rows = users.iter().map(|user| {
         let OfUser { address, report, error } = user;
         let counts = [report.in_source, report.stored, report.already_there, report.failed];
         let [source, stored, there, failed] = counts.map(|count| count.to_string());
         [address.clone(), source, stored, there, failed, error.clone().unwrap_or_default()]
     });
-    table(["ADDRESS", "IN SOURCE", "STORED", "ALREADY PRESENT", "SKIPPED", "ERROR"], rows)
+    let stored = if is_plan { "TO IMPORT" } else { "STORED" };
+    table(["ADDRESS", "IN SOURCE", stored, "ALREADY PRESENT", "SKIPPED", "ERROR"], rows)
 }
 
 #[cfg(test)]
