@@ -55,11 +55,12 @@ impl Front {
         Self::before(cluster, settings)
     }
 
-    /// The same before two servers that run already.
+    /// The same before a cluster that runs already.
     pub fn before(cluster: ScratchCluster, settings: &str) -> anyhow::Result<Self> {
-        let (folder, host) = (cluster.folder(), cluster.node("w")?.peers.ip());
-        let nodes =
-            [cluster.node("n1")?.clients.to_string(), cluster.node("n2")?.clients.to_string()];
+        let last = cluster.nodes().last().context("a cluster has nodes")?;
+        let (folder, host) = (cluster.folder(), last.peers.ip());
+        let servers = cluster.nodes().iter().filter(|node| node.name != "w");
+        let nodes: Vec<String> = servers.map(|node| node.clients.to_string()).collect();
         let settings = format!(
             "nodes = {nodes:?}\ninsecure = true\nimap.create_mailboxes = true\n{settings}\n\
              [auth]\npasswd_file = 'users'\nmaster_file = 'masters'\ndomain = 'example.org'\n\
