@@ -14,10 +14,10 @@ use dag_types::{DagId, DatabaseId, Millis, NodeId, ReadableVersions, StoreId};
 use crate::check::Check;
 use crate::control::definition::NodeDefinition;
 use crate::control::{ControlState, FailedCheck, NodeRecord, address_taken, name_taken, unsettled};
-use crate::placement::{self, Node};
+use crate::placement::Node;
 use crate::removal::nothing_runs;
 use crate::report::Reports;
-use crate::{seed, witness};
+use crate::{recovery, seed, witness};
 
 /// How a node comes to belong to the DAG.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ pub fn plan_joining(
 
 /// The voters that placement wants with it; none where they stay.
 fn voters_after(state: &ControlState, kind: Kind, node: &NodeDefinition) -> Option<Vec<NodeId>> {
-    let mut dag = state.electorate();
+    let mut dag = recovery::electorate(state);
     let leaves = |id: NodeId| state.node(id).is_some_and(NodeRecord::is_leaving);
     let gone = |id: NodeId| kind == Kind::Witness(id) || leaves(id) || id == NodeId(node.node);
     dag.nodes.retain(|other| !gone(other.id));
@@ -107,7 +107,7 @@ fn voters_after(state: &ControlState, kind: Kind, node: &NodeDefinition) -> Opti
         dag.nodes.push(Node { id: NodeId(node.node), site, witness, preferred: 0, copies: 0 });
     }
     dag.nodes.sort_by_key(|node| node.id);
-    let wanted = placement::control_voters(&dag).voters;
+    let wanted = recovery::control_voters(state, &dag);
     // A copy that is replaced has its vote to hand on even where the same nodes vote.
     let hands_on = kind == Kind::Store && wanted.contains(&NodeId(node.node));
     (hands_on || wanted != voters_of(state)).then_some(wanted)
@@ -214,9 +214,8 @@ fn new(state: &ControlState, reports: &Reports, node: &NodeDefinition) -> Vec<Ch
         Check::new("site-known", found, node.site.clone(), limit)
             .advice("sites are defined when the DAG is created; `dagctl status` lists them"),
     );
-    let here =
-        |other: &&NodeRecord| !other.witness && other.site == node.site && other.node != node.node;
-    let nodes: Vec<NodeId> = state.nodes.iter().filter(here).map(NodeRecord::id).collect();
+    let mut nodes = state.counted_nodes(&node.site);
+    nodes.retain(|other| other.0 != node.node);
     let live = nodes.iter().filter(|node| reports.reaches(**node)).count();
     // With itself, which answered.
     let enough = live > nodes.len() / 2 && live + 1 > nodes.len().div_ceil(2);
@@ -288,8 +287,10 @@ fn control(
         reports.node(**other).is_some_and(|known| known.reachable && known.control_copy_runs)
     };
     let mut before = voters_of(state);
-    // Until the new copy has it, a replaced copy's vote counts, and nobody casts it.
-    if kind == Kind::Store && state.node(own).is_some_and(|old| old.replaced != 0) {
+    // Until the new copy has it, a replaced copy's vote counts, and nobody casts it. Beside a single voter it had
+    // none, or there would be no leader.
+    let was_replaced = state.node(own).is_some_and(|old| old.replaced != 0);
+    if kind == Kind::Store && was_replaced && before.len() > 1 {
         before.push(own);
         before.sort_unstable();
         before.dedup();

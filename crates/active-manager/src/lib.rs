@@ -24,6 +24,7 @@
 //! | [`mark`] | up to when a copy surely has all that was acknowledged |
 //! | [`site`] | which site serves, which silent ones are given up for it, when they are whole again |
 //! | [`takeover`] | the same without the control group's majority, and after a fork |
+//! | [`recovery`] | which command helps when most nodes are lost, and who votes afterwards |
 //! | [`snapshot`] | which copy's snapshots are taken by schedule, when, and which go |
 //! | [`balance`] | back to the preferred copies, at most once per block time |
 //! | [`maintenance`] | draining a node, and what was forgotten |
@@ -66,6 +67,7 @@ pub mod names;
 pub mod pace;
 pub mod placement;
 pub mod raising;
+pub mod recovery;
 pub mod reform;
 pub mod removal;
 pub mod report;

@@ -235,7 +235,7 @@ pub(crate) fn whole_until(left: &[Survivor], best: &Survivor) -> Option<Millis> 
 }
 
 /// The greatest by term, then by index, of those that lack nothing that is known to be committed.
-fn best(left: &[Survivor]) -> Option<&Survivor> {
+pub(crate) fn best(left: &[Survivor]) -> Option<&Survivor> {
     let committed = left.iter().filter_map(|left| left.committed).max_by_key(|id| id.index);
     let whole = |left: &Survivor| committed.is_none_or(|committed| left.holds(committed));
     left.iter().max_by_key(|left| (whole(left), left.last, core::cmp::Reverse(left.node)))
@@ -427,8 +427,8 @@ fn verdict(
     };
     if gone.len() >= needed {
         let reason = format!(
-            "{} of {} voters are missing ({}), and they form a majority: they may have committed \
-             changes that no other copy has",
+            "{} of {} voters have no surviving copy ({}), and they form a majority: they may have \
+             committed changes that no other copy has",
             gone.len(),
             voters.len(),
             names(state, &gone)
@@ -444,11 +444,16 @@ fn verdict(
         );
     }
     if left.iter().all(|left| agrees(&left)) && best.is_some() {
-        let reason = format!(
-            "of {} voters, {} survive, and every majority includes at least one of them",
+        let left = voters.iter().filter(|copy| is_left(copy, left)).map(|copy| copy.node());
+        let mut reason = format!(
+            "every majority of the {} voters includes a surviving copy ({})",
             voters.len(),
-            voters.len() - gone.len()
+            names(state, &left.collect::<Vec<_>>())
         );
+        if let Some(log) = database.voting_witness() {
+            let witness = state.name_of(log.node());
+            reason.push_str(&format!("; the witness {witness} votes but holds no copy"));
+        }
         return (Verdict::Zero, reason);
     }
     let reason = "the voters were being changed: it is unknown which changes were committed";

@@ -14,8 +14,7 @@ use dag_types::{DatabaseId, NodeId};
 use crate::check::Check;
 use crate::control::{ControlState, NodeRecord};
 use crate::report::Reports;
-use crate::seed;
-use crate::{placement, witness};
+use crate::{recovery, seed, witness};
 
 /// What the departure of a node takes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,9 +45,9 @@ pub fn plan_removal(state: &ControlState, reports: &Reports, node: &NodeRecord) 
 fn voters_after(state: &ControlState, node: NodeId) -> Option<Vec<NodeId>> {
     let control = state.database(DatabaseId::CONTROL)?;
     control.replica_on(node).filter(|copy| copy.voter)?;
-    let mut dag = state.electorate();
+    let mut dag = recovery::electorate(state);
     dag.nodes.retain(|other| other.id != node);
-    Some(placement::control_voters(&dag).voters)
+    Some(recovery::control_voters(state, &dag))
 }
 
 fn data_node(node: &NodeRecord) -> Check {
@@ -78,12 +77,7 @@ fn not_control_leader(reports: &Reports, node: &NodeRecord) -> Check {
 
 /// Its site keeps a node, and more than half of its list, old and new, takes the change.
 fn site(state: &ControlState, reports: &Reports, node: &NodeRecord) -> Vec<Check> {
-    let old: Vec<NodeId> = state
-        .nodes
-        .iter()
-        .filter(|other| !other.witness && other.site == node.site)
-        .map(NodeRecord::id)
-        .collect();
+    let old = state.counted_nodes(&node.site);
     let new: Vec<NodeId> = old.iter().copied().filter(|other| *other != node.id()).collect();
     let value = format!("{} other data nodes in site {}", new.len(), node.site);
     let mut checks = alloc::vec![Check::new("site-keeps-a-node", !new.is_empty(), value, "1")];

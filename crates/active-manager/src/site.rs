@@ -204,7 +204,7 @@ fn site_started(state: &ControlState, site: &str) -> Check {
 
 /// Gates open only where half of each started site is heard.
 pub(crate) fn site_answers(state: &ControlState, reports: &Reports, site: &str) -> Check {
-    let nodes: Vec<NodeId> = state.data_nodes(site).collect();
+    let nodes = state.counted_nodes(site);
     let silent: Vec<NodeId> =
         nodes.iter().copied().filter(|node| !reports.reaches(*node)).collect();
     let live = nodes.len() - silent.len();

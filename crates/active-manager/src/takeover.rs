@@ -6,6 +6,9 @@
 //!    ──► it saves the link, and makes the new group of its own copy                           for ever
 //!    ──► enough data nodes of the site have the link: gates open, databases go on
 //! ```
+//! One data node of the site is enough. The site's other nodes are then recorded as lost, and no longer count towards
+//! the half of the site that gates wait for.
+//!
 //! The same ends a fork: the nodes of the other branch count as lost, and follow when they hear the link.
 //!
 //! Nothing here proves that the lost nodes do not serve. So no plan says that nothing is missing.
@@ -14,11 +17,12 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{ActivationId, Generation, Kinship, NodeId};
+use dag_types::{ActivationId, DagVersion, Generation, Kinship, NodeId};
 
 use crate::check::Check;
 use crate::control::{ControlState, NodeRecord};
-use crate::reform::names;
+use crate::recovery;
+use crate::reform::{self, Survivor, names};
 use crate::report::Reports;
 use crate::site::{self, Activation};
 
@@ -27,18 +31,62 @@ use crate::site::{self, Activation};
 pub struct Participant {
     /// Which.
     pub node: NodeId,
-    /// The generation of the control state that it has, and up to which entry; none: it has no sound one.
-    pub applied: Option<(Generation, u64)>,
+    /// The generation of its control state, and its copy of that group; none: it has no sound state.
+    pub control: Option<(Generation, Survivor)>,
     /// Who votes in the control group, by its own log.
     pub voters: Vec<NodeId>,
     /// Why it would not promise now, for people.
     pub objections: Vec<String>,
 }
 
-/// The participant that forms the group. What is applied is committed, so no other one knows of more.
+/// The participant that forms the group: the one with the best log of the newest generation, by the rule of a
+/// database reform. The applied position alone would not do, because an entry is acknowledged before the followers
+/// apply it.
 pub fn former(participants: &[Participant]) -> Option<&Participant> {
-    let sound = participants.iter().filter(|it| it.applied.is_some());
-    sound.max_by_key(|it| (it.applied, core::cmp::Reverse(it.node)))
+    let copies = participants.iter().filter_map(|it| it.control.as_ref());
+    let newest = copies.clone().map(|(generation, _)| *generation).max()?;
+    let copies = copies.filter(|(generation, _)| *generation == newest);
+    let copies: Vec<Survivor> = copies.map(|(_, copy)| copy.clone()).collect();
+    let best = reform::best(&copies)?;
+    participants.iter().find(|it| it.node == best.node)
+}
+
+/// Whether an operator declares so much of the primary site lost that gates could not open again. The control group
+/// may still have its majority then, because at most five nodes vote in it.
+pub fn declares_most_lost(
+    state: &ControlState,
+    reports: &Reports,
+    (site, named): (&str, &[NodeId]),
+) -> bool {
+    site == state.dag.primary_site && !named.is_empty() && !has_half(state, reports, site)
+}
+
+/// Whether half of the data nodes of a site answer, not counting those that were declared lost earlier.
+pub(crate) fn has_half(state: &ControlState, reports: &Reports, site: &str) -> bool {
+    let counted = state.counted_nodes(site);
+    let here = state.data_nodes(site).filter(|node| reports.reaches(*node)).count();
+    here >= counted.iter().filter(|node| !reports.reaches(**node)).count()
+}
+
+/// The data nodes that the new control group records as lost: those that take no part, in the sites that stay
+/// started. The record needs DAG version 3, so an older DAG gets it only if no gate could open without it.
+pub fn lost_nodes(state: &ControlState, reports: &Reports, site: &str) -> Vec<NodeId> {
+    if state.dag.version() < DagVersion::LOST_NODES && has_half(state, reports, site) {
+        return Vec::new();
+    }
+    let given_up = lost_sites(state, reports, site);
+    let stays =
+        |other: &String| other == site || (state.is_started(other) && !given_up.contains(other));
+    let lost = absent(state, reports).filter(|node| !node.witness && stays(&node.site));
+    lost.map(NodeRecord::id).collect()
+}
+
+/// The other sites that are given up: no first gate opens while less than half of a started site is heard.
+fn lost_sites(state: &ControlState, reports: &Reports, site: &str) -> Vec<String> {
+    let is_lost = |other: &&String| {
+        *other != site && state.is_started(other) && !has_half(state, reports, other)
+    };
+    state.sites.iter().map(|it| &it.name).filter(is_lost).cloned().collect()
 }
 
 /// Whether the control group as it is cannot make a site serve. `reports` reach the participants alone.
@@ -66,13 +114,10 @@ pub fn link_id(
     random: u128,
 ) -> ActivationId {
     let nodes: Vec<NodeId> = state.nodes.iter().map(NodeRecord::id).collect();
-    let (here, all) = answering(state, reports, site);
-    ActivationId::made_by(former, &nodes, 2 * here <= all && !reports.is_forked(), random)
-}
-
-fn answering(state: &ControlState, reports: &Reports, site: &str) -> (usize, usize) {
-    let nodes = state.data_nodes(site);
-    (nodes.clone().filter(|node| reports.reaches(*node)).count(), nodes.count())
+    // Nodes that were declared lost count here, so that two links of one site are never both a majority's.
+    let all = state.data_nodes(site);
+    let here = all.clone().filter(|node| reports.reaches(*node)).count();
+    ActivationId::made_by(former, &nodes, 2 * here <= all.count() && !reports.is_forked(), random)
 }
 
 /// Plans it. `named`: the nodes that a person says are lost.
@@ -82,20 +127,14 @@ pub fn plan(
     participants: &[Participant],
     (site, named): (&str, &[NodeId]),
 ) -> Activation {
-    // No first gate opens while less than half of a started site is heard.
-    let is_lost = |other: &&String| {
-        let (here, all) = answering(state, reports, other);
-        *other != site && state.is_started(other) && 2 * here < all
-    };
-    let lost: Vec<String> =
-        state.sites.iter().map(|it| &it.name).filter(is_lost).cloned().collect();
+    let lost = lost_sites(state, reports, site);
     let databases = site::plan_databases(state, |it| site::fate(state, reports, it, site, false));
     let checks = alloc::vec![
-        site::site_answers(state, reports, site),
+        has_survivor(state, reports, site),
         site::named_are_silent(state, reports, named),
-        site::newer_program(state, reports),
+        newer_program(state, reports, site),
         silence(state, reports, participants),
-        silent_are_named(state, reports, named),
+        absent_are_named(state, reports, (site, named)),
     ];
     let mut given_up = lost.clone();
     given_up.extend(absent(state, reports).map(|node| node.name.clone()));
@@ -109,6 +148,32 @@ pub fn absent<'a>(
     reports: &'a Reports,
 ) -> impl Iterator<Item = &'a NodeRecord> {
     state.nodes.iter().filter(|node| !reports.reaches(node.id()))
+}
+
+fn has_survivor(state: &ControlState, reports: &Reports, site: &str) -> Check {
+    let live: Vec<NodeId> = state.data_nodes(site).filter(|it| reports.reaches(*it)).collect();
+    let value = format!("responding in {site}: {}", names(state, &live));
+    let advice = match recovery::command(state, reports) {
+        Some(command) => format!("start a data node of {site}, or run `{command}`"),
+        None => format!("start a data node of {site}"),
+    };
+    Check::new("site-answers", !live.is_empty(), value, "at least one of its data nodes")
+        .advice(advice)
+}
+
+fn newer_program(state: &ControlState, reports: &Reports, site: &str) -> Check {
+    if lost_nodes(state, reports, site).is_empty() {
+        return site::newer_program(state, reports);
+    }
+    let needed = DagVersion::LOST_NODES;
+    let older = reports.nodes.iter().filter(|it| it.reachable && !it.reads.includes(needed));
+    let older: Vec<NodeId> = older.map(|it| it.node).collect();
+    let value = match older.is_empty() {
+        true => "every reachable node supports it".into(),
+        false => format!("an older version is running on {}", names(state, &older)),
+    };
+    Check::new("newer-program", older.is_empty(), value, format!("DAG version {needed}"))
+        .advice("install this version there and restart the node")
 }
 
 fn silence(state: &ControlState, reports: &Reports, participants: &[Participant]) -> Check {
@@ -132,34 +197,52 @@ fn silence(state: &ControlState, reports: &Reports, participants: &[Participant]
     .advice("retry in a few seconds; a node that is still partly reachable must be shut down")
 }
 
-fn silent_are_named(state: &ControlState, reports: &Reports, named: &[NodeId]) -> Check {
-    let is_apart = |node: &NodeRecord| reports.node(node.id()).is_some_and(|it| it.apart.is_some());
-    let silent =
-        absent(state, reports).filter(|node| state.is_started(&node.site) && !is_apart(node));
-    let silent: Vec<NodeId> = silent.map(NodeRecord::id).collect();
+/// The nodes that an operator has to name so that `site` can go on without them. The other side of a fork is among
+/// them where it shares the site, because the site's name then does not say which side is chosen.
+pub(crate) fn to_be_named(state: &ControlState, reports: &Reports, site: &str) -> Vec<NodeId> {
+    let must_be_named = |node: &&NodeRecord| {
+        if reports.node(node.id()).is_some_and(|it| it.apart.is_some()) {
+            return node.site == site && reports.is_forked();
+        }
+        node.site == site || state.is_started(&node.site)
+    };
+    absent(state, reports).filter(must_be_named).map(NodeRecord::id).collect()
+}
+
+/// The value of `--lost` for these nodes. A site's name stands for all of its nodes.
+pub(crate) fn lost_argument(state: &ControlState, nodes: &[NodeId]) -> String {
     let mut typed: Vec<String> = Vec::new();
-    for node in &silent {
+    for node in nodes {
         let site = state.site_of(*node);
         let mut there = state.nodes.iter().filter(|other| other.site == site);
-        let is_whole = there.clone().count() > 1 && there.all(|other| silent.contains(&other.id()));
+        let is_whole = there.clone().count() > 1 && there.all(|other| nodes.contains(&other.id()));
         let word = if is_whole { site.into() } else { state.name_of(*node) };
         if !typed.contains(&word) {
             typed.push(word);
         }
     }
-    let unnamed: Vec<NodeId> = silent.into_iter().filter(|node| !named.contains(node)).collect();
+    typed.join(",")
+}
+
+fn absent_are_named(
+    state: &ControlState,
+    reports: &Reports,
+    (site, named): (&str, &[NodeId]),
+) -> Check {
+    let absent = to_be_named(state, reports, site);
+    let argument = lost_argument(state, &absent);
+    let unnamed: Vec<NodeId> = absent.into_iter().filter(|node| !named.contains(node)).collect();
     let list = names(state, &unnamed);
     let value = match unnamed.is_empty() {
         true => "every unreachable node is declared lost".into(),
         false => format!("{list} may still be serving clients that can reach them"),
     };
-    Check::new(
-        "surely-lost",
-        unnamed.is_empty(),
-        value,
-        "an operator's confirmation for each unreachable node",
-    )
-    .advice(format!("make sure that {list} is shut down, then add `--lost {}`", typed.join(",")))
+    let advice = match reports.is_forked() {
+        true => format!("to continue without {list}, add `--lost {argument}`"),
+        false => format!("make sure that {list} is shut down, then add `--lost {argument}`"),
+    };
+    let limit = "an operator's confirmation for each unreachable node";
+    Check::new("surely-lost", unnamed.is_empty(), value, limit).advice(advice)
 }
 
 #[cfg(test)]

@@ -24,8 +24,22 @@ fn without(lost: &[u64]) -> Scene {
 }
 
 fn participant(node: u64, applied: u64) -> Participant {
-    let (applied, voters) = (Some((Generation::FIRST, applied)), [1, 2, 3].map(NodeId).into());
-    Participant { node: NodeId(node), applied, voters, objections: vec![] }
+    with_log(node, applied, LogId { term: 1, index: applied }, &[LogId { term: 1, index: 0 }])
+}
+
+fn with_log(node: u64, applied: u64, last: LogId, terms: &[LogId]) -> Participant {
+    let copy = Survivor {
+        node: NodeId(node),
+        replica: Default::default(),
+        last,
+        committed: Some(LogId { term: 1, index: applied }),
+        terms: terms.into(),
+        voters: vec![],
+        joint: false,
+        whole: None,
+    };
+    let (control, voters) = (Some((Generation::FIRST, copy)), [1, 2, 3].map(NodeId).into());
+    Participant { node: NodeId(node), control, voters, objections: vec![] }
 }
 
 fn planned(scene: &Scene, named: &[u64]) -> Activation {
@@ -74,6 +88,15 @@ fn the_node_with_the_best_control_log_forms_and_only_without_a_majority() {
         let scene = without(lost);
         assert_eq!(is_needed(&scene.control, &scene.reports, &all[1]), needed, "{lost:?}");
     }
+}
+
+#[test]
+fn the_former_has_every_control_entry_that_a_survivor_has_in_its_log() {
+    let id = |term, index| LogId { term, index };
+    let longer = with_log(5, 8, id(1, 12), &[id(1, 0)]);
+    assert_eq!(former(&[participant(4, 9), longer.clone()]), Some(&longer));
+    let deposed = with_log(5, 8, id(2, 9), &[id(1, 0), id(2, 9)]);
+    assert_eq!(former(&[participant(4, 9), deposed]), Some(&participant(4, 9)));
 }
 
 #[test]

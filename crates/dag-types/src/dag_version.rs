@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | 1 | the release 0.1 |
 //! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases; grants, and an audit with roles |
-//! | 3 | nothing yet; every new command, field, rule and format belongs here |
+//! | 3 | unreleased, so every new command, field, rule and format belongs here: single nodes are recorded as lost |
 //!
 //! Versions 1 and 2 are released and frozen: `chaos-tests/recorded` fails when a command of theirs writes other
 //! rows, and the `upgrade` test when a node writes something before the raise that the last release cannot open.
@@ -37,6 +37,9 @@ impl DagVersion {
     pub const WITNESS_VOTES: Self = Self(2);
     /// From this one on the control log has grants, and its audit has roles and what nodes tell.
     pub const ACCESS: Self = Self(2);
+
+    /// From this one on single nodes may be recorded as lost, so that a minority of a site can serve.
+    pub const LOST_NODES: Self = Self(3);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

@@ -12,7 +12,7 @@ use super::apply::put_database;
 use super::apply_site::append_link;
 use super::audit;
 use super::command::{Command, Order};
-use super::record::{DAG, DagRecord, LINEAGE, LineageLink, number_key};
+use super::record::{DAG, DagRecord, LINEAGE, LineageLink, NODES, NodeRecord, number_key};
 use super::state::ControlState;
 use crate::change::{Applied, Change, Fault};
 
@@ -34,6 +34,9 @@ pub struct FormControl {
     /// That copy.
     #[prost(uint64, tag = "5")]
     pub from_replica: u64,
+    /// The data nodes that are declared lost in sites that stay started. Any entry raises the DAG to version 3.
+    #[prost(uint64, repeated, tag = "6")]
+    pub lost_nodes: Vec<u64>,
 }
 
 impl FormControl {
@@ -78,7 +81,15 @@ pub fn form_control<V: StateView>(
     put_database(&mut change, &control);
     // This group has granted nothing to anybody.
     state.openings.iter().for_each(|opening| change.delete(number_key(OPENINGS, opening.node)));
-    let version = state.dag.version().max(DagVersion::SITES_CHANGE).0;
+    for node in &state.nodes {
+        let declared_lost = form.lost_nodes.contains(&node.node);
+        if declared_lost != node.declared_lost {
+            change.put(number_key(NODES, node.node), &NodeRecord { declared_lost, ..node.clone() });
+        }
+    }
+    let needed =
+        if form.lost_nodes.is_empty() { DagVersion::SITES_CHANGE } else { DagVersion::LOST_NODES };
+    let version = state.dag.version().max(needed).0;
     change.put(DAG, &DagRecord { primary_site: activate.site.clone(), version, ..state.dag });
     audit::record(&mut change, at, command, order, true)?;
     change.finish(())

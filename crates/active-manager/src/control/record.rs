@@ -271,6 +271,10 @@ pub struct NodeRecord {
     /// The start whose addresses these are; 0: those with which it joined.
     #[prost(uint64, tag = "14")]
     pub addresses_of_boot: u64,
+    /// An operator declared this data node lost when the current control group was formed. Ask
+    /// [`ControlState::is_lost`](super::ControlState::is_lost) whether it still is. From DAG version 3.
+    #[prost(bool, tag = "15")]
+    pub declared_lost: bool,
 }
 
 impl NodeRecord {

@@ -132,6 +132,19 @@ impl ControlState {
         self.nodes.iter().filter(here).map(NodeRecord::id)
     }
 
+    /// Whether a node was declared lost and has neither returned nor been replaced. It has returned as soon as this
+    /// control group has opened its gate.
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(|known| known.declared_lost) && self.is_outside(node)
+    }
+
+    /// The data nodes that count towards a site's quorum: those that are not lost. If all are lost, all count, so
+    /// that an empty list never confirms anything.
+    pub fn counted_nodes(&self, site: &str) -> Vec<NodeId> {
+        let left: Vec<NodeId> = self.data_nodes(site).filter(|it| !self.is_lost(*it)).collect();
+        if left.is_empty() { self.data_nodes(site).collect() } else { left }
+    }
+
     /// The node with a number.
     pub fn node(&self, id: NodeId) -> Option<&NodeRecord> {
         self.nodes.iter().find(|node| node.id() == id)
@@ -246,15 +259,22 @@ impl ControlState {
         Ok(Registry { chain, sites: sites.collect(), nodes: nodes.collect() })
     }
 
-    /// The data nodes of a site: one list, or the old and the new one while one of them joins or
-    /// leaves.
+    /// The [counted nodes](Self::counted_nodes) of a site: one list, or the old and the new one while one of them
+    /// joins or leaves.
     pub fn lists(&self, site: &str) -> Vec<BTreeSet<NodeId>> {
-        let here = self.nodes.iter().filter(|node| !node.witness && node.site == site);
+        let counted = self.counted_nodes(site);
+        let here = self.nodes.iter().filter(|node| counted.contains(&node.id()));
         let old = here.clone().filter(|node| !node.is_new());
         let old: BTreeSet<NodeId> = old.map(NodeRecord::id).collect();
         let stay = here.filter(|node| !node.is_leaving());
         let new: BTreeSet<NodeId> = stay.map(NodeRecord::id).collect();
-        if old == new { alloc::vec![old] } else { alloc::vec![old, new] }
+        let mut lists = alloc::vec![old, new];
+        lists.dedup();
+        // The only survivor may be the node that was joining or leaving.
+        if lists.len() > 1 {
+            lists.retain(|list| !list.is_empty());
+        }
+        lists
     }
 
     /// The nodes that may vote in the control group: those of sites that were not given up.

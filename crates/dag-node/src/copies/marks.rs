@@ -162,9 +162,9 @@ impl Node {
         Some(api::WholeUntil { time_ms, entry: Some(end.into()), ago_ms: ago.0 })
     }
 
-    /// Writes down up to when the copies here are whole, where another site could be lost; blocks.
+    /// Writes down up to when the copies here are whole, where other nodes could be lost; blocks.
     pub fn save_marks(&self) -> std::io::Result<()> {
-        let state = self.control().filter(|state| state.sites.len() > 1);
+        let state = self.control().filter(|state| state.nodes.len() > 1);
         let (Some(state), Ok(member)) = (state, self.member()) else { return Ok(()) };
         let mut marks = self.marks.known().saved.clone();
         marks.extend(member.registry.status().iter().filter_map(|status| {

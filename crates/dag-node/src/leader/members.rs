@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use active_manager::control::command::{PlaceControlVoters, RemoveNode};
 use active_manager::control::{ControlState, Order};
+use active_manager::recovery::can_form_majority;
 use dag_types::NodeId;
 use replication::GroupStatus;
 
 use super::operation::{Execution, StepError, StepResult};
 use super::orders::Leadership;
 use super::{CONTROL, Leader};
+use crate::cluster::reports::STALE;
 
 /// How long what a step asked for may take to come about.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
@@ -17,6 +19,13 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 impl Leader {
     /// Exactly these nodes vote in the control group, each by the copy that the control log names.
     pub(super) async fn place_control_voters(&self, at: &Execution, nodes: &[u64]) -> StepResult {
+        let voters: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
+        let reports = self.node.cluster_reports(STALE);
+        if self.node.control().is_some_and(|state| !can_form_majority(&state, &reports, &voters)) {
+            return Err(StepError::failed(
+                "the voters are unchanged, because too many of the requested ones were lost",
+            ));
+        }
         let order = PlaceControlVoters { nodes: nodes.to_vec(), term: at.term };
         self.order_at(at, Order::PlaceControlVoters(order)).await?;
         let vote = |lead: &Leadership, status: &GroupStatus| {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::{ControlState, FormControl, LineageLink};
+use active_manager::reform::Survivor;
 use active_manager::report::Reports;
 use active_manager::site::named_are_silent;
 use active_manager::takeover::{self, Participant};
@@ -20,7 +21,10 @@ use dag_api::admin::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{LocateMailboxRequest, locate_mailbox_request};
 use dag_api::{Problem, Reason};
-use dag_types::{ActivationId, DatabaseId, Generation, Kinship, LineageChain, NodeId};
+use dag_types::{
+    ActivationId, DagVersion, DatabaseId, Generation, Kinship, LineageChain, LogId, NodeId,
+    ReplicaId,
+};
 use futures::future::{join, join_all};
 use replication::gate_wire;
 use replication::peer::PeerRegistry as _;
@@ -96,9 +100,15 @@ impl Leader {
                 "FORKED: this node follows {own}; send the request to a node that follows {site}"
             )));
         }
-        let former = takeover::former(participants);
-        let Some(former) = former.filter(|former| takeover::is_needed(state, reports, former))
-        else {
+        if reports.is_forked() && named.contains(&self.node.id()) {
+            let text = "FORKED: this node is declared lost; send the request to the other side";
+            return Err(ask_again(text));
+        }
+        let is_needed = |former: &&Participant| {
+            takeover::is_needed(state, reports, former)
+                || takeover::declares_most_lost(state, reports, (&site, &named))
+        };
+        let Some(former) = takeover::former(participants).filter(is_needed) else {
             // A node may answer on this port alone, and then nobody leads who could say so.
             refuse(&[named_are_silent(state, reports, &named)], &site)?;
             return Ok(None);
@@ -110,7 +120,16 @@ impl Leader {
         let plan = Activate::of(&found, &site, &request.request_id, true);
         let mut response = plan.show(&found);
         let name = state.name_of(former.node);
-        response.steps.insert(0, format!("reform the control group from the copy on {name}"));
+        let mut first = vec![format!("reform the control group from the copy on {name}")];
+        let lost = takeover::lost_nodes(state, reports, &site);
+        if !lost.is_empty() && state.dag.version() < DagVersion::LOST_NODES {
+            let version = DagVersion::LOST_NODES;
+            first.push(format!("raise the DAG version to {version}, which older releases reject"));
+        }
+        first.extend(lost.iter().map(|node| {
+            format!("declare {} lost until it returns or is replaced", state.name_of(*node))
+        }));
+        response.steps.splice(..0, first);
         response.former_node = former.node.0;
         response.forked_nodes =
             survey.apart().filter(|_| reports.is_forked()).map(|it| it.0).collect();
@@ -153,11 +172,23 @@ impl Leader {
         if survey.state.node(node).is_none_or(|known| known.store != answer.store_id) {
             return objection("it is running from a disk other than the registered one".into());
         }
-        let applied = (Generation(answer.control_generation), answer.applied_index);
+        let applied = LogId { term: answer.applied_term, index: answer.applied_index };
+        let copy = Survivor {
+            node,
+            replica: ReplicaId::default(),
+            // An older release reports only what it has applied.
+            last: answer.last.map_or(applied, LogId::from),
+            committed: Some(applied),
+            terms: answer.terms.into_iter().map(LogId::from).collect(),
+            voters: Vec::new(),
+            joint: false,
+            whole: None,
+        };
+        let generation = answer.control_generation;
         let named = |why: &String| with_names(&survey.state, why);
         Participant {
             node,
-            applied: (answer.control_generation != 0).then_some(applied),
+            control: (generation != 0).then_some((Generation(generation), copy)),
             voters: answer.control_voters.into_iter().map(NodeId).collect(),
             objections: answer.objections.iter().map(named).collect(),
         }
@@ -257,7 +288,9 @@ impl Leader {
         let here = state.data_nodes(&plan.site).filter(|node| reports.reaches(*node));
         links.last_mut().expect("a chain has a link").awaited = here.map(|node| node.0).collect();
         let old = state.database(CONTROL).and_then(|control| control.replica_on(self.node.id()));
+        let lost = takeover::lost_nodes(state, reports, &plan.site);
         FormControl {
+            lost_nodes: lost.into_iter().map(|node| node.0).collect(),
             command: self.command(plan.order(*id, 0), caller),
             links,
             former: self.node.id().0,
@@ -292,11 +325,18 @@ impl Node {
         let state = self.control().filter(|_| self.failed.of(CONTROL).is_none());
         let status = member.registry.get(CONTROL).map(|group| group.status());
         let voters = status.iter().flat_map(|status| &status.members).filter(|it| it.voter);
+        let generation = state.map(|state| state.control_generation());
+        let current = status.as_ref().filter(|status| Some(status.generation) == generation);
+        let applied = current.and_then(|status| status.applied).unwrap_or_default();
+        let log = current.and(self.store.copy(CONTROL)).map(|copy| copy.log().clone());
         Ok(api::TakePartResponse {
             store_id: self.store_id().0.to_vec().into(),
-            control_generation: state.map_or(0, |state| state.control_generation().0),
+            control_generation: generation.map_or(0, |generation| generation.0),
             control_voters: voters.map(|voter| voter.node.0).collect(),
-            applied_index: status.and_then(|status| status.applied).map_or(0, |at| at.index),
+            applied_index: applied.index,
+            applied_term: applied.term,
+            last: log.as_ref().and_then(|log| log.bounds().last).map(Into::into),
+            terms: log.iter().flat_map(|log| log.terms()).map(Into::into).collect(),
             objections,
         })
     }

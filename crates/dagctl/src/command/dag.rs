@@ -23,6 +23,7 @@ use crate::admin::{Admin, Client, PATIENCE, attempt, get_node};
 use crate::change::{ChangeArgs, show_plan};
 use crate::command::dag::version::VersionArgs;
 use crate::command::local::node_state;
+use crate::command::site::recover::{self, RecoverArgs};
 use crate::definition::definition;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -58,6 +59,11 @@ pub enum Dag {
     ///
     /// Raise the version after every node has been upgraded.
     Version(VersionArgs),
+    /// Resume service on the surviving nodes after the permanent loss of a majority
+    ///
+    /// One node with its data directory is enough. The most recent messages may be missing. Run the
+    /// command with --plan first to see what may be lost.
+    Recover(RecoverArgs),
 }
 
 /// What can be done with hooks.
@@ -264,6 +270,7 @@ pub async fn run(dag: Dag, target: &TargetArgs, timeout: Option<Duration>, form:
         Dag::Settings => return settings(&admin()?, form).await,
         Dag::Hook(command) => return hook(command, &admin()?, form).await,
         Dag::Version(args) => return version::run(args, &admin()?, form).await,
+        Dag::Recover(args) => return recover::run(args, &admin()?, form).await,
         Dag::Set(args) => return set(args, &admin()?, form).await,
     };
     let file = from.unwrap_or_else(|| target.definition());

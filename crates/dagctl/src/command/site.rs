@@ -1,5 +1,6 @@
 //! `dagctl site activate`: a site becomes the one that serves.
 
+pub mod recover;
 mod site_loss;
 mod site_status;
 
@@ -144,6 +145,20 @@ impl Object for Activated {
 }
 
 impl Activated {
+    fn of(site: String, answer: &ActivateSiteResponse, names: &Names) -> Self {
+        Self {
+            site,
+            active: false,
+            was_so: answer.was_so,
+            lost: answer.lost.clone(),
+            databases: answer.databases.iter().map(|known| line(known, names)).collect(),
+            token: answer.token.clone(),
+            wait_ms: answer.wait_ms,
+            former: (answer.former_node != 0).then(|| names.name(answer.former_node)),
+            forked: answer.forked_nodes.iter().map(|node| names.name(*node)).collect(),
+        }
+    }
+
     fn situation(&self) -> String {
         let Self { site, former, .. } = self;
         let count = |fate: &str| self.databases.iter().filter(|line| line.fate == fate).count();
@@ -193,18 +208,8 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
         let token = apply.unwrap_or_default();
         answer = ask(ActivateSiteRequest { plan_only: false, token, ..request }, admin).await?;
     }
-    let activated = Activated {
-        site: site.clone(),
-        active: false,
-        was_so: answer.was_so,
-        lost: answer.lost,
-        databases: answer.databases.iter().map(|known| line(known, &names)).collect(),
-        token: answer.token.clone(),
-        wait_ms: answer.wait_ms,
-        former: (answer.former_node != 0).then(|| names.name(answer.former_node)),
-        forked: answer.forked_nodes.iter().map(|node| names.name(*node)).collect(),
-    };
-    let mut change = Change::new(activated, answer.steps, &answer.checks);
+    let mut change =
+        Change::new(Activated::of(site, &answer, &names), answer.steps, &answer.checks);
     if answer.was_so {
         return change.done(form);
     }

@@ -11,6 +11,7 @@ use active_manager::eligibility;
 use dac::hearing::Unreached;
 use dac::keeper::{Action, Heard, Lease, Seen};
 use dac::{Closed, LeaseTimes};
+use dag_api::admin::v1::GateState;
 use dag_format::links;
 use dag_types::{ActivationId, Candidacy, DagVersion, DatabaseId, GrantId, LineageChain, NodeId};
 use replication::{Group, Role, StartError, gate_wire};
@@ -274,10 +275,27 @@ fn look(node: &Node, gate: &NodeGate) -> (Option<Group>, Option<u64>) {
     let group = control_group(node);
     let seen = group.as_ref().map(|group| group.status().seen()).unwrap_or_default();
     let (term, store_failed) = (seen.office, node.store.root.fault().is_some());
-    if gate.keeper().look(node.boottime(), Seen { store_failed, ..seen }) {
+    let leader = seen.leader.filter(|_| !awaits_survivor(node));
+    if gate.keeper().look(node.boottime(), Seen { store_failed, leader, ..seen }) {
         tracing::info!(term, "this node grants gates");
     }
     (group, term)
+}
+
+/// Whether a node that has just restarted should not ask for its first lease yet. A silent node may have continued
+/// alone at an address that this one does not know. It calls once per renewal, and its lineage must arrive before a
+/// gate opens here: a gate that is open does not yield to a minority.
+fn awaits_survivor(node: &Node) -> bool {
+    const RENEWALS: u64 = 3;
+    let Ok(member) = node.member() else { return false };
+    if node.running().0 >= RENEWALS * member.lease_times().renewal.0 || node.boot().counter <= 1 {
+        return false;
+    }
+    let others = member.peers.members().into_iter();
+    let others = others.filter(|(id, other)| *id != node.id() && !other.witness);
+    let reports: Vec<_> = others.map(|(id, _)| node.reports.of(id)).collect();
+    let mut gates = reports.iter().flatten().filter_map(|report| report.gate.as_ref());
+    reports.iter().any(Option::is_none) && !gates.any(|gate| gate.state() == GateState::Open)
 }
 
 impl Node {

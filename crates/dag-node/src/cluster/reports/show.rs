@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use active_manager::control::{ActivationPolicy, ControlState, DatabaseRecord};
 use active_manager::health::{self, Code};
+use active_manager::recovery;
+use active_manager::report::Reports;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_format::links;
@@ -440,7 +442,7 @@ impl Node {
         let reports = self.reports_of(member, STALE, copies, gates);
         let found = health::findings(state, &reports).into_iter();
         let found = found.filter(|found| !is_told_better(found, gates, told));
-        failed.chain(found.map(|found| shown(state, found))).collect()
+        failed.chain(found.map(|found| shown(state, &reports, found))).collect()
     }
 }
 
@@ -484,12 +486,12 @@ fn is_told_better(
     }
 }
 
-fn shown(state: &ControlState, found: health::Finding) -> api::Warning {
+fn shown(state: &ControlState, reports: &Reports, found: health::Finding) -> api::Warning {
     let severity = match found.code.is_error() {
         true => api::Severity::Error,
         false => api::Severity::Warning,
     };
-    let text = format!("{}; {}", found.message, found.advice(state));
+    let text = format!("{}; {}", found.message, recovery::advice(&found, state, reports));
     let (node, database) =
         (found.node.map_or(0, |node| node.0), found.database.map_or(0, |id| id.0));
     warning(found.code.name(), severity, &text, node, database)

@@ -1,0 +1,123 @@
+//! Recovery from the permanent loss of most nodes: the command that helps, and who votes until the lost nodes are
+//! replaced. [`crate::takeover`] decides whether the recovery may proceed.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dag_types::{DatabaseId, NodeId};
+
+use crate::control::{ControlState, voters};
+use crate::health::{Code, Finding};
+use crate::placement::{self, Dag};
+use crate::reform::names;
+use crate::report::{GateReport, Reports};
+use crate::takeover::{has_half, lost_argument, to_be_named};
+use crate::tolerance;
+
+/// The command that plans to continue with the nodes that answer; none where no data node does.
+pub fn command(state: &ControlState, reports: &Reports) -> Option<String> {
+    let primary = &state.dag.primary_site;
+    let live = |site: &str| state.data_nodes(site).filter(|node| reports.reaches(*node)).count();
+    let sites = state.sites.iter().map(|site| &site.name).filter(|site| live(site) > 0);
+    let site = sites.max_by_key(|site| (*site == primary, state.is_started(site), live(site)))?;
+    let verb = if site == primary { "dag recover".into() } else { format!("site activate {site}") };
+    Some(match lost_argument(state, &to_be_named(state, reports, site)) {
+        lost if lost.is_empty() => format!("dagctl {verb} --plan"),
+        lost => format!("dagctl {verb} --lost {lost} --plan"),
+    })
+}
+
+/// What helps with a finding. The usual advice assumes a working control group, so it is replaced where only a
+/// recovery can help.
+pub fn advice(finding: &Finding, state: &ControlState, reports: &Reports) -> String {
+    let special = match finding.code {
+        Code::Forked => fork_advice(state, reports),
+        Code::ControlMajorityLost
+        | Code::DatabaseMajorityLost
+        | Code::NodeUnreachable
+        | Code::WitnessUnreachable
+            if is_needed(state, reports) =>
+        {
+            Some(outage_advice(state, reports))
+        }
+        Code::NodeUnreachable => finding.node.filter(|node| state.is_lost(*node)).map(|node| {
+            let name = state.name_of(node);
+            format!(
+                "it was declared lost; start an empty machine in its place and run `dagctl node \
+                 replace {name}`, or start it with its old disk to merge its mail"
+            )
+        }),
+        _ => None,
+    };
+    special.unwrap_or_else(|| finding.advice(state))
+}
+
+/// Whether the nodes that answer cannot serve by themselves. Nodes of a newer lineage have gone on already.
+fn is_needed(state: &ControlState, reports: &Reports) -> bool {
+    let has_majority = tolerance::of_control(state, reports).is_none_or(|it| it.can_lose.is_some());
+    let mut answering = reports.nodes.iter().filter(|node| node.reachable);
+    let serves = answering.any(|node| matches!(node.gate, GateReport::Open(_)));
+    let opens_gates = serves || has_half(state, reports, &state.dag.primary_site);
+    let is_behind = reports.nodes.iter().any(|it| it.apart == Some(dag_types::Kinship::Newer));
+    !(is_behind || (has_majority && opens_gates))
+}
+
+fn outage_advice(state: &ControlState, reports: &Reports) -> String {
+    let wait = "start the unreachable nodes or repair their network, which loses no mail";
+    match command(state, reports) {
+        Some(command) => {
+            format!("{wait}; if they or their data are permanently lost, run `{command}`")
+        }
+        None => format!(
+            "{wait}; if only the data directory of one is left, see \
+             docs/runbooks/data-directory-recovered.md"
+        ),
+    }
+}
+
+/// With one site, the sides of a fork are told apart by their nodes.
+fn fork_advice(state: &ControlState, reports: &Reports) -> Option<String> {
+    let site = &state.dag.primary_site;
+    if state.nodes.iter().any(|node| !node.witness && node.site != *site) {
+        return None;
+    }
+    let here: Vec<NodeId> = state.data_nodes(site).filter(|it| reports.reaches(*it)).collect();
+    let (keep_here, list) = (command(state, reports)?, names(state, &here));
+    Some(format!(
+        "to continue with {list}, run `{keep_here}`; to continue with the other side, run `dagctl \
+         dag recover --lost {} --plan`; the mail of the side that stops is merged",
+        lost_argument(state, &here)
+    ))
+}
+
+/// The nodes that may get a vote in the control group when a node joins or leaves.
+pub(crate) fn electorate(state: &ControlState) -> Dag {
+    let mut dag = state.electorate();
+    dag.nodes.retain(|node| !state.is_lost(node.id));
+    dag
+}
+
+/// Who should vote in the control group, of these nodes. While lost nodes await their replacement and too few are left
+/// for three voters, the only voter keeps its vote: it must not pass to a machine that has just arrived.
+pub(crate) fn control_voters(state: &ControlState, dag: &Dag) -> Vec<NodeId> {
+    let wanted = placement::control_voters(dag).voters;
+    let now = state.database(DatabaseId::CONTROL).map(voters).unwrap_or_default();
+    let is_among = |id: NodeId| dag.nodes.iter().any(|node| node.id == id);
+    let is_recovering = state.nodes.iter().any(|it| state.is_lost(it.id()) && !is_among(it.id()));
+    match now[..] {
+        [only] if is_recovering && wanted.len() == 1 && is_among(only) => now,
+        _ => wanted,
+    }
+}
+
+/// Refuses voters of whom half or more have been absent since the control group was re-formed. The change could never
+/// commit, and nothing else could commit after it. An operation that was planned before the loss asks for this.
+pub fn can_form_majority(state: &ControlState, reports: &Reports, voters: &[NodeId]) -> bool {
+    let gone = voters.iter().filter(|node| state.is_outside(**node) && !reports.reaches(**node));
+    2 * gone.count() < voters.len()
+}
+
+#[cfg(test)]
+#[path = "recovery_test.rs"]
+mod tests;

@@ -1,0 +1,130 @@
+//! `dagctl dag recover`: resumes service on the nodes that are left. It is an activation of the primary site, for
+//! operators who have lost nodes and not a site.
+
+use std::time::Duration;
+
+use dag_api::admin::v1::{ActivateSiteRequest, ActivateSiteResponse, SiteFate};
+use serde::Serialize;
+
+use super::{Activated, ask, settled};
+use crate::admin::Admin;
+use crate::change::{Change, ChangeArgs, Object, typed_command};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::names::Names;
+use crate::output::Form;
+
+const WHAT: &str = "Cannot recover the DAG.";
+/// Covers the two lease periods of silence and the reform of the databases, unless `--timeout` is given.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Which nodes are lost, and which loss of mail is accepted.
+#[derive(Debug, clap::Args)]
+pub struct RecoverArgs {
+    /// Confirm that these nodes are powered off or have lost their data. Name every unreachable
+    /// node, including the witness
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// Execute the plan that --plan printed with this token, and accept the possible data loss that
+    /// it reported
+    #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
+    apply: Option<String>,
+    #[command(flatten)]
+    how: ChangeArgs,
+}
+
+/// The plan or the result. Its JSON is that of `site activate`.
+#[derive(Debug, Serialize)]
+struct Recovery {
+    #[serde(flatten)]
+    activation: Activated,
+}
+
+impl Object for Recovery {
+    fn name(&self) -> &str {
+        "The DAG"
+    }
+
+    fn mark_changed(&mut self) {
+        self.activation.mark_changed();
+    }
+
+    fn headline(&self) -> String {
+        let Activated { was_so, active, .. } = self.activation;
+        match (was_so, active) {
+            (true, _) => "The DAG has quorum and needs no recovery; nothing was changed.".into(),
+            (false, true) => "The DAG has resumed service. Replace the lost nodes soon to restore \
+                              redundancy; `dagctl status` shows how."
+                .into(),
+            (false, false) => self.activation.headline(),
+        }
+    }
+}
+
+/// Plans the recovery, or carries it out.
+pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
+    let RecoverArgs { lost, apply, how } = args;
+    let admin = &admin.at_least(admin.timeout().unwrap_or(PATIENCE));
+    let status = admin.get_status().await?;
+    let Some(site) = status.sites.iter().find(|site| site.primary) else {
+        return Err(Failure::new(Exit::Failed, WHAT)
+            .why("no reachable node has the data of a DAG")
+            .next(
+                "dagctl dag recover --nodes HOST:PORT --plan    (a node that still has its data)",
+            ));
+    };
+    let (site, names) = (site.name.clone(), Names::of(&status));
+    let request = ActivateSiteRequest {
+        site: site.clone(),
+        lost,
+        plan_only: true,
+        reason: how.reason,
+        ..ActivateSiteRequest::default()
+    };
+    let reword = |failure| reworded(failure, &request.lost);
+    let mut answer = settled(&request, admin, form).await.map_err(reword)?;
+    answer.was_so = answer.operation == 0 && !has_work(&answer);
+    if !how.plan && !answer.was_so && answer.operation == 0 {
+        let token = apply.unwrap_or_default();
+        let request = ActivateSiteRequest { plan_only: false, token, ..request.clone() };
+        answer = ask(request, admin).await.map_err(reword)?;
+    }
+    let waiting = answer.databases.iter().filter(|it| it.fate() == SiteFate::Waits);
+    let waiting: Vec<String> = waiting.map(|it| it.name.clone()).collect();
+    let recovery = Recovery { activation: Activated::of(site, &answer, &names) };
+    if answer.was_so {
+        Change::new(recovery, Vec::new(), &[]).done(form)?;
+    } else {
+        let mut change = Change::new(recovery, answer.steps, &answer.checks);
+        change.apply = format!("{} --apply {}", typed_command(), answer.token);
+        change.look = "dagctl status".into();
+        change.end(answer.operation, "be recovered", admin, form).await?;
+    }
+    match waiting.first() {
+        None => Ok(()),
+        Some(first) => Err(Failure::new(Exit::Unhealthy, "Some databases are still unavailable.")
+            .why(format!("no reachable node has a usable copy of {}", waiting.join(", ")))
+            .next(format!("dagctl copies {first}"))),
+    }
+}
+
+/// Whether anything has lost its majority. Without that, an activation would only move databases between sites.
+fn has_work(plan: &ActivateSiteResponse) -> bool {
+    let goes_on = plan.databases.iter().any(|it| it.fate() == SiteFate::GoesOn);
+    plan.former_node != 0 || !plan.lost.is_empty() || goes_on
+}
+
+/// The nodes answer in terms of `site activate`.
+fn reworded(failure: Failure, lost: &[String]) -> Failure {
+    let next = match failure.check.as_deref() {
+        Some("plan-token" | "loss-acknowledged") if lost.is_empty() => {
+            Some("dagctl dag recover --plan".into())
+        }
+        Some("plan-token" | "loss-acknowledged") => {
+            Some(format!("dagctl dag recover --lost {} --plan", lost.join(",")))
+        }
+        Some("lost-is-silent") => Some("dagctl status".into()),
+        _ => failure.next,
+    };
+    Failure { what: WHAT.into(), next, ..failure }
+}
