@@ -19,7 +19,7 @@ use dag_format::body::{self, BodyPointer};
 use dag_types::Mutant;
 use thiserror::Error;
 
-use crate::disk::{BLOCK, Disk, DiskFile, OpenMode};
+use crate::disk::{BLOCK, Disk, DiskFile, FileId, FileLoss, OpenMode, expect_file};
 
 /// When body files are written, and how large.
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +59,7 @@ pub enum BodyFault {
 pub struct BodyFile {
     number: u64,
     path: PathBuf,
+    id: Option<FileId>,
     /// The file and its length; none once it is sealed.
     open: Mutex<Option<(Arc<dyn DiskFile>, u64)>>,
 }
@@ -90,6 +91,11 @@ impl BodyFile {
     /// Its length, unless it is sealed.
     pub(crate) fn open_bytes(&self) -> Option<u64> {
         self.open().as_ref().map(|(_, end)| *end)
+    }
+
+    /// Checks that its path still leads to this file.
+    pub(crate) fn check_name(&self, disk: &dyn Disk) -> Result<(), FileLoss> {
+        expect_file(disk, &self.path, self.id, 0)
     }
 
     pub(crate) fn number(&self) -> u64 {
@@ -131,7 +137,7 @@ impl BodyFolder<'_> {
         // Past the page cache: fresh pages for every mail cost a quarter of a large delivery.
         let file = self.disk.open(&path, OpenMode::Stream)?;
         self.disk.sync_dir(self.path)?;
-        Ok(BodyFile { number, path, open: Mutex::new(Some((file, 0))) })
+        Ok(BodyFile { number, path, id: file.id(), open: Mutex::new(Some((file, 0))) })
     }
 
     /// Gives a file of another folder a durable name here.

@@ -23,7 +23,9 @@ use dag_format::meta::{CopyMemory, CopyMeta};
 use dag_types::DatabaseId;
 use thiserror::Error;
 
-use crate::disk::{Disk, DiskLock, read_whole, replace_whole, sync_above, take_lock};
+use crate::disk::{
+    Disk, DiskLock, FileLoss, LossKind, read_whole, replace_whole, sync_above, take_lock,
+};
 use crate::identity::{CopyIdentity, NodeRoot, RootFault, WRITER};
 use crate::log::{
     CopyLog, Done, EntryCache, LogExpectations, LogFault, LogObserver, LogOpenFault, LogPlace,
@@ -178,8 +180,33 @@ pub struct CopyDirectory {
     identity: CopyIdentity,
     path: PathBuf,
     volume: Volume,
+    /// Which opening of the copy this is.
+    session: u64,
     /// There until the copy is closed.
     lock: Option<DiskLock>,
+}
+
+/// The files of an open copy, apart from those of its state.
+#[derive(Clone)]
+pub struct CopyFiles {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    session: u64,
+    log: CopyLog,
+}
+
+impl CopyFiles {
+    /// Checks that the directory, META and the log are still those that were opened. May wait for the disk.
+    pub fn check(&self) -> Result<(), FileLoss> {
+        self.disk.guard().map_or(Ok(()), |guard| guard.check(&self.path))?;
+        let path = self.path.join(META);
+        if let Some(bytes) = FileLoss::classify(&path, read_whole(&*self.disk, &path))?
+            && !CopyMeta::decode(&bytes).is_ok_and(|meta| meta.opens == self.session)
+        {
+            return Err(FileLoss::new(&path, LossKind::Replaced));
+        }
+        self.log.check_files()
+    }
 }
 
 /// META in memory; also what the log reports to.
@@ -225,8 +252,11 @@ impl CopyDirectory {
         replace_whole(&*disk, &path.join(META), &meta.encode()).map_err(io("write META"))?;
         sync_above(&*disk, &place.folder).map_err(io("sync the database's directory"))?;
         place.root.remember_open(identity.database, identity.replica, session)?;
+        if let Some(guard) = disk.guard() {
+            guard.pin(&place.folder);
+        }
         let volume = place.volume.clone();
-        Ok(Self { log, state, identity, path, volume, lock: Some(lock) })
+        Ok(Self { log, state, identity, path, volume, session, lock: Some(lock) })
     }
 
     /// Opens a copy, with all checks. Every fault but [`OpenFault::InUse`], [`OpenFault::NoSpace`]
@@ -266,8 +296,11 @@ impl CopyDirectory {
         {
             place.root.write_votes()?;
         }
+        if let Some(guard) = disk.guard() {
+            guard.pin(&place.folder);
+        }
         let volume = place.volume.clone();
-        Ok(Self { log, state, identity, path, volume, lock: Some(lock) })
+        Ok(Self { log, state, identity, path, volume, session, lock: Some(lock) })
     }
 
     /// Whose copy it is.
@@ -278,6 +311,12 @@ impl CopyDirectory {
     /// The copy's folder.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// What [`CopyFiles::check`] needs.
+    pub fn files(&self) -> CopyFiles {
+        let disk = self.volume.disk().clone();
+        CopyFiles { disk, path: self.path.clone(), session: self.session, log: self.log.clone() }
     }
 
     /// The state's folder.

@@ -7,6 +7,8 @@
 mod aligned;
 mod behind;
 mod durable;
+mod guarded;
+mod presence;
 mod real;
 mod sim;
 
@@ -20,6 +22,8 @@ use std::time::Duration;
 pub use aligned::AlignedBuffer;
 pub use behind::WriteBehind;
 pub use durable::{copy_file, link_or_copy, read_whole, replace_whole, sync_above, take_lock};
+pub use guarded::{DirectoryGuard, GuardedDisk};
+pub use presence::{FileFacts, FileId, FileLoss, LossKind, expect_file};
 pub use real::RealDisk;
 pub use sim::{SimDisk, SimDiskImage, SimDiskOptions, SyncStall};
 
@@ -84,6 +88,14 @@ pub trait Disk: Send + Sync + 'static {
     /// How many names a file has, and which file it is.
     fn links(&self, _path: &Path) -> io::Result<Links> {
         Ok(Links { count: 1, file: None })
+    }
+    /// What a path leads to now. `None` on a disk whose files only this process can change.
+    fn inspect(&self, _path: &Path) -> io::Result<Option<FileFacts>> {
+        Ok(None)
+    }
+    /// The directories that this disk protects, if it is a [`GuardedDisk`].
+    fn guard(&self) -> Option<&DirectoryGuard> {
+        None
     }
     /// The path of an existing file or folder without symbolic links and dots.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
@@ -164,6 +176,14 @@ pub trait DiskFile: Send + Sync + 'static {
     fn len(&self) -> io::Result<u64>;
     /// Sets the length: the file is cut, or grows by zeroes.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
+    /// Which file this is, for comparison with [`Disk::inspect`].
+    fn id(&self) -> Option<FileId> {
+        None
+    }
+    /// A value that differs after any process has changed the file.
+    fn change_stamp(&self) -> Option<(i64, i64)> {
+        None
+    }
     /// Files with the same value share one cache that one sync empties: a sync of any of them
     /// makes durable every finished write to all of them, as long as it went to bytes that had
     /// been written and synced before. That holds only where such a write changes none of the file's

@@ -23,7 +23,9 @@ use dag_types::{
 };
 use thiserror::Error;
 
-use crate::disk::{self, Disk, DiskLock, read_whole, replace_whole, sync_above, take_lock};
+use crate::disk::{
+    self, Disk, DiskLock, FileLoss, LossKind, read_whole, replace_whole, sync_above, take_lock,
+};
 use crate::log::VoteRecord;
 
 /// What writes the records, for people.
@@ -101,6 +103,9 @@ pub enum RootFault {
         /// The root.
         folder: String,
     },
+    /// It was deleted, replaced or unmounted while the node ran.
+    #[error(transparent)]
+    Lost(#[from] FileLoss),
     /// It is another node's.
     #[error("{folder} belongs to node {found}, but the configuration specifies node {expected}")]
     OtherNode {
@@ -159,6 +164,8 @@ struct Held {
     meta: NodeMeta,
     /// Votes are in memory that are not in the file.
     votes_changed: bool,
+    /// What was last written to the file.
+    written: Vec<u8>,
     fault: Option<RootFault>,
 }
 
@@ -220,7 +227,7 @@ impl NodeRoot {
         meta.boot_counter += 1;
         meta.boot_id = boot_id;
         meta.writer = WRITER.into();
-        let held = Held { meta, votes_changed: false, fault: None };
+        let held = Held { meta, votes_changed: false, written: Vec::new(), fault: None };
         let root = Self { disk, folder: folder.into(), held: Mutex::new(held), _lock: lock };
         root.change(|_| ())?;
         Ok(root)
@@ -338,6 +345,33 @@ impl NodeRoot {
         self.held().fault.clone()
     }
 
+    /// Checks that the directory is the one that was locked, and that its record is the one that was last
+    /// written. May wait for the disk.
+    pub fn check_files(&self) -> Result<(), FileLoss> {
+        self.disk.guard().map_or(Ok(()), |guard| guard.check(&self.folder))?;
+        let (path, expected) = (self.folder.join(META), self.held().written.clone());
+        let found = FileLoss::classify(&path, read_whole(&*self.disk, &path))?;
+        if found.is_none_or(|found| found == expected) {
+            return Ok(());
+        }
+        // A write in the meantime, or one that failed halfway, also explains a difference.
+        let held = self.held();
+        if held.written != expected || expected.is_empty() {
+            return Ok(());
+        }
+        Err(FileLoss::new(&path, LossKind::Replaced))
+    }
+
+    /// Rejects every further change until the node is restarted. Returns whether this is the first loss.
+    pub fn abandon(&self, loss: FileLoss) -> bool {
+        let mut held = self.held();
+        let is_first = !matches!(held.fault, Some(RootFault::Lost(_)));
+        if is_first {
+            held.fault = Some(loss.into());
+        }
+        is_first
+    }
+
     /// What the root knows of a copy.
     pub fn remembered(&self, database: DatabaseId, replica: ReplicaId) -> Option<CopyMemory> {
         find(&self.held().meta.copies, database, replica).copied()
@@ -395,7 +429,9 @@ impl NodeRoot {
         let before = held.meta.clone();
         change(&mut held.meta);
         held.votes_changed = false;
-        let written = replace_whole(&*self.disk, &self.folder.join(META), &held.meta.encode());
+        let bytes = held.meta.encode();
+        let written = replace_whole(&*self.disk, &self.folder.join(META), &bytes);
+        held.written = if written.is_ok() { bytes } else { Vec::new() };
         written.map_err(|fault| {
             let full = disk::is_full(&fault);
             let fault = disk_fault("write the identity record", &self.folder, &fault);

@@ -17,6 +17,7 @@ mod cache;
 mod index;
 mod job;
 mod memory;
+mod presence;
 mod read;
 mod recover;
 pub mod scheduler;
@@ -38,6 +39,7 @@ use self::bodies::LogBodies;
 pub use self::cache::EntryCache;
 use self::job::{Job, Work};
 use self::memory::Memory;
+use self::presence::Samples;
 use self::read::{Source, Stored};
 use self::scheduler::LogKey;
 pub use self::segment::SegmentSizes;
@@ -442,6 +444,7 @@ fn new_memory(
         waiting: Default::default(),
         jobs: VecDeque::new(),
         segments,
+        samples: Default::default(),
         fault: None,
         consumer: None,
     }
@@ -599,6 +602,9 @@ impl Shared {
         if let Some((number, segment)) = &written.begun {
             memory.segments.insert(*number, segment.clone());
         }
+        if let Some(sample) = written.sample {
+            memory.samples.entry(written.segment).or_insert(Samples::new(sample)).latest = sample;
+        }
         let stamped = writer.in_flight.iter().flat_map(|job| match &job.work {
             Work::Append(entries) => entries.as_slice(),
             _ => &[],
@@ -646,6 +652,7 @@ impl Shared {
         let body_files = self.writer().bodies.retire(point.0.index);
         let mut memory = self.memory();
         let first = memory.index.oldest_segment().unwrap_or(active);
+        memory.samples.retain(|number, _| *number >= first);
         let kept = memory.segments.split_off(&first);
         let old: Vec<u64> = std::mem::replace(&mut memory.segments, kept).into_keys().collect();
         drop(memory);

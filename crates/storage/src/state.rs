@@ -30,6 +30,7 @@ use dag_types::Write;
 use thiserror::Error;
 
 use crate::body_file::BodyFile;
+use crate::disk::FileLoss;
 
 mod applied;
 pub mod bodies;
@@ -152,6 +153,10 @@ pub trait StateStore: StateRead + 'static {
     /// nothing else to do, now and then, for one copy of a volume at a time.
     fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
         Ok(None)
+    }
+    /// Checks that every file that the state needs is still stored under its path. May wait for the disk.
+    fn check_files(&self) -> Result<(), FileLoss> {
+        Ok(())
     }
     /// Breaks off a pass of [`StateStore::tidy_if_due`], because the state is to be closed. Nothing
     /// is flushed or tidied any more afterwards.

@@ -505,7 +505,13 @@ impl VolumeDriver {
                 _ => file.sync(),
             });
             match (result, self.logs.get(&log)) {
-                (Ok(()), Some(shared)) => shared.synced(),
+                (Ok(()), Some(shared)) => match shared.check_tail() {
+                    Ok(()) => shared.synced(),
+                    Err(loss) => {
+                        self.faults.insert(log, loss.into());
+                        failed.push(log);
+                    }
+                },
                 (Ok(()), None) => {}
                 (Err(fault), _) => {
                     self.faults.insert(log, LogFault::from_io("sync the log", &fault));

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustix::fs::{Advice, AtFlags, FlockOperation, Mode, OFlags, StatxAttributes, StatxFlags};
 use rustix::io::Errno;
 
-use super::{BLOCK, Disk, DiskFile, DiskLock, Links, OpenMode};
+use super::{BLOCK, Disk, DiskFile, DiskLock, FileFacts, FileId, Links, OpenMode};
 
 /// Whether the fallback to buffered writes was told in this process.
 static TOLD: AtomicBool = AtomicBool::new(false);
@@ -83,6 +83,24 @@ fn shared_cache(file: &File) -> io::Result<Option<u64>> {
     Ok(if past_the_cache { Some(rustix::fs::fstat(file)?.st_dev) } else { None })
 }
 
+/// Looks up a file without its timestamps: once they have been read, the kernel updates the inode on the
+/// next write.
+fn facts_of(directory: impl AsFd, path: &Path, flags: AtFlags) -> io::Result<FileFacts> {
+    let (device, inode, bytes) =
+        match rustix::fs::statx(&directory, path, flags, StatxFlags::INO | StatxFlags::SIZE) {
+            Ok(found) => {
+                let device = rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor);
+                (device, found.stx_ino, found.stx_size)
+            }
+            Err(Errno::NOSYS) => {
+                let found = rustix::fs::statat(&directory, path, flags)?;
+                (found.st_dev, found.st_ino, found.st_size as u64)
+            }
+            Err(fault) => return Err(fault.into()),
+        };
+    Ok(FileFacts { id: FileId { device, inode }, bytes })
+}
+
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let plain = |flags: OFlags, mode: Mode| -> io::Result<RealFile> {
@@ -148,6 +166,10 @@ impl Disk for RealDisk {
     fn links(&self, path: &Path) -> io::Result<Links> {
         let facts = fs::metadata(path)?;
         Ok(Links { count: facts.nlink(), file: Some((facts.dev(), facts.ino())) })
+    }
+
+    fn inspect(&self, path: &Path) -> io::Result<Option<FileFacts>> {
+        facts_of(rustix::fs::CWD, path, AtFlags::empty()).map(Some)
     }
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
@@ -252,6 +274,14 @@ impl DiskFile for RealFile {
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.file.set_len(bytes)
+    }
+
+    fn id(&self) -> Option<FileId> {
+        facts_of(&self.file, Path::new(""), AtFlags::EMPTY_PATH).ok().map(|facts| facts.id)
+    }
+
+    fn change_stamp(&self) -> Option<(i64, i64)> {
+        self.file.metadata().ok().map(|facts| (facts.ctime(), facts.ctime_nsec()))
     }
 
     fn flush_group(&self) -> Option<u64> {

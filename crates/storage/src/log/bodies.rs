@@ -28,7 +28,7 @@ pub trait BodyConsumer: Send + Sync + 'static {
 pub(super) struct LogBodies {
     rules: BodyRules,
     next_number: u64,
-    current: Option<Arc<BodyFile>>,
+    pub(super) current: Option<Arc<BodyFile>>,
     /// The last entry that needs each file.
     pub(super) needed_through: BTreeMap<u64, u64>,
 }

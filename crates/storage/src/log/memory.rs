@@ -9,6 +9,7 @@ use dag_types::{Chain, LogId};
 use super::bodies::BodyConsumer;
 use super::index::{Index, Slot};
 use super::job::{Job, Stamped, Work};
+use super::presence::Samples;
 use super::segment::Segment;
 use super::types::{LogBounds, LogEntry, LogFault, Position, VoteRecord};
 
@@ -29,6 +30,8 @@ pub(super) struct Memory {
     pub(super) jobs: VecDeque<Job>,
     /// The segments that entries are read from.
     pub(super) segments: BTreeMap<u64, Segment>,
+    /// Samples of the segments that were written to since the log was opened.
+    pub(super) samples: BTreeMap<u64, Samples>,
     pub(super) fault: Option<LogFault>,
     pub(super) consumer: Option<Arc<dyn BodyConsumer>>,
 }

@@ -7,7 +7,7 @@ use dag_format::FormatError;
 use dag_types::{Chain, LogId};
 use thiserror::Error;
 
-use crate::disk;
+use crate::disk::{self, FileLoss};
 
 pub use dag_format::log::VoteRecord;
 
@@ -74,6 +74,9 @@ pub enum LogFault {
         /// The file, and what is wrong.
         detail: String,
     },
+    /// One of its files was deleted, replaced or unmounted.
+    #[error(transparent)]
+    FileLost(#[from] FileLoss),
     /// The entry was purged, or cut, before it could be read. The log itself is well.
     #[error("entry {index} is no longer in the log")]
     Gone {
@@ -98,6 +101,9 @@ impl LogFault {
         if disk::is_full(fault) {
             return Self::NoSpace { operation };
         }
+        if let Some(loss) = FileLoss::behind(fault) {
+            return Self::FileLost(loss.clone());
+        }
         Self::Disk { operation, detail: fault.to_string() }
     }
 
@@ -109,6 +115,7 @@ impl LogFault {
             | Self::Disk { .. }
             | Self::Corrupt { .. }
             | Self::BodyDamaged { .. }
+            | Self::FileLost(_)
             | Self::Closed => false,
         }
     }

@@ -19,6 +19,7 @@ use dag_types::{LogId, Millis};
 use super::batch::{Batch, FRAME_BYTES, job_bytes};
 use super::bodies::{BodyConsumer, LogBodies};
 use super::job::{Job, Work};
+use super::presence::Sample;
 use super::segment::{self, HASTY, SPARE, Segment, SegmentSizes};
 use super::types::{LogFault, Position, VoteRecord};
 use crate::body_file::BodyFolder;
@@ -79,6 +80,8 @@ pub(super) struct Written {
     /// The segment written to, and where each entry's record begins, in the order of the jobs.
     pub(super) segment: u64,
     pub(super) offsets: Vec<u64>,
+    /// The start of the batch, if one was written.
+    pub(super) sample: Option<Sample>,
 }
 
 /// A write or something before it failed.
@@ -103,8 +106,13 @@ impl Writer {
         }
         let bytes = self.in_flight.iter().map(|job| job_bytes(&job.work)).sum::<usize>();
         let only_waits = !self.in_flight.is_empty() && bytes == 0;
-        let mut written =
-            Written { files: Vec::new(), begun: None, segment: self.number, offsets: Vec::new() };
+        let mut written = Written {
+            files: Vec::new(),
+            begun: None,
+            segment: self.number,
+            offsets: Vec::new(),
+            sample: None,
+        };
         if only_waits {
             return Ok(written);
         }
@@ -151,6 +159,7 @@ impl Writer {
             "a batch ends before the seal's block"
         );
         self.segment.file.write_at(blocks, self.position).map_err(fault("write the log"))?;
+        written.sample = Sample::of(blocks, self.position);
         self.position += blocks.len() as u64;
         self.batch += 1;
         self.in_flight.iter().for_each(|job| self.summary.take(&job.work));

@@ -32,7 +32,7 @@ use self::ledger::Ledger;
 use self::view::BodyView;
 use super::{Row, StateEngine, StateError, StateRead, StateStore, Tidied};
 use crate::body_file::{BodyFault, BodyFile, BodyFolder};
-use crate::disk::link_or_copy;
+use crate::disk::{FileLoss, expect_file, link_or_copy};
 use crate::volume::Volume;
 
 /// Bytes that are written and synced at a time when bodies are moved.
@@ -303,6 +303,20 @@ impl StateStore for BodyState {
     fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
         let of_engine = self.rows.tidy_if_due()?;
         Ok(self.tidy_files()?.or(of_engine))
+    }
+
+    fn check_files(&self) -> Result<(), FileLoss> {
+        self.rows.check_files()?;
+        let (files, folder) = (lock(&self.ledger).files.clone(), self.folder());
+        for (number, needed) in files.into_iter().filter(|(_, needed)| *needed > 0) {
+            // A file leaves the ledger before it is removed.
+            if let Err(loss) = expect_file(folder.disk, &folder.path_of(number), None, needed)
+                && lock(&self.ledger).files.contains_key(&number)
+            {
+                return Err(loss);
+            }
+        }
+        Ok(())
     }
 
     fn end_work(&self) {

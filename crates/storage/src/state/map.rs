@@ -23,7 +23,7 @@ use dag_types::Write;
 
 use super::tree::Tree;
 use super::{Row, StateEngine, StateError, StateRead, StateStore, cost, unframe};
-use crate::disk::Disk;
+use crate::disk::{Disk, FileLoss};
 
 mod file;
 
@@ -202,6 +202,11 @@ impl StateStore for MapState {
 
     fn snapshot(&self) -> Arc<dyn StateRead> {
         Arc::new(MapSnapshot { rows: self.live.read().expect(UNPOISONED).rows.clone() })
+    }
+
+    fn check_files(&self) -> Result<(), FileLoss> {
+        let files = lock(&self.files);
+        file::check(&*self.disk, &self.folder, files.next, files.parts)
     }
 
     fn checkpoint(&self, folder: &Path) -> Result<(), StateError> {

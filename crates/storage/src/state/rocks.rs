@@ -23,6 +23,7 @@ use rocksdb::{
 };
 
 use super::{Family, Row, StateEngine, StateError, StateRead, StateStore, unframe};
+use crate::disk::FileLoss;
 
 mod checksums;
 mod files;
@@ -31,6 +32,7 @@ mod recent;
 mod resources;
 mod tidy;
 
+use files::StateFiles;
 use recent::{Change, Found, Recent};
 pub use resources::{SharedResources, StateBudget};
 pub use tidy::{Tidied, TidyReason};
@@ -38,6 +40,7 @@ pub use tidy::{Tidied, TidyReason};
 /// The state of a copy in RocksDB.
 pub struct RocksState {
     engine: Arc<Engine>,
+    files: StateFiles,
 }
 
 /// An open database; closed when the store and its last snapshot are dropped.
@@ -83,8 +86,8 @@ impl RocksState {
         options.create_if_missing(false);
         options.create_missing_column_families(false);
         let state = Self::open_with(shared, &options, folder, "open")?;
-        let columns = Family::ALL.into_iter().map(|family| state.engine.column(family));
-        files::check(&state.engine.db, columns, folder)?;
+        let columns = Family::ALL.map(|family| state.engine.column(family));
+        state.files.check_opened(&state.engine.db, &columns)?;
         Ok(state)
     }
 
@@ -95,7 +98,7 @@ impl RocksState {
         options.create_if_missing(false);
         let db = DB::open_cf_descriptors_read_only(&options, folder, families(shared)?, false)
             .map_err(|error| fault("open", error))?;
-        Ok(Self { engine: Arc::new(Engine::new(db, shared)) })
+        Ok(Self { engine: Arc::new(Engine::new(db, shared)), files: StateFiles::new(folder) })
     }
 
     fn open_with(
@@ -106,7 +109,7 @@ impl RocksState {
     ) -> Result<Self, StateError> {
         let db = DB::open_cf_descriptors(options, folder, families(shared)?)
             .map_err(|error| fault(operation, error))?;
-        Ok(Self { engine: Arc::new(Engine::new(db, shared)) })
+        Ok(Self { engine: Arc::new(Engine::new(db, shared)), files: StateFiles::new(folder) })
     }
 }
 
@@ -254,6 +257,10 @@ impl StateStore for RocksState {
         let tidied = self.tidy()?;
         tracing::info!(?reason, ?tidied, "reclaimed the space of deleted message bodies");
         Ok(Some(tidied))
+    }
+
+    fn check_files(&self) -> Result<(), FileLoss> {
+        self.files.check(&self.engine.db, &Family::ALL.map(|family| self.engine.column(family)))
     }
 
     fn end_work(&self) {

@@ -3,4 +3,5 @@
 mod copy_directory;
 mod disk;
 mod log;
+mod presence;
 mod state;

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes};
 
 use super::super::StateError;
 use super::super::tree::Tree;
-use crate::disk::{Disk, read_whole, replace_whole};
+use crate::disk::{Disk, FileLoss, expect_file, read_whole, replace_whole};
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
@@ -60,6 +60,20 @@ pub(super) fn load(disk: &dyn Disk, folder: &Path) -> Result<(Tree, u64, usize),
     }
     let parts = files.len() - from - 1;
     Ok((rows, files[from].0 + parts as u64 + 1, parts))
+}
+
+/// Checks that the last full file and the `parts` files after it exist.
+pub(super) fn check(
+    disk: &dyn Disk,
+    folder: &Path,
+    next: u64,
+    parts: usize,
+) -> Result<(), FileLoss> {
+    let full = next - parts as u64 - 1;
+    (full..next).try_for_each(|number| {
+        let kind = if number == full { FULL } else { PART };
+        expect_file(disk, &path(folder, number, kind), None, 1)
+    })
 }
 
 /// Makes every row durable as one file.

@@ -6,4 +6,4 @@ mod damage;
 mod faults;
 mod fuzz;
 mod real;
-mod rig;
+pub(crate) mod rig;
