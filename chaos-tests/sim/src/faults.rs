@@ -13,6 +13,7 @@ use crate::nemesis::{DiskCall, Fault, Planned};
 use crate::network::sides;
 use crate::seeds::{Aim, Hit};
 use crate::shape::{CLIENTS, DATA_NODES, NODES, WITNESS, mailbox_databases, site};
+use crate::sick::Sickness;
 use crate::stray;
 use crate::work::Client;
 use crate::world::World;
@@ -46,6 +47,7 @@ enum Undo {
     Loss,
     DiskSpeed(u64),
     Capacity(u64),
+    Cure(u64, Sickness),
     Clock(u64),
     /// All disks are fast again, and no vote ends anybody.
     Voters(DatabaseId),
@@ -186,6 +188,12 @@ impl UnderWay {
                 world.nodes.get_mut(&leader)?.clock_permille = permille;
                 self.undo(world, for_ms, Undo::Clock(leader));
                 read_on(world, leader, for_ms);
+                Some(vec![leader])
+            }
+            Fault::SickLeader { database, sickness } => {
+                let leader = world.serving(DatabaseId(database))?;
+                sickness.set(world, leader, true);
+                self.undo(world, for_ms, Undo::Cure(leader, sickness));
                 Some(vec![leader])
             }
             Fault::PowerCut { node, disk_calls } => {
@@ -431,6 +439,7 @@ impl Undo {
             Self::Loss => world.network.set_loss(None),
             Self::DiskSpeed(node) => world.nodes[&node].disk.slow_down(Duration::ZERO),
             Self::Capacity(node) => world.nodes[&node].disk.sim().set_capacity(64 << 30),
+            Self::Cure(node, sickness) => sickness.set(world, node, false),
             Self::Voters(database) => {
                 world.traps.remove(&database);
                 world.nodes.values().for_each(|node| node.disk.slow_down(Duration::ZERO));

@@ -17,6 +17,7 @@
 //! | [`faults`], [`damage`], [`heal`], [`run`] | faults, healing, the phases of a run and its verdict |
 //! | [`body_files`] | short schedules that aim at body files |
 //! | [`witness`], [`witness_rules`] | schedules in which the witness votes in databases, and what it may never do |
+//! | [`sick`] | leaders that answer heartbeats and cannot serve |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`minimise`] | a failing schedule made small |
@@ -51,6 +52,7 @@ pub mod schedule;
 pub mod seeds;
 pub mod server;
 pub mod shape;
+pub mod sick;
 pub mod snapshots;
 pub mod stale;
 pub mod stray;

@@ -13,7 +13,7 @@ use dag_types::Mutant;
 use crate::run::run;
 use crate::schedule::Schedule;
 use crate::upgrade;
-use crate::{body_files, flip, leases, witness};
+use crate::{body_files, flip, leases, sick, witness};
 
 /// Those of the gate that one lineage is enough for. What only an activation can break, and a word of
 /// a peer, which no shell hands to the gate, are hunted by `chaos-tests/model`.
@@ -78,6 +78,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::UnknownEntrySkipped => return upgrade::run(seed),
         // All but one thing must be right for these, which schedules bring about too seldom.
         Mutant::NoDriftMargin => return leases::drift(seed),
+        Mutant::SickLeaderStays => return sick::leader(seed),
         Mutant::SeedUnchecked => return flip::run(seed),
         Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {
             return leases::silent_site(seed);

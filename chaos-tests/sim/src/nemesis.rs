@@ -10,6 +10,7 @@
 //! | blackout | power loss of all data nodes, of which one site stays dead: the witness runs on |
 //! | one-way cut, isolated node, isolated leader, site cut | networks that lose one or both directions |
 //! | stale leader | a machine that is starved of its processor, cut off, and still asked by clients |
+//! | sick leader | a disk that takes seconds to sync, or a wrong MTU ([`crate::sick`]) |
 //! | reset | connections break and can be made again at once |
 //! | far, loss | a slow or lossy network |
 //! | slow disk, full disk | a disk that is worn out or not looked after |
@@ -31,6 +32,7 @@ use crate::dice::Dice;
 use crate::schedule::Weather;
 use crate::seeds::Hit;
 use crate::shape::{DATA_NODES, FIRST_DATABASE, LAST_DATABASE, NODES};
+use crate::sick::Sickness;
 
 /// A fault and its time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +132,13 @@ pub enum Fault {
         database: u64,
         /// The rate of its clock; 1000 is right.
         permille: u64,
+    },
+    /// The node that leads a database answers heartbeats, and cannot serve.
+    SickLeader {
+        /// Of which database.
+        database: u64,
+        /// What is wrong with it.
+        sickness: Sickness,
     },
     /// A site is cut off.
     SiteCut {
@@ -258,6 +267,7 @@ impl Fault {
             Self::Isolate { .. } => "isolate",
             Self::IsolateLeader { .. } => "isolate_leader",
             Self::StaleLeader { .. } => "stale_leader",
+            Self::SickLeader { .. } => "sick_leader",
             Self::SiteCut { .. } => "site_cut",
             Self::Reset { .. } => "reset",
             Self::Far { .. } => "far",

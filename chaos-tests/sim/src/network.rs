@@ -33,6 +33,9 @@ const FLIGHT: usize = 64;
 /// What it costs to notice that a frame was lost, and to send it again.
 const RESEND_MS: u64 = 200;
 
+/// A node with a wrong MTU loses frames above this size.
+const SMALL_FRAME_BYTES: usize = 600;
+
 /// The network; clones are the same network.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<State>>);
@@ -50,6 +53,8 @@ struct State {
     cuts: BTreeMap<(u64, u64), u64>,
     /// Nodes that nobody can connect to; what they open themselves works both ways.
     unreached: BTreeSet<u64>,
+    /// Nodes that large frames neither reach nor leave.
+    narrow: BTreeSet<u64>,
     extra_ms: u64,
     loss_permille: u64,
     /// Bits to flip in what is given of a seed next, from one node to another.
@@ -95,6 +100,7 @@ impl Network {
             posts: BTreeMap::new(),
             cuts: BTreeMap::new(),
             unreached: BTreeSet::new(),
+            narrow: BTreeSet::new(),
             extra_ms: 0,
             loss_permille,
             flips: BTreeMap::new(),
@@ -157,6 +163,12 @@ impl Network {
         self.lock().unreached.remove(&node);
     }
 
+    /// Holds back large frames to and from a node, with everything behind them in their pipes, or stops doing so.
+    pub fn lose_large_frames(&self, node: u64, loses: bool) {
+        let narrow = &mut self.lock().narrow;
+        let _changed = if loses { narrow.insert(node) } else { narrow.remove(&node) };
+    }
+
     /// Everything takes this much longer, in addition to what others asked for.
     pub fn add_delay(&self, extra_ms: u64) {
         self.lock().extra_ms += extra_ms;
@@ -189,6 +201,7 @@ impl Network {
         let mut state = self.lock();
         state.cuts.clear();
         state.unreached.clear();
+        state.narrow.clear();
         state.flips.clear();
         state.extra_ms = 0;
         state.loss_permille = 0;
@@ -281,7 +294,9 @@ impl State {
         if self.is_cut(pipe.from, pipe.to) || self.unreached.contains(&pipe.opened_to) {
             return true;
         }
-        while pipe.flight.front().is_some_and(|(due, _)| *due <= self.now_ms) {
+        let is_narrow = self.narrow.iter().any(|node| pipe.touches(*node));
+        let passes = |frame: &Frame| !is_narrow || frame.encoded_len() <= SMALL_FRAME_BYTES;
+        while pipe.flight.front().is_some_and(|(due, it)| *due <= self.now_ms && passes(it)) {
             let Ok(slot) = pipe.arriving.try_reserve() else {
                 return !pipe.arriving.is_closed();
             };

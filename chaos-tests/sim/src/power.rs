@@ -27,6 +27,7 @@ struct Power {
     off: bool,
     slow: Duration,
     owed: Duration,
+    reported_free: Option<u64>,
 }
 
 impl PowerDisk {
@@ -70,6 +71,11 @@ impl PowerDisk {
     /// Each call takes this much longer from now on.
     pub fn slow_down(&self, by: Duration) {
         self.power().slow = by;
+    }
+
+    /// Reports this much free space from now on, or the true amount.
+    pub fn report_free(&self, bytes: Option<u64>) {
+        self.power().reported_free = bytes;
     }
 
     /// Whether calls take longer than they should.
@@ -170,8 +176,9 @@ impl Disk for PowerDisk {
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
-        self.call()?;
-        self.disk.free_bytes(path)
+        // The kernel knows this without asking the disk.
+        let reported = self.power().reported_free;
+        reported.map_or_else(|| self.disk.free_bytes(path), Ok)
     }
 
     fn lock(&self, path: &Path, owner: &str) -> io::Result<DiskLock> {

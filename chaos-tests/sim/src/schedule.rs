@@ -14,6 +14,7 @@ use crate::nemesis::{self, Fault, Planned};
 use crate::operator::{self, Asked, What};
 use crate::seeds;
 use crate::shape::{LAST_DATABASE, WITNESS, copies_of};
+use crate::sick::{self, Sickness};
 use crate::witness::Loss;
 
 /// The grain of the world's time. What nodes and clients wait for is longer.
@@ -102,6 +103,7 @@ impl Schedule {
         let only = lossy.filter(|node| *node != WITNESS);
         let (wished, aimed) = seeds::draw(&mut dice.fork("seeds"), faults_ms, only, weather.raised);
         faults.extend(aimed);
+        faults.extend(sick::draw(&mut dice.fork("sick leader"), faults_ms));
         asked.extend(wished);
         // Neither of two copies can be spared while it is built anew.
         asked.retain(|asked| !(weather.pair && asked.what.rebuilds(LAST_DATABASE)));
@@ -125,7 +127,9 @@ impl Schedule {
     pub fn slows_disk_of(&self, node: u64) -> bool {
         self.faults.iter().any(|planned| match planned.fault {
             Fault::DiskSlow { node: slow, .. } => slow == node,
-            Fault::CrashVoter { .. } => true,
+            Fault::CrashVoter { .. } | Fault::SickLeader { sickness: Sickness::SlowDisk, .. } => {
+                true
+            }
             _ => false,
         })
     }

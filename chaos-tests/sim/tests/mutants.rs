@@ -5,7 +5,7 @@
 
 use dag_types::Mutant;
 use sim::witness::{Loss, of_losses};
-use sim::{flip, leases, mixed, panics, stale, stray, turned_back, upgrade};
+use sim::{flip, leases, mixed, panics, sick, stale, stray, turned_back, upgrade};
 
 fn lose(seed: u64, loss: Loss) -> Vec<String> {
     sim::run::run(&of_losses(seed, vec![loss]), false).words()
@@ -15,7 +15,8 @@ fn lose(seed: u64, loss: Loss) -> Vec<String> {
 fn every_planted_fault_breaks_its_scene() {
     panics::keep();
     type Scene = fn(u64) -> Vec<String>;
-    let scenes: [(Mutant, Scene, &str); 9] = [
+    let scenes: [(Mutant, Scene, &str); 10] = [
+        (Mutant::SickLeaderStays, sick::leader, "L1"),
         (Mutant::LeaseRead, stale::run, "R1"),
         (Mutant::UnknownEntrySkipped, upgrade::run, "U1"),
         (Mutant::WrongGenerationAccepted, stray::run, "G1"),

@@ -9,6 +9,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use dag_types::fitness::Ailment;
 use dag_types::{CopyStatus, NodeId};
 use thiserror::Error;
 
@@ -41,6 +42,9 @@ pub enum Objection {
     /// Its state does not allow it.
     #[error("it is {0}")]
     Status(CopyStatus),
+    /// It would give the database back at once.
+    #[error("{0}")]
+    Ailing(Ailment),
     /// Its content differs.
     #[error("its content differed from the active copy's at the last digest mark")]
     DigestDiffers,
@@ -94,6 +98,7 @@ impl Objection {
             Self::Unknown => "known",
             Self::GateClosed(_) => "gate-open",
             Self::Status(_) => "copy-status",
+            Self::Ailing(_) => "can-serve",
             Self::DigestDiffers => "digest",
             Self::NodeBlocked { .. } => "node-policy",
             Self::DatabaseBlocked(_) => "database-policy",
@@ -207,6 +212,11 @@ fn stands(reports: &Reports, database: &DatabaseRecord, node: NodeId, found: &mu
     );
     if !allowed {
         found.push(Objection::Status(copy.status));
+    }
+    // When all disks are low, a node must still be drained in order to get a larger one.
+    let active = reports.active(database.id()).and_then(|node| reports.copy(database.id(), node));
+    if active.is_none_or(|active| active.ailment.is_none()) {
+        found.extend(copy.ailment.map(Objection::Ailing));
     }
     if !copy.digest_equal {
         found.push(Objection::DigestDiffers);

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use dag_types::fitness::Ailment;
 use dag_types::{CopyStatus, DatabaseId, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord};
@@ -54,6 +55,8 @@ pub enum Code {
     WitnessLogFailed,
     WitnessNotVoting,
     WitnessFilling,
+    WritesStalled,
+    DiskSlow,
 }
 
 impl Code {
@@ -84,12 +87,13 @@ impl Code {
                 | Self::DatabaseOneCopy
                 | Self::SiteGivenUp
                 | Self::WitnessFilling
+                | Self::DiskSlow
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 33] = [
+pub const CODES: [(Code, &str, &str); 35] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -193,7 +197,8 @@ pub const CODES: [(Code, &str, &str); 33] = [
     (
         Code::DiskLow,
         "DISK_LOW",
-        "free disk space or move databases to other nodes; the node rejects writes until then",
+        "free disk space on NODE or enlarge the volume; databases move to copies with room \
+         automatically, and without such a copy they accept only deletions",
     ),
     (
         Code::ClockSkew,
@@ -209,8 +214,8 @@ pub const CODES: [(Code, &str, &str); 33] = [
     (
         Code::CopyStandsStill,
         "COPY_STANDS_STILL",
-        "no action is needed while its queue shrinks; if this persists, run `dagctl copy reseed \
-         DB@NODE`",
+        "no action is needed while its queue shrinks; otherwise check the disk of NODE and the \
+         MTU of its links, and if both are sound, run `dagctl copy reseed DB@NODE`",
     ),
     (
         Code::MailToRestore,
@@ -250,6 +255,13 @@ pub const CODES: [(Code, &str, &str); 33] = [
         "restore the other server or give the witness more disk space; once the witness is full, \
          new mail is stored on only one disk",
     ),
+    (
+        Code::WritesStalled,
+        "WRITES_STALLED",
+        "the database fails over as soon as another copy can serve; if this persists, check the \
+         disks of all voters and the MTU of the links between them",
+    ),
+    (Code::DiskSlow, "DISK_SLOW", "check the disk of NODE for errors and for other load"),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -552,6 +564,13 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
     if replay_queue > state.settings.replay_queue_max {
         let age = copy.replay_queue_age;
         say(Code::ReplayQueueLong, format!("has {replay_queue} entries to apply, {age}"));
+    }
+    match (copy.ailment, status) {
+        // Reported for the node, and as the replay queue of a passive copy.
+        (None | Some(Ailment::LowDisk), _) => {}
+        (Some(ailment), CopyStatus::Mounted) => say(Code::WritesStalled, format!("{ailment}")),
+        (Some(slow @ Ailment::SlowDisk), _) => say(Code::DiskSlow, format!("{slow}")),
+        (Some(Ailment::SlowApply | Ailment::Unreplicated), _) => {}
     }
     if !copy.digest_equal {
         say(Code::ContentDiffers, "its content differed at the last digest mark".into());

@@ -62,7 +62,7 @@ fn every_check_of_exchange_has_a_world_that_fails_it() {
 
 #[test]
 fn what_exchange_does_not_have_is_found_too() {
-    let worlds: [(Code, fn(&mut Scene)); 11] = [
+    let worlds: [(Code, fn(&mut Scene)); 13] = [
         (Code::GateClosed, |scene| scene.node(2).gate = GateReport::Closed("x".into())),
         (Code::LineageDiffers, |scene| scene.node(2).lineage = Lineage::default()),
         (Code::ControlMajorityLost, |scene| (3..6).for_each(|node| scene.lose(node))),
@@ -71,6 +71,8 @@ fn what_exchange_does_not_have_is_found_too() {
         (Code::NotOnPreferredCopy, |scene| scene.mount("DB1", 2)),
         (Code::DiskLow, |scene| scene.node(2).disk_low = true),
         (Code::ClockSkew, |scene| scene.node(2).clock_skew = Millis(3000)),
+        (Code::WritesStalled, |scene| scene.copy("DB1", 1).ailment = Some(Ailment::Unreplicated)),
+        (Code::DiskSlow, |scene| scene.copy("DB1", 2).ailment = Some(Ailment::SlowDisk)),
         (Code::ContentDiffers, |scene| scene.copy("DB1", 2).digest_equal = false),
         (Code::CopyStandsStill, |scene| {
             scene.copy("DB1", 2).copy_queue = 1;

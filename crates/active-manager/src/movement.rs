@@ -370,13 +370,14 @@ fn target_checks(
 }
 
 /// What best copy selection looks at, as checks of a move.
-const NEEDED: [(&str, &str); 14] = [
+const NEEDED: [(&str, &str); 15] = [
     ("not-active-already", "a copy other than the active one"),
     ("voter", "a copy that votes"),
     ("reachable", "a working connection to its node"),
     ("known", "a status report from its node"),
     ("gate-open", "an open gate on its node"),
     ("copy-status", "Healthy"),
+    ("can-serve", "free space, and a copy that keeps up with its writes"),
     ("digest", "content equal at the last digest mark"),
     ("node-policy", "activation allowed on its node"),
     ("database-policy", "activation of the database allowed"),

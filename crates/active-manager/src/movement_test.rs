@@ -72,7 +72,7 @@ fn what_a_failover_brought_to_a_site_gets_its_voters_there_by_a_move_to_that_sit
 
 #[test]
 fn every_target_that_cannot_serve_is_refused_by_its_own_check() {
-    let cases: [(&str, fn(&mut Scene)); 9] = [
+    let cases: [(&str, fn(&mut Scene)); 10] = [
         ("not-active-already", |scene| scene.mount("DB1", 2)),
         ("reachable", |scene| scene.lose(2)),
         ("gate-open", |scene| scene.node(2).gate = GateReport::Closed("lease ended".into())),
@@ -91,6 +91,9 @@ fn every_target_that_cannot_serve_is_refused_by_its_own_check() {
             let request_id = "seed".into();
             let seed = SeedCopy { request_id, database: 16, node: 2, ..SeedCopy::default() };
             scene.run(Order::SeedCopy(seed));
+        }),
+        ("can-serve", |scene| {
+            scene.copy("DB1", 2).ailment = Some(dag_types::fitness::Ailment::LowDisk);
         }),
         ("maximum-active", |scene| {
             scene.mount("DB2", 2);

@@ -5,6 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use dag_types::fitness::Ailment;
 use dag_types::{
     CopyStatus, DatabaseId, Generation, Kinship, Lineage, LogId, Millis, NodeId, ReadableVersions,
     ReplicaId,
@@ -44,6 +45,8 @@ pub struct CopyReport {
     pub digest_equal: bool,
     /// Where its log ended by the last word of its node; 0: not told.
     pub last: LogId,
+    /// What keeps it from serving as the active copy, if anything.
+    pub ailment: Option<Ailment>,
     /// Its group, by its own word.
     pub group: GroupReport,
     /// The copy that is built beside it, or in its place.

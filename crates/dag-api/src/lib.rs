@@ -12,6 +12,7 @@
 //! Conversions between the messages and the types of `dag-types` stand in [`convert`]; nothing is
 //! decided in this crate.
 
+pub mod ailment;
 mod codec;
 pub mod convert;
 mod definition;

@@ -54,7 +54,8 @@ impl AdminService {
             let text = "only the control leader can change the control group";
             return Err(Problem::new(Reason::InvalidRequest, text).check("database_id"));
         }
-        let _permit = self.node.admit(database, Kind::Write, request.command.len() as u64)?;
+        let kind = Kind::of_encoded(database, &request.command);
+        let _permit = self.node.admit(database, kind, request.command.len() as u64)?;
         let answer = self.node.propose(database, "", request.command, deadline).await?;
         let log_index = answer.token.log_index;
         Ok(api::ProposeCommandResponse { reply: answer.reply, log_index })

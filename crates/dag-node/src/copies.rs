@@ -6,6 +6,7 @@
 //! | [`seeds`], [`snapshots`] | builds a copy from another, and keeps earlier states |
 //! | [`scrub`], [`compare`], [`tidy`] | finds corrupt and divergent copies, and reclaims space |
 //! | [`held`], [`marks`] | holds a copy still for a recovery, and bounds what a lost site takes with it |
+//! | [`space`] | measures the free space of each copy's volume |
 //! | [`leave`], [`turned_back`] | hands over before a shutdown, and detects a disk that was rolled back |
 
 pub mod compare;
@@ -16,5 +17,6 @@ pub mod marks;
 pub mod scrub;
 pub mod seeds;
 pub mod snapshots;
+pub mod space;
 pub mod tidy;
 pub mod turned_back;

@@ -449,10 +449,7 @@ impl Node {
     /// Lets a request in.
     pub fn admit(&self, database: DatabaseId, kind: Kind, bytes: u64) -> Result<Permit, Problem> {
         calls::about(database);
-        // A witness whose disk fills must still be able to give its vote up.
-        let kind =
-            if database == DatabaseId::CONTROL && self.is_witness() { Kind::Read } else { kind };
-        let stops = kind == Kind::Write && self.store.pressure(database) == Pressure::Stop;
+        let stops = kind != Kind::Read && self.store.pressure(database) == Pressure::Stop;
         let refusal = match stops {
             true => crate::request::admission::Refusal::Flushing,
             false => match self.admission.admit(database, kind, bytes) {
@@ -462,7 +459,7 @@ impl Node {
         };
         // Whoever serves the database may have room.
         let serves = || self.group(database).is_ok_and(|group| group.serving().is_ok());
-        match kind == Kind::Write && !serves() {
+        match kind != Kind::Read && !serves() {
             true => Err(status::not_active(database, self.hint(database))),
             false => Err(status::admission(&refusal)),
         }
@@ -557,8 +554,8 @@ impl Node {
         let failovers = self.failovers.clone();
         let calls = self.calls.clone();
         Arc::new(move |GroupEvent { database, replica, event }| {
-            if let replication::Event::TookOver { from, term, silence } = event {
-                return failovers.add(Failover { database, from, term, silence });
+            if let replication::Event::TookOver { from, term, silence, ailment } = event {
+                return failovers.add(Failover { database, from, term, silence, ailment });
             }
             match &event {
                 replication::Event::Applied { took, .. } => {

@@ -12,5 +12,7 @@ pub mod admission;
 pub mod calls;
 pub mod deadline;
 pub mod named;
+mod relief;
 pub mod status;
 pub mod text;
+mod version;

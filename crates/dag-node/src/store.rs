@@ -397,11 +397,6 @@ impl Store {
         self.flusher.unflushed_bytes()
     }
 
-    /// Bytes left on the volume.
-    pub fn free_bytes(&self) -> std::io::Result<u64> {
-        self.volume.free_bytes(self.root.folder())
-    }
-
     /// Flushes and closes every copy, then the threads. Groups and views are gone by now. Gives the
     /// copies that were closed.
     pub fn close(&self) -> Vec<(CopyIdentity, PathBuf)> {

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use crate::cluster::failovers::Failover;
 use crate::cluster::{gate, notes};
 use crate::copies::snapshots::SnapshotEvent;
-use crate::copies::{compare, driver, marks, scrub, seeds, snapshots, tidy};
+use crate::copies::{compare, driver, marks, scrub, seeds, snapshots, space, tidy};
 use crate::leader;
 use crate::mailboxes::{merge, reconcile, relocation, sweep};
 use crate::node::Node;
@@ -33,6 +33,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(driver::collect_reports(here()));
     node.spawn(marks::collect(here()));
     node.spawn(driver::keep_house(here()));
+    node.spawn(space::run(here()));
     node.spawn(compare::run(here()));
     node.spawn(sweep::run(here()));
     node.spawn(relocation::run(here()));

@@ -158,7 +158,7 @@ fn of_node(node: &Node, page: &mut Page<'_>) -> fmt::Result {
         let help = "Whether this node's gate is open, which allows it to serve databases (1 or 0)";
         page.gauge("holdfast_gate_open", help, f64::from(u8::from(open)))?;
     }
-    let (requests, bytes, free) = node.admission.in_use();
+    let (requests, bytes) = node.admission.in_use();
     let budget = &node.settings.budget;
     for (name, help, value) in [
         ("holdfast_requests", "Requests in progress", requests),
@@ -192,8 +192,17 @@ fn of_node(node: &Node, page: &mut Page<'_>) -> fmt::Result {
         page.gauge(name, help, value as f64)?;
     }
     // Until it was measured nobody knows.
-    let free = (free != u64::MAX).then_some(([], free as f64));
-    page.gauges("holdfast_disk_free_bytes", "Free space on the node's volume, in bytes", free)?;
+    let space = node.admission.space();
+    let free = space.root.iter().map(|root| ([], root.free as f64));
+    let help = "Free space on the volume of the data directory, in bytes";
+    page.gauges("holdfast_disk_free_bytes", help, free)?;
+    let volumes = space.copies.values().map(|it| (it.path.to_string_lossy(), it.free as f64));
+    let volumes: Vec<_> = volumes.collect();
+    page.gauges(
+        "holdfast_volume_free_bytes",
+        "Free space on the volume of each directory that holds a copy, in bytes",
+        volumes.iter().map(|(path, free)| ([("path", &**path)], *free)),
+    )?;
     let ends = node.host.protection().ends;
     let ends = ends.iter().map(|(which, ends)| ([("certificate", *which)], ends.0 as f64 / 1e3));
     page.gauges(

@@ -12,6 +12,7 @@
 //! | [`DatabaseId`], [`Generation`], [`ReplicaId`] | which Raft group, which incarnation of it, which copy |
 //! | [`CopyStatus`], [`Candidacy`] | how a copy stands, and how far it may strive for leadership |
 //! | [`CampaignOrder`] | which copy takes over first |
+//! | [`fitness`] | when a leader that cannot serve gives way |
 //! | [`LogId`], [`Chain`] | a position in a database's log, and the hash of all that stands before it |
 //! | [`Role`], [`Roles`] | what a caller may do |
 //! | [`Millis`] | an instant or a span, handed in by the caller |
@@ -26,6 +27,7 @@ mod campaign_order;
 mod candidacy;
 mod copy;
 mod dag_version;
+pub mod fitness;
 mod ids;
 mod lineage;
 mod log_id;

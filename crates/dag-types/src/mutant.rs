@@ -96,12 +96,16 @@ pub enum Mutant {
     StreamOutlivesBlock,
     /// The last operator can be revoked.
     LastOperatorRevoked,
+    /// A leader keeps its office although it makes no progress and another copy could serve.
+    SickLeaderStays,
+    /// The branch that is chosen after a fork does not jump above the numbers of the other one.
+    ChosenBranchStaysBelow,
 }
 
 impl Mutant {
     /// Those of the disk, the log and the machines, in the order of their numbers: what a simulation
     /// of real groups hunts.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::AckBeforeFsync,
         Self::VoteNotDurable,
         Self::ChainNotChecked,
@@ -116,6 +120,7 @@ impl Mutant {
         Self::PointerBeforeBody,
         Self::BodyFreedUnderSnapshot,
         Self::RoundSharesPosition,
+        Self::SickLeaderStays,
     ];
 
     /// Those of the gate, the lineage and Active Manager: what an exploration of the protocol hunts.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dag_types::fitness::Ailment;
 use dag_types::{DatabaseId, LogId, NodeId, ReplicaId};
 
 use crate::state_machine::Mounted;
@@ -55,7 +56,7 @@ pub enum Event {
     },
     /// The mount of this copy's node took effect: it may serve.
     Mounted(Mounted),
-    /// It serves in place of a copy that was lost, by an election.
+    /// It serves in place of a copy that was lost, or that gave way because it could not serve.
     TookOver {
         /// The node of the lost copy.
         from: NodeId,
@@ -63,6 +64,8 @@ pub enum Event {
         term: u64,
         /// How long that one was not heard; none where it never was since this copy started.
         silence: Option<Duration>,
+        /// Why that one gave way, if it did.
+        ailment: Option<Ailment>,
     },
     /// It hands its leadership to another copy.
     HandsOver {

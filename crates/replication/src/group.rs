@@ -20,6 +20,7 @@ mod members;
 mod reads;
 mod rounds;
 mod status;
+mod succession;
 mod transfer;
 mod upkeep;
 mod witness;
@@ -124,6 +125,7 @@ struct Inner<R: AsyncRuntime> {
     keeps_log: AtomicBool,
     /// See [`Group::owe`].
     owes: Mutex<Option<LogId>>,
+    condition: Mutex<succession::Condition>,
     instance: RwLock<Option<Arc<Instance<R>>>>,
     /// Shared by writes on their way to Raft; held alone while voters change beside a witness.
     writing: tokio::sync::RwLock<()>,
@@ -394,6 +396,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 accepts: AtomicBool::new(true),
                 keeps_log: AtomicBool::new(false),
                 owes: Mutex::default(),
+                condition: Mutex::default(),
                 instance: RwLock::new(None),
                 writing: tokio::sync::RwLock::default(),
                 replacing: tokio::sync::Mutex::new(()),
@@ -409,6 +412,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         };
         group.start_instance().await?;
         let _upkeep = R::spawn(upkeep::run(group.clone()));
+        let _succession = R::spawn(succession::run(group.clone()));
         let _reads = R::spawn(reads::run(group.clone(), waiting));
         let _rounds = proposals.map(|proposals| R::spawn(rounds::run(group.clone(), proposals)));
         Ok(group)
@@ -458,6 +462,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     async fn rebuild(&self) -> Result<(), StartError> {
         let _turn = self.inner.replacing.lock().await;
         self.stop_instance().await;
+        if self.inner.stop.is_cancelled() {
+            return Ok(());
+        }
         self.start_instance().await
     }
 

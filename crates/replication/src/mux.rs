@@ -26,6 +26,7 @@
 pub(crate) mod append;
 pub(crate) mod control;
 pub(crate) mod dial;
+mod probe;
 pub(crate) mod serve;
 
 use std::collections::BTreeMap;
@@ -38,6 +39,7 @@ use tokio::time::Instant;
 use append::AppendClient;
 use control::ControlClient;
 use dial::Dialer;
+use probe::Prober;
 
 /// The clients of all other nodes.
 pub(crate) struct Peers {
@@ -53,6 +55,7 @@ pub(crate) struct Peers {
 pub(crate) struct Peer {
     pub control: ControlClient,
     pub append: AppendClient,
+    pub prober: Prober,
 }
 
 impl Peers {
@@ -68,6 +71,7 @@ impl Peers {
             Arc::new(Peer {
                 control: ControlClient::start(self.dialer.clone(), node),
                 append: AppendClient::new(self.dialer.clone(), node),
+                prober: Prober::new(self.dialer.clone(), node),
             })
         });
         peer.clone()

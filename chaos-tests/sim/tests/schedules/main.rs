@@ -184,6 +184,17 @@ fn clocks_that_drift_and_a_silent_site_open_no_second_gate() {
 }
 
 #[test]
+fn a_sick_leader_gives_way_unless_every_copy_is_as_sick() {
+    panics::keep();
+    for seed in 1..=6 {
+        assert_eq!(sim::sick::leader(seed), Vec::<String>::new(), "seed {seed}");
+    }
+    for seed in 1..=3 {
+        assert_eq!(sim::sick::everyone(seed), Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+#[test]
 fn an_old_leader_with_a_slow_clock_answers_no_read() {
     panics::keep();
     for seed in 1..=3 {

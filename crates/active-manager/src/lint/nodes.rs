@@ -47,7 +47,7 @@ impl Lint<'_> {
                 }
                 health::Code::DiskLow => (
                     Code::DiskLow,
-                    "free disk space there, or run `dagctl db move --from-node NODE`",
+                    "free disk space there, or move a copy to another volume with `dagctl db move-path`",
                 ),
                 health::Code::ClockSkew => {
                     (Code::ClockSkew, "run a time service such as NTP on every node")

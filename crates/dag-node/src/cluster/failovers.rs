@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dag_api::admin::v1 as api;
+use dag_types::fitness::Ailment;
 use dag_types::{DatabaseId, NodeId};
 
 use crate::cluster::gate::show::complaint;
@@ -19,6 +20,8 @@ pub struct Failover {
     pub term: u64,
     /// How long that one was not heard until this one served; none where nobody knows.
     pub silence: Option<Duration>,
+    /// Why that one gave way, if it did.
+    pub ailment: Option<Ailment>,
 }
 
 impl Failover {
@@ -27,6 +30,9 @@ impl Failover {
         let name = node
             .control()
             .map_or_else(|| format!("node {}", self.from), |control| control.name_of(self.from));
+        if let Some(ailment) = self.ailment {
+            return format!("the copy on {name} could not serve: {ailment}");
+        }
         let answers = node.reports.of(self.from).filter(|report| report.at.elapsed() < HEARD);
         let gate = node.known_gates().into_iter().find(|gate| gate.node_id == self.from.0);
         let copy = answers.as_ref().and_then(|report| {

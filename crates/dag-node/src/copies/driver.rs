@@ -123,30 +123,17 @@ async fn hear(
     node.reports.heard(id, word);
 }
 
-/// Measures the volume, and writes down what was acknowledged.
+/// Writes down what was acknowledged.
 pub async fn keep_house(node: Arc<Node>) {
-    const MEASURE: Duration = Duration::from_millis(500);
-    /// Rounds between two writes.
-    const SAVE: u32 = 10;
-    let mut rounds = 0_u32;
+    const SAVE: Duration = Duration::from_secs(5);
     loop {
-        let measured = node.clone();
-        match node.blocking(move || measured.store.free_bytes()).await {
-            Some(Ok(free)) => node.admission.measured(free),
-            Some(Err(error)) => tracing::warn!(%error, "failed to measure free disk space"),
-            None => {}
+        let saving = node.clone();
+        let saved =
+            node.blocking(move || saving.store.acknowledged.save().and(saving.save_marks())).await;
+        if let Some(Err(error)) = saved {
+            tracing::warn!(%error, "failed to save the acknowledged log positions");
         }
-        if rounds.is_multiple_of(SAVE) {
-            let saving = node.clone();
-            let saved = node
-                .blocking(move || saving.store.acknowledged.save().and(saving.save_marks()))
-                .await;
-            if let Some(Err(error)) = saved {
-                tracing::warn!(%error, "failed to save the acknowledged log positions");
-            }
-        }
-        rounds = rounds.wrapping_add(1);
-        if !node.pause(MEASURE).await {
+        if !node.pause(SAVE).await {
             return;
         }
     }

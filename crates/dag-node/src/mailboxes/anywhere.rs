@@ -88,14 +88,13 @@ impl Anywhere {
     /// Refuses where a node could not read commands and orders that change mailboxes as a whole.
     pub async fn check_versions(&self) -> Result<(), Problem> {
         let end = Instant::now() + HEARD;
-        while self.node.control().is_none() && Instant::now() < end {
+        loop {
+            match self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE) {
+                Err(problem) if problem.is_retryable() && Instant::now() < end => {}
+                checked => return checked,
+            }
             tokio::time::sleep(PAUSE).await;
         }
-        let found = self.node.dag_version();
-        if found < DagVersion::MAILBOXES_CHANGE {
-            return Err(status::older_nodes(found, DagVersion::MAILBOXES_CHANGE));
-        }
-        Ok(())
     }
 
     /// Waits until this node's copy of the directory has all that was acknowledged before.
@@ -149,7 +148,8 @@ impl Anywhere {
         let (node, by) = (&self.node, deadline.min(Instant::now() + ATTEMPT));
         let active = node.active_node(database).filter(|active| *active != node.id());
         let Some(active) = active else {
-            let _permit = node.admit(database, Kind::Write, command.len() as u64)?;
+            let kind = Kind::of_encoded(database, &command);
+            let _permit = node.admit(database, kind, command.len() as u64)?;
             let answer = node.propose(database, "", command, by).await?;
             return Ok(Answer { reply: answer.reply, log_index: answer.token.log_index });
         };

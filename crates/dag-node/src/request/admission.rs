@@ -5,17 +5,21 @@
 //! node's or the database's budget it is refused at once, with the time after which a repetition
 //! makes sense. Nothing waits in line here: the caller's own retries are the line.
 //!
-//! Writes are refused before the volume is full, because a full volume would fail the copy. Reads
-//! go on.
+//! Writes are refused before the volume of their copy is full, because a full volume would fail the copy. Reads
+//! continue, and so do the commands that make room.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, RwLock};
 
 use dag_types::DatabaseId;
 use thiserror::Error;
 
 use crate::settings::Budget;
+
+/// Commands that make room stop at a quarter of the reserve, or at this many bytes if that is less. The rest is for
+/// the control group and for flushing.
+const RELIEF_FLOOR_MAX: u64 = 32 << 20;
 
 /// Why a request was not let in. Nothing was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -56,8 +60,8 @@ pub enum Refusal {
     Flushing,
     /// The volume is nearly full.
     #[error(
-        "the disk has {free} bytes free and {reserve} are reserved; free disk space or move \
-         databases to other nodes"
+        "the database's disk has {free} bytes free and {reserve} are reserved; free disk space or \
+         delete mail"
     )]
     DiskLow {
         /// What is left.
@@ -74,6 +78,26 @@ pub enum Kind {
     Read,
     /// It proposes.
     Write,
+    /// It proposes something that makes room, and may use the disk reserve.
+    Relief,
+}
+
+/// The volume that holds a directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Volume {
+    /// The directory that was measured.
+    pub path: PathBuf,
+    /// Free bytes.
+    pub free: u64,
+}
+
+/// One measurement of a node's volumes.
+#[derive(Debug, Clone, Default)]
+pub struct FreeSpace {
+    /// That of the data directory; none until it has been measured.
+    pub root: Option<Volume>,
+    /// That of each open copy.
+    pub copies: BTreeMap<DatabaseId, Volume>,
 }
 
 /// The node's budgets and what is in use of them.
@@ -81,8 +105,7 @@ pub enum Kind {
 pub struct Admission {
     budget: Budget,
     load: Arc<Mutex<Load>>,
-    /// Bytes left on the volume, as measured last.
-    free_bytes: AtomicU64,
+    space: RwLock<FreeSpace>,
 }
 
 #[derive(Debug, Default)]
@@ -103,14 +126,12 @@ pub struct Permit {
 impl Admission {
     /// Nothing in flight. Until the volume was measured it is taken for empty.
     pub fn new(budget: Budget) -> Self {
-        Self { budget, load: Arc::default(), free_bytes: AtomicU64::new(u64::MAX) }
+        Self { budget, load: Arc::default(), space: RwLock::default() }
     }
 
     /// Lets a request in, or says why not.
     pub fn admit(&self, database: DatabaseId, kind: Kind, bytes: u64) -> Result<Permit, Refusal> {
-        if kind == Kind::Write {
-            self.check_disk()?;
-        }
+        self.check_disk(database, kind)?;
         let mut load = self.load.lock().expect(UNPOISONED);
         self.check_load(&load, database, bytes)?;
         load.requests += 1;
@@ -119,25 +140,59 @@ impl Admission {
         Ok(Permit { load: self.load.clone(), database, bytes })
     }
 
-    /// Notes how much is left on the volume.
-    pub fn measured(&self, free_bytes: u64) {
-        self.free_bytes.store(free_bytes, Ordering::Relaxed);
+    /// Notes how much is left on the volumes.
+    pub fn measured(&self, space: FreeSpace) {
+        *self.space.write().expect(UNPOISONED) = space;
     }
 
-    /// Whether writes are refused because the volume is nearly full.
+    /// The last measurement.
+    pub fn space(&self) -> FreeSpace {
+        self.space.read().expect(UNPOISONED).clone()
+    }
+
+    /// Free bytes on the volume of a database's copy, or of the data directory if it has none yet.
+    pub fn free_bytes(&self, database: DatabaseId) -> Option<u64> {
+        let space = self.space.read().expect(UNPOISONED);
+        space.copies.get(&database).or(space.root.as_ref()).map(|volume| volume.free)
+    }
+
+    /// The directories with less free space than the reserve. Those inside a low data directory are left out.
+    pub fn low_volumes(&self) -> Vec<Volume> {
+        let space = self.space.read().expect(UNPOISONED);
+        let is_low = |volume: &&Volume| volume.free < self.budget.disk_reserve.0;
+        let root = space.root.as_ref().filter(is_low);
+        let is_separate =
+            |volume: &&Volume| root.is_none_or(|it| !volume.path.starts_with(&it.path));
+        root.into_iter()
+            .chain(space.copies.values().filter(is_low).filter(is_separate))
+            .cloned()
+            .collect()
+    }
+
+    /// Whether any volume has less free space than the reserve.
     pub fn disk_is_low(&self) -> bool {
-        self.check_disk().is_err()
+        !self.low_volumes().is_empty()
     }
 
-    /// Requests that are worked on, the bytes that they hold, and what is free on the volume.
-    pub fn in_use(&self) -> (u64, u64, u64) {
+    /// Requests that are worked on, and the bytes that they hold.
+    pub fn in_use(&self) -> (u64, u64) {
         let load = self.load.lock().expect(UNPOISONED);
-        (load.requests, load.bytes, self.free_bytes.load(Ordering::Relaxed))
+        (load.requests, load.bytes)
     }
 
-    fn check_disk(&self) -> Result<(), Refusal> {
-        let (free, reserve) = (self.free_bytes.load(Ordering::Relaxed), self.budget.disk_reserve.0);
-        if free < reserve { Err(Refusal::DiskLow { free, reserve }) } else { Ok(()) }
+    fn check_disk(&self, database: DatabaseId, kind: Kind) -> Result<(), Refusal> {
+        let reserve = self.budget.disk_reserve.0;
+        let reserve = match kind {
+            Kind::Read => return Ok(()),
+            // Every remedy is a command of the control group, and so is a full witness giving up its vote.
+            _ if database == DatabaseId::CONTROL => return Ok(()),
+            Kind::Write => reserve,
+            Kind::Relief => (reserve / 4).min(RELIEF_FLOOR_MAX),
+        };
+        match self.free_bytes(database) {
+            Some(free) if free < reserve => Err(Refusal::DiskLow { free, reserve }),
+            _ => Ok(()),
+        }
     }
 
     fn check_load(&self, load: &Load, database: DatabaseId, bytes: u64) -> Result<(), Refusal> {
@@ -193,6 +248,12 @@ mod tests {
         })
     }
 
+    fn space(root: u64, copies: &[(DatabaseId, &str, u64)]) -> FreeSpace {
+        let volume = |path: &str, free| Volume { path: path.into(), free };
+        let copies = copies.iter().map(|(database, path, free)| (*database, volume(path, *free)));
+        FreeSpace { root: Some(volume("/root", root)), copies: copies.collect() }
+    }
+
     fn refused(admission: &Admission, database: DatabaseId, bytes: u64) -> Refusal {
         admission.admit(database, Kind::Write, bytes).expect_err("too much")
     }
@@ -225,11 +286,37 @@ mod tests {
     #[test]
     fn a_nearly_full_disk_refuses_writes_and_lets_reads_go_on() {
         let admission = admission();
-        admission.measured(999);
+        admission.measured(space(999, &[]));
         assert_eq!(refused(&admission, A, 1), Refusal::DiskLow { free: 999, reserve: 1000 });
         assert!(admission.admit(A, Kind::Read, 1).is_ok());
-        admission.measured(1000);
+        admission.measured(space(1000, &[]));
         assert!(admission.admit(A, Kind::Write, 1).is_ok());
+    }
+
+    #[test]
+    fn commands_that_make_room_may_use_most_of_the_reserve() {
+        let admission = admission();
+        admission.measured(space(250, &[]));
+        assert!(admission.admit(A, Kind::Relief, 1).is_ok());
+        admission.measured(space(249, &[]));
+        let refusal = admission.admit(A, Kind::Relief, 1).expect_err("too little");
+        assert_eq!(refusal, Refusal::DiskLow { free: 249, reserve: 250 });
+        assert!(admission.admit(DatabaseId::CONTROL, Kind::Write, 1).is_ok());
+    }
+
+    #[test]
+    fn the_reserve_applies_to_the_volume_of_each_copy() {
+        let admission = admission();
+        let low = |admission: &Admission| -> Vec<_> {
+            admission.low_volumes().into_iter().map(|volume| volume.path).collect()
+        };
+        admission.measured(space(5000, &[(A, "/other/a", 10), (B, "/root/b", 5000)]));
+        assert_eq!(refused(&admission, A, 1), Refusal::DiskLow { free: 10, reserve: 1000 });
+        assert!(admission.admit(B, Kind::Write, 1).is_ok());
+        assert_eq!(low(&admission), [PathBuf::from("/other/a")]);
+        admission.measured(space(10, &[(A, "/other/a", 5000), (B, "/root/b", 10)]));
+        assert!(admission.admit(A, Kind::Write, 1).is_ok());
+        assert_eq!(low(&admission), [PathBuf::from("/root")]);
     }
 
     #[test]

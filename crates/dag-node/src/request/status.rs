@@ -18,8 +18,8 @@ use crate::store::machine::ReadFault;
 
 /// After how long a refused request may come again.
 pub const SOON: Duration = Duration::from_millis(50);
-/// After how long a disk may have been cleared.
-const LATER: Duration = Duration::from_secs(5);
+/// After how long a disk may have been cleared, or a copy with more room may have taken over.
+const LATER: Duration = Duration::from_secs(1);
 
 /// Where a database is active, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -173,7 +173,7 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<Carried, Problem> {
         let bytes = bytes.unwrap_or_else(|| command.encoded_len() as u64);
-        let _permit = self.node.admit(database, Kind::Write, bytes)?;
+        let _permit = self.node.admit(database, Kind::of(&command), bytes)?;
         let command = command.by_rules_of(|| self.node.mailbox_commands()).traced();
         let command = replication::Command::of(command);
         let answer = self.node.propose(database, shown, command, deadline).await?;

@@ -57,6 +57,13 @@ impl Failure {
             Some(Reason::OverQuota) => "OVERQUOTA",
             Some(Reason::TooLarge) => "TOOBIG",
             Some(Reason::LimitExceeded | Reason::CounterExhausted) => "LIMIT",
+            _ if error.to_string().contains(Reason::DiskLow.as_str()) => {
+                tracing::warn!(%error, "the mail store's disk is full");
+                return Self::no(
+                    "UNAVAILABLE",
+                    "the mail store's disk is full; deleting still works",
+                );
+            }
             _ => {
                 tracing::warn!(%error, "the mail store failed to execute a command");
                 return Self::no("UNAVAILABLE", "the mail store is unavailable; try again later");

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use dag_types::fitness::DiskCondition;
 use dag_types::{CampaignOrder, Candidacy, LogId, ReplicaId};
 use futures::future::BoxFuture;
 use openraft::AsyncRuntime;
@@ -106,6 +107,11 @@ impl Group {
     /// Says which copies campaign before this one when the active copy is lost.
     pub fn order_campaigns(&self, order: CampaignOrder) {
         self.0.order_campaigns(order);
+    }
+
+    /// Tells this copy the condition of its disk. A leader whose disk rejects writes gives way to a copy that has room.
+    pub fn note_disk(&self, disk: DiskCondition) {
+        self.0.note_disk(disk);
     }
 
     /// Opens or closes the way to serving; closing ends it at once on this node.
@@ -282,6 +288,7 @@ trait Calls: Send + Sync {
     fn may_campaign(&self) -> bool;
     fn stand(&self, candidacy: Candidacy);
     fn order_campaigns(&self, order: CampaignOrder);
+    fn note_disk(&self, disk: DiskCondition);
     fn allow_mount(&self, allowed: bool);
     fn keep_log(&self, keep: bool);
     fn owe(&self, entry: LogId);
@@ -351,6 +358,10 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn order_campaigns(&self, order: CampaignOrder) {
         Self::order_campaigns(self, order);
+    }
+
+    fn note_disk(&self, disk: DiskCondition) {
+        Self::note_disk(self, disk);
     }
 
     fn allow_mount(&self, allowed: bool) {

@@ -2,6 +2,7 @@
 
 use dac::hearing::Voter;
 use dac::keeper::Seen;
+use dag_types::fitness::Ailment;
 use dag_types::{DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{AsyncRuntime, Instant, ServerState};
@@ -61,6 +62,8 @@ pub struct GroupStatus {
     pub candidate: bool,
     /// Whether it refuses votes because it started a moment ago.
     pub vote_quarantine: bool,
+    /// What keeps it from serving as the leader, if anything.
+    pub ailment: Option<Ailment>,
     /// Why it is Failed, if it is.
     pub failed: Option<String>,
     /// It is Failed because it holds entries, from this one on, that were agreed to and that its leader lacks.
@@ -206,6 +209,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             may_campaign: self.may_campaign(),
             candidate: self.is_candidate(),
             vote_quarantine: self.in_vote_quarantine(),
+            ailment: self.ailment(),
             failed: inner.fault.reason().map(str::to_owned),
             holds_more: inner.fault.holds_more(),
             owes: self.owes(),

@@ -92,7 +92,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     ) -> Result<(), TransferError> {
         let link = &self.inner.link;
         let deadline = deadline.min(Instant::now() + TRANSFER_WAIT);
-        let call = Call::Readiness(pb::ReadinessCall {});
+        let call = Call::Readiness(pb::ReadinessCall::default());
         let peer = link.peers.get(node);
         let answer = peer.control.call(link.header(to.0), call, Pace::AtOnce, deadline).await?;
         match answer {

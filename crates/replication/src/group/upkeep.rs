@@ -298,7 +298,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
     }
 
-    /// Tells that this copy took over from another one that did not hand over.
+    /// Tells that this copy took over from another one that was lost or sick.
     fn tell_failover(&self, term: u64) {
         let Some(lost) = self.inner.copy.mounted_before().map(|lost| lost.node) else { return };
         let now = Instant::now();
@@ -306,8 +306,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             let standing = self.inner.link.standing();
             (standing.chosen_by(now), standing.silence(now))
         };
-        if lost != self.inner.node && chosen_by != Some(lost) {
-            self.tell(Event::TookOver { from: lost, term, silence });
+        let ailment = self.complaint_of(lost);
+        if lost != self.inner.node && (chosen_by != Some(lost) || ailment.is_some()) {
+            self.tell(Event::TookOver { from: lost, term, silence, ailment });
         }
     }
 

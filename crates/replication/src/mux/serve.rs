@@ -158,10 +158,9 @@ async fn answer<R: AsyncRuntime>(
         Call::Gate(_) => {
             Err(Refusal::BadFrame { detail: "a gate message was addressed to a group".into() })
         }
-        Call::Readiness(_) => Ok(Answer::Readiness(pb::Readiness {
-            may_campaign: group.is_candidate(),
-            last: group.last().map(|last| pb::LogId { term: last.term, index: last.index }),
-        })),
+        Call::Readiness(call) => {
+            Ok(Answer::Readiness(Box::pin(group.answer_readiness(from, &call)).await))
+        }
     }
 }
 

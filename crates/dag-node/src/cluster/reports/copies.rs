@@ -125,6 +125,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         scrub: scrub(node, record.id(), replica.id()),
         last_log_term: status.last.map_or(0, |at| at.term),
         group_voters: status.members.iter().filter(|m| m.voter).map(|m| m.replica.0).collect(),
+        ailment: status.ailment.map_or(0, dag_api::ailment::to_number),
         group_joint: status.joint,
         group_settled: status.settled,
         folder: node
@@ -266,6 +267,7 @@ pub fn a_status(role: Role) -> GroupStatus {
         may_campaign: true,
         candidate: true,
         vote_quarantine: false,
+        ailment: None,
         failed: None,
         holds_more: None,
         owes: None,

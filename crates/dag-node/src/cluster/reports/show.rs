@@ -419,10 +419,15 @@ impl Node {
         for (code, text) in self.host.protection().warnings {
             warnings.push(warning(code, api::Severity::Warning, &text, own, 0));
         }
-        if self.admission.disk_is_low() {
-            let text = "the disk is nearly full and writes are rejected; free disk space or move \
-                        databases to other nodes";
-            warnings.push(warning(Code::DiskLow.name(), api::Severity::Error, text, own, 0));
+        for volume in self.admission.low_volumes() {
+            let text = format!(
+                "the volume of {} has {} MiB free, which is less than the reserve of {} MiB; {}",
+                volume.path.display(),
+                volume.free >> 20,
+                self.settings.budget.disk_reserve.0 >> 20,
+                Code::DiskLow.advice().replace("NODE", &name),
+            );
+            warnings.push(warning(Code::DiskLow.name(), api::Severity::Error, &text, own, 0));
         }
         warnings
     }

@@ -71,7 +71,8 @@ impl Node {
         }
         let group = self.member().ok().and_then(|member| member.registry.get(record.id()));
         let Some(group) = group.filter(|group| group.replica() == log.id()) else { return blank };
-        let (status, (_, _, free)) = (group.witness_status(), self.admission.in_use());
+        let status = group.witness_status();
+        let free = self.admission.free_bytes(group.spec().database).unwrap_or(u64::MAX);
         api::WitnessLog {
             running: true,
             voter: group.is_voter(log.id()),

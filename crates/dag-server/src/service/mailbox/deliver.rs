@@ -6,8 +6,7 @@ use dag_node::request::status;
 use dag_node::request::text::{email_id, folder_id, need_folder_id};
 use dag_types::{DagVersion, DatabaseId};
 use mailbox::command::{
-    Append, AppendItem, AppendMany, Content, DELIVERIES_ARE_FILED, Deliver, NUMBERS_TAKEN_OVER,
-    Recipient,
+    Append, AppendItem, AppendMany, Content, Deliver, NUMBERS_TAKEN_OVER, Recipient,
 };
 use mailbox::response::{DeliverCode, RecipientResult, StoredAt};
 use mailbox::{Command, Operation, Outcome};
@@ -78,8 +77,8 @@ impl MailboxServer {
             let mailbox = dag_api::convert::mailbox_id(&recipient.mailbox_id)?;
             self.check_home(Place { database, mailbox })?;
         }
-        if header.filing.is_some() && self.node.mailbox_commands() < DELIVERIES_ARE_FILED {
-            return Err(status::older_nodes(self.node.dag_version(), DagVersion::MAILBOXES_CHANGE));
+        if header.filing.is_some() {
+            self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE)?;
         }
         let bound_id = bound_id(&header, &body.content).await?;
         let mut content = parse::content(body).await;

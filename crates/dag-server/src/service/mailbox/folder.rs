@@ -2,12 +2,10 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
-use dag_node::request::status;
 use dag_node::request::text::{PageToken, folder_id, need_folder_id, page_size, parse_folder_id};
 use dag_types::DagVersion;
 use mailbox::command::{
-    CreateFolder, DeleteFolder, NUMBERS_TAKEN_OVER, RenameInbox, SubscribeName, UpdateFolder,
-    id_bytes,
+    CreateFolder, DeleteFolder, RenameInbox, SubscribeName, UpdateFolder, id_bytes,
 };
 use mailbox::response::FolderCreated;
 use mailbox::{Outcome, query, rights};
@@ -87,8 +85,8 @@ impl MailboxServer {
         let mut update = UpdateFolder::new(place.mailbox, need_folder_id(&folder.folder_id)?);
         update.expected_modseq = request.expected_profile_modseq;
         change(&mut update, &folder, &mask.paths)?;
-        if update.uid_validity.is_some() && self.node.mailbox_commands() < NUMBERS_TAKEN_OVER {
-            return Err(status::older_nodes(self.node.dag_version(), DagVersion::MAILBOXES_CHANGE));
+        if update.uid_validity.is_some() {
+            self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE)?;
         }
         let request_id = &request.request_id;
         let carried = self.carry_out_for(request.mailbox.as_ref(), request_id, update, deadline);

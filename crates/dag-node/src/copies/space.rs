@@ -1,0 +1,67 @@
+//! Measures the free space of every volume that holds a copy, for admission and for each copy's vitals.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dag_types::fitness::{DiskCondition, Flushing, Space};
+use storage::flusher::Pressure;
+
+use crate::node::Node;
+use crate::request::admission::{FreeSpace, Volume};
+use crate::store::Store;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Measures until the node is stopped.
+pub async fn run(node: Arc<Node>) {
+    let mut was_low = false;
+    loop {
+        let measuring = node.clone();
+        if let Some(space) = node.blocking(move || measure(&measuring.store)).await {
+            node.admission.measured(space);
+        }
+        let low = node.admission.low_volumes();
+        match (low.first(), was_low) {
+            (Some(Volume { path, free }), false) => {
+                let path = path.display();
+                tracing::warn!(%path, free, "free disk space is below the reserve");
+            }
+            (None, true) => tracing::info!("free disk space is above the reserve again"),
+            _ => {}
+        }
+        was_low = !low.is_empty();
+        tell_groups(&node);
+        if !node.pause(INTERVAL).await {
+            return;
+        }
+    }
+}
+
+/// A directory that cannot be measured is gone or broken, which fails its copies. It is left out here.
+fn measure(store: &Store) -> FreeSpace {
+    let volume = |path: std::path::PathBuf| {
+        store.disk.free_bytes(&path).ok().map(|free| Volume { path, free })
+    };
+    let copies: BTreeMap<_, _> = (store.copies().into_keys())
+        .filter_map(|database| Some((database, volume(store.folder_of(database)?)?)))
+        .collect();
+    FreeSpace { root: volume(store.root.folder().to_owned()), copies }
+}
+
+fn tell_groups(node: &Node) {
+    let Ok(member) = node.member() else { return };
+    let reserve = node.settings.budget.disk_reserve.0;
+    for group in member.registry.groups() {
+        let database = group.spec().database;
+        let free = node.admission.free_bytes(database);
+        group.note_disk(DiskCondition {
+            space: free.map_or(Space::Scarce, |free| Space::of(free, reserve)),
+            flushing: match node.store.pressure(database) {
+                Pressure::None => Flushing::Current,
+                Pressure::Slow => Flushing::Behind,
+                Pressure::Stop => Flushing::Overwhelmed,
+            },
+        });
+    }
+}
