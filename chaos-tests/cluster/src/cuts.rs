@@ -108,7 +108,7 @@ pub fn own_user(node: u64) -> Vec<OsString> {
     words.into_iter().chain(more).map(OsString::from).collect()
 }
 
-fn user(node: u64) -> String {
+pub(crate) fn user(node: u64) -> String {
     (65_000 + node).to_string()
 }
 

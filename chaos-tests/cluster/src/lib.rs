@@ -14,6 +14,7 @@
 //! | [`front`] | `holdfast-front`, and clients of its protocols |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
 //! | [`secured`] | a cluster with TLS, and callers with names |
+//! | [`sickness`] | slow disks, and links that drop large packets |
 //! | [`volume`] | disks of copies that can be filled |
 
 pub mod ask;
@@ -23,6 +24,7 @@ pub mod dovecot;
 pub mod front;
 pub mod prometheus;
 pub mod secured;
+pub mod sickness;
 pub mod sites;
 pub mod trial;
 pub mod volume;

@@ -97,6 +97,15 @@ impl Volumes {
         }
     }
 
+    /// Leaves a node's copies this many free bytes.
+    pub fn leave(&self, cluster: &ScratchCluster, node: &str, bytes: u64) -> anyhow::Result<()> {
+        ensure!(!matches!(self, Self::Limited), "this needs a file system for each node");
+        let filler = File::create(self.copies(cluster, node)?.join(FILLER))?;
+        let volume = rustix::fs::fstatvfs(&filler)?;
+        let free = volume.f_bavail * volume.f_frsize;
+        Ok(fallocate(&filler, FallocateFlags::empty(), 0, free - bytes)?)
+    }
+
     /// Gives a node's copies their room back.
     pub fn free(&self, cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
         match self {

@@ -37,6 +37,7 @@ mod runbooks;
 mod same_commands;
 mod seeding;
 mod seeds_disturbed;
+mod sick_nodes;
 mod single_node;
 mod sites;
 mod sites_apart;

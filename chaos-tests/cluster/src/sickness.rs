@@ -1,0 +1,62 @@
+//! Faults that leave a node running and its heartbeats flowing: a slow disk and a wrong MTU.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use testkit::scratch::ScratchCluster;
+
+/// Restarts every node with a library that can delay its syncs.
+pub async fn prepare_slow_disks(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
+    let source = cluster.folder().join("slow_sync.c");
+    let library = source.with_extension("so");
+    fs::write(&source, include_str!("slow_sync.c"))?;
+    run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source))?;
+    let names = cluster.names();
+    cluster.kill_all(&names)?;
+    for name in &names {
+        let preload = format!("LD_PRELOAD={}", library.display());
+        let flag = format!("SLOW_SYNC_FLAG={}", flag(cluster, name).display());
+        cluster.start_through(name, ["env", &preload, &flag].map(OsString::from).into());
+    }
+    cluster.restart(&names).await
+}
+
+/// Makes each sync of a node take two seconds, or ends that. Needs [`prepare_slow_disks`].
+pub fn slow_disk(cluster: &ScratchCluster, node: &str, is_slow: bool) -> anyhow::Result<()> {
+    let flag = flag(cluster, node);
+    Ok(if is_slow { fs::write(flag, "") } else { fs::remove_file(flag) }?)
+}
+
+fn flag(cluster: &ScratchCluster, node: &str) -> PathBuf {
+    cluster.folder().join(format!("{node}.slow"))
+}
+
+/// From now on, exactly these nodes cannot exchange packets above 1,000 bytes with their peers. The cluster must be a
+/// [`separable_cluster`](crate::cuts::separable_cluster).
+pub fn drop_large_packets(cluster: &ScratchCluster, nodes: &[&str]) -> anyhow::Result<()> {
+    let mut rules = String::new();
+    for sick in nodes {
+        let sick = cluster.node(sick)?;
+        for other in cluster.nodes().iter().filter(|other| other.id != sick.id) {
+            for (from, to) in [(sick, other), (other, sick)] {
+                let (user, address) = (crate::cuts::user(from.id), to.peers.ip());
+                let ports = format!("{{ {}, {} }}", to.peers.port(), to.admin.port());
+                rules += &format!(
+                    "meta skuid {user} ip daddr {address} tcp dport {ports} ip length > 1000 drop; "
+                );
+            }
+        }
+    }
+    let hook = "type filter hook output priority 0;";
+    run(Command::new("nft")
+        .arg(format!("flush ruleset; table ip mtu {{ chain out {{ {hook} {rules} }}; }}")))
+}
+
+fn run(command: &mut Command) -> anyhow::Result<()> {
+    let output = command.output().with_context(|| format!("run {command:?}"))?;
+    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
