@@ -31,6 +31,16 @@ fn check(words: &[&str], file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The unit tests of the rules, relative to this crate.
+const RULE_TESTS: &str = "tests/alerts_test.yml";
+
+/// Runs the unit tests of the rules with `promtool`, and returns their text.
+pub fn test_rules() -> anyhow::Result<String> {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(RULE_TESTS);
+    check(&["test", "rules"], &file)?;
+    Ok(fs::read_to_string(file)?)
+}
+
 /// Has `promtool` judge a page of metrics.
 pub fn check_page(page: &str, folder: &Path) -> anyhow::Result<()> {
     let file = folder.join("page");

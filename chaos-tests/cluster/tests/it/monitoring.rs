@@ -188,9 +188,28 @@ async fn each_alert_fires_by_its_fault_and_the_dashboard_is_answered() -> anyhow
     cluster.restart(&BETA.names()).await?;
     seen.fires("HoldfastSitesForked").await?;
 
+    cluster.kill_all(&[ALPHA.names(), BETA.names()].concat())?;
+    seen.fires("HoldfastClusterDown").await?;
+
+    // The gateway's alerts are fired by `each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test`.
     let rules = RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let rules: BTreeSet<String> = rules.map(str::to_owned).collect();
+    let rules: BTreeSet<String> =
+        rules.filter(|name| !name.contains("Gateway")).map(str::to_owned).collect();
     ensure!(rules == seen.alerts, "shipped: {rules:?}, fired: {:?}", seen.alerts);
+    Ok(())
+}
+
+#[test]
+fn each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test() -> anyhow::Result<()> {
+    let tests = prometheus::test_rules()?;
+    let alerts = RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
+    for alert in alerts.filter(|name| name.contains("Gateway")) {
+        ensure!(tests.contains(&format!("alertname=\"{alert}\"")), "no test fires {alert}");
+    }
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for runbook in RULES.lines().filter_map(|line| line.trim().strip_prefix("runbook: ")) {
+        ensure!(root.join(runbook).is_file(), "there is no {runbook}");
+    }
     Ok(())
 }
 
