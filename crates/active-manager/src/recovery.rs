@@ -114,7 +114,9 @@ pub(crate) fn control_voters(state: &ControlState, dag: &Dag) -> Vec<NodeId> {
 /// Refuses voters of whom half or more have been absent since the control group was re-formed. The change could never
 /// commit, and nothing else could commit after it. An operation that was planned before the loss asks for this.
 pub fn can_form_majority(state: &ControlState, reports: &Reports, voters: &[NodeId]) -> bool {
-    let gone = voters.iter().filter(|node| state.is_outside(**node) && !reports.reaches(**node));
+    // Right after its start, a node counts peers as reachable that have not said anything yet.
+    let has_answered = |node| reports.node(node).is_some_and(|it| it.reachable && !it.version.is_empty());
+    let gone = voters.iter().filter(|node| state.is_outside(**node) && !has_answered(**node));
     2 * gone.count() < voters.len()
 }
 

@@ -18,6 +18,7 @@ pub mod convert;
 mod definition;
 pub mod limits;
 mod method;
+pub mod pipe;
 mod problem;
 mod reason;
 mod uid_set;

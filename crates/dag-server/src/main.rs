@@ -19,6 +19,7 @@ mod journal;
 mod logging;
 mod memory;
 mod metrics;
+mod offline;
 #[cfg(test)]
 mod packaged_settings_test;
 mod renewal;
@@ -66,6 +67,8 @@ struct Arguments {
     /// Validate the configuration and exit
     #[arg(long)]
     check: bool,
+    #[command(flatten)]
+    offline: offline::OfflineArgs,
 }
 
 /// The settings cannot be used.
@@ -95,6 +98,9 @@ fn main() -> ExitCode {
     #[cfg(debug_assertions)]
     plant_fault();
     let arguments = Arguments::parse();
+    if arguments.offline.read_data_dir.is_some() {
+        return offline::run(&arguments.offline);
+    }
     let settings = match Settings::load(&arguments.settings) {
         Ok(settings) => settings,
         Err(error) => {

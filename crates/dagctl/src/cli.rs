@@ -206,6 +206,11 @@ impl Command {
 /// Carries the command out, and says what it waits for.
 pub async fn run(cli: Cli) -> Result {
     let form = cli.output;
+    if let Command::Mail { command, .. } = &cli.command
+        && let Some((args, root)) = command.offline_export()
+    {
+        return mail::export::offline::run(args, root, form).await;
+    }
     match cli.target.resolve().ok().filter(|_| cli.command.needs_others()) {
         Some(target) => {
             let admin = Admin::new(target, cli.timeout);

@@ -10,4 +10,5 @@ pub mod identity;
 pub mod log;
 pub mod resources;
 pub mod state;
+pub mod stopped;
 pub mod volume;

@@ -2,13 +2,16 @@
 //! is so; here stand the questions and the answers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use active_manager::mark::{self, Mark, Questions, Whole, confirmed_ago};
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, Generation, LogId, Millis, NodeId};
+use prost::Message as _;
 use replication::{GroupStatus, Role};
+use storage::disk::{Disk, read_whole};
 use storage::log::CopyLog;
 
 use crate::node::{Member, Node};
@@ -41,19 +44,35 @@ struct Known {
     copies: BTreeMap<DatabaseId, Whole>,
     /// As on the disk, by the wall clock: what counts after a start, until a leader is heard.
     saved: BTreeMap<DatabaseId, Mark>,
+    /// As last written to the disk. A copy that is closed keeps its mark here.
+    written: BTreeMap<DatabaseId, Mark>,
 }
 
 impl Marks {
     /// What a node knew before this start. Where that cannot be read, nothing is known.
     pub fn of(store: &Store) -> Self {
         let file = store.read_record::<SavedMarks>(FILE).ok().flatten().unwrap_or_default();
-        let saved = file.marks.iter().filter_map(read).collect();
-        Self(Mutex::new(Known { saved, ..Known::default() }))
+        let saved: BTreeMap<DatabaseId, Mark> = file.marks.iter().filter_map(read).collect();
+        Self(Mutex::new(Known { written: saved.clone(), saved, ..Known::default() }))
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
         self.0.lock().expect("no panic while it is held")
     }
+}
+
+/// The time before which a stopped node's copy has every acknowledged change, by the marks in its data directory.
+pub fn saved_whole_until(
+    disk: &dyn Disk,
+    root: &Path,
+    database: DatabaseId,
+    log: &CopyLog,
+) -> Option<Millis> {
+    let framed = read_whole(disk, &root.join(FILE)).ok()?.into();
+    let payload = dag_format::value::payload(FILE.as_bytes(), &framed).ok()?;
+    let saved = SavedMarks::decode(payload).ok()?;
+    let (_, mark) = saved.marks.iter().filter_map(read).find(|(id, _)| *id == database)?;
+    has(log)(mark.end).then_some(mark.asked)
 }
 
 /// Whether an entry is durable in a log, or all that was agreed to up to there.
@@ -162,11 +181,20 @@ impl Node {
         Some(api::WholeUntil { time_ms, entry: Some(end.into()), ago_ms: ago.0 })
     }
 
+    /// The Unix time before which a closed copy has everything that its generation acknowledged.
+    pub fn closed_whole_until(&self, database: DatabaseId, log: &CopyLog) -> Option<Millis> {
+        let known = self.marks.known();
+        let heard = known.copies.get(&database).and_then(|whole| whole.known(has(log)));
+        let ago = heard.map(|mark| self.boottime().saturating_sub(mark.asked));
+        let written = known.written.get(&database).filter(|mark| has(log)(mark.end));
+        ago.map(|ago| self.wall().saturating_sub(ago)).or(written.map(|mark| mark.asked))
+    }
+
     /// Writes down up to when the copies here are whole, where other nodes could be lost; blocks.
     pub fn save_marks(&self) -> std::io::Result<()> {
         let state = self.control().filter(|state| state.nodes.len() > 1);
         let (Some(state), Ok(member)) = (state, self.member()) else { return Ok(()) };
-        let mut marks = self.marks.known().saved.clone();
+        let mut marks = self.marks.known().written.clone();
         marks.extend(member.registry.status().iter().filter_map(|status| {
             let whole = self.whole_until(status, self.store.copy(status.database)?.log())?;
             Some((status.database, Mark { asked: Millis(whole.time_ms), end: whole.entry?.into() }))
@@ -175,6 +203,7 @@ impl Node {
         if marks.is_empty() {
             return Ok(());
         }
+        self.marks.known().written.clone_from(&marks);
         let marks = marks.into_iter().map(|(database, mark)| written(database, mark)).collect();
         self.store.write_record(FILE, &SavedMarks { marks })
     }

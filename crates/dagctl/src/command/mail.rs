@@ -1,11 +1,12 @@
 //! `dagctl mail`: mails in, mails out.
 
 mod accounts;
-mod export;
+pub mod export;
 mod import;
 mod trace;
 
 use std::io::Write as _;
+use std::path::Path;
 use std::time::Duration;
 
 use dag_client::Client;
@@ -91,6 +92,14 @@ pub struct RestoreArgs {
 
 /// The least time that a restore waits for a node to take over.
 const RESTORE_PATIENCE: Duration = Duration::from_secs(120);
+
+impl MailCommand {
+    /// The arguments and the data directory of an export that contacts no node.
+    pub fn offline_export(&self) -> Option<(&ExportArgs, &Path)> {
+        let Self::Export(args) = self else { return None };
+        Some((args, args.from_data_dir.as_deref()?))
+    }
+}
 
 /// Carries a command out.
 pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {

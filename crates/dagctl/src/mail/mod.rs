@@ -9,4 +9,5 @@ pub mod places;
 pub mod progress;
 pub mod reader;
 pub mod restore;
+pub mod stopped_node;
 pub mod sync;

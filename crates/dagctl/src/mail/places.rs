@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 
-use dag_client::v1::Folder;
+use dag_client::v1::{Folder, Mailbox};
 
 use crate::mail::folders::levels;
 
@@ -27,6 +27,12 @@ pub fn place(folder: &Folder, all: &[Folder]) -> PathBuf {
         return PathBuf::from(format!("~{}", folder.folder_id));
     }
     names.iter().collect()
+}
+
+/// The directory of a mailbox when all of them are exported: its first address, or else its ID.
+pub fn mailbox_place(mailbox: &Mailbox) -> PathBuf {
+    let name = mailbox.addresses.first().map(|address| file_name(address).replace('/', "%2F"));
+    name.filter(|name| name.len() <= NAME_MAX).unwrap_or_else(|| mailbox.mailbox_id.clone()).into()
 }
 
 /// A level's name as that of a file.
@@ -87,6 +93,12 @@ mod tests {
         for (name, wanted) in names {
             assert_eq!(file_name(name), wanted, "{name}");
         }
+    }
+
+    #[test]
+    fn an_address_cannot_lead_out_of_the_export() {
+        let mailbox = Mailbox { addresses: vec!["../a/b@c.org".into()], ..Mailbox::default() };
+        assert_eq!(mailbox_place(&mailbox), Path::new("%2E.%2Fa%2Fb@c.org"));
     }
 
     #[test]

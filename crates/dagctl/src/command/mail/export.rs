@@ -1,10 +1,12 @@
 //! `dagctl mail export`: a folder or a whole mailbox into files, as it is now or as it was.
 
+pub mod offline;
+
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
-use dag_client::v1::Folder;
+use dag_client::v1::{Folder, Mailbox};
 use dag_client::{Client, Fetched};
 use mail_files::INDEX_ENDING;
 
@@ -14,6 +16,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{ExportForm, Target};
 use crate::mail::folders::path;
+use crate::mail::stopped_node::StoppedNode;
 use crate::mail::{places, reader};
 use crate::output::{Form, bytes};
 use crate::snapshots::Reader;
@@ -21,7 +24,7 @@ use crate::snapshots::Reader;
 /// What goes where.
 #[derive(Debug, clap::Args)]
 pub struct ExportArgs {
-    /// Address of the mailbox
+    /// Address of the mailbox. With --from-data-dir, `all` exports every folder of every mailbox
     address: String,
     /// Directory to create, or file for a single mbox. It must not exist yet
     into: PathBuf,
@@ -38,12 +41,21 @@ pub struct ExportArgs {
     /// prefix of it
     #[arg(long, value_name = "ID")]
     from_snapshot: Option<String>,
+    /// Export from the data directory of a stopped node. This needs no running DAG and does not
+    /// change the directory
+    #[arg(long, value_name = "DIR", conflicts_with = "from_snapshot")]
+    pub from_data_dir: Option<PathBuf>,
+    /// With --from-data-dir: the directory of a database that is no longer at the path that
+    /// `db move-path` gave it, or of one particular copy. Can be repeated
+    #[arg(long, value_name = "DIR", requires = "from_data_dir")]
+    database_dir: Vec<PathBuf>,
 }
 
 /// Where it is read from.
-enum Source {
+enum Source<'a> {
     Mailbox(Box<Client>),
     Snapshot { reader: Box<Reader>, mailbox_id: String },
+    Stopped { node: &'a StoppedNode, mailbox: &'a Mailbox },
 }
 
 /// What was written.
@@ -57,14 +69,7 @@ struct Count {
 pub async fn run(args: &ExportArgs, admin: &Admin, form: Form) -> Result {
     check_is_free(&args.into)?;
     let (source, folders) = open(args, admin).await?;
-    let count = if args.all_folders {
-        source.export_all(args, &folders).await?
-    } else {
-        let wanted = args.folder.as_deref().unwrap_or("INBOX");
-        let folder = reader::named(&folders, wanted, &source.name(&args.address))?;
-        source.export(&args.address, folder, &args.into, args.form).await?
-    };
-    let Count { messages, bytes: size } = count;
+    let Count { messages, bytes: size } = source.export_wanted(args, &folders).await?;
     let answer = serde_json::json!({ "messages": messages, "bytes": size, "into": args.into });
     form.print(&answer, |_| {
         let into = args.into.display();
@@ -80,7 +85,7 @@ fn check_is_free(into: &Path) -> Result {
         .why("it already exists and will not be overwritten"))
 }
 
-async fn open(args: &ExportArgs, admin: &Admin) -> Result<(Source, Vec<Folder>)> {
+async fn open(args: &ExportArgs, admin: &Admin) -> Result<(Source<'static>, Vec<Folder>)> {
     if let Some(id) = &args.from_snapshot {
         let reader = Reader::open(admin, id).await?;
         let (mailbox, folders) = reader.folders(&args.address).await?;
@@ -97,13 +102,24 @@ async fn open(args: &ExportArgs, admin: &Admin) -> Result<(Source, Vec<Folder>)>
     Ok((Source::Mailbox(Box::new(client)), folders))
 }
 
-impl Source {
+impl Source<'_> {
     /// Whose folders it has.
     fn name(&self, address: &str) -> String {
         match self {
             Self::Mailbox(_) => format!("Mailbox {address}"),
             Self::Snapshot { .. } => format!("Mailbox {address}, in the snapshot,"),
+            Self::Stopped { .. } => format!("Mailbox {address}, in the data directory,"),
         }
+    }
+
+    /// Exports the folder that the arguments name, or all folders.
+    async fn export_wanted(&self, args: &ExportArgs, folders: &[Folder]) -> Result<Count> {
+        if args.all_folders {
+            return self.export_all(&args.address, folders, &args.into, args.form).await;
+        }
+        let wanted = args.folder.as_deref().unwrap_or("INBOX");
+        let folder = reader::named(folders, wanted, &self.name(&args.address))?;
+        self.export(&args.address, folder, &args.into, args.form).await
     }
 
     async fn export(
@@ -131,26 +147,33 @@ impl Source {
                     take(reader.fetch(mailbox_id, folder, message.uid).await?)?;
                 }
             }
+            Self::Stopped { node, mailbox } => node.fetch_all(mailbox, folder, take)?,
         }
         target.end()?;
         Ok(count)
     }
 
-    async fn export_all(&self, args: &ExportArgs, folders: &[Folder]) -> Result<Count> {
-        fs::create_dir_all(&args.into)?;
-        let index = args.into.join(format!("folders{INDEX_ENDING}"));
+    async fn export_all(
+        &self,
+        address: &str,
+        folders: &[Folder],
+        top: &Path,
+        kind: ExportForm,
+    ) -> Result<Count> {
+        fs::create_dir_all(top)?;
+        let index = top.join(format!("folders{INDEX_ENDING}"));
         let mut index = BufWriter::new(File::create_new(index)?);
         let mut all = Count::default();
         for folder in folders {
             let mut place = places::place(folder, folders);
-            if args.form == ExportForm::Mbox {
+            if kind == ExportForm::Mbox {
                 place.as_mut_os_string().push(".mbox");
             }
-            let into = args.into.join(&place);
+            let into = top.join(&place);
             if let Some(above) = into.parent() {
                 fs::create_dir_all(above)?;
             }
-            let count = self.export(&args.address, folder, &into, args.form).await?;
+            let count = self.export(address, folder, &into, kind).await?;
             let line = serde_json::json!({
                 "path": path(folder, folders),
                 "place": place,

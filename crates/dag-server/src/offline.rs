@@ -1,0 +1,180 @@
+//! `holdfastd --read-data-dir`: hands the mail in a stopped node's data directory to `dagctl mail export`, which
+//! cannot open a state itself. It listens nowhere: requests arrive on standard input, and it ends when that is closed.
+//! `proto/holdfast/admin/v1/offline.proto` describes the exchange.
+
+mod copies;
+
+use std::fs;
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use dag_api::admin::v1::offline_response::Item;
+use dag_api::admin::v1::{OfflineMessage, OfflineRefusal, OfflineRequest, OfflineResponse};
+use dag_api::mailbox::v1::Mailbox;
+use dag_api::pipe;
+use dag_node::request::text::need_folder_id;
+use dag_node::store::machine::{ReadFault, View};
+use dag_types::{DatabaseId, MailboxId};
+use mailbox::query::{self, MessageFilter};
+use mailbox::response::Presence;
+use storage::stopped::StoppedFault;
+
+use self::copies::Copies;
+use crate::service::mailbox::stored;
+
+/// Rows that are read at a time.
+const PAGE: usize = 1_000;
+
+/// The arguments that `dagctl` passes.
+#[derive(Debug, clap::Args)]
+pub struct OfflineArgs {
+    /// Read this data directory for `dagctl mail export`, and do not run a node
+    #[arg(long, hide = true, value_name = "DIR", requires = "scratch")]
+    pub read_data_dir: Option<PathBuf>,
+    /// A directory to create for temporary files; it is removed at the end
+    #[arg(long, hide = true, value_name = "DIR", requires = "read_data_dir")]
+    scratch: Option<PathBuf>,
+    /// Directories of databases or copies that take precedence over those that are found
+    #[arg(long, hide = true, value_name = "DIR", requires = "read_data_dir")]
+    database_dir: Vec<PathBuf>,
+}
+
+/// Why an answer ends early.
+#[derive(Debug, thiserror::Error)]
+enum Fault {
+    #[error(transparent)]
+    Pipe(#[from] io::Error),
+    #[error(transparent)]
+    Read(#[from] ReadFault),
+    #[error(transparent)]
+    Request(#[from] dag_api::BadMessage),
+}
+
+/// Answers until `dagctl` closes the pipe.
+pub fn run(args: &OfflineArgs) -> ExitCode {
+    let (Some(root), Some(scratch)) = (&args.read_data_dir, &args.scratch) else {
+        unreachable!("the command line requires both");
+    };
+    let made = fs::DirBuilder::new().mode(0o700).create(scratch);
+    let served = made.and_then(|()| {
+        let served = serve(root, &args.database_dir, scratch);
+        fs::remove_dir_all(scratch).and(served)
+    });
+    match served {
+        Err(error) if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe) => {
+            eprintln!("holdfastd: {}: {error}", scratch.display());
+            ExitCode::FAILURE
+        }
+        _ => ExitCode::SUCCESS,
+    }
+}
+
+fn serve(root: &Path, named: &[PathBuf], scratch: &Path) -> io::Result<()> {
+    let (mut input, mut output) = (io::stdin().lock(), BufWriter::new(io::stdout().lock()));
+    let (mut copies, inventory) = match Copies::open(root, named, scratch) {
+        Ok(opened) => opened,
+        Err(fault) => {
+            let is_in_use = matches!(fault, StoppedFault::InUse(_));
+            let check = if is_in_use { "node-stopped" } else { "data-directory" }.into();
+            send(&mut output, Item::Refusal(OfflineRefusal { check, message: fault.to_string() }))?;
+            return output.flush();
+        }
+    };
+    let databases = inventory.databases.clone();
+    send(&mut output, Item::Inventory(inventory))?;
+    for known in databases {
+        let listed = send_mailboxes(&mut copies, DatabaseId(known.database_id), &mut output);
+        report(listed, &format!("the mailboxes of {}", known.name), &mut output)?;
+    }
+    loop {
+        send(&mut output, Item::End(true))?;
+        output.flush()?;
+        let request: OfflineRequest = pipe::read(&mut input)?;
+        let answered = answer(&mut copies, &request, &mut output);
+        report(answered, "its list", &mut output)?;
+    }
+}
+
+fn send(output: &mut impl Write, item: Item) -> io::Result<()> {
+    pipe::write(output, &OfflineResponse { item: Some(item) })
+}
+
+/// What cannot be read is reported, and the export goes on with the rest.
+fn report(result: Result<(), Fault>, what: &str, output: &mut impl Write) -> io::Result<()> {
+    match result {
+        Ok(()) => Ok(()),
+        Err(Fault::Pipe(error)) => Err(error),
+        Err(fault) => send(output, Item::Problem(format!("cannot read {what}: {fault}"))),
+    }
+}
+
+fn send_mailboxes(
+    copies: &mut Copies,
+    database: DatabaseId,
+    output: &mut impl Write,
+) -> Result<(), Fault> {
+    let state = copies.state(database).map_err(ReadFault::from)?;
+    let (view, mut after) = (View(&*state), None);
+    loop {
+        let page = stored::mailboxes(view, database, after, PAGE)?;
+        for mailbox in page.items {
+            if is_complete(view, &mailbox)? {
+                send(output, Item::Mailbox(mailbox))?;
+            }
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// A mailbox that was being moved here has only some of its rows.
+fn is_complete(view: View<'_>, mailbox: &Mailbox) -> Result<bool, Fault> {
+    let id = dag_api::convert::mailbox_id(&mailbox.mailbox_id)?;
+    Ok(query::history(&view, id)?.presence() == Presence::Live)
+}
+
+fn answer(
+    copies: &mut Copies,
+    request: &OfflineRequest,
+    output: &mut impl Write,
+) -> Result<(), Fault> {
+    let database = DatabaseId(request.database_id);
+    let mailbox = dag_api::convert::mailbox_id(&request.mailbox_id)?;
+    let state = copies.state(database).map_err(ReadFault::from)?;
+    let view = View(&*state);
+    if request.folder_id.is_empty() {
+        let mut folders = stored::folders(view, mailbox)?.into_iter();
+        return Ok(folders.try_for_each(|folder| send(output, Item::Folder(folder)))?);
+    }
+    send_messages(view, database, (mailbox, need_folder_id(&request.folder_id)?), output)
+}
+
+fn send_messages(
+    view: View<'_>,
+    database: DatabaseId,
+    (mailbox, folder): (MailboxId, u32),
+    output: &mut impl Write,
+) -> Result<(), Fault> {
+    let (filter, mut after) = (MessageFilter::default(), None);
+    loop {
+        let page = query::list_messages(&view, mailbox, folder, &filter, after, PAGE)?;
+        for uid in page.items.iter().map(|message| message.uid) {
+            let item = match stored::message(view, database, (mailbox, folder), uid) {
+                Ok(Some((meta, content))) => {
+                    Item::Message(OfflineMessage { meta: Some(meta), content })
+                }
+                Ok(None) => Item::Problem(format!("message {uid} is listed but missing")),
+                Err(fault) => Item::Problem(format!("cannot read message {uid}: {fault}")),
+            };
+            send(output, item)?;
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
