@@ -44,9 +44,9 @@ pub fn drop_large_packets(cluster: &ScratchCluster, nodes: &[&str]) -> anyhow::R
             for (from, to) in [(sick, other), (other, sick)] {
                 let (user, address) = (crate::cuts::user(from.id), to.peers.ip());
                 let ports = format!("{{ {}, {} }}", to.peers.port(), to.admin.port());
-                rules += &format!(
-                    "meta skuid {user} ip daddr {address} tcp dport {ports} ip length > 1000 drop; "
-                );
+                // A closed socket has no owner any more, and still sends what it holds.
+                let owner = if to.id == sick.id { String::new() } else { format!("meta skuid {user}") };
+                rules += &format!("{owner} ip daddr {address} tcp dport {ports} ip length > 1000 drop; ");
             }
         }
     }

@@ -37,6 +37,26 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastNotScraped", severity="warning", instance="n2"}', value: 1}
 
+  - name: a low volume is reported although the data directory has room
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x60'
+      - series: 'holdfast_disk_reserve_bytes{job="holdfast", instance="n1"}'
+        values: '100x60'
+      - series: 'holdfast_disk_free_bytes{job="holdfast", instance="n1"}'
+        values: '9000x60'
+      - series: 'holdfast_volume_free_bytes{job="holdfast", instance="n1", path="/srv/db1"}'
+        values: '9000x9 150x50'
+    promql_expr_test:
+      - eval_time: 5m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 15m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastDiskLow", severity="critical", instance="n1"}', value: 1}
+
   - name: a missing job is critical
     interval: 1m
     input_series:

@@ -19,13 +19,13 @@ groups:
           runbook: docs/runbooks/whole-dag-powered-off.md
 
       - alert: HoldfastDatabaseDown
-        expr: max by (code) (holdfast_health{code=~"DATABASE_NOT_MOUNTED|DATABASE_MAJORITY_LOST|DIRECTORY_NOT_MOUNTED"}) > 0
+        expr: max by (code) (holdfast_health{code=~"DATABASE_NOT_MOUNTED|DATABASE_MAJORITY_LOST|DIRECTORY_NOT_MOUNTED|WRITES_STALLED"}) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "A database is unavailable ({{ $labels.code }})"
-          description: "{{ $value }} database(s) are not mounted or have lost quorum. Run `dagctl status` to see which, and start any nodes that are down."
+          description: "{{ $value }} database(s) are not mounted, have lost quorum or cannot complete writes. Run `dagctl status` to see which and why, and start any nodes that are down."
           runbook: docs/runbooks/database-reformed.md
 
       - alert: HoldfastSitesForked
@@ -90,13 +90,13 @@ groups:
 
       # Fires at twice the reserve, before the node starts to reject writes.
       - alert: HoldfastDiskLow
-        expr: holdfast_disk_free_bytes < 2 * holdfast_disk_reserve_bytes
+        expr: min without (path) (holdfast_volume_free_bytes or holdfast_disk_free_bytes) < 2 * holdfast_disk_reserve_bytes
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: "Free space is down to {{ $value | humanize1024 }}B. Below budget.disk_reserve, the node rejects all writes."
+          summary: "A volume of {{ $labels.instance }} is nearly full"
+          description: "Free space is down to {{ $value | humanize1024 }}B. Below budget.disk_reserve, its databases fail over, or accept only deletions if no other copy has room."
           runbook: docs/runbooks/disk-full.md
 
       - alert: HoldfastCertificateEnds
@@ -131,7 +131,7 @@ groups:
 
       # These conditions do not stop mail and may be intentional, so the alert waits for a day.
       - alert: HoldfastNeedsCare
-        expr: max by (code) (holdfast_health{code=~"CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
+        expr: max by (code) (holdfast_health{code=~"CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DISK_SLOW|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
         for: 1d
         labels:
           severity: info

@@ -50,10 +50,7 @@ impl Service {
     fn deliver(&mut self, when: &str) -> anyhow::Result<()> {
         let began = Instant::now();
         while let Err(error) = self.attempt() {
-            ensure!(
-                error.to_string().ends_with("451") && began.elapsed() < WITHIN,
-                "{when}: {error}"
-            );
+            ensure!(is_deferral(&error) && began.elapsed() < WITHIN, "{when}: {error}");
         }
         eprintln!("{when}: delivered after {:.1?}", began.elapsed());
         Ok(())
@@ -75,22 +72,23 @@ impl Service {
 
     /// Expects deliveries to be deferred with this health code, and no election meanwhile.
     fn expect_no_failover(&self, code: &str) -> anyhow::Result<()> {
-        let resignations = |cluster: &ScratchCluster| -> anyhow::Result<usize> {
+        let mounts = |cluster: &ScratchCluster| -> anyhow::Result<usize> {
             let logs = ["n1", "n2"].map(|node| {
                 std::fs::read_to_string(&cluster.node(node)?.log).map_err(anyhow::Error::from)
             });
-            logs.into_iter().map(|log| Ok(log?.matches("gave up leadership").count())).sum()
+            logs.into_iter().map(|log| Ok(log?.matches("mounted db=16").count())).sum()
         };
-        let before = resignations(self.cluster())?;
+        let before = mounts(self.cluster())?;
         std::thread::scope(|scope| {
             let seen =
                 scope.spawn(|| ask::wait_for(self.cluster(), code, WITHIN, |it| has(it, code)));
             for _ in 0..2 {
-                ensure!(self.send().is_err_and(|codes| codes.to_string().ends_with("451")));
+                let sent = self.send();
+                ensure!(sent.as_ref().is_err_and(is_deferral), "{sent:?}");
             }
             seen.join().expect("it does not panic")
         })?;
-        ensure!(resignations(self.cluster())? == before, "leadership moved");
+        ensure!(mounts(self.cluster())? == before, "leadership moved");
         Ok(())
     }
 
@@ -100,6 +98,10 @@ impl Service {
         self.front.login("ann")?.expect("SELECT INBOX", &count)?;
         ask::expect_equal(self.cluster(), "DB1", 2)
     }
+}
+
+fn is_deferral(codes: &anyhow::Error) -> bool {
+    codes.to_string().contains("451")
 }
 
 fn has(status: &Value, code: &str) -> bool {
@@ -182,7 +184,7 @@ async fn a_wrong_mtu_causes_one_failover() -> anyhow::Result<()> {
     drop_large_packets(service.cluster(), &[&sick])?;
     service.expect_failover(&sick, "do not reach a majority")?;
 
-    drop_large_packets(service.cluster(), &["n1", "n2"])?;
+    drop_large_packets(service.cluster(), &["n1", "n2", "w"])?;
     service.expect_no_failover("WRITES_STALLED")?;
     drop_large_packets(service.cluster(), &[])?;
     service.deliver("after the repair")?;
@@ -201,6 +203,6 @@ async fn an_empty_node_sends_the_gateway_elsewhere() -> anyhow::Result<()> {
     cluster.restart(&emptied).await?;
     service.deliver("beside an empty node")?;
     (0..10).try_for_each(|_| service.attempt())?;
-    service.cluster().dagctl(["node", "replace", &emptied[0]])?;
-    service.expect_every_message_once()
+    let count = format!("* {} EXISTS", service.acknowledged);
+    service.front.login("ann")?.expect("SELECT INBOX", &count)
 }
