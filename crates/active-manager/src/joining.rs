@@ -241,7 +241,9 @@ fn lost(
     let heard = reports.node(NodeId(node.node));
     let itself = |answer: &Answer| old.is_some_and(|old| old.store() == answer.store);
     let itself = candidate.answer.as_ref().is_ok_and(itself);
-    let reached = heard.is_some_and(|heard| heard.reachable);
+    // A leader that has just started counts every node as reachable before it has had an answer. The takeover
+    // wait, which begins when it takes office, gives the old node time to respond.
+    let reached = heard.is_some_and(|heard| heard.reachable && !heard.version.is_empty());
     let value = match heard {
         _ if itself => format!("{} responds and is running from the old store", node.admin_address),
         Some(heard) if reached => format!("it responded {} ms ago", heard.last_heard.0),
@@ -254,7 +256,7 @@ fn lost(
     let value = match wait {
         None => "this node grants no gates".into(),
         Some(Millis(0)) => "over".into(),
-        Some(Millis(left)) => format!("{}.{} s left", left / 1000, left % 1000 / 100),
+        Some(left) => format!("{} left", crate::reform::seconds(left)),
     };
     let over = wait == Some(Millis(0));
     checks.push(

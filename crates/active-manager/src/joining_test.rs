@@ -139,6 +139,8 @@ fn a_node_that_answers_or_may_still_serve_is_not_replaced() {
     let mut scene = Scene::new("A1 A2 A3", &[]);
     let new = candidate("A3");
     assert_eq!(refused(&scene, Kind::Store, &new), "old-silent");
+    scene.node(3).version.clear();
+    assert_eq!(refused(&scene, Kind::Store, &new), "nothing", "it has never responded");
     scene.lose(3);
     assert_eq!(refused(&scene, Kind::Store, &new), "nothing");
     for wait in [None, Some(Millis(1))] {

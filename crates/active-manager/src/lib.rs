@@ -64,6 +64,7 @@ pub mod maintenance;
 pub mod mark;
 pub mod movement;
 pub mod names;
+pub mod old_copy;
 pub mod pace;
 pub mod placement;
 pub mod raising;

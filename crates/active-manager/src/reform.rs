@@ -117,7 +117,8 @@ pub(crate) fn is_left(copy: &ReplicaRecord, left: &[Survivor]) -> bool {
 }
 
 /// Whether a copy surely does not run. By the word of its own node, which answers: then it is not started again
-/// before the node itself is, with a closed gate. Or because it was on a store that was given up for another.
+/// before the node itself is, with a closed gate. Or because it was on a store that was given up for another, or
+/// was left behind and has not been built yet.
 pub(crate) fn has_failed(
     state: &ControlState,
     reports: &Reports,
@@ -128,7 +129,7 @@ pub(crate) fn has_failed(
     let known = reports.copy(database, copy.node());
     let failed = known.is_some_and(|it| matches!(it.status, S::Failed | S::FailedAndSuspended));
     let replaced = state.node(copy.node()).is_some_and(|node| node.store() != copy.store());
-    replaced || (failed && reports.reaches(copy.node()))
+    replaced || ((failed || copy.left_behind) && reports.reaches(copy.node()))
 }
 
 /// Plans it. `left`: the copies that are left. `wait`: what is left of the takeover wait for
@@ -169,14 +170,15 @@ pub fn plan_reform(
     Reform { checks, best, verdict, reason, estimated_loss, missing_after, missing, token }
 }
 
-/// The copies that are left, by the last words of their nodes.
+/// The copies that are left, by the last words of their nodes. A seeded copy counts as soon as it runs in its
+/// place; until then it reports no log.
 pub fn survivors(reports: &Reports, database: &DatabaseRecord) -> Vec<Survivor> {
     use CopyStatus as S;
     let runs = |copy: &&CopyReport| {
         let named = database.replica_on(copy.node).filter(|own| !own.left_behind);
         let runs = !matches!(
             copy.status,
-            S::Failed | S::FailedAndSuspended | S::ServiceDown | S::Initializing | S::Seeding
+            S::Failed | S::FailedAndSuspended | S::ServiceDown | S::Initializing
         );
         copy.database == database.id()
             && named.is_some_and(|own| own.id() == copy.replica)
@@ -239,6 +241,12 @@ pub(crate) fn best(left: &[Survivor]) -> Option<&Survivor> {
     let committed = left.iter().filter_map(|left| left.committed).max_by_key(|id| id.index);
     let whole = |left: &Survivor| committed.is_none_or(|committed| left.holds(committed));
     left.iter().max_by_key(|left| (whole(left), left.last, core::cmp::Reverse(left.node)))
+}
+
+/// A span in tenths of a second, rounded up so that a wait that is not over never reads as zero.
+pub(crate) fn seconds(span: Millis) -> String {
+    let tenths = span.0.div_ceil(100);
+    format!("{}.{} s", tenths / 10, tenths % 10)
 }
 
 pub(crate) fn names(state: &ControlState, nodes: &[NodeId]) -> String {
@@ -359,7 +367,7 @@ pub(crate) fn takeover_wait(
         None => "this node grants no gates".into(),
         Some(Millis(0)) => format!("elapsed for {}", names(state, missing)),
         Some(Millis(left)) => {
-            format!("{}.{} s left for {}", left / 1000, left % 1000 / 100, names(state, missing))
+            format!("{} left for {}", seconds(Millis(left)), names(state, missing))
         }
     };
     Check::new(

@@ -12,6 +12,7 @@ use dag_types::{
 };
 
 use crate::control::DatabaseRecord;
+use crate::old_copy::OldCopyReport;
 
 /// One copy of one database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub struct CopyReport {
     pub seed: Option<SeedReport>,
     /// Everything that was acknowledged before this time is in it, as long as this entry is; since 1970.
     pub whole: Option<(Millis, LogId)>,
+    /// The copy of an earlier generation that its node keeps until this one has been admitted.
+    pub old: OldCopyReport,
 }
 
 /// A group as one of its copies sees it.

@@ -19,18 +19,21 @@ use alloc::vec::Vec;
 use dag_types::{DagVersion, DatabaseId, Millis, NodeId};
 
 use crate::check::Check;
-use crate::control::{ControlState, DatabaseRecord, LossRecord, NodeRecord, Survive};
+use crate::control::{ControlState, DatabaseRecord, LossRecord, NodeRecord, Survive, voters};
 use crate::movement::is_settled;
+use crate::old_copy;
 use crate::placement;
-use crate::reform::{Verdict, has_majority, names, plan_reform, survivors, whole_until};
+use crate::reform::{Verdict, has_majority, names, plan_reform, seconds, survivors, whole_until};
 use crate::report::{GateReport, NodeReport, Reports};
 use crate::seed;
 use crate::witness::layout;
 
 /// What operations about sites are about: one of them at a time.
 pub const SITES: &str = "the sites";
-/// The most mail that may be missing where nobody is asked.
-const FAILOVER_LOSS: Millis = Millis(5_000);
+/// How much mail an automatic failover may leave missing in addition to the takeover wait.
+const FAILOVER_LAG: Millis = Millis(5_000);
+/// Nodes ask each other once a second, so a node may have been reachable for this long after its last answer.
+const BETWEEN_QUESTIONS: Millis = Millis(1_000);
 /// How long a site is silent before it is given up where every database has gone on without it.
 const OUTLASTED: Millis = Millis(20_000);
 
@@ -44,8 +47,18 @@ pub enum Fate {
     /// It serves nowhere, and goes on here from a node's copy; and before which time nothing is missing, where
     /// that is known, since 1970.
     GoesOn(NodeId, Verdict, Option<Millis>),
+    /// No current copy is left, and it goes on from a node's copy of an earlier generation. The time is as in
+    /// [`Self::GoesOn`].
+    FromOldCopy(NodeId, Option<Millis>),
     /// No copy of it is left here: it waits for the lost nodes.
     Waits,
+}
+
+impl Fate {
+    /// Whether acknowledged mail may be missing afterwards, which an operator has to accept.
+    pub fn may_lack_mail(&self) -> bool {
+        matches!(self, Self::GoesOn(_, Verdict::Unknown, _) | Self::FromOldCopy(..) | Self::Waits)
+    }
 }
 
 /// A database, and what becomes of it.
@@ -94,6 +107,8 @@ pub fn plan_activation(
         checks.push(nothing_runs(state));
     } else {
         checks.push(surely_lost(state, reports, &lost, named));
+    }
+    if !lost.is_empty() || needs_old_copies(state, reports) {
         checks.push(newer_program(state, reports));
     }
     let at_home = |planned: &Planned| match planned.fate {
@@ -127,14 +142,23 @@ fn settled(state: &ControlState, (reports, asked): (&Reports, Millis), site: &st
     let others = state.nodes.iter().filter(other).filter_map(|node| reports.node(node.id()));
     let unsure = others.filter(|node| node.reachable && node.last_heard > asked);
     let unsure: Vec<NodeId> = unsure.map(|node| node.node).collect();
-    let value = match unsure.is_empty() {
-        true => "every node either responds or has been unreachable for long enough".into(),
-        false => format!("{} was seen a moment ago but does not respond", names(state, &unsure)),
+    let looking = old_copy::search_under_way(state, reports);
+    let is_idle = state.databases.iter().all(|it| reports.active(it.id()).is_none());
+    let found = if !unsure.is_empty() {
+        Some(format!("{} was seen a moment ago but does not respond", names(state, &unsure)))
+    } else if looking.is_some() {
+        looking
+    } else if is_idle && whole_again(state, reports).iter().any(|whole| whole == site) {
+        Some(format!("{site} is about to rejoin the DAG"))
+    } else {
+        None
     };
     Check::new(
         "sites-settled",
-        unsure.is_empty(),
-        value,
+        found.is_none(),
+        found.unwrap_or_else(|| {
+            "every node either responds or has been unreachable for long enough".into()
+        }),
         "a response, or several seconds without contact",
     )
     .advice("retry in a few seconds")
@@ -175,7 +199,10 @@ pub(crate) fn fate(
     let left = survivors(reports, database);
     let found = plan_reform(state, reports, database, &left, Some(Millis(0)));
     match found.best {
-        None => Fate::Waits,
+        None => match old_copy::last_resort(state, reports, database) {
+            Some((node, old)) => Fate::FromOldCopy(node, old_copy::whole_until(state, &old)),
+            None => Fate::Waits,
+        },
         Some(best) if !fenced => {
             Fate::GoesOn(best.node, Verdict::Unknown, whole_until(&left, &best))
         }
@@ -186,11 +213,27 @@ pub(crate) fn fate(
     }
 }
 
-/// Who votes in the control group, of the started sites and without some nodes.
-pub fn control_voters(state: &ControlState, without: &[NodeId]) -> Vec<NodeId> {
+/// Whether a node is known to follow the control group. For its first seconds, a node counts peers as reachable
+/// that have never answered it; those have reported no version.
+pub fn may_gain_vote(state: &ControlState, reports: &Reports, node: NodeId) -> bool {
+    let follows = |known: &NodeReport| known.control_copy_runs && !known.version.is_empty();
+    !state.is_lost(node) && reports.reaches(node) && reports.node(node).is_some_and(follows)
+}
+
+/// Who votes in the control group, of the started sites, while the `silent` nodes are away.
+///
+/// A silent node never gains a vote, because the change could not complete. It keeps the vote that it has if the
+/// others are a majority and a single voter would be left otherwise: that voter's disk alone would hold the log.
+pub fn control_voters(state: &ControlState, silent: &[NodeId]) -> Vec<NodeId> {
     let mut dag = state.electorate();
-    dag.nodes.retain(|node| !without.contains(&node.id) || state.keeps_lost_votes());
-    placement::control_voters(&dag).voters
+    let with_silent = placement::control_voters(&dag).voters;
+    dag.nodes.retain(|node| !silent.contains(&node.id));
+    let without_silent = placement::control_voters(&dag).voters;
+    let voting = state.database(DatabaseId::CONTROL).map(voters).unwrap_or_default();
+    let away: Vec<&NodeId> = with_silent.iter().filter(|node| silent.contains(node)).collect();
+    let may_stay =
+        away.iter().all(|node| voting.contains(node)) && 2 * away.len() < with_silent.len();
+    if may_stay && without_silent.len() == 1 { with_silent } else { without_silent }
 }
 
 fn site_started(state: &ControlState, site: &str) -> Check {
@@ -256,8 +299,21 @@ fn surely_lost(
         .advice(advice)
 }
 
+fn needs_old_copies(state: &ControlState, reports: &Reports) -> bool {
+    state.databases.iter().any(|it| old_copy::last_resort(state, reports, it).is_some())
+}
+
 pub(crate) fn newer_program(state: &ControlState, reports: &Reports) -> Check {
-    let needed = DagVersion::SITES_CHANGE;
+    match needs_old_copies(state, reports) {
+        true => reads_version(state, reports, DagVersion::OLD_COPIES_SERVE),
+        false => reads_version(state, reports, DagVersion::SITES_CHANGE).advice(
+            "install this version there; `dagctl db reform --all` works with the older version",
+        ),
+    }
+}
+
+/// Every reachable node supports a version, so the DAG can be raised to it without the others.
+pub(crate) fn reads_version(state: &ControlState, reports: &Reports, needed: DagVersion) -> Check {
     let older = |node: &&NodeRecord| {
         let known = reports.node(node.id()).filter(|known| known.reachable);
         known.is_some_and(|known| !known.reads.includes(needed))
@@ -268,7 +324,7 @@ pub(crate) fn newer_program(state: &ControlState, reports: &Reports) -> Check {
         false => format!("an older version is running on {}", names(state, &older)),
     };
     Check::new("newer-program", older.is_empty(), value, format!("DAG version {needed}"))
-        .advice("install this version there; `dagctl db reform --all` works with the older version")
+        .advice("install this version there")
 }
 
 fn nothing_runs(state: &ControlState) -> Check {
@@ -299,6 +355,8 @@ pub(crate) fn token(
             Fate::Waits => (0, 2),
             Fate::GoesOn(node, Verdict::Unknown, None) => (node.0, 1),
             Fate::GoesOn(node, Verdict::Unknown, Some(_)) => (node.0, 3),
+            Fate::FromOldCopy(node, None) => (node.0, 4),
+            Fate::FromOldCopy(node, Some(_)) => (node.0, 5),
             _ => (0, 0),
         };
         hasher.update(&planned.database.0.to_be_bytes()).update(&copy.to_be_bytes());
@@ -324,6 +382,23 @@ pub struct Failover {
     pub silence: Millis,
     /// Every database serves without them already: only their votes and gates go.
     pub is_outlasted: bool,
+    /// No database lacks anything that was acknowledged before this Unix time. None: nothing can be missing.
+    pub whole_until: Option<Millis>,
+}
+
+impl Failover {
+    /// Whether little enough can be missing for the failover to go ahead without an operator.
+    ///
+    /// `contact` is the Unix time at which any reachable node last heard a silent one. A gate there can have been
+    /// renewed until then, and a site that is only cut off acknowledges mail until `takeover_wait` later.
+    pub fn check_loss(&self, contact: Millis, takeover_wait: Millis) -> Check {
+        let closed = contact + BETWEEN_QUESTIONS + takeover_wait;
+        let missing = self.whole_until.map_or(Millis(0), |whole| closed.saturating_sub(whole));
+        let limit = takeover_wait + FAILOVER_LAG;
+        let value = format!("up to {} of mail may be missing", seconds(missing));
+        Check::new("failover-loss", missing <= limit, value, format!("at most {}", seconds(limit)))
+            .advice(format!("decide with `dagctl site activate {} --plan`", self.site))
+    }
 }
 
 fn third_witness(state: &ControlState) -> Option<NodeId> {
@@ -343,8 +418,8 @@ pub fn third_place(state: &ControlState) -> Check {
     .advice("without one, an operator must decide: `dagctl site activate SITE --plan`")
 }
 
-/// None where a person has to decide: more than five seconds of mail may be missing, a database has no copy left,
-/// or no gate stayed open.
+/// None where a person has to decide: it is unknown what is missing, a database has no current copy left, or no
+/// gate stayed open. [`Failover::check_loss`] has to hold as well.
 pub fn failover(state: &ControlState, reports: &Reports) -> Option<Failover> {
     let is_chosen = state.databases.iter().any(|it| it.survive() == Survive::Site);
     let outlasted = is_chosen.then(|| failover_after(state, reports, OUTLASTED, true)).flatten();
@@ -366,18 +441,20 @@ fn failover_after(
     let lost = silent_sites(state, reports, site);
     let silent: Vec<NodeId> = lost.iter().flat_map(|site| state.data_nodes(site)).collect();
     let heard = silent.iter().filter_map(|node| reports.node(*node)).map(|node| node.last_heard);
-    let silence = heard.min().filter(|silence| *silence >= after)?;
-    let contact = Millis(reports.at_ms).saturating_sub(silence);
+    heard.min().filter(|silence| *silence >= after)?;
     let found = plan_activation(state, (reports, after), site, &[]);
-    let is_small = |planned: &Planned| match planned.fate {
+    let is_known = |planned: &Planned| match planned.fate {
         Fate::GoesOn(..) if is_outlasted => false,
-        Fate::GoesOn(_, Verdict::Unknown, whole) => {
-            whole.is_some_and(|whole| whole + FAILOVER_LOSS >= contact)
-        }
-        Fate::Waits => false,
+        Fate::GoesOn(_, Verdict::Unknown, whole) => whole.is_some(),
+        Fate::FromOldCopy(..) | Fate::Waits => false,
         _ => true,
     };
-    let due = found.checks.iter().all(|check| check.passed) && found.databases.iter().all(is_small);
+    let whole = |planned: &Planned| match planned.fate {
+        Fate::GoesOn(_, Verdict::Unknown, whole) => whole,
+        _ => None,
+    };
+    let whole_until = found.databases.iter().filter_map(whole).min();
+    let due = found.checks.iter().all(|check| check.passed) && found.databases.iter().all(is_known);
     due.then(|| Failover {
         site: site.clone(),
         witness,
@@ -385,6 +462,7 @@ fn failover_after(
         token: found.token,
         silence: after,
         is_outlasted,
+        whole_until,
     })
 }
 

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, LogId, Millis, NodeId};
 
-use super::{Activation, Fate, failover, plan_activation, whole_again};
+use super::{Activation, Failover, Fate, control_voters, failover, plan_activation, whole_again};
 use crate::control::Order;
 use crate::control::command::{ActivateSite, RaiseVersion};
 use crate::reform::Verdict;
@@ -132,9 +132,39 @@ fn a_site_fails_over_by_itself_only_with_a_witness_and_little_missing() {
     assert_eq!(due(|_| {}).as_deref(), Some("B"));
     assert_eq!(due(|scene| scene.control.settings.site_failover_ms = 0), None);
     assert_eq!(due(|scene| scene.control.settings.site_failover_ms += 1), None);
-    assert_eq!(due(|scene| scene.reports.at_ms += 1), None, "more than five seconds are missing");
     assert_eq!(due(|scene| scene.control.nodes[4].site = "B".into()), None, "no third place");
     assert_eq!(due(|scene| scene.reports.copies.iter_mut().for_each(|it| it.whole = None)), None);
+}
+
+#[test]
+fn an_automatic_failover_counts_what_is_acknowledged_until_the_lease_ends() {
+    let due = Failover {
+        site: "B".into(),
+        witness: NodeId(5),
+        silent: vec![NodeId(1)],
+        token: String::new(),
+        silence: Millis(60_000),
+        is_outlasted: false,
+        whole_until: Some(Millis(100_000)),
+    };
+    for (wait, limit) in [(8_410, "at most 13.5 s"), (11_470, "at most 16.5 s")] {
+        let check = |contact| due.check_loss(Millis(contact), Millis(wait));
+        assert!(check(104_000).passed && !check(104_001).passed);
+        assert_eq!(check(104_000).limit, limit);
+    }
+    let lossless = Failover { whole_until: None, ..due };
+    assert!(lossless.check_loss(Millis(900_000), Millis(8_410)).passed);
+}
+
+#[test]
+fn a_silent_node_keeps_its_vote_rather_than_leave_one_voter_and_never_gains_one() {
+    let mut scene = Scene::new("A1 B2 C3w", &[]);
+    let [a1, b1, witness] = [1, 2, 3].map(NodeId);
+    assert_eq!(control_voters(&scene.control, &[b1]), [a1, b1, witness]);
+    assert_eq!(control_voters(&scene.control, &[b1, witness]), [a1]);
+    scene.control.databases[0].replicas.iter_mut().for_each(|copy| copy.voter = copy.node == 1);
+    assert_eq!(control_voters(&scene.control, &[b1]), [a1]);
+    assert_eq!(control_voters(&scene.control, &[]), [a1, b1, witness]);
 }
 
 #[test]

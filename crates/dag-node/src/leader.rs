@@ -21,6 +21,7 @@ mod join_node;
 mod members;
 mod move_path;
 pub(crate) mod notes;
+mod old_copy;
 pub(crate) mod operation;
 pub(crate) mod orders;
 mod policies;

@@ -43,6 +43,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(notes::tell::<Failover>(here()));
     node.spawn(leader::notes::tell_events(here()));
     node.spawn_blocking(merge::run(here()));
+    node.spawn_blocking(seeds::old_copies::run(here()));
     node.spawn_blocking(scrub::run(here()));
     node.spawn_blocking(snapshots::keeper::run(here()));
     node.spawn_blocking(tidy::run(here()));

@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | 1 | the release 0.1 |
 //! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases; grants, and an audit with roles |
-//! | 3 | unreleased, so every new command, field, rule and format belongs here: single nodes are recorded as lost |
+//! | 3 | unreleased, so every new command, field, rule and format belongs here: single nodes are recorded as lost; a database goes on from an old copy |
 //!
 //! Versions 1 and 2 are released and frozen: `chaos-tests/recorded` fails when a command of theirs writes other
 //! rows, and the `upgrade` test when a node writes something before the raise that the last release cannot open.
@@ -40,6 +40,9 @@ impl DagVersion {
 
     /// From this one on single nodes may be recorded as lost, so that a minority of a site can serve.
     pub const LOST_NODES: Self = Self(3);
+
+    /// From this one on a database may go on from a copy of an earlier generation.
+    pub const OLD_COPIES_SERVE: Self = Self(3);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

@@ -65,6 +65,9 @@ pub fn apply<V: StateView>(
         Order::NoteSnapshot(order) => note_snapshot(&mut change, order)?,
         Order::RemoveDatabase(order) => apply_removal::remove(&mut change, order)?,
         Order::RestoreDatabase(order) => reform::restore(&mut change, at, command, order)?,
+        Order::ReformFromOldCopy(order) => {
+            reform::reform_from_old_copy(&mut change, at, command, order)?
+        }
         Order::RaiseVersion(order) => apply_version::raise(&mut change, at, order)?,
         Order::ActivateSite(order) => site::activate(&mut change, at, command, order)?,
         Order::StartSite(order) => site::start(&mut change, at, order)?,

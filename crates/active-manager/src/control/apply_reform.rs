@@ -6,6 +6,7 @@
 //!                             ── EndReform ───────► it serves; what was left behind is built anew
 //!
 //!   generation 1, no copy left ── RestoreDatabase ──► the same, made of a snapshot
+//!   generation 2, no copy left ── ReformFromOldCopy ──► the same, made of a copy of generation 1
 //! ```
 //! From the first of the two entries on, the old generation is no more: every node that applies it
 //! stops its old copy, and a node that was away opens its gate only with a record that stands behind
@@ -17,12 +18,14 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::{DatabaseId, LogId, NodeId, StateView};
+use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView};
 
 use super::apply::{Verdict, put_database};
 use super::apply_operation::{self as operations, wrong_term};
 use super::apply_seed::place_voters;
-use super::command::{Command, EndReform, ReformDatabase, RestoreDatabase, SeenOpening};
+use super::command::{
+    Command, EndReform, ReformDatabase, ReformFromOldCopy, RestoreDatabase, SeenOpening,
+};
 use super::merge::{self, LossRecord};
 use super::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
 use super::response::{FailedCheck, NoDag, Rejection};
@@ -54,12 +57,25 @@ pub(super) fn restore<V: StateView>(
     begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
 }
 
+pub(super) fn reform_from_old_copy<V: StateView>(
+    change: &mut Change<'_, V>,
+    at: LogId,
+    command: &Command,
+    order: &ReformFromOldCopy,
+) -> Result<Verdict, V> {
+    let ReformFromOldCopy { generation, replica, missed, .. } = *order;
+    let origin = Origin::OldCopy { generation, replica, missed };
+    begin(change, at, command, (&order.reform.clone().unwrap_or_default(), &origin))
+}
+
 /// What the first copy of a generation is made of.
 enum Origin {
     /// The copy that its node has.
     Copy,
     /// This snapshot on its node.
     Snapshot(Bytes),
+    /// A copy of an earlier generation on its node, as in [`ReformFromOldCopy`].
+    OldCopy { generation: u32, replica: u64, missed: u32 },
 }
 
 fn begin<V: StateView>(
@@ -84,6 +100,9 @@ fn begin<V: StateView>(
     anew.generation = state.next_generation(database).0;
     anew.reforming = order.operation;
     anew.witness = None;
+    if let Origin::OldCopy { missed, .. } = origin {
+        anew.abandoned_generations = anew.abandoned_generations.saturating_add(*missed);
+    }
     for copy in &mut anew.replicas {
         *copy = next_copy(copy, (order, origin), counters.next_replica, anew.generation);
         counters.next_replica += 1;
@@ -124,10 +143,22 @@ fn reformable<'a>(
         let limit = format!("generation {}", order.generation);
         return Err(FailedCheck::new("generation", name(), value, limit));
     }
+    if let Origin::OldCopy { generation, replica, .. } = *origin {
+        let (found, needed) = (state.dag.version(), DagVersion::OLD_COPIES_SERVE);
+        if found < needed {
+            let (value, limit) = (format!("version {found}"), format!("version {needed}"));
+            return Err(FailedCheck::new("dag-version", name(), value, limit));
+        }
+        let next = state.next_generation(database);
+        if replica == 0 || !(1..next.0).contains(&generation) {
+            let value = format!("replica {replica} of generation {generation}");
+            let limit = format!("a copy from before generation {next}");
+            return Err(FailedCheck::new("old-copy", name(), value, limit));
+        }
+    }
     let copy = database.replica_on(NodeId(order.node));
     let is_there = |copy: &&ReplicaRecord| {
-        copy.replica == order.replica
-            && (!copy.left_behind || matches!(origin, Origin::Snapshot(_)))
+        copy.replica == order.replica && (!copy.left_behind || !matches!(origin, Origin::Copy))
     };
     if copy.filter(is_there).is_none() {
         let limit = format!("replica {} on node {}", order.replica, order.node);
@@ -163,7 +194,13 @@ fn next_copy(
     let (from_replica, from_snapshot) = match origin {
         Origin::Copy if chosen => (old.replica, Bytes::new()),
         Origin::Snapshot(snapshot) if chosen => (0, snapshot.clone()),
+        Origin::OldCopy { replica, .. } if chosen => (*replica, Bytes::new()),
         _ => (0, Bytes::new()),
+    };
+    let from_generation = match origin {
+        Origin::OldCopy { generation, .. } if chosen => *generation,
+        _ if chosen && skips => order.generation,
+        _ => 0,
     };
     ReplicaRecord {
         replica,
@@ -179,7 +216,7 @@ fn next_copy(
         from_replica,
         left_behind: !chosen,
         from_snapshot,
-        from_generation: if chosen && skips { order.generation } else { 0 },
+        from_generation,
     }
 }
 

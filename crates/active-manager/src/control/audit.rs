@@ -194,6 +194,10 @@ fn audited(order: &Order) -> (&'static str, String) {
             let ReformDatabase { database, node, .. } = order.reform.clone().unwrap_or_default();
             ("restore database", format!("database {database} from a snapshot on node {node}"))
         }
+        Order::ReformFromOldCopy(order) => {
+            let ReformDatabase { database, node, .. } = order.reform.clone().unwrap_or_default();
+            ("reform database", format!("database {database} from an old copy on node {node}"))
+        }
         Order::EndReform(order) => {
             let EndReform { database, generation, .. } = order;
             ("end forming anew", format!("database {database} generation {generation}"))

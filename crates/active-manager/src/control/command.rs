@@ -39,7 +39,7 @@ pub struct Command {
     #[prost(
         oneof = "Order",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
-                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92"
+                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92"
     )]
     pub order: Option<Order>,
 }
@@ -149,6 +149,9 @@ pub enum Order {
     /// All nodes can read a newer version from now on.
     #[prost(message, tag = "65")]
     RaiseVersion(RaiseVersion),
+    /// A database without a current copy goes on from a copy of an earlier generation. From DAG version 3.
+    #[prost(message, tag = "66")]
+    ReformFromOldCopy(ReformFromOldCopy),
     /// A site is the one that serves from now on, and silent ones are given up.
     #[prost(message, tag = "70")]
     ActivateSite(ActivateSite),
@@ -297,6 +300,23 @@ pub struct ReformDatabase {
     /// nothing is waited for.
     #[prost(uint64, optional, tag = "8")]
     pub missing_after_ms: Option<u64>,
+}
+
+/// See [`Order::ReformFromOldCopy`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ReformFromOldCopy {
+    /// The new generation. Its node has the old copy, and its replica is the one that is assigned to that node now.
+    #[prost(message, optional, tag = "1")]
+    pub reform: Option<ReformDatabase>,
+    /// The old copy's generation.
+    #[prost(uint32, tag = "2")]
+    pub generation: u32,
+    /// The old copy's replica id.
+    #[prost(uint64, tag = "3")]
+    pub replica: u64,
+    /// How many later generations may have given out numbers that the old copy does not know.
+    #[prost(uint32, tag = "4")]
+    pub missed: u32,
 }
 
 /// See [`Order::RestoreDatabase`].

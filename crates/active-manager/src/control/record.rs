@@ -413,6 +413,10 @@ pub struct DatabaseRecord {
     /// The log that the witness keeps of it. It is none of `replicas`, so nothing takes it for a copy.
     #[prost(message, optional, tag = "10")]
     pub witness: Option<ReplicaRecord>,
+    /// How many generations it has abandoned for an older copy, in all. Its counters must jump above what these
+    /// gave out. From DAG version 3.
+    #[prost(uint32, tag = "30")]
+    pub abandoned_generations: u32,
 }
 
 impl DatabaseRecord {

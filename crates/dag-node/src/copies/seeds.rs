@@ -15,6 +15,7 @@ pub mod builder;
 pub mod giver;
 mod house;
 mod old;
+pub mod old_copies;
 mod strays;
 mod wire;
 
@@ -37,6 +38,7 @@ const CHECKPOINTS: &str = "seed-source";
 pub struct Seeds {
     sources: Mutex<BTreeMap<DatabaseId, Arc<Mutex<Source>>>>,
     shown: Mutex<BTreeMap<ReplicaId, Shown>>,
+    old_copies: old_copies::OldCopies,
     began: Instant,
 }
 
@@ -60,7 +62,7 @@ pub struct Shown {
 impl Default for Seeds {
     fn default() -> Self {
         let (sources, shown) = (Mutex::default(), Mutex::default());
-        Self { sources, shown, began: Instant::now() }
+        Self { sources, shown, old_copies: Default::default(), began: Instant::now() }
     }
 }
 

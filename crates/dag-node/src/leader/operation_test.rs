@@ -152,6 +152,7 @@ fn reform() -> Reform {
         verdict: "UNKNOWN".into(),
         snapshot: String::new(),
         next: 0,
+        from_old_copy: false,
     }
 }
 

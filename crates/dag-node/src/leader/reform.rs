@@ -25,7 +25,7 @@ use active_manager::report::{CopyReport, Reports};
 use active_manager::restore::SnapshotPlace;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{CopyStatus, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
+use dag_types::{CopyStatus, DagVersion, DatabaseId, Generation, LogId, Millis, NodeId, ReplicaId};
 use seeding::snapshot::SnapshotId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -69,6 +69,9 @@ pub struct Reform {
     /// The generation that it begins; 0: the next number.
     #[serde(default)]
     pub next: u32,
+    /// No current copy is left, and an operator has accepted a copy of an earlier generation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub from_old_copy: bool,
 }
 
 /// A step of it.
@@ -102,6 +105,7 @@ impl Reform {
             },
             snapshot: String::new(),
             next: state.next_generation(database).0,
+            from_old_copy: false,
         }
     }
 
@@ -117,7 +121,8 @@ impl Reform {
     pub(super) fn words(&self) -> String {
         let Self { name, node, verdict, .. } = self;
         let next = self.next_generation();
-        format!("{name} is reformed from the copy on node {node} in generation {next}: {verdict}")
+        let copy = if self.from_old_copy { "old copy" } else { "copy" };
+        format!("{name} is reformed from the {copy} on node {node} in generation {next}: {verdict}")
     }
 
     pub(super) fn step_words(&self, step: ReformStep) -> String {
@@ -126,6 +131,10 @@ impl Reform {
             ReformStep::Form if !self.snapshot.is_empty() => {
                 format!("form generation {next} of {name} from snapshot {}", self.snapshot)
             }
+            ReformStep::Form if self.from_old_copy => format!(
+                "form generation {next} of {name} from an old copy, which needs DAG version {}",
+                DagVersion::OLD_COPIES_SERVE
+            ),
             ReformStep::Form => {
                 format!("stop every copy of {name} and form generation {next} from the best one")
             }
@@ -215,14 +224,19 @@ impl Leader {
         }
         let database = named(&lead.state, &request.database_name)?.clone();
         let reports = self.node.ask_all(STALE).await;
-        let (found, plan) = match snapshot_of(&request)? {
-            Some(from) => {
+        let last_resort = self.plan_last_resort(&lead, &reports, &database);
+        let (found, plan) = match (snapshot_of(&request)?, last_resort) {
+            (Some(from), _) => {
                 let found = self.plan_restore(&lead, &reports, &database, from).await?;
                 let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
                 let snapshot = SnapshotId(from.snapshot).to_string();
                 (found, Reform { node: from.node.0, snapshot, ..plan })
             }
-            None => {
+            (None, Some((found, _))) => {
+                let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
+                (found, Reform { from_old_copy: true, ..plan })
+            }
+            (None, None) => {
                 let left = in_started_sites(&lead.state, survivors(&reports, &database));
                 let found = self.plan_reform(&lead, &reports, &database, &left).await?;
                 let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
@@ -280,6 +294,9 @@ impl Leader {
                 return Err(StepError::failed(text));
             }
             let ready = match planned.snapshot.is_empty() {
+                true if planned.from_old_copy => {
+                    self.prepare_old_copy(at, planned, &lead, database).await
+                }
                 true => self.prepare_copy(at, planned, &lead, database).await,
                 false => self.prepare_snapshot(at, planned, &lead, database).await,
             };

@@ -15,12 +15,13 @@ use std::time::Duration;
 use active_manager::control::command::{ActivateSite, ConfirmLink};
 use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
+use active_manager::old_copy;
 use active_manager::reform::{self, Verdict, in_started_sites, survivors};
 use active_manager::report::Reports;
 use active_manager::site::{
-    Activation, Failover, Fate, Planned, SITES, control_voters, failover, plan_activation, serving,
+    Activation, Failover, Fate, Planned, SITES, control_voters, failover, may_gain_vote, plan_activation, serving,
 };
-use active_manager::takeover::{absent, is_confirmed};
+use active_manager::takeover::is_confirmed;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{ActivationId, DagVersion, Millis, NodeId};
@@ -55,6 +56,9 @@ pub struct Activate {
     pub steps: Vec<ActivateStep>,
     /// Those that move, or go on here.
     pub databases: Vec<(u64, String)>,
+    /// The databases for which the operator has accepted a copy of an earlier generation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_copies: Vec<u64>,
 }
 
 /// A step of it.
@@ -77,7 +81,7 @@ impl Activate {
     /// `forms`: the control group is formed anew.
     pub(super) fn of(found: &Activation, site: &str, request: &str, forms: bool) -> Self {
         use ActivateStep::{Confirm, Decide, GoOn, Move, Votes};
-        let is_lost = |it: &Planned| matches!(it.fate, Fate::GoesOn(_, Verdict::Unknown, _));
+        let is_lost = |it: &Planned| it.fate.may_lack_mail();
         let steps = match (forms, found.lost.is_empty()) {
             // A change of the voters may take the lead from the former; mail does not wait for that.
             (true, _) => vec![Confirm, GoOn, Votes],
@@ -90,7 +94,9 @@ impl Activate {
         let databases = found.databases.iter().filter(goes);
         let databases = databases.map(|it| (it.database.0, it.name.clone())).collect();
         let (request, site, lost) = (request.to_owned(), site.to_owned(), found.lost.clone());
-        Self { request, site, lost, steps, databases }
+        let old = found.databases.iter().filter(|it| matches!(it.fate, Fate::FromOldCopy(..)));
+        let old_copies = old.map(|it| it.database.0).collect();
+        Self { request, site, lost, steps, databases, old_copies }
     }
 
     /// Whether it begins with a link of the lineage.
@@ -139,6 +145,13 @@ impl Activate {
             ActivateStep::Decide => format!("make {site} the primary site"),
             ActivateStep::Confirm => format!("wait until {site} follows the new control group"),
             ActivateStep::Votes => format!("give {site} the majority of the control group"),
+            ActivateStep::GoOn if !self.old_copies.is_empty() => format!(
+                "recover {} databases in {site}, {} of them from old copies, which needs DAG \
+                 version {}",
+                self.databases.len(),
+                self.old_copies.len(),
+                DagVersion::OLD_COPIES_SERVE
+            ),
             ActivateStep::GoOn => {
                 format!("recover {} databases in {site}", self.databases.len())
             }
@@ -197,7 +210,15 @@ impl Steps for Activate {
             }
             ActivateStep::Confirm => leader.confirm_link(at).await,
             ActivateStep::Votes => leader.settle_control_voters(at).await,
-            ActivateStep::GoOn => leader.go_on(at).await,
+            ActivateStep::GoOn => {
+                let outcome = leader.go_on(at, &self.old_copies).await;
+                // A failure ends the operation, but the databases that do serve need the new control voters.
+                let is_takeover = self.steps.contains(&ActivateStep::Confirm);
+                if is_takeover && matches!(outcome, Err(StepError::Failed(_))) {
+                    leader.settle_control_voters(at).await?;
+                }
+                outcome
+            }
         }
     }
 }
@@ -277,6 +298,7 @@ impl Leader {
             lost,
             steps: vec![ActivateStep::Votes],
             databases: Vec::new(),
+            old_copies: Vec::new(),
         };
         self.give_up(&lead, &plan, caller).await.map(drop)
     }
@@ -333,16 +355,17 @@ impl Leader {
     /// and get their votes when they are back.
     pub(super) async fn settle_control_voters(&self, at: &Execution) -> StepResult {
         let (Leadership { state, .. }, _) = self.record(at).await?;
-        let reports = self.node.cluster_reports(STALE);
-        let silent = absent(&state, &reports).filter(|_| state.lineage.len() > 1);
-        let wanted = control_voters(&state, &silent.map(|node| node.id()).collect::<Vec<_>>());
+        let reports = self.node.ask_all(STALE).await;
+        let nodes = state.nodes.iter().map(|node| node.id()).filter(|_| state.lineage.len() > 1);
+        let silent: Vec<NodeId> = nodes.filter(|it| !may_gain_vote(&state, &reports, *it)).collect();
+        let wanted = control_voters(&state, &silent);
         let wanted: Vec<u64> = wanted.iter().map(|node| node.0).collect();
         self.place_control_voters(at, &wanted).await
     }
 
     /// Lets every database go on that serves nowhere, each by an operation of its own. One that has no copy here
-    /// waits, and the others do not wait for it.
-    async fn go_on(&self, at: &Execution) -> StepResult {
+    /// waits, and the others do not wait for it. Succeeds only if every database serves.
+    async fn go_on(&self, at: &Execution, old_copies: &[u64]) -> StepResult {
         let wait = Duration::from_millis(self.node.member()?.lease_times().takeover_wait().0);
         let (begin, mut tries) = (Instant::now(), BTreeMap::new());
         loop {
@@ -357,7 +380,8 @@ impl Leader {
             let idle: Vec<&DatabaseRecord> = lead.state.databases.iter().filter(idle).collect();
             let mut copyless = Vec::new();
             for database in &idle {
-                if !self.let_go_on(at, &lead, &reports, database, &mut tries).await? {
+                let database_and_consent = (*database, old_copies.contains(&database.database));
+                if !self.let_go_on(at, &lead, &reports, database_and_consent, &mut tries).await? {
                     copyless.push(database.name.as_str());
                 }
             }
@@ -367,10 +391,11 @@ impl Leader {
             }
             if copyless.len() == idle.len() && begin.elapsed() >= wait + COPY {
                 let list = copyless.join(", ");
-                return Ok(format!(
-                    "{served} databases are serving; these have no copy here and must wait for \
-                     the lost nodes: {list}"
-                ));
+                return Err(StepError::failed(format!(
+                    "{served} databases are serving; these have no usable copy here and are not: \
+                     {list}; start a node that has a copy and activate the site again, or restore \
+                     a snapshot with `dagctl db restore`"
+                )));
             }
             if begin.elapsed() >= wait + GO_ON {
                 let list: Vec<&str> = idle.iter().map(|database| database.name.as_str()).collect();
@@ -388,7 +413,7 @@ impl Leader {
         at: &Execution,
         lead: &Leadership,
         reports: &Reports,
-        database: &DatabaseRecord,
+        (database, may_use_old_copy): (&DatabaseRecord, bool),
         tries: &mut BTreeMap<u64, u32>,
     ) -> Result<bool, Problem> {
         let object = reform::object(database.database);
@@ -396,19 +421,28 @@ impl Leader {
             return Ok(true);
         }
         let left = in_started_sites(&lead.state, survivors(reports, database));
-        let found = self.plan_reform(lead, reports, database, &left).await?;
-        let is_here = left.iter().any(|copy| lead.state.is_started(lead.state.site_of(copy.node)));
+        let last_resort =
+            self.plan_last_resort(lead, reports, database).filter(|_| may_use_old_copy);
+        let from_old_copy = last_resort.is_some();
+        let found = match last_resort {
+            Some((found, _)) => found,
+            None => self.plan_reform(lead, reports, database, &left).await?,
+        };
+        let is_started = |node| lead.state.is_started(lead.state.site_of(node));
+        let is_here = found.best.as_ref().is_some_and(|best| is_started(best.node));
         if found.is_possible() && is_here {
             let number = tries.entry(database.database).or_insert(0);
             *number += 1;
             let request =
                 format!("{}-{}-{number}", part_of(at.operation, database.database), at.term);
-            let plan = Plan::Reform(Reform::of(&lead.state, database, &found, &request));
+            let plan = Reform::of(&lead.state, database, &found, &request);
+            let plan = Plan::Reform(Reform { from_old_copy, ..plan });
             if let Err(problem) = self.start(&request, plan, at.term, at.caller.clone()).await {
                 tracing::debug!(problem = problem.message, "failed to reform a database");
             }
         }
-        Ok(is_here)
+        let is_looking = old_copy::pending_on(&lead.state, reports, database).is_some();
+        Ok(is_here || (may_use_old_copy && is_looking))
     }
 }
 
@@ -437,6 +471,10 @@ fn show_database(planned: &Planned) -> api::SiteDatabase {
             };
             (api::SiteFate::GoesOn, node.0, missing)
         }
+        Fate::FromOldCopy(node, missing_after) => {
+            after = *missing_after;
+            (api::SiteFate::GoesOn, node.0, api::LossVerdict::Unknown)
+        }
         Fate::Waits => (api::SiteFate::Waits, 0, api::LossVerdict::Unspecified),
     };
     api::SiteDatabase {
@@ -446,15 +484,13 @@ fn show_database(planned: &Planned) -> api::SiteDatabase {
         missing: missing.into(),
         missing_after_ms: after.map_or(0, |after| after.0),
         earlier_losses: show_losses(&planned.name, &planned.earlier),
+        from_old_copy: matches!(planned.fate, Fate::FromOldCopy(..)),
     }
 }
 
 /// What may be missing is accepted by the token of the plan that stated it.
 pub(super) fn check_accepted(found: &Activation, site: &str, token: &str) -> Result<(), Problem> {
-    let missing = |planned: &Planned| {
-        matches!(planned.fate, Fate::Waits | Fate::GoesOn(_, Verdict::Unknown, _))
-    };
-    let unknown = found.databases.iter().filter(|planned| missing(planned)).count();
+    let unknown = found.databases.iter().filter(|planned| planned.fate.may_lack_mail()).count();
     let (check, text) = match token {
         "" if unknown == 0 => return Ok(()),
         "" => (

@@ -1,14 +1,20 @@
 //! A site that is activated without a command: by `dagctl dag set --site-failover`, or because all databases have
 //! outlasted the other one. `active_manager::site` says when.
 
+use std::time::Duration;
+
 use active_manager::site::{Failover, failover};
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
-use dag_types::NodeId;
+use dag_types::{Millis, NodeId};
+use futures::future::try_join_all;
 
 use super::orders::peer_error;
 use super::{Caller, Leader, Look};
-use crate::cluster::reports::PATIENCE;
+use crate::cluster::reports::{PATIENCE, STALE};
+
+/// How long a failover that would lose too much is left alone, so that the log is not flooded.
+const RECONSIDER: Duration = Duration::from_secs(30);
 
 pub(super) fn look(look: &Look<'_>) {
     let Some(due) = failover(look.state, look.reports).filter(|_| !look.reports.is_forked()) else {
@@ -26,11 +32,7 @@ impl Leader {
     /// Where the witness still hears the silent site, only the line between the two sites is lost.
     async fn fail_over(&self, due: Failover) -> Result<(), Problem> {
         let silence_ms = due.silence.0;
-        let is_heard = |known: &api::NodeStatus| {
-            let id = NodeId(known.node.as_ref().map_or(0, |node| node.node_id));
-            due.silent.contains(&id) && known.last_heard_ms < silence_ms
-        };
-        if self.status_at(due.witness).await?.nodes.iter().any(is_heard) {
+        if self.silence_at(due.witness, &due.silent).await? < due.silence {
             return Ok(());
         }
         let reason = format!(
@@ -40,6 +42,15 @@ impl Leader {
         if due.is_outlasted {
             return self.give_up_outlasted(&due, &Caller::node(&self.node, reason)).await;
         }
+        let wait = self.node.member()?.lease_times().takeover_wait();
+        let loss = due.check_loss(self.last_contact(&due.silent).await?, wait);
+        if !loss.passed {
+            let why = format!("{}, and {} is allowed; {}", loss.value, loss.limit, loss.advice);
+            tracing::warn!(why, "the automatic site failover is withheld");
+            self.node.pause(RECONSIDER).await;
+            return Ok(());
+        }
+        let reason = format!("{reason}; {}", loss.value);
         let request = api::ActivateSiteRequest {
             site: due.site,
             token: due.token,
@@ -47,6 +58,25 @@ impl Leader {
             ..api::ActivateSiteRequest::default()
         };
         self.activate_with_majority(request, Caller::node(&self.node, reason)).await.map(drop)
+    }
+
+    /// When any reachable node last heard one of the silent nodes, by this node's wall clock. The silent site can
+    /// have kept the control majority with the witness long after this node lost contact with it.
+    async fn last_contact(&self, silent: &[NodeId]) -> Result<Millis, Problem> {
+        let reports = self.node.cluster_reports(STALE);
+        let reachable = reports.nodes.iter().filter(|known| known.reachable);
+        let silences = try_join_all(reachable.map(|it| self.silence_at(it.node, silent))).await?;
+        Ok(self.node.wall().saturating_sub(silences.into_iter().min().unwrap_or(Millis(0))))
+    }
+
+    /// For how long a node has heard none of the silent nodes.
+    async fn silence_at(&self, node: NodeId, silent: &[NodeId]) -> Result<Millis, Problem> {
+        let is_silent = |known: &&api::NodeStatus| {
+            known.node.as_ref().is_some_and(|it| silent.contains(&NodeId(it.node_id)))
+        };
+        let status = self.status_at(node).await?;
+        let heard = status.nodes.iter().filter(is_silent).map(|known| known.last_heard_ms);
+        Ok(Millis(heard.min().unwrap_or(0)))
     }
 
     async fn status_at(&self, node: NodeId) -> Result<api::GetStatusResponse, Problem> {

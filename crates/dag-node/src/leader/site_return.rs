@@ -14,7 +14,7 @@ use active_manager::control::{
 use active_manager::course::{Next, Row};
 use active_manager::reform;
 use active_manager::removal::MEMBERS;
-use active_manager::site::{SITES, control_voters, whole_again};
+use active_manager::site::{SITES, control_voters, may_gain_vote, whole_again};
 use dag_api::Problem;
 use dag_types::{DatabaseId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -92,10 +92,11 @@ pub(super) type WholeSince = BTreeMap<String, Instant>;
 
 /// Lets a site count again once it is whole, and databases vote where the started sites want it.
 pub(super) fn look(look: &Look<'_>, whole: &mut WholeSince) {
+    // A reform from an old copy starts a round of merges even if no site was ever activated.
+    note_merges(look);
     if look.state.lineage.len() < 2 {
         return;
     }
-    note_merges(look);
     restore_votes(look);
     let now: BTreeSet<String> = whole_again(look.state, look.reports).into_iter().collect();
     whole.retain(|site, _| now.contains(site));
@@ -139,7 +140,7 @@ fn restore_votes(look: &Look<'_>) {
     let wanted = control_voters(state, &[]);
     let mut now = state.database(CONTROL).map(voters).unwrap_or_default();
     now.sort_unstable();
-    let runs = |node: &NodeId| reports.node(*node).is_some_and(|it| it.control_copy_runs);
+    let runs = |node: &NodeId| may_gain_vote(state, reports, *node);
     let is_changing = state.running().any(|known| [SITES, MEMBERS].contains(&&*known.object))
         || state.nodes.iter().any(|node| node.is_joining() || node.is_leaving());
     if now != wanted && wanted.iter().all(runs) && !is_changing {

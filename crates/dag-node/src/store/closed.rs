@@ -6,7 +6,8 @@ use std::sync::Arc;
 use dag_types::{DatabaseId, Generation, ReplicaId};
 use replication::reform::level;
 use seeding::{SeedFault, reform};
-use storage::copy_directory::OpenFault;
+use storage::copy_directory::{CopyDirectory, OpenFault};
+use storage::log::CopyLog;
 use storage::state::StateRead;
 
 use super::Store;
@@ -51,6 +52,18 @@ impl Store {
         let mut copies: Vec<_> = self.disk.list(within)?.into_iter().filter_map(copy).collect();
         copies.sort();
         Ok(copies)
+    }
+
+    /// Opens a closed copy with all checks, and lets `read` look at its log. Blocks.
+    pub async fn read_closed_log<T>(
+        &self,
+        copy: &CopyFolder,
+        read: impl FnOnce(&CopyLog) -> T,
+    ) -> Result<T, SeedFault> {
+        let _turn = self.closed_turn.lock().await;
+        let place = self.place_in(copy.within.clone());
+        let identity = self.root.copy_identity(copy.database, copy.generation, copy.replica);
+        Ok(read(&CopyDirectory::open(&place, identity, &*self.engine)?.log))
     }
 
     /// The state of a closed copy with its whole log applied, in the folder `into`: its last seconds stand in the

@@ -139,8 +139,9 @@ pub struct SetArgs {
     /// Fail over to the other site automatically after the active site has been unreachable for
     /// this time, for example 60s. A number without a unit means seconds. 0 disables this
     ///
-    /// A witness at a third site must confirm the outage, and at most 5 seconds of mail may be
-    /// missing at the surviving site.
+    /// A witness at a third site must confirm the outage. The failover takes place only if at most
+    /// 13.5 seconds of mail can be missing (16.5 with the `wan` timeouts), including what a site
+    /// that is only cut off accepts until its lease expires.
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     site_failover: Option<Duration>,
     #[command(flatten)]
@@ -489,9 +490,13 @@ impl Creation<'_> {
         if failure.why.is_empty() { Ok(done) } else { Err(failure.next(self.again())) }
     }
 
+    /// Waits until the control leader has applied the DAG's first entry, and gives its number. The other nodes get
+    /// a moment to do the same, because the next command may be sent to any of them.
     async fn await_leader(&self, patience: Duration) -> Result<u64> {
-        let end = Instant::now() + patience;
+        const FOLLOWERS: Duration = Duration::from_secs(3);
+        let (mut end, mut leader) = (Instant::now() + patience, None);
         while Instant::now() < end {
+            let mut all_applied = true;
             for node in &self.members {
                 let answer = attempt(
                     self.way,
@@ -501,13 +506,22 @@ impl Creation<'_> {
                     Client::get_status,
                 )
                 .await;
-                let leader =
-                    answer.ok().and_then(|status| status.control).map_or(0, |c| c.leader_node);
-                if leader != 0 {
-                    return Ok(leader);
+                let Ok(status) = answer else { continue };
+                let own = status.answered_by.as_ref().map(|node| node.node_id);
+                let leads = own == status.control.as_ref().map(|control| control.leader_node);
+                let has_applied = !status.sites.is_empty();
+                all_applied &= has_applied;
+                if leads && has_applied && leader.is_none() {
+                    (leader, end) = (own, Instant::now() + FOLLOWERS);
                 }
             }
+            if all_applied && leader.is_some() {
+                break;
+            }
             tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        if let Some(leader) = leader {
+            return Ok(leader);
         }
         Err(Failure::new(
             Exit::Unknown,

@@ -1,6 +1,6 @@
 //! `dagctl gate explain`: why a node may or may not serve, from any single node, without a quorum.
 
-use dag_api::admin::v1::{GateConfirmation, GateState, GateStatus};
+use dag_api::admin::v1::{GateConfirmation, GateState, GateStatus, GetStatusResponse};
 use serde::Serialize;
 
 use crate::admin::Admin;
@@ -79,7 +79,33 @@ pub async fn run(gate: Gate, admin: &Admin, form: Form) -> Result {
     if closed.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(Exit::Unhealthy, format!("Not known to be open: {}.", closed.join(", "))))
+    let failure =
+        Failure::new(Exit::Unhealthy, format!("Not known to be open: {}.", closed.join(", ")));
+    Err(match stranded_site(&status) {
+        Some((site, lost)) => failure
+            .why(format!(
+                "no gate can open in {site} while {lost} is unreachable: start the nodes there, \
+                 or make sure that they are shut down and activate {site}"
+            ))
+            .next(format!("dagctl site activate {site} --lost {lost} --plan")),
+        None => failure,
+    })
+}
+
+/// A reachable site without an open gate, and the unreachable sites that it waits for, as `--lost` takes them.
+fn stranded_site(status: &GetStatusResponse) -> Option<(&str, String)> {
+    if status.gates.iter().any(|gate| known_state(gate) == GateState::Open) {
+        return None;
+    }
+    let responds = |site: &str| {
+        let reachable = status.nodes.iter().filter(|known| known.reachable && !known.witness);
+        let mut nodes = reachable.filter_map(|known| known.node.as_ref());
+        nodes.any(|node| node.site == site)
+    };
+    let lost = status.sites.iter().filter(|site| site.started && !responds(&site.name));
+    let lost: Vec<&str> = lost.map(|site| site.name.as_str()).collect();
+    let left = status.sites.iter().find(|site| responds(&site.name))?;
+    (!lost.is_empty()).then(|| (left.name.as_str(), lost.join(",")))
 }
 
 /// A lease that was over before it could be heard of again is not known to be open.

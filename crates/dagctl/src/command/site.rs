@@ -85,6 +85,8 @@ struct Line {
     missing_after: Option<String>,
     /// What earlier losses left missing.
     missing_earlier: Vec<Missing>,
+    /// No current copy is left, and `node` has a copy of an earlier generation.
+    from_old_copy: bool,
 }
 
 impl Object for Activated {
@@ -134,6 +136,19 @@ impl Object for Activated {
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
             text.push_str(&format!("\n\n{}\n", table(["DATABASE", "FROM", "MISSING"], rows)));
+        }
+        let named = |wanted: fn(&Line) -> bool| {
+            let names = databases.iter().filter(|line| wanted(line)).map(|line| &*line.database);
+            Some(names.collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty())
+        };
+        if let Some(names) = named(|line| line.from_old_copy) {
+            text.push_str(&format!(
+                "LAST RESORT: only old copies are left of {names}. They have none of the mail \
+                 that was accepted after these databases continued elsewhere.\n"
+            ));
+        }
+        if let Some(names) = named(|line| line.fate == "waits") {
+            text.push_str(&format!("{site} has no copy of {names}, and cannot serve them.\n"));
         }
         if databases.iter().any(|line| line.missing != "NOTHING") {
             text.push_str(
@@ -258,7 +273,8 @@ fn line(known: &SiteDatabase, names: &Names) -> Line {
     let node = (known.node_id != 0).then(|| names.name(known.node_id));
     let missing_after = (missing == "AFTER").then(|| moment(known.missing_after_ms)).flatten();
     let missing_earlier = known.earlier_losses.iter().map(Missing::of).collect();
-    Line { database: known.name.clone(), fate, node, missing, missing_after, missing_earlier }
+    let (database, from_old_copy) = (known.name.clone(), known.from_old_copy);
+    Line { database, fate, node, missing, missing_after, missing_earlier, from_old_copy }
 }
 
 #[cfg(test)]
@@ -275,6 +291,7 @@ mod tests {
             missing: missing.into(),
             missing_after_ms: if name == "DB5" { 1_766_400_000_900 } else { 0 },
             earlier_losses: vec![],
+            from_old_copy: name == "DB5",
         };
         let databases = [
             database("DB1", SiteFate::GoesOn, LossVerdict::Unknown),
@@ -303,6 +320,8 @@ mod tests {
             "UNKNOWN",
             "NO COPY",
             "8.4 s",
+            "old copies are left of DB5.",
+            "no copy of DB3,",
         ] {
             assert!(page.contains(words), "{words}: {page}");
         }

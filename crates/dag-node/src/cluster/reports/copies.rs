@@ -218,6 +218,7 @@ pub(super) fn others_copy(
     let said = report.copies.iter().find(|copy| copy.replica_id == replica.replica).cloned();
     let mut copy = said.unwrap_or_else(|| {
         let message = "its node has not reported it yet";
+        let blank = seeds::with_earlier_copy(blank, &report.copies);
         with_status(blank, CopyStatus::Initializing, message.into())
     });
     // A silent node does not know what was decided since.

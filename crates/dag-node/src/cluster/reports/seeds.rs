@@ -1,10 +1,11 @@
 //! How copies that are being built look in a status.
 
 use active_manager::control::{ControlState, DatabaseRecord, ReplicaRecord, SeedPhase, SeedRecord};
+use active_manager::old_copy::{OldCopy, OldCopyReport};
 use active_manager::report::Reports;
 use active_manager::seed_course;
 use dag_api::admin::v1 as api;
-use dag_types::{CopyStatus, DatabaseId, NodeId, ReplicaId};
+use dag_types::{CopyStatus, DatabaseId, Generation, Millis, NodeId, ReplicaId};
 use seeding::progress::Phase;
 use seeding::target::Way;
 
@@ -38,12 +39,47 @@ pub(super) fn copies_more(
     state.seeds.iter().filter(more).map(line).collect()
 }
 
-/// A line of this node's own copy, with the progress of the one that is built beside it.
+/// A line of this node's own copy, with the progress of the one that is built beside it, and its old copy.
 pub(super) fn with_progress(node: &Node, mut copy: api::DatabaseCopy) -> api::DatabaseCopy {
     let Some(state) = node.control() else { return copy };
     let seed = state.seed(DatabaseId(copy.database_id), NodeId(copy.node_id));
     copy.seed = seed.map(|seed| progress(node, seed));
-    copy
+    node.with_old_copy(&state, copy)
+}
+
+/// A node whose control log is behind still runs, and reports, a copy of an earlier generation. That is its old copy.
+pub(super) fn with_earlier_copy(
+    copy: api::DatabaseCopy,
+    reported: &[api::DatabaseCopy],
+) -> api::DatabaseCopy {
+    let is_earlier = |it: &&api::DatabaseCopy| {
+        it.database_id == copy.database_id && it.generation != copy.generation
+    };
+    let Some(earlier) = reported.iter().find(is_earlier) else { return copy };
+    let is_sound = earlier.last_log_term > 0 && earlier.status() != api::CopyStatus::Failed;
+    let running = is_sound.then(|| api::OldCopy {
+        generation: earlier.generation,
+        replica_id: earlier.replica_id,
+        last: Some(api::LogEntryId { term: earlier.last_log_term, index: earlier.last_log_index }),
+        whole_until_ms: earlier.whole_until.map_or(0, |until| until.time_ms),
+    });
+    let is_opening = earlier.status() == api::CopyStatus::Initializing;
+    let old_copy_pending = earlier.old_copy_pending || (is_opening && !is_sound);
+    api::DatabaseCopy { old_copy: running.or(earlier.old_copy), old_copy_pending, ..copy }
+}
+
+/// What a node reports about the old copy that it keeps beside this one.
+pub(super) fn old_copy_report(copy: &api::DatabaseCopy) -> OldCopyReport {
+    match &copy.old_copy {
+        Some(old) => OldCopyReport::Found(OldCopy {
+            generation: Generation(old.generation),
+            replica: ReplicaId(old.replica_id),
+            last: old.last.map(Into::into).unwrap_or_default(),
+            whole: (old.whole_until_ms > 0).then_some(Millis(old.whole_until_ms)),
+        }),
+        None if copy.old_copy_pending => OldCopyReport::Pending,
+        None => OldCopyReport::Absent,
+    }
 }
 
 fn progress(node: &Node, seed: &SeedRecord) -> api::SeedProgress {

@@ -89,7 +89,7 @@ fn discard_strays(
             Some(Folder::Copy(generation, replica))
                 if open != Some(replica)
                     && is_stray(node.id(), state, database, replica)
-                    && !state.awaits_copy(node.id(), database, generation) =>
+                    && !state.keeps_copy(node.id(), database, generation) =>
             {
                 let old = node.store.root.copy_identity(database, generation, replica);
                 install::retire(&place, &old, node.wall())?;

@@ -1,6 +1,7 @@
 //! `dagctl node join`, `node replace`, `witness replace` and `node remove`: which nodes belong to the DAG.
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use dag_api::admin::v1::{JoinKind, JoinNodeRequest, RemoveNodeRequest};
 use serde::Serialize;
@@ -13,6 +14,9 @@ use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::Form;
+
+/// Between two attempts while the takeover wait runs.
+const RETRY: Duration = Duration::from_millis(500);
 
 /// Which node joins, and where it is.
 #[derive(Debug, clap::Args)]
@@ -192,7 +196,18 @@ async fn carry(
         ..request
     };
     let doing = format!("{node} cannot {verb}.");
-    let answer = admin.change(&doing, ATTEMPT, &request, Client::join_node).await?;
+    let (end, mut told) = (Instant::now() + admin.patience(), false);
+    let answer = loop {
+        let answer = admin.change(&doing, ATTEMPT, &request, Client::join_node).await;
+        let is_early = |failure: &Failure| failure.check.as_deref() == Some("takeover-wait");
+        if !answer.as_ref().is_err_and(is_early) || Instant::now() >= end {
+            break answer?;
+        }
+        if !std::mem::replace(&mut told, true) {
+            form.say("waiting until the old node's gate is certain to be closed");
+        }
+        tokio::time::sleep(RETRY).await;
+    };
     // A witness may be named by its address alone.
     let node = if answer.node_name.is_empty() { node.to_owned() } else { answer.node_name };
     let (node_id, was_so) = (answer.node_id, answer.was_so);

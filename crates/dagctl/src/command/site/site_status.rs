@@ -1,8 +1,10 @@
 //! `dagctl site status`: which site serves, what its loss would take, and what came back from a lost one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dag_api::admin::v1::{CopyStatus, GetStatusResponse, MergeStatus, OpenLoss, SiteStatus};
+use dag_api::admin::v1::{
+    CopyStatus, DatabaseCopy, GetStatusResponse, MergeStatus, OpenLoss, SiteStatus,
+};
 use serde::Serialize;
 
 use crate::admin::Admin;
@@ -19,11 +21,13 @@ const SHOWN: usize = 10;
 #[derive(Debug, Serialize)]
 struct SiteLine {
     site: String,
-    /// `serves`, `ready`, `silent`, `given up`, `coming back` or `FORKED`.
+    /// `serves`, `ready`, `not ready`, `silent`, `given up`, `coming back` or `FORKED`.
     state: &'static str,
     active_databases: usize,
     copies: usize,
     whole_copies: usize,
+    /// Databases that have copies in the site, none of which is healthy.
+    without_whole_copy: BTreeSet<String>,
     nodes: usize,
     silent_nodes: Vec<String>,
     /// What its loss would take now; null: nothing is active there, or no other site could serve.
@@ -101,8 +105,12 @@ fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
         nodes.iter().filter(|(_, up)| !**up).map(|(id, _)| names.name(*id)).collect();
     let copies =
         status.copies.iter().filter(|it| nodes.contains_key(&it.node_id) && it.database_id != 0);
-    let count = |wanted: CopyStatus| copies.clone().filter(|it| it.status() == wanted).count();
-    let active_databases = count(CopyStatus::Mounted);
+    let active_databases = copies.clone().filter(|it| it.status() == CopyStatus::Mounted).count();
+    let whole: Vec<&DatabaseCopy> = copies.clone().filter(|it| is_whole(it)).collect();
+    let covered: BTreeSet<u64> = whole.iter().map(|it| it.database_id).collect();
+    let lacking = copies.clone().filter(|it| !covered.contains(&it.database_id));
+    let without_whole_copy: BTreeSet<String> = lacking.map(|it| it.database_name.clone()).collect();
+    let is_ready = !whole.is_empty() && without_whole_copy.is_empty();
     let mut gates = status.gates.iter().filter(|gate| nodes.get(&gate.node_id) == Some(&true));
     let is_forked = status.warnings.iter().any(|warning| warning.code == "FORKED")
         && gates.any(|gate| gate.lineage != status.lineage);
@@ -118,13 +126,13 @@ fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
             (false, true) => "given up",
             (false, false) => "coming back",
             (true, true) => "silent",
-            (true, false) if active_databases == 0 => "ready",
-            (true, false) => "serves",
+            (true, false) if active_databases > 0 => "serves",
+            (true, false) if is_ready => "ready",
+            (true, false) => "not ready",
         },
         active_databases,
-        whole_copies: active_databases
-            + count(CopyStatus::Healthy)
-            + count(CopyStatus::SeedingSource),
+        whole_copies: whole.len(),
+        without_whole_copy,
         copies: copies.count(),
         nodes: nodes.len(),
         silent_nodes,
@@ -132,6 +140,15 @@ fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
         missing: status.open_losses.iter().filter(|_| site.primary).map(Missing::of).collect(),
         merged,
     }
+}
+
+/// A copy stays whole when it loses contact with the others: that is when the site has to take over.
+fn is_whole(copy: &DatabaseCopy) -> bool {
+    use CopyStatus as S;
+    matches!(
+        copy.status(),
+        S::Mounted | S::Mounting | S::Healthy | S::SeedingSource | S::DisconnectedAndHealthy
+    )
 }
 
 fn show(sites: &[SiteLine]) -> String {
@@ -152,7 +169,13 @@ fn show(sites: &[SiteLine]) -> String {
     let mut lines = vec![table(["SITE", "STATE", "ACTIVE", "HEALTHY COPIES", "NODES"], rows)];
     let pending: Vec<&str> =
         sites.iter().flat_map(|it| &it.merged.pending).map(|it| &**it).collect();
-    for SiteLine { site, state, if_lost, missing, merged, .. } in sites {
+    for SiteLine { site, state, if_lost, missing, merged, without_whole_copy, .. } in sites {
+        if matches!(*state, "serves" | "not ready") {
+            lines.extend(list(
+                format!("Databases without a healthy copy in {site}:"),
+                without_whole_copy.iter().cloned(),
+            ));
+        }
         let head =
             format!("May be missing until the old copies of {} are merged:", pending.join(", "));
         lines.extend(list(
