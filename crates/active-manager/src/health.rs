@@ -162,7 +162,8 @@ pub const CODES: [(Code, &str, &str); 35] = [
     (
         Code::ControlMajorityLost,
         "CONTROL_MAJORITY_LOST",
-        "restore the control voters; if they are lost, run `dagctl site activate SITE --plan`",
+        "restore the control voters; if they are lost, run `dagctl dag recover --plan`, or `dagctl \
+         site activate SITE --plan` for another site",
     ),
     (
         Code::DatabaseMajorityLost,

@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "The control group is unavailable, or a node is not allowed to serve ({{ $labels.code }})"
           description: "The control group has no leader or no quorum, or a node is cut off from it. Run `dagctl gate explain` to see which nodes are missing."
-          runbook: docs/runbooks/active-site-lost.md
+          runbook: docs/runbooks/majority-lost.md
 
       - alert: HoldfastNodeLost
         expr: max by (code) (holdfast_health{code=~"NODE_UNREACHABLE|CONTROL_COPY_DOWN|COPY_DISCONNECTED|LINEAGE_DIFFERS"}) > 0

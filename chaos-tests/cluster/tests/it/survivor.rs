@@ -1,0 +1,299 @@
+//! Most nodes are lost for good, and `dagctl dag recover` resumes service from those that are left.
+
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use cluster::ask;
+use cluster::front::{Front, Wire};
+use cluster::secured::Secured;
+use serde_json::Value;
+use testkit::authority;
+use testkit::scratch::{Scratch, ScratchCluster};
+
+const ANN: &str = "ann@example.org";
+const CALM: Duration = Duration::from_secs(120);
+/// The least by which UIDs jump over those that lost mail may have had.
+const JUMP: u32 = 1 << 20;
+
+fn names(list: &str) -> Vec<String> {
+    list.split(',').map(str::to_owned).collect()
+}
+
+/// Creates DB1 with these options, and a gateway. Ann has one message, which every copy has.
+fn with_mail(cluster: ScratchCluster, options: &str) -> anyhow::Result<Front> {
+    ask::json(&cluster, &format!("db create DB1 {options}"))?;
+    let status = ask::wait_healthy(&cluster, CALM)?;
+    cluster.dagctl(["mailbox", "create", ANN])?;
+    let front = Front::before(cluster, "")?;
+    deliver(&front, "common")?;
+    let copies = status["copies"].as_array().context("a status has copies")?;
+    let copies = copies.iter().filter(|copy| copy["database"] == "DB1").count();
+    ask::expect_equal(&front.cluster, "DB1", copies)?;
+    Ok(front)
+}
+
+/// Tries again, as a mail server does.
+fn deliver(front: &Front, subject: &str) -> anyhow::Result<()> {
+    let (end, mail) = (Instant::now() + CALM, format!("Subject: {subject}\r\n"));
+    loop {
+        match Wire::lmtp(front.host)?.deliver(subject, ANN, &mail) {
+            Err(_) if Instant::now() < end => std::thread::sleep(Duration::from_millis(200)),
+            delivered => return delivered,
+        }
+    }
+}
+
+/// The UIDs and subjects in the inbox.
+fn inbox(front: &Front) -> anyhow::Result<Vec<(u32, String)>> {
+    let mut ann = front.login("ann")?;
+    ann.ok("SELECT INBOX")?;
+    let fetched = ann.ok("UID FETCH 1:* BODY.PEEK[HEADER.FIELDS (Subject)]")?;
+    let after = |text: &str, word: &str| {
+        let rest = text.split_once(word)?.1;
+        rest.split([' ', ')', '\r']).next().map(str::to_owned)
+    };
+    let message = |text: &str| Some((after(text, "UID ")?.parse().ok()?, after(text, "Subject: ")?));
+    Ok(fetched.split(" FETCH (").skip(1).filter_map(message).collect())
+}
+
+/// Waits until the inbox has exactly these subjects, in any order.
+fn expect_inbox(front: &Front, subjects: &str) -> anyhow::Result<Vec<(u32, String)>> {
+    let (end, mut wanted) = (Instant::now() + CALM, names(subjects));
+    wanted.sort();
+    loop {
+        let read = inbox(front);
+        let mut found: Vec<String> = read.iter().flatten().map(|it| it.1.clone()).collect();
+        found.sort();
+        if found == wanted {
+            return read;
+        }
+        ensure!(Instant::now() < end, "{read:?} instead of {subjects}");
+        std::thread::sleep(Duration::from_millis(300));
+    }
+}
+
+fn is_forked(status: &Value) -> bool {
+    status["warnings"].to_string().contains("FORKED")
+}
+
+/// Runs the command that `status` advises, which must name these nodes, and applies its plan. Gives the plan.
+fn recover(cluster: &ScratchCluster, lost: &str) -> anyhow::Result<Value> {
+    let command = format!("dag recover --lost {lost}");
+    let advised = format!("`dagctl {command} --plan`");
+    ask::wait_for(cluster, &advised, CALM, |it| it["warnings"].to_string().contains(&advised))?;
+    let plan = ask::plan(cluster, &command)?;
+    let token = plan["token"].as_str().context("a plan has a token")?;
+    let done = ask::json(cluster, &format!("{command} --apply {token}"))?;
+    ensure!(done["active"] == true, "{done:#}");
+    Ok(plan)
+}
+
+async fn restart_empty(cluster: &mut ScratchCluster, nodes: &str) -> anyhow::Result<()> {
+    for name in names(nodes) {
+        let folder = &cluster.node(&name)?.folder;
+        fs::remove_dir_all(folder).and_then(|()| fs::create_dir(folder))?;
+    }
+    cluster.restart(&names(nodes)).await
+}
+
+fn replace(cluster: &ScratchCluster, nodes: &str) -> anyhow::Result<()> {
+    names(nodes).iter().try_for_each(|name| {
+        let address = cluster.node(name)?.admin;
+        let command = format!("node replace {name} --address {address} --timeout 120");
+        ask::json(cluster, &command).map(drop)
+    })
+}
+
+async fn join(cluster: &mut ScratchCluster, id: u64) -> anyhow::Result<()> {
+    let name = format!("n{id}");
+    cluster.add("n1", &name, id)?;
+    cluster.restart(std::slice::from_ref(&name)).await?;
+    let address = cluster.node(&name)?.admin;
+    let command = format!("node join {name} --address {address} --site alpha --timeout 120");
+    ask::json(cluster, &command).map(drop)
+}
+
+/// Gives a stopped node another address, and tells the gateway.
+fn renumber(front: &mut Front, name: &str) -> anyhow::Result<()> {
+    let old = front.cluster.node(name)?.clients.to_string();
+    front.cluster.renumber(name)?;
+    let (new, file) = (front.cluster.node(name)?.clients, front.cluster.folder().join("front.toml"));
+    Ok(fs::write(&file, fs::read_to_string(&file)?.replace(&old, &new.to_string()))?)
+}
+
+fn expect_redundant(cluster: &ScratchCluster, copies: usize) -> anyhow::Result<()> {
+    ask::wait_healthy(cluster, CALM)?;
+    ask::expect_equal(cluster, "DB1", copies)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn majority_lost() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = with_mail(Scratch::shape("three-node").formed().await?, "")?;
+    ask::refused_by_check(&front.cluster, "dag recover --lost n1,n2", "lost-is-silent")?;
+    ensure!(ask::json(&front.cluster, "dag recover")?["was_so"] == true);
+    front.cluster.kill("n3")?;
+    deliver(&front, "lost")?;
+    let given = expect_inbox(&front, "common,lost")?[1].0;
+    front.cluster.kill_all(&names("n1,n2"))?;
+    front.cluster.restart(&names("n3")).await?;
+    restart_empty(&mut front.cluster, "n1,n2").await?;
+
+    ask::refused_by_check(&front.cluster, "dag recover --lost n1", "surely-lost")?;
+    ask::refused_by_check(&front.cluster, "dag recover --lost n1,n2", "loss-acknowledged")?;
+    let plan = recover(&front.cluster, "n1,n2")?;
+    ensure!(plan["former"] == "n3" && plan["databases"][1]["missing"] != "NOTHING", "{plan:#}");
+    deliver(&front, "after")?;
+    let found = expect_inbox(&front, "common,after")?;
+    ensure!(found[1].0 >= JUMP && found.iter().all(|it| it.0 != given), "{found:?}");
+
+    // The survivor must be able to start alone, and must not give votes to the nodes that it has not heard yet.
+    front.cluster.kill("n3")?;
+    front.cluster.restart(&names("n3")).await?;
+    deliver(&front, "restarted")?;
+    replace(&front.cluster, "n1,n2")?;
+    expect_redundant(&front.cluster, 3)?;
+    front.cluster.kill("n3")?;
+    deliver(&front, "replaced")?;
+    expect_inbox(&front, "common,after,restarted,replaced").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_nodes_that_return_open_no_gate_of_their_own_and_their_mail_is_merged()
+-> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = with_mail(Scratch::shape("three-node").formed().await?, "")?;
+    front.cluster.kill("n3")?;
+    deliver(&front, "missing")?;
+    front.cluster.kill_all(&names("n1,n2"))?;
+    // The two do not know where the survivor is, so they cannot ask it.
+    renumber(&mut front, "n3")?;
+    front.cluster.restart(&names("n3")).await?;
+    recover(&front.cluster, "n1,n2")?;
+    front.restart()?;
+    deliver(&front, "after")?;
+    expect_inbox(&front, "common,after")?;
+
+    front.cluster.restart(&names("n1,n2")).await?;
+    let ended = |status: &Value| is_forked(status) || status["healthy"] == true;
+    let status = ask::wait_for(&front.cluster, "healthy", CALM, ended)?;
+    ensure!(!is_forked(&status), "{status:#}");
+    expect_inbox(&front, "common,after,missing")?;
+    expect_redundant(&front.cluster, 3)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fork_within_one_site_ends_when_one_side_is_named() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = with_mail(Scratch::shape("three-node").formed().await?, "")?;
+    front.cluster.kill_all(&names("n1,n2"))?;
+    recover(&front.cluster, "n1,n2")?;
+    deliver(&front, "survivor")?;
+    front.cluster.kill("n3")?;
+    front.cluster.restart(&names("n1,n2")).await?;
+    front.restart()?;
+    deliver(&front, "returned")?;
+    front.cluster.restart(&names("n3")).await?;
+
+    ask::wait_for(&front.cluster, "FORKED", CALM, is_forked)?;
+    ask::refused_by_check(&front.cluster, "dag recover", "surely-lost")?;
+    recover(&front.cluster, "n1,n2")?;
+    front.restart()?;
+    expect_inbox(&front, "common,survivor,returned")?;
+    expect_redundant(&front.cluster, 3)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_server_recovers_without_the_other_and_without_the_witness() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = with_mail(Scratch::shape("two-servers").formed().await?, "")?;
+    front.cluster.kill_all(&names("n1,w"))?;
+    let plan = recover(&front.cluster, "n1,w")?;
+    ensure!(plan["databases"][1]["missing"] == "AFTER", "{plan:#}");
+    deliver(&front, "after")?;
+    restart_empty(&mut front.cluster, "n1,w").await?;
+    replace(&front.cluster, "n1,w")?;
+    expect_redundant(&front.cluster, 2)?;
+    front.cluster.kill("n2")?;
+    deliver(&front, "replaced")?;
+    expect_inbox(&front, "common,after,replaced").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_of_five_voters_recover_and_the_lost_nodes_are_removed() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    join(&mut cluster, 4).await?;
+    join(&mut cluster, 5).await?;
+    let mut front = with_mail(cluster, "--copies n1,n2,n3,n4,n5")?;
+    front.cluster.kill_all(&names("n1,n2,n3"))?;
+    recover(&front.cluster, "n1,n2,n3")?;
+    deliver(&front, "after")?;
+    join(&mut front.cluster, 6).await?;
+    ask::json(&front.cluster, "copy add DB1@n6 --timeout 120")?;
+    for name in names("n1,n2,n3") {
+        ask::json(&front.cluster, &format!("copy remove DB1@{name} --timeout 120"))?;
+        ask::json(&front.cluster, &format!("node remove {name} --timeout 120"))?;
+    }
+    expect_redundant(&front.cluster, 3)?;
+    front.cluster.kill("n4")?;
+    deliver(&front, "rebuilt")?;
+    expect_inbox(&front, "common,after,rebuilt").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_that_votes_nowhere_is_enough() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    join(&mut cluster, 4).await?;
+    let mut front = with_mail(cluster, "--copies n1,n2,n3,n4")?;
+    let status = ask::status(&front.cluster)?;
+    let copies = status["copies"].as_array().context("a status has copies")?;
+    ensure!(copies.iter().all(|it| it["node"] != "n4" || it["voter"] == false), "{status:#}");
+    front.cluster.kill_all(&names("n1,n2,n3"))?;
+    recover(&front.cluster, "n1,n2,n3")?;
+    deliver(&front, "after")?;
+    expect_inbox(&front, "common,after").map(drop)
+}
+
+/// With TLS and roles. The CA is lost too, and every machine has a new address.
+#[tokio::test(flavor = "multi_thread")]
+async fn data_directory_recovered() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let secured = Secured::up(Scratch::shape("three-node")).await?;
+    secured.certify("front-end", &["gateway"])?;
+    secured.grant("clients/gateway=mail")?;
+    let tls = secured.certificates();
+    let settings = "nodes_tls = { authority = 'tls/authority.pem', certificate = \
+                    'tls/gateway.pem', key = 'tls/gateway.key' }";
+    let mut front = Front::before(secured.0, settings)?;
+    deliver(&front, "common")?;
+    ask::expect_equal(&front.cluster, "DB1", 3)?;
+    front.cluster.kill_all(&names("n1,n2,n3"))?;
+
+    // A plain copy, which keeps neither inodes nor hard links.
+    let root = front.cluster.node("n3")?.folder.clone();
+    let rescued = root.with_file_name("rescued");
+    ensure!(Command::new("cp").arg("-R").args([&root, &rescued]).status()?.success());
+    fs::remove_dir_all(&root).and_then(|()| fs::rename(&rescued, &root))?;
+    fs::remove_dir_all(&tls)?;
+    authority::provide(front.cluster.folder())?;
+    ask::json(&front.cluster, &format!("cert front-end gateway --dir {}", tls.display()))?;
+    names("n1,n2,n3").iter().try_for_each(|name| renumber(&mut front, name))?;
+
+    front.cluster.restart(&names("n3")).await?;
+    let alone = format!("node reconnect --nodes {}", front.cluster.node("n3")?.admin);
+    recover(&front.cluster, "n1,n2")?;
+    ask::json(&front.cluster, &alone)?;
+    front.restart()?;
+    deliver(&front, "after")?;
+    expect_inbox(&front, "common,after")?;
+    restart_empty(&mut front.cluster, "n1,n2").await?;
+    replace(&front.cluster, "n1,n2")?;
+    expect_redundant(&front.cluster, 3)?;
+    front.cluster.kill("n3")?;
+    deliver(&front, "replaced")?;
+    expect_inbox(&front, "common,after,replaced").map(drop)
+}
