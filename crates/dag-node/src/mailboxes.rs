@@ -5,11 +5,13 @@
 //! | [`directory`], `register`, `reconcile` | keeps the directory of addresses in step with the databases |
 //! | [`relocation`] | moves a mailbox to another database |
 //! | [`merge`] | brings back the mail of a site that was lost |
+//! | `jump` | raises UIDs and MODSEQs above those of an abandoned branch |
 //! | `sweep` | removes what has expired |
 //! | [`anywhere`] | reaches a database on whichever node has its active copy |
 
 pub mod anywhere;
 pub mod directory;
+pub(crate) mod jump;
 pub mod merge;
 pub(crate) mod reconcile;
 pub(crate) mod register;

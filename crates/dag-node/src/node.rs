@@ -481,6 +481,7 @@ impl Node {
             calls::spend(Part::HeldBack, tokio::time::sleep(SLOW_DOWN)).await;
         }
         deadline::check(deadline)?;
+        self.check_jumped(database, &group)?;
         let committed = calls::spend(Part::Commit, group.propose(command, deadline)).await;
         let committed =
             committed.map_err(|error| status::propose(&error, database, self.hint(database)))?;
@@ -500,6 +501,7 @@ impl Node {
         let confirmed = calls::spend(Part::Confirm, group.confirm_read(deadline)).await;
         let confirmed =
             confirmed.map_err(|error| status::read(&error, database, self.hint(database)))?;
+        self.check_jumped(database, &group)?;
         let token = self.token(&group, confirmed.at.index);
         Ok(Reading { view: group.view(), token, confirmed: Some((group, confirmed)) })
     }

@@ -10,7 +10,7 @@ use crate::cluster::{gate, notes};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::copies::{compare, driver, marks, scrub, seeds, snapshots, space, tidy};
 use crate::leader;
-use crate::mailboxes::{merge, reconcile, relocation, sweep};
+use crate::mailboxes::{jump, merge, reconcile, relocation, sweep};
 use crate::node::Node;
 
 /// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
@@ -38,6 +38,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(sweep::run(here()));
     node.spawn(relocation::run(here()));
     node.spawn(reconcile::run(here()));
+    node.spawn(jump::run(here()));
     node.spawn(seeds::keep_house(here()));
     node.spawn(notes::tell::<SnapshotEvent>(here()));
     node.spawn(notes::tell::<Failover>(here()));

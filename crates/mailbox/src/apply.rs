@@ -44,11 +44,11 @@ use dag_types::{LogId, MailboxId, Millis, Write};
 
 use crate::command::{Command, Content, Operation, Parsed};
 use crate::keys::{self, Due};
-use crate::limits;
 use crate::records::{FolderRecord, MailboxRecord, Marker, RequestRecord};
-use crate::response::{Outcome, Reason, Rejection, Response};
+use crate::response::{Done, Outcome, Reason, Rejection, Response};
 use crate::transaction::{Stop, Transaction};
 use crate::view::{Fault, MailboxView};
+use crate::{limits, lost_numbers};
 
 /// What a command does to the state, and what its caller is told.
 #[derive(Debug, Clone, PartialEq)]
@@ -175,6 +175,9 @@ fn scope(operation: &Operation) -> Result<Option<MailboxId>, Rejection> {
         | Operation::CloseDatabase(_)
         | Operation::ReadHistories(_)
         | Operation::MergeFolder(_)
+        | Operation::MergeExpunge(_)
+        | Operation::JumpDatabase(_)
+        | Operation::JumpMailbox(_)
         | Operation::MergeEmail(_) => return Ok(None),
     };
     parse_mailbox_id(mailbox_id).map(Some)
@@ -312,6 +315,15 @@ fn carry_out_on_mailbox<V: MailboxView>(
         }
         Operation::MergeFolder(old) => merge::folder(transaction, old).map(Outcome::FolderMerged),
         Operation::MergeEmail(old) => merge::email(transaction, old).map(Outcome::EmailMerged),
+        Operation::MergeExpunge(old) => merge::expunged(transaction, old).map(Outcome::EmailMerged),
+        Operation::JumpDatabase(jump) => {
+            lost_numbers::pass_foreign_jumps(transaction, jump).map(|()| Outcome::Done(Done {}))
+        }
+        Operation::JumpMailbox(jump) => {
+            let id = parse_mailbox_id(&jump.mailbox_id)?;
+            relocation::refuse_sealed(transaction, id)?;
+            lost_numbers::pass_old_copy(transaction, id, jump).map(|()| Outcome::Done(Done {}))
+        }
         other => unreachable!("{other:?} is carried out elsewhere"),
     }
 }

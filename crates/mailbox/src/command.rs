@@ -9,6 +9,7 @@
 //! copy that does not know that version stops. What version 1 could say is encoded as it always was.
 
 mod folders;
+mod jump;
 mod merge;
 mod messages;
 mod outline;
@@ -30,7 +31,8 @@ use crate::records::{MailboxSettings, body_chunks, chunk_bytes};
 use crate::view::Fault;
 
 pub use folders::{DeleteFolder, RenameInbox, SetRights, SubscribeName, UpdateFolder};
-pub use merge::{CommonPast, MergeEmail, MergeFolder, OldPlacement, ReadHistories};
+pub use jump::{JumpDatabase, JumpMailbox};
+pub use merge::{CommonPast, MergeEmail, MergeExpunge, MergeFolder, OldPlacement, ReadHistories};
 pub use messages::{
     AppendItem, AppendMany, CopyMessages, MoveMessages, PurgeItems, RestoreItems, StageChunk,
     Transfer,
@@ -41,7 +43,7 @@ pub use removal::{ChangeAddresses, CloseDatabase, PurgeMailbox, UndeleteMailbox}
 pub use settings::{SettingsChange, UpdateMailbox};
 
 /// The newest version of the commands that this crate can read.
-pub const COMMAND_VERSION: u32 = 10;
+pub const COMMAND_VERSION: u32 = 11;
 /// From this version on a new folder's UIDVALIDITY is the second of its creation, or more.
 pub(crate) const UID_VALIDITY_BY_TIME: u32 = 5;
 /// From this version on mailboxes can be removed, moved to another database, and get other addresses.
@@ -56,6 +58,9 @@ pub(crate) const OLD_COPIES_MERGE: u32 = 8;
 pub const FEWER_ROWS: u32 = 9;
 /// From this version on a delivery may have a folder, flags, and an id that is bound to its content.
 pub const DELIVERIES_ARE_FILED: u32 = 10;
+/// From this version on counters jump above those of other branches, a conditional STORE takes jumps into account,
+/// and the merge takes over permanent expunges.
+pub const BRANCHES_CONVERGE: u32 = 11;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -91,7 +96,7 @@ pub struct Command {
     #[prost(
         oneof = "Operation",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, \
-                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40"
+                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47"
     )]
     pub operation: Option<Operation>,
 }
@@ -192,6 +197,15 @@ pub enum Operation {
     /// An email that came or changed in an old copy.
     #[prost(message, tag = "40")]
     MergeEmail(MergeEmail),
+    /// An email that came and was expunged permanently in an old copy.
+    #[prost(message, tag = "45")]
+    MergeExpunge(MergeExpunge),
+    /// Raises the counters of all mailboxes above those of other branches.
+    #[prost(message, tag = "46")]
+    JumpDatabase(JumpDatabase),
+    /// Raises the counters of one mailbox above those of an old copy.
+    #[prost(message, tag = "47")]
+    JumpMailbox(JumpMailbox),
 }
 
 impl Operation {
@@ -218,6 +232,11 @@ impl Operation {
 
     /// The version that is needed to read it; 0 where version 1 will do.
     fn version(&self) -> u32 {
+        if matches!(self, Self::MergeExpunge(_) | Self::JumpDatabase(_) | Self::JumpMailbox(_))
+            || matches!(self, Self::MergeEmail(old) if old.origin_ms != 0)
+        {
+            return BRANCHES_CONVERGE;
+        }
         if matches!(self, Self::Deliver(it) if it.folder != 0 || it.system_flags != 0 || crate::delivery_id::is_bound(&it.delivery_id))
         {
             return DELIVERIES_ARE_FILED;
@@ -586,6 +605,10 @@ impl Command {
         let copies = matches!(self.operation, Some(Operation::CopyMessages(_)));
         let removes =
             matches!(self.operation, Some(Operation::Expunge(_) | Operation::MoveMessages(_)));
+        let is_conditional = matches!(&self.operation, Some(Operation::StoreFlags(it)) if it.unchanged_since.is_some());
+        if is_conditional && known() >= BRANCHES_CONVERGE {
+            self.version = self.version.max(BRANCHES_CONVERGE);
+        }
         if self.operation.as_ref().is_some_and(Operation::has_foreign_numbers) {
             // Whoever proposes it has asked whether all can read it.
             self.version = self.version.max(NUMBERS_TAKEN_OVER);
@@ -741,5 +764,8 @@ operation_from!(
     CloseDatabase,
     ReadHistories,
     MergeFolder,
+    MergeExpunge,
+    JumpDatabase,
+    JumpMailbox,
     MergeEmail
 );

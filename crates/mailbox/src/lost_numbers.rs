@@ -14,16 +14,24 @@
 //!
 //! This is no command: the first copy of the generation is changed before it opens, and all others are
 //! built of it. A single mailbox that is restored from a snapshot jumps as it arrives.
+//!
+//! A database that continues while another branch of its history is abandoned lost nothing itself, but clients know
+//! the numbers of that branch, which has jumped. It passes them by commands: [`JumpDatabase`] before it serves again,
+//! by the longest distance that the other branch can have covered, and [`JumpMailbox`] if an old copy of that branch
+//! shows that this was not enough.
+//!
+//! A jump counts as a change of every message, because any of them may differ from what a client has seen. The rows
+//! stay as they are, and reads report [`floor`] for messages with a lower mod-sequence.
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::{MailboxId, Millis, Mutant, Write};
 
-use crate::command::{OLD_COPIES_MERGE, UidRange};
+use crate::command::{BRANCHES_CONVERGE, JumpDatabase, JumpMailbox, OLD_COPIES_MERGE, UidRange};
 use crate::keys::{self, table};
 use crate::limits;
-use crate::records::{FolderRecord, LostNumbers, LostUids, MailboxRecord};
+use crate::records::{FolderRecord, JumpProgress, LostNumbers, LostUids, MailboxRecord};
 use crate::transaction::{Stop, Transaction, decode};
 use crate::view::MailboxView;
 
@@ -31,6 +39,8 @@ use crate::view::MailboxView;
 const JUMP: u32 = 1 << 20;
 /// Random bits of it.
 const RANDOM_BITS: u32 = 24;
+/// The longest jump of another branch, plus the numbers that it can have assigned afterwards.
+const FOREIGN_JUMP: u32 = 2 * JUMP + (1 << RANDOM_BITS);
 /// 64-bit counters jump so many times as far.
 const WIDE_BITS: u32 = 20;
 /// Rows that one batch changes, unless a single mailbox has more.
@@ -48,7 +58,7 @@ pub fn jump<V: MailboxView>(
     if Mutant::LostNumbersGivenAgain.planted() {
         return Ok((Vec::new(), None));
     }
-    let jump = Jump(JUMP + random % (1 << RANDOM_BITS));
+    let jump = Jump::beyond(0, random);
     let mut transaction = Transaction::begin(view, Millis(0))?;
     let next = match jump.mailboxes(&mut transaction, done) {
         Ok(next) => next,
@@ -56,10 +66,7 @@ pub fn jump<V: MailboxView>(
         Err(Stop::Rejected(_)) => unreachable!("nothing here can be refused"),
     };
     if done.is_none() {
-        // A lost folder's UIDVALIDITY is the second of its creation, however old the last one is.
-        let now = u32::try_from(transaction.now_ms() / 1_000).unwrap_or(0);
-        let last = &mut transaction.database.last_uid_validity;
-        *last = jump.narrow(now.max(*last));
+        jump.uid_validity(&mut transaction);
     }
     Ok((transaction.finish(), next))
 }
@@ -71,12 +78,79 @@ pub(crate) fn jump_mailbox<V: MailboxView>(
     mailbox: MailboxRecord,
     random: u32,
 ) -> Result<(), Stop<V::Error>> {
-    Jump(JUMP + random % (1 << RANDOM_BITS)).mailbox(transaction, id, mailbox).map(drop)
+    Jump::beyond(0, random).mailbox(transaction, id, mailbox).map(drop)
+}
+
+/// Lets the next batch of mailboxes pass the jumps of other branches.
+pub(crate) fn pass_foreign_jumps<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    command: &JumpDatabase,
+) -> Result<(), Stop<V::Error>> {
+    let foreign_jumps = command.foreign_jumps;
+    let missed = foreign_jumps.saturating_sub(transaction.database.foreign_jumps_passed);
+    let progress = transaction.database.jumping.clone();
+    // A delayed command must not disturb a longer jump that has started since.
+    if missed == 0 || progress.as_ref().is_some_and(|it| it.foreign_jumps > foreign_jumps) {
+        return Ok(());
+    }
+    let progress = progress.filter(|it| it.foreign_jumps == foreign_jumps);
+    let done = progress.and_then(|it| MailboxId::from_slice(&it.done));
+    let jump = Jump::beyond(missed.saturating_mul(FOREIGN_JUMP), command.random);
+    let mut next = None;
+    if !Mutant::ChosenBranchStaysBelow.planted() {
+        if done.is_none() && transaction.database.mailboxes > 0 {
+            jump.uid_validity(transaction);
+        }
+        next = jump.mailboxes(transaction, done)?;
+    }
+    let database = &mut transaction.database;
+    database.jumping =
+        next.map(|id| JumpProgress { foreign_jumps, done: Bytes::copy_from_slice(&id.0) });
+    if next.is_none() {
+        database.foreign_jumps_passed = foreign_jumps;
+    }
+    Ok(())
+}
+
+/// Lets a mailbox pass the counters of an old copy. All counters of a mailbox jump together, so the difference
+/// between the mod-sequences shows how far the others have to jump.
+pub(crate) fn pass_old_copy<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    id: MailboxId,
+    command: &JumpMailbox,
+) -> Result<(), Stop<V::Error>> {
+    let last = &mut transaction.database.last_uid_validity;
+    *last = command.uid_validity.max(*last);
+    let mailbox = transaction.get::<MailboxRecord>(&keys::mailbox(id))?;
+    let Some(mailbox) = mailbox.filter(is_whole) else { return Ok(()) };
+    if mailbox.highest_modseq >= command.modseq || Mutant::ChosenBranchStaysBelow.planted() {
+        return Ok(());
+    }
+    let ahead = (command.modseq - mailbox.highest_modseq) >> WIDE_BITS;
+    let ahead = u32::try_from(ahead).unwrap_or(u32::MAX);
+    Jump::beyond(ahead, command.random).mailbox(transaction, id, mailbox).map(drop)
+}
+
+/// A mailbox that is still arriving receives its counters from its source, and one that is being purged needs none.
+fn is_whole(mailbox: &MailboxRecord) -> bool {
+    !mailbox.is_arriving && !mailbox.is_going
 }
 
 struct Jump(u32);
 
 impl Jump {
+    /// The usual distance, added to that by which another branch may be ahead.
+    fn beyond(ahead: u32, random: u32) -> Self {
+        Self(ahead.saturating_add(JUMP + random % (1 << RANDOM_BITS)))
+    }
+
+    /// A lost folder's UIDVALIDITY is the second of its creation, however old the last one is.
+    fn uid_validity<V: MailboxView>(&self, transaction: &mut Transaction<'_, V>) {
+        let now = u32::try_from(transaction.now_ms() / 1_000).unwrap_or(0);
+        let last = &mut transaction.database.last_uid_validity;
+        *last = self.narrow(now.max(*last));
+    }
+
     /// However often a database loses something, numbers are left.
     fn narrow(&self, last: u32) -> u32 {
         last + self.0.min((u32::MAX - last) / 4)
@@ -99,7 +173,7 @@ impl Jump {
         let mut rows = 0;
         while let Some((key, mailbox)) = transaction.scan(&from, &to, 1)?.pop() {
             let id = MailboxId(*key[1..].first_chunk().expect("a mailbox's key has its id"));
-            rows += self.mailbox(transaction, id, mailbox)?;
+            rows += if is_whole(&mailbox) { self.mailbox(transaction, id, mailbox)? } else { 1 };
             if rows >= BATCH_ROWS {
                 return Ok(Some(id));
             }
@@ -150,6 +224,37 @@ pub(crate) fn behind<V: MailboxView>(
     let Some((key, value)) = view.scan(&from, &to, 1)?.pop() else { return Ok(None) };
     let lost: LostNumbers = decode(&key, &value)?;
     Ok((known > lost.after).then(|| keys::last_u64(&key)))
+}
+
+/// The mod-sequence at which the last jump of a mailbox ended; 0 if it has never jumped. A reader who knows a lower
+/// one may have seen changes that were lost, even if these did not advance its own mod-sequence: an untagged
+/// VANISHED carries none (RFC 7162 3.2.10).
+pub fn floor<V: MailboxView>(view: &V, mailbox: MailboxId) -> Result<u64, V::Error> {
+    let mut from = keys::of_mailbox(table::LOST_NUMBERS, mailbox);
+    let (to, mut floor) = (keys::end_of(&from), 0);
+    loop {
+        let rows = view.scan(&from, &to, REMEMBERED)?;
+        if let Some((key, _)) = rows.last() {
+            (floor, from) = (keys::last_u64(key), keys::after(key));
+        }
+        if rows.len() < REMEMBERED {
+            return Ok(floor);
+        }
+    }
+}
+
+/// The bound of a conditional STORE, for comparison with stored mod-sequences. Every message has changed since a
+/// mod-sequence below the [`floor`], and 0 fails for all of them (RFC 7162 3.1.3).
+pub(crate) fn unchanged_since<V: MailboxView>(
+    transaction: &Transaction<'_, V>,
+    mailbox: MailboxId,
+    bound: Option<u64>,
+) -> Result<Option<u64>, Stop<V::Error>> {
+    let Some(known) = bound.filter(|_| transaction.version >= BRANCHES_CONVERGE) else {
+        return Ok(bound);
+    };
+    let floor = floor(transaction.before(), mailbox).map_err(Stop::Fault)?;
+    Ok(Some(if known < floor { 0 } else { known }))
 }
 
 /// The losses of a mailbox, the oldest first.

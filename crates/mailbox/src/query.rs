@@ -28,10 +28,10 @@ pub use folders::{
     rights_table,
 };
 pub use items::{Item, get_item, list_items};
-pub use merge::{MergeCount, OldMailbox, history};
+pub use merge::{MergeCount, OldMailbox, history, is_sealed};
 pub use messages::{
     BodyRow, Email, Message, MessageFilter, body_rows, find_delivery, get_email, get_message,
-    list_keywords, list_messages, uid_ranges,
+    get_messages, list_keywords, list_messages, uid_ranges,
 };
 pub use relocation::{ChangedRows, Shipment, changed_rows};
 pub use search::{Search, search_messages};
@@ -138,6 +138,12 @@ pub fn get_database<V: MailboxView>(view: &V) -> Result<Database, V::Error> {
         stamp: Millis(record.stamp_ms),
         last_uid_validity: record.last_uid_validity,
     })
+}
+
+/// How many jumps of other branches all mailboxes have passed; see [`crate::command::JumpDatabase`].
+pub fn foreign_jumps_passed<V: MailboxView>(view: &V) -> Result<u32, V::Error> {
+    let record: DatabaseRecord = read(view, &keys::database())?.unwrap_or_default();
+    Ok(record.foreign_jumps_passed)
 }
 
 /// A mailbox with its addresses, deleted or not.

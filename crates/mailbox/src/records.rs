@@ -31,6 +31,23 @@ pub struct DatabaseRecord {
     /// It is about to be removed, and takes no mailbox.
     #[prost(bool, tag = "6")]
     pub is_closed: bool,
+    /// How many jumps of other branches the counters of all mailboxes have passed.
+    #[prost(uint32, tag = "16")]
+    pub foreign_jumps_passed: u32,
+    /// Present between the batches of a jump.
+    #[prost(message, optional, tag = "17")]
+    pub jumping: Option<JumpProgress>,
+}
+
+/// How far a jump of all mailboxes has come.
+#[derive(Clone, PartialEq, Message)]
+pub struct JumpProgress {
+    /// The number of foreign jumps that it passes.
+    #[prost(uint32, tag = "1")]
+    pub foreign_jumps: u32,
+    /// The last mailbox that has jumped.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub done: Bytes,
 }
 
 /// A mailbox's counters.

@@ -35,6 +35,7 @@ pub mod audit;
 pub mod command;
 pub mod definition;
 pub mod describe;
+pub mod foreign_jumps;
 pub mod merge;
 pub mod operation;
 pub mod record;

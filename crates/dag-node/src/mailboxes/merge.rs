@@ -6,9 +6,11 @@
 //!    each old copy, with its whole log ──► where did each mailbox part from the one that serves? ──► what came behind
 //!  the result, in this node's answers ──► the control leader notes it
 //! ```
+//! A mailbox that was moving to another database is merged last, because its target has the newer rows.
+//!
 //! Nothing is written down on the way: after a start it begins again, and what was merged is known to the database.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use active_manager::control::{Conflicts, ControlState, MergeResult, OperationKin
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, MailboxId};
 use futures::{StreamExt as _, stream};
-use mailbox::command::{CreateMailbox, ReadHistories, id_bytes};
+use mailbox::command::{BRANCHES_CONVERGE, CreateMailbox, JumpMailbox, ReadHistories, id_bytes};
 use mailbox::query::{self, MergeCount, OldMailbox};
 use mailbox::response::{History, Presence};
 use mailbox::{Operation, Outcome};
@@ -149,18 +151,23 @@ fn is_due(node: &Node, state: &ControlState) -> bool {
 async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progress) -> bool {
     let Ok(mut copies) = old_copies(node, state) else { return false };
     copies.retain(|copy| !progress.done.contains(copy));
-    for copy in &copies {
+    let mut rounds: VecDeque<_> = copies.iter().map(|copy| (copy, Pass::Settled)).collect();
+    while let Some((copy, pass)) = rounds.pop_front() {
         let db = copy.database;
         if state.database(db).is_some_and(|record| record.reforming != 0) {
             continue;
         }
-        let merged = merge_copy(node, state, copy, progress).await;
+        let merged = merge_copy(node, state, (copy, pass), progress).await;
         if let Err(error) = node.store.disk.remove_dir_all(&copy.within.join(FOLDER)) {
             tracing::warn!(%db, %error, "failed to remove the temporary files of an old copy's \
                                          merge");
         }
         match merged {
-            Ok(()) => tracing::info!(%db, replica = %copy.replica, "merged an old copy"),
+            Ok(Some(next)) => {
+                rounds.push_back((copy, next));
+                continue;
+            }
+            Ok(None) => tracing::info!(%db, replica = %copy.replica, "merged an old copy"),
             Err(MergeError::Passing(problem)) => {
                 tracing::warn!(%db, why = problem.reason.as_str(), "an old copy has not been \
                     merged yet");
@@ -189,21 +196,34 @@ fn old_copies(node: &Node, state: &ControlState) -> std::io::Result<Vec<CopyFold
     Ok(copies)
 }
 
+/// Which mailboxes of an old copy are merged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Those that were not moving.
+    Settled,
+    /// Those that were sealed for a move. They cannot be skipped, because the move may not have finished.
+    Sealed,
+}
+
+/// Gives the pass that the copy still needs.
 async fn merge_copy(
     node: &Arc<Node>,
     state: &ControlState,
-    copy: &CopyFolder,
+    (copy, pass): (&CopyFolder, Pass),
     progress: &mut Progress,
-) -> Result<(), MergeError> {
+) -> Result<Option<Pass>, MergeError> {
     let rows = node.store.read_closed(copy, &copy.within.join(FOLDER)).await;
     let rows = rows.map_err(|fault| match passes(&fault) {
         true => Problem::new(Reason::Overloaded, fault.to_string()).into(),
         false => MergeError::Unreadable(fault.to_string()),
     })?;
     let anywhere = Anywhere::new(node.clone());
-    let old = OldCopy { view: View(&*rows), database: copy.database, state, anywhere };
+    let old = OldCopy { view: View(&*rows), database: copy.database, node, state, anywhere };
     let mailboxes = old.compare().await?;
     let parted_ms = old.parted_ms(&mailboxes);
+    let (mailboxes, others): (Vec<_>, Vec<_>) =
+        mailboxes.into_iter().partition(|it| it.pass == pass);
+    let next = (pass == Pass::Settled && !others.is_empty()).then_some(Pass::Sealed);
     let old = &old;
     let merging = stream::iter(mailboxes).map(|mailbox| async move {
         let (id, mut count) = (mailbox.id, MergeCount::default());
@@ -220,7 +240,15 @@ async fn merge_copy(
             Err(MergeError::Passing(_)) => passing = merged,
         }
     }
-    passing.and(unreadable)
+    passing?;
+    match unreadable {
+        // The sealed mailboxes may be readable, so this copy is not given up yet.
+        Err(MergeError::Unreadable(why)) if next.is_some() => {
+            progress.unreadable.insert(copy.clone(), why);
+            Ok(next)
+        }
+        result => result.map(|()| next),
+    }
 }
 
 /// A mailbox in the old copy, and in the database that serves.
@@ -228,12 +256,14 @@ struct Compared {
     id: MailboxId,
     old: History,
     now: History,
+    pass: Pass,
 }
 
 /// An old copy, open for reading.
 struct OldCopy<'a> {
     view: View<'a>,
     database: DatabaseId,
+    node: &'a Node,
     state: &'a ControlState,
     anywhere: Anywhere,
 }
@@ -245,7 +275,9 @@ impl OldCopy<'_> {
             let page = query::list_mailboxes(&self.view, after, PAGE)?;
             let ids: Vec<MailboxId> = page.items.iter().map(|mailbox| mailbox.id).collect();
             for (id, now) in ids.iter().copied().zip(self.histories(self.database, &ids).await?) {
-                all.push(Compared { id, old: query::history(&self.view, id)?, now });
+                let pass =
+                    if query::is_sealed(&self.view, id)? { Pass::Sealed } else { Pass::Settled };
+                all.push(Compared { id, old: query::history(&self.view, id)?, now, pass });
             }
             after = page.next;
             if after.is_none() {
@@ -285,7 +317,7 @@ impl OldCopy<'_> {
 
     async fn merge(
         &self,
-        Compared { id, old, mut now }: Compared,
+        Compared { id, old, mut now, .. }: Compared,
         parted_ms: u64,
         count: &mut MergeCount,
     ) -> Result<(), MergeError> {
@@ -307,7 +339,15 @@ impl OldCopy<'_> {
             }
         }
         let Some(common) = old.common_past(&now) else { return Ok(()) };
+        let last_jump = |history: &History| history.losses.last().map_or(0, |loss| loss.end);
+        if common.modseq > 0 && last_jump(&old) > last_jump(&now) {
+            let modseq = query::get_mailbox(&self.view, id)?.map_or(0, |it| it.highest_modseq);
+            self.jump_above((into, database), modseq).await?;
+        }
         let mut mailbox = OldMailbox::read(&self.view, (id, into), common)?;
+        if self.converges() {
+            mailbox = mailbox.with_expunges(&self.view)?;
+        }
         let deleted_there = (old.presence(), now.presence()) == (Presence::Deleted, Presence::Live);
         mailbox.count.conflicts += u64::from(deleted_there);
         loop {
@@ -315,6 +355,21 @@ impl OldCopy<'_> {
             let Some(operation) = mailbox.next(&self.view)? else { return Ok(()) };
             mailbox.answered(&self.view, &self.propose(database, operation).await?)?;
         }
+    }
+
+    fn converges(&self) -> bool {
+        self.node.mailbox_commands() >= BRANCHES_CONVERGE
+    }
+
+    /// Raises a mailbox's counters above a mod-sequence of this copy, and new UIDVALIDITYs above all of this copy.
+    async fn jump_above(&self, (into, database): Place, modseq: u64) -> Result<(), MergeError> {
+        if self.converges() {
+            let uid_validity = query::get_database(&self.view)?.last_uid_validity;
+            let (mailbox_id, random) = (id_bytes(into), self.node.random() as u32);
+            let jump = JumpMailbox { mailbox_id, modseq, uid_validity, random };
+            self.propose(database, jump.into()).await?;
+        }
+        Ok(())
     }
 
     /// Where a mailbox lives that its database does not have. One that `is_lost` is made again.
@@ -332,6 +387,7 @@ impl OldCopy<'_> {
                 self.anywhere.register(id, &old.addresses, &ids.collect::<Vec<_>>(), by).await?;
         }
         if let Some((into, database)) = place {
+            self.jump_above((into, database), 0).await?;
             let settings = Some(old.settings);
             let create = CreateMailbox { settings, ..CreateMailbox::new(into, old.addresses) };
             // Refused where it is there already.

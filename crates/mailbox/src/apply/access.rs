@@ -42,6 +42,9 @@ pub(super) fn check_actor(actor: &[String], operation: &Operation) -> Result<(),
         | Operation::CloseDatabase(_)
         | Operation::ReadHistories(_)
         | Operation::MergeFolder(_)
+        | Operation::MergeExpunge(_)
+        | Operation::JumpDatabase(_)
+        | Operation::JumpMailbox(_)
         | Operation::MergeEmail(_) => Err(Rejection::new(Reason::FieldInvalid).about("actor")),
         _ => Ok(()),
     }

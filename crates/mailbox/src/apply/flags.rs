@@ -19,7 +19,7 @@ use crate::records::{KeywordTable, MessageRecord};
 use crate::response::{FlagsStored, Reason, Rejection};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
-use crate::{flags, keys, keywords, limits, rights, uid_set};
+use crate::{flags, keys, keywords, limits, lost_numbers, rights, uid_set};
 
 /// What becomes of a message's flags.
 struct Change {
@@ -62,7 +62,8 @@ pub(super) fn store<V: MailboxView>(
     let messages = messages_in(transaction, mailbox_id, folder_id, &uids)?;
     let mut target = Target { mailbox_id, mailbox, folder_id, folder, wished_uid: None };
     let mut stored = FlagsStored::default();
-    let candidates = held_back(messages, command.unchanged_since, &mut stored.modified);
+    let bound = lost_numbers::unchanged_since(transaction, mailbox_id, command.unchanged_since)?;
+    let candidates = held_back(messages, bound, &mut stored.modified);
     if !candidates.is_empty() {
         let keywords = change_bits(transaction, &target, action, keywords)?;
         let flags = command.system_flags & may;

@@ -7,8 +7,11 @@
 //! | came | came too, or was deleted since | nothing |
 //! | flagged, moved, expunged | untouched | the same is done here |
 //! | flagged, moved, expunged | touched | nothing: a conflict |
+//! | came and was expunged | came too, and untouched | expunged here |
+//! | came and was expunged | unknown | remembered, so that no retry and no lagging copy stores it |
 //!
-//! The same email is known by its id in the common past, else by its delivery id, else by body and arrival.
+//! The same email is known by its id in the common past, else by its delivery id, else by body and arrival. One whose
+//! content is gone is known by its delivery id or its request id.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -24,21 +27,23 @@ use super::{
     deliver, email, expunge, flags, folder, items, live_mailbox, parse_mailbox_id, transfer,
 };
 use crate::command::{
-    Content, Expunge, FlagAction, MergeEmail, MergeFolder, OldPlacement, ReadHistories, StoreFlags,
-    Transfer, UidRange, id_bytes,
+    CommonPast, Content, Expunge, FlagAction, MergeEmail, MergeExpunge, MergeFolder, OldPlacement,
+    ReadHistories, StoreFlags, Transfer, UidRange, id_bytes,
 };
-use crate::keys::{self, table};
+use crate::keys::{self, Due, IdHash, table};
 use crate::records::{
     DeliveryRecord, EmailRecord, FolderName, FolderProfile, KeywordTable, Marker, MergedRecord,
-    MessageRecord, Placement,
+    MessageRecord, Placement, RequestRecord,
 };
-use crate::response::{EmailMerged, FolderMerged, Histories, Merged};
+use crate::response::{EmailMerged, FolderMerged, Histories, Merged, Outcome, Response};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
 use crate::{keywords, limits, lost_numbers, query, special_use};
 
 /// Takes messages whose folder is gone. In the INBOX old spam would be new.
 const RECOVERED: &str = "Recovered";
+/// As [`MergedRecord::through`]: the email was expunged permanently, so no old copy has a later change of it.
+const FINAL: u64 = u64::MAX;
 
 type Result<T, V> = core::result::Result<T, Stop<<V as MailboxView>::Error>>;
 
@@ -80,6 +85,13 @@ pub(super) fn email<V: MailboxView>(
 ) -> Result<EmailMerged, V> {
     limits::PLACEMENTS_PER_EMAIL.check(old.placements.len())?;
     let mut merge = Merge::open(transaction, &old.mailbox_id)?;
+    let is_new = old.origin_ms != 0 && old.email > old.common.last_email;
+    let origin = is_new.then(|| merge.origin_key(old.origin_ms, old.common, old.email));
+    if let Some(origin) = &origin
+        && merge.transaction.get::<MergedRecord>(origin)?.is_some_and(|it| it.through == FINAL)
+    {
+        return Ok(EmailMerged { merged: Merged::Known.into() });
+    }
     // Two old copies may end in different entries that nobody confirmed, with equal ids.
     let body: &[u8] = if old.email <= old.common.last_email { &[] } else { &old.blake3 };
     let numbers = [old.common.modseq, old.email].map(u64::to_be_bytes).concat();
@@ -93,8 +105,33 @@ pub(super) fn email<V: MailboxView>(
         None => merge.bring(old)?,
     };
     if merged != Merged::NeedsContent {
-        transaction.put_bytes(&key, Some(record.encode_to_vec().into()));
+        for key in origin.iter().chain([&key]) {
+            transaction.put_bytes(key, Some(record.encode_to_vec().into()));
+        }
     }
+    Ok(EmailMerged { merged: merged.into() })
+}
+
+pub(super) fn expunged<V: MailboxView>(
+    transaction: &mut Transaction<'_, V>,
+    old: &MergeExpunge,
+) -> Result<EmailMerged, V> {
+    let mut merge = Merge::open(transaction, &old.mailbox_id)?;
+    let origin = merge.origin_key(old.origin_ms, old.common, old.email);
+    let known = match merge.transaction.get::<MergedRecord>(&origin)? {
+        Some(known) => Some(known),
+        None => merge.find_expunged(old)?,
+    };
+    let nowhere = MergeEmail { changed: FINAL, ..MergeEmail::default() };
+    let merged = match known {
+        Some(known) => merge.change(&nowhere, known)?.0,
+        None => Merged::Known,
+    };
+    if let (Some(delivery), Ok(id)) = (&old.delivery, old.id_hash.as_ref().try_into()) {
+        merge.remember_delivery(id, delivery.clone())?;
+    }
+    let record = MergedRecord { through: FINAL, ..known.unwrap_or_default() };
+    transaction.put_bytes(&origin, Some(record.encode_to_vec().into()));
     Ok(EmailMerged { merged: merged.into() })
 }
 
@@ -159,6 +196,51 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let Some((id, twin)) = self.twin(old)? else { return Ok(None) };
         let first = self.messages(id)?.into_iter().find(|(_, it)| it.saved_ms == twin.received_ms);
         Ok(known(id, first.map_or(0, |(_, message)| message.created_modseq)))
+    }
+
+    /// The same for an email whose content the old copy no longer has.
+    fn find_expunged(&mut self, old: &MergeExpunge) -> Result<Option<MergedRecord>, V> {
+        let known = |id, modseq| MergedRecord { id, through: 0, modseq, placements: 1 };
+        let Ok(id) = IdHash::try_from(old.id_hash.as_ref()) else { return Ok(None) };
+        if let Some(delivery) = &old.delivery {
+            let key = keys::delivery(self.mailbox, &id);
+            let Some(seen) = self.transaction.get::<DeliveryRecord>(&key)? else { return Ok(None) };
+            let email =
+                self.transaction.get::<EmailRecord>(&keys::email(self.mailbox, seen.email))?;
+            let is_same = seen.digest == delivery.digest
+                || email.is_some_and(|it| crate::delivery_id::is_bound(&it.delivery_id));
+            return Ok(is_same.then(|| known(seen.email, seen.modseq)));
+        }
+        let request = self.transaction.get::<RequestRecord>(&keys::request(self.mailbox, &id))?;
+        let request = request.filter(|request| request.digest == old.request_digest);
+        let response = request.and_then(|request| Response::decode_from(request.response).ok());
+        let Some(Outcome::Appended(at)) = response.and_then(|it| it.outcome) else {
+            return Ok(None);
+        };
+        Ok(self.claim(at.email_id)?.then(|| known(at.email_id, at.modseq)))
+    }
+
+    /// Identifies an old email without its body. Two old copies can give one id to different emails only if at least
+    /// one of them was never acknowledged, and then it was not the one that a client expunged.
+    fn origin_key(&self, origin_ms: u64, common: CommonPast, email: u64) -> Bytes {
+        let numbers = [origin_ms, common.modseq, email].map(u64::to_be_bytes).concat();
+        keys::merged(self.mailbox, &[b"origin", &numbers])
+    }
+
+    /// Makes a retry of a delivery that was expunged a duplicate, as it would be without the loss.
+    fn remember_delivery(&mut self, id: IdHash, delivery: DeliveryRecord) -> Result<(), V> {
+        let key = keys::delivery(self.mailbox, &id);
+        if self.has(&key)? {
+            return Ok(());
+        }
+        // The old copy's numbers identify nothing here.
+        self.transaction.insert(key, &DeliveryRecord { email: 0, modseq: 0, ..delivery });
+        let due_ms = self.transaction.now_ms().saturating_add(limits::DELIVERY_ID_KEPT_MS);
+        let due = keys::due(due_ms, &Due::Delivery(self.mailbox, id));
+        if !self.has(&due)? {
+            self.transaction.insert(due, &Marker {});
+        }
+        Ok(())
     }
 
     fn delivery_key(&self, old: &MergeEmail) -> Bytes {
@@ -241,6 +323,13 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let nothing = MergedRecord { through: old.changed, ..MergedRecord::default() };
         let settings = live_mailbox(self.transaction, self.mailbox)?.settings();
         if wanted.is_empty() && !items::keeps(&settings, false)? {
+            if old.origin_ms != 0 && !old.delivery_id.is_empty() {
+                let digest = old.blake3.slice(..old.blake3.len().min(16));
+                let (folder, uid) =
+                    old.placements.first().map_or((INBOX, 0), |it| (it.folder, it.uid));
+                let delivery = DeliveryRecord { digest, folder, uid, ..DeliveryRecord::default() };
+                self.remember_delivery(keys::hash_id(&old.delivery_id), delivery)?;
+            }
             return Ok((Merged::Known, nothing));
         }
         let Some(content) = &old.content else { return Ok((Merged::NeedsContent, nothing)) };

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::Content;
+use crate::records::DeliveryRecord;
 
 /// Asks which losses mailboxes went through. It changes nothing.
 #[derive(Clone, PartialEq, Message)]
@@ -88,9 +89,40 @@ pub struct MergeEmail {
     /// When the old copy took it.
     #[prost(uint64, tag = "11")]
     pub received_ms: u64,
+    /// When the old mailbox was created, at least 1. If it is set, the result is also recorded where a
+    /// [`MergeExpunge`] finds it.
+    #[prost(uint64, tag = "12")]
+    pub origin_ms: u64,
     /// Sent only after the answer that it is needed.
     #[prost(message, optional, tag = "15")]
     pub content: Option<Content>,
+}
+
+/// An email that arrived in an old copy after the common past and was expunged there permanently. Its content is
+/// gone, so it is identified by what its delivery or append left behind.
+#[derive(Clone, PartialEq, Message)]
+pub struct MergeExpunge {
+    /// In which mailbox.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub mailbox_id: Bytes,
+    /// What both have.
+    #[prost(message, required, tag = "2")]
+    pub common: CommonPast,
+    /// Its id in the old copy.
+    #[prost(uint64, tag = "3")]
+    pub email: u64,
+    /// As in [`MergeEmail`].
+    #[prost(uint64, tag = "4")]
+    pub origin_ms: u64,
+    /// The hash of the id that delivered or appended it; empty if the old copy no longer has that.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub id_hash: Bytes,
+    /// Present if it was delivered.
+    #[prost(message, optional, tag = "6")]
+    pub delivery: Option<DeliveryRecord>,
+    /// The digest of the request, if it was appended.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub request_digest: Bytes,
 }
 
 /// A message of an old copy.

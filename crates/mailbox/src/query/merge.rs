@@ -1,7 +1,7 @@
 //! What an old copy has of a mailbox beyond the past that it shares with the copy that serves, as commands for that
 //! one. The shell asks for the next command, has it carried out, and hands the answer back.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -10,14 +10,15 @@ use dag_types::MailboxId;
 use super::{need, read};
 use crate::apply::INBOX;
 use crate::command::{
-    CommonPast, Content, MergeEmail, MergeFolder, OldPlacement, Operation, Parsed, id_bytes,
+    CommonPast, Content, MergeEmail, MergeExpunge, MergeFolder, OldPlacement, Operation, Parsed,
+    id_bytes,
 };
 use crate::keys::{self, table};
 use crate::records::{
-    BodyRecord, ChangeRecord, EmailRecord, FolderProfile, FolderRecord, GoneFolder, KeywordTable,
-    LostNumbers, MailboxRecord, Marker, MessageRecord,
+    BodyRecord, ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, FolderRecord, GoneFolder,
+    KeywordTable, LostNumbers, MailboxRecord, Marker, MessageRecord, RequestRecord,
 };
-use crate::response::{History, Loss, Merged, Outcome, Presence};
+use crate::response::{History, Loss, Merged, Outcome, Presence, Response};
 use crate::transaction::decode;
 use crate::view::{Fault, MailboxView};
 
@@ -46,6 +47,12 @@ pub fn history<V: MailboxView>(view: &V, id: MailboxId) -> Result<History, V::Er
     Ok(History { presence: presence.into(), created_ms, uid_validity, losses })
 }
 
+/// Whether a mailbox was moving to another database, which then has the same rows or newer ones.
+pub fn is_sealed<V: MailboxView>(view: &V, id: MailboxId) -> Result<bool, V::Error> {
+    let mailbox = read::<MailboxRecord, V>(view, &keys::mailbox(id))?;
+    Ok(mailbox.is_some_and(|mailbox| mailbox.moving_to != 0))
+}
+
 /// What came of merging a mailbox.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MergeCount {
@@ -70,7 +77,12 @@ pub struct OldMailbox {
     new_folders: BTreeMap<u32, (FolderProfile, u32)>,
     /// Emails that came or changed, with their last change.
     emails: BTreeMap<u64, u64>,
-    /// The body of the first of them, and that email with its content.
+    /// Emails that came and were expunged permanently.
+    gone: BTreeSet<u64>,
+    /// The commands for those, and the value that identifies this mailbox in them; see [`Self::with_expunges`].
+    expunges: VecDeque<MergeExpunge>,
+    origin_ms: u64,
+    /// The body of the first email, and that email with its content.
     upload: VecDeque<Operation>,
     /// So far.
     pub count: MergeCount,
@@ -90,6 +102,9 @@ impl OldMailbox {
             folders: BTreeMap::from([(0, 0)]),
             new_folders: BTreeMap::new(),
             emails: BTreeMap::new(),
+            gone: BTreeSet::new(),
+            expunges: VecDeque::new(),
+            origin_ms: 0,
             upload: VecDeque::new(),
             count: MergeCount::default(),
         };
@@ -122,6 +137,40 @@ impl OldMailbox {
         Ok(old)
     }
 
+    /// Also merges the expunges of emails that came after the common past. The serving copy can have such an email
+    /// from a retry, from the end of its log, or from an old copy that lags behind this one. This needs commands of
+    /// version [`crate::command::BRANCHES_CONVERGE`].
+    pub fn with_expunges<V: MailboxView>(mut self, view: &V) -> Result<Self, V::Error> {
+        let mailbox = read::<MailboxRecord, V>(view, &keys::mailbox(self.id))?.unwrap_or_default();
+        self.origin_ms = mailbox.created_ms.max(1);
+        if self.gone.is_empty() {
+            return Ok(self);
+        }
+        let (mailbox_id, common, origin_ms) = (id_bytes(self.into), self.common, self.origin_ms);
+        let blank = MergeExpunge { mailbox_id, common, origin_ms, ..MergeExpunge::default() };
+        let command = |&email: &u64| (email, MergeExpunge { email, ..blank.clone() });
+        let mut commands: BTreeMap<u64, MergeExpunge> = self.gone.iter().map(command).collect();
+        let all = keys::of_mailbox(table::DELIVERY, self.id);
+        for_each(view, all.clone(), &all, |key, delivery: DeliveryRecord| {
+            if let Some(command) = commands.get_mut(&delivery.email) {
+                command.id_hash = Bytes::copy_from_slice(&key[all.len()..]);
+                command.delivery = Some(delivery);
+            }
+        })?;
+        let all = keys::of_mailbox(table::REQUEST, self.id);
+        for_each(view, all.clone(), &all, |key, request: RequestRecord| {
+            let outcome = Response::decode_from(request.response).ok().and_then(|it| it.outcome);
+            if let Some(Outcome::Appended(at)) = outcome
+                && let Some(command) = commands.get_mut(&at.email_id)
+            {
+                command.id_hash = Bytes::copy_from_slice(&key[all.len()..]);
+                command.request_digest = request.digest;
+            }
+        })?;
+        self.expunges = commands.into_values().collect();
+        Ok(self)
+    }
+
     fn read_folder<V: MailboxView>(
         &mut self,
         view: &V,
@@ -139,10 +188,11 @@ impl OldMailbox {
         let from = keys::change(self.id, folder, common.modseq + 1, 0);
         let all = keys::of_folder(table::CHANGE, self.id, folder);
         for_each(view, from, &all, |key, change: ChangeRecord| {
-            // Of what came and went for good nothing is left to bring.
             if change.email <= common.last_email || self.emails.contains_key(&change.email) {
                 let changed = self.emails.entry(change.email).or_default();
                 *changed = keys::parse_change(key).0.max(*changed);
+            } else {
+                self.gone.insert(change.email);
             }
         })
     }
@@ -167,6 +217,9 @@ impl OldMailbox {
         if let Some((_, folder)) = self.next_folder() {
             return Ok(Some(folder.into()));
         }
+        if let Some(expunge) = self.expunges.front() {
+            return Ok(Some(expunge.clone().into()));
+        }
         match self.upload.front() {
             Some(part) => Ok(Some(part.clone())),
             None => Ok(self.next_email(view)?.map(Operation::from)),
@@ -186,6 +239,7 @@ impl OldMailbox {
             self.folders.insert(old, here);
             return Ok(());
         }
+        let is_expunge = self.expunges.pop_front().is_some();
         self.upload.pop_front();
         let merged = match outcome {
             Outcome::Staged(_) => return Ok(()),
@@ -199,8 +253,10 @@ impl OldMailbox {
             Merged::Changed => self.count.changes += 1,
             Merged::Conflict => self.count.conflicts += 1,
         }
-        self.upload.clear();
-        self.emails.pop_first();
+        if !is_expunge {
+            self.upload.clear();
+            self.emails.pop_first();
+        }
         Ok(())
     }
 
@@ -237,6 +293,7 @@ impl OldMailbox {
             sender: email.sender,
             internal_date_ms: email.internal_date_ms,
             received_ms: email.received_ms,
+            origin_ms: self.origin_ms,
             content: None,
         }))
     }

@@ -10,6 +10,7 @@ use super::{Folder, Page, read};
 use crate::apply::stored_at;
 use crate::command::UidRange;
 use crate::keys::{self, BodyDigest};
+use crate::lost_numbers;
 use crate::records::{
     BodyRecord, DeliveryRecord, EmailRecord, KeywordTable, MessageRecord, Placement,
 };
@@ -29,7 +30,7 @@ pub struct Message {
     pub uid: u32,
     /// EMAILID: its content, shared by all copies of it.
     pub email_id: u64,
-    /// MODSEQ.
+    /// MODSEQ: its last change, or the last jump of its mailbox.
     pub modseq: u64,
     /// The mod-sequence at which it came into this folder.
     pub created_modseq: u64,
@@ -144,6 +145,7 @@ pub fn list_messages<V: MailboxView>(
     limit: usize,
 ) -> Result<Page<Message, u32>, V::Error> {
     let keywords = keyword_table(view, mailbox, folder)?;
+    let floor = lost_numbers::floor(view, mailbox)?;
     let (first, last) = filter.bounds();
     let mut from = keys::message(mailbox, folder, first);
     if let Some(uid) = after.filter(|uid| *uid >= first) {
@@ -157,7 +159,7 @@ pub fn list_messages<V: MailboxView>(
         let full = rows.len() == ROWS_PER_SCAN;
         for (key, value) in rows {
             let uid = keys::last_u32(&key);
-            let record: MessageRecord = decode(&key, &value)?;
+            let record = as_reported(decode(&key, &value)?, floor);
             looked_at += 1;
             if filter.matches(uid, &record) {
                 items.push(message_of(uid, &record, &keywords));
@@ -220,15 +222,34 @@ pub fn get_message<V: MailboxView>(
     folder: u32,
     uid: u32,
 ) -> Result<Option<Message>, V::Error> {
-    let key = keys::message(mailbox, folder, uid);
-    let Some(record) = read::<MessageRecord, V>(view, &key)? else {
-        return Ok(None);
+    Ok(get_messages(view, mailbox, folder, [uid])?.pop())
+}
+
+/// Those of these messages that exist, in the given order.
+pub fn get_messages<V: MailboxView>(
+    view: &V,
+    mailbox: MailboxId,
+    folder: u32,
+    uids: impl IntoIterator<Item = u32>,
+) -> Result<Vec<Message>, V::Error> {
+    let mut records = Vec::new();
+    for uid in uids {
+        let record = read::<MessageRecord, V>(view, &keys::message(mailbox, folder, uid))?;
+        records.extend(record.map(|record| (uid, record)));
+    }
+    let keywords = match records.iter().any(|(_, record)| record.keywords() != 0) {
+        true => keyword_table(view, mailbox, folder)?,
+        false => KeywordTable::default(),
     };
-    let keywords = match record.keywords() {
-        0 => KeywordTable::default(),
-        _ => keyword_table(view, mailbox, folder)?,
-    };
-    Ok(Some(message_of(uid, &record, &keywords)))
+    let floor = if records.is_empty() { 0 } else { lost_numbers::floor(view, mailbox)? };
+    let message = |(uid, record)| message_of(uid, &as_reported(record, floor), &keywords);
+    Ok(records.into_iter().map(message).collect())
+}
+
+/// A jump counts as a change of every message, so that a message's MODSEQ never decreases (RFC 7162 3.1) and
+/// CHANGEDSINCE corrects the flags that a client saw in a lost branch (3.1.4.1).
+pub(super) fn as_reported(record: MessageRecord, floor: u64) -> MessageRecord {
+    MessageRecord { modseq: record.modseq.max(floor), ..record }
 }
 
 pub(super) fn keyword_table<V: MailboxView>(

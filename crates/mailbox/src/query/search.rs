@@ -109,13 +109,14 @@ pub fn search_messages<V: MailboxView>(
     };
     let mut from = keys::message(mailbox, folder, first);
     let to = keys::after(&keys::message(mailbox, folder, last));
+    let floor = crate::lost_numbers::floor(view, mailbox)?;
     let (mut items, mut messages, mut emails) = (Vec::new(), 0, 0);
     loop {
         let rows = view.scan(&from, &to, ROWS_PER_SCAN)?;
         let full = rows.len() == ROWS_PER_SCAN;
         for (key, value) in rows {
             let uid = keys::last_u32(&key);
-            let record: MessageRecord = decode(&key, &value)?;
+            let record = super::messages::as_reported(decode(&key, &value)?, floor);
             messages += 1;
             let mut matches = search.matches_message(uid, &record, with, without);
             if matches && search.is_about_contents() {

@@ -37,9 +37,8 @@ pub(super) fn flags_of(
     folder: u32,
     uids: impl Iterator<Item = u32>,
 ) -> Result<Vec<api::MessageMeta>, ReadFault> {
-    let found =
-        uids.filter_map(|uid| query::get_message(&view, place.mailbox, folder, uid).transpose());
-    found.map(|message| Ok(api_message(place, (message?, None), api::MessageView::Flags))).collect()
+    let found = query::get_messages(&view, place.mailbox, folder, uids)?.into_iter();
+    Ok(found.map(|message| api_message(place, (message, None), api::MessageView::Flags)).collect())
 }
 
 /// The folder, where it is the expected one and the actor may read it.

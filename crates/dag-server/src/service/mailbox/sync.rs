@@ -4,6 +4,7 @@ use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::View;
+use mailbox::lost_numbers;
 use mailbox::query::{self, ChangeKind, ChangesSince, FeedPosition, Folder};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -54,7 +55,9 @@ fn since(
         modseq,
         ..Default::default()
     };
-    if (1..=modseq).contains(&known)
+    // Below the last jump, the caller may have seen lost changes, of which the feed has no record.
+    let floor = lost_numbers::floor(&view, place.mailbox)?;
+    if (floor.max(1)..=modseq).contains(&known)
         && let ChangesSince::Changes(feed) = query::changes_since(
             &view,
             place.mailbox,
