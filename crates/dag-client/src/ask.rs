@@ -17,12 +17,12 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::error::{Stop, is_passing, was_never_sent};
-use crate::lineage::{LineageMemory, Standing};
+use crate::lineage::{LineageMemory, NodeLineages, Standing};
 use crate::nodes::{Node, Nodes, Whom};
 use crate::options::Options;
 use crate::places::Places;
 use crate::tls::Trouble;
-use crate::trial::Trial;
+use crate::trial::{Sent, Trial};
 
 /// Hints followed at once; after so many in a row the nodes disagree, and a pause is due.
 const HINTS_IN_A_ROW: u32 = 3;
@@ -33,6 +33,7 @@ pub(crate) struct Shared {
     pub(crate) nodes: Nodes,
     pub(crate) places: Places,
     pub(crate) lineage: LineageMemory,
+    pub(crate) node_lineages: NodeLineages,
 }
 
 /// One attempt at one node.
@@ -68,13 +69,15 @@ pub(crate) struct Question {
     pub(crate) subject: Subject,
     /// What an attempt is granted beyond the usual.
     pub(crate) extra: Duration,
+    /// It changes something, so a lost response leaves its outcome in doubt.
+    pub(crate) is_change: bool,
     /// Why it is asked, for the audit.
     pub(crate) reason: Option<Arc<str>>,
 }
 
 impl Question {
     pub(crate) fn new(whom: Whom, subject: Subject) -> Self {
-        Self { whom, subject, extra: Duration::ZERO, reason: None }
+        Self { whom, subject, extra: Duration::ZERO, is_change: false, reason: None }
     }
 }
 
@@ -105,6 +108,7 @@ impl Shared {
             let node = hint.take().unwrap_or_else(|| self.nodes.choose(question.whom));
             let attempt =
                 Attempt { service: service(&node), until, reason: question.reason.clone() };
+            trial.sends(if question.is_change { self.change_at(&node) } else { Sent::Read });
             let next = match timeout_at(until, call(attempt)).await {
                 Ok(Ok((value, token))) => {
                     if self.counts(&question, &node, token, until, trial).await {
@@ -146,6 +150,11 @@ impl Shared {
         Err(Stop::Failed(trial.timed_out()))
     }
 
+    /// An attempt of a change that is sent to this node now.
+    pub(crate) fn change_at(&self, node: &Node) -> Sent {
+        Sent::Change(self.node_lineages.of(&node.endpoint))
+    }
+
     /// Whether an answer arrived in time and belongs to the newest lineage.
     async fn counts(
         &self,
@@ -165,6 +174,7 @@ impl Shared {
             return false;
         }
         self.nodes.worked(question.whom, node);
+        trial.answered_by(node);
         true
     }
 
@@ -177,6 +187,7 @@ impl Shared {
         until: Instant,
     ) -> bool {
         let Ok(token) = convert::token(token) else { return false };
+        self.node_lineages.note(&node.endpoint, token.lineage);
         if self.lineage.judge(token.lineage) == Standing::Unknown {
             let attempt = Attempt { service: service(node), until, reason: None };
             let _ = timeout_at(until, self.learn_chain(attempt, subject.clone())).await;
@@ -213,6 +224,7 @@ impl Shared {
                 if problem.reason.is_about_caller() {
                     self.nodes.refused_caller();
                 }
+                trial.answered_by(node);
                 return Err(Stop::Failed(trial.refused(problem)));
             }
             Retry::Relocate => return Err(Stop::Relocate(problem)),

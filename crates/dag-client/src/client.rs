@@ -14,7 +14,7 @@ use dag_types::DatabaseId;
 use crate::ask::{Answer, Attempt, Question, Shared};
 use crate::deliver::{Delivery, DeliveryReport, Way};
 use crate::error::{Error, Stop};
-use crate::lineage::LineageMemory;
+use crate::lineage::{LineageMemory, NodeLineages};
 use crate::nodes::{Nodes, Whom};
 use crate::options::Options;
 use crate::places::{MailboxName, Place, Places};
@@ -86,8 +86,9 @@ impl Client {
     {
         let nodes = Nodes::new(endpoints.into_iter().map(Into::into), &options)?;
         let (places, lineage) = (Places::default(), LineageMemory::default());
+        let node_lineages = NodeLineages::default();
         Ok(Self {
-            shared: Arc::new(Shared { options, nodes, places, lineage }),
+            shared: Arc::new(Shared { options, nodes, places, lineage, node_lineages }),
             actor: Arc::default(),
             reason: None,
         })
@@ -253,7 +254,7 @@ impl Client {
                 Ok((answer.folder.unwrap_or_default(), answer.token))
             }
         };
-        self.ask_mailbox(&name.into(), call).await
+        self.change_mailbox(&name.into(), call).await
     }
 
     /// Delivers one message; each recipient has its own result.
@@ -299,14 +300,59 @@ impl Client {
         F: Fn(Attempt, Place) -> Fut,
         Fut: Future<Output = Answer<T>>,
     {
+        self.follow_mailbox(name, (extra, false), &mut Trial::new(&self.shared.options), call).await
+    }
+
+    /// As [`ask_mailbox`](Self::ask_mailbox), for a call that changes something.
+    pub(crate) async fn change_mailbox<T, F, Fut>(
+        &self,
+        name: &MailboxName,
+        call: F,
+    ) -> Result<T, Error>
+    where
+        F: Fn(Attempt, Place) -> Fut,
+        Fut: Future<Output = Answer<T>>,
+    {
+        self.change_mailbox_with(name, std::time::Duration::ZERO, call).await
+    }
+
+    /// The same with more time for each attempt.
+    pub(crate) async fn change_mailbox_with<T, F, Fut>(
+        &self,
+        name: &MailboxName,
+        extra: std::time::Duration,
+        call: F,
+    ) -> Result<T, Error>
+    where
+        F: Fn(Attempt, Place) -> Fut,
+        Fut: Future<Output = Answer<T>>,
+    {
+        let mut trial = Trial::new(&self.shared.options);
+        let error = match self.follow_mailbox(name, (extra, true), &mut trial, call).await {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+        Err(self.shared.conclude(&trial, name.subject(), error).await)
+    }
+
+    async fn follow_mailbox<T, F, Fut>(
+        &self,
+        name: &MailboxName,
+        (extra, is_change): (std::time::Duration, bool),
+        trial: &mut Trial,
+        call: F,
+    ) -> Result<T, Error>
+    where
+        F: Fn(Attempt, Place) -> Fut,
+        Fut: Future<Output = Answer<T>>,
+    {
         let shared = &self.shared;
-        let mut trial = Trial::new(&shared.options);
         let mut fresh = false;
         loop {
-            let place = shared.locate(name, fresh, &mut trial).await?;
+            let place = shared.locate(name, fresh, trial).await?;
             let mut question = self.question(Whom::Active(place.database), name.subject());
-            question.extra = extra;
-            match shared.ask(question, &mut trial, |attempt| call(attempt, place)).await {
+            (question.extra, question.is_change) = (extra, is_change);
+            match shared.ask(question, trial, |attempt| call(attempt, place)).await {
                 Ok(value) => return Ok(value),
                 Err(Stop::Relocate(problem)) => {
                     trial.not_done(problem.to_string());

@@ -141,8 +141,10 @@ pub(crate) async fn deliver(
     };
     let trial = Trial::new(&shared.options);
     let results = delivery.recipients.iter().map(|_| None).collect();
-    let mut work = Work { shared, delivery, filing, blake3, way, trial, results };
+    let sent = vec![None; delivery.recipients.len()];
+    let mut work = Work { shared, delivery, filing, blake3, way, trial, results, sent };
     work.run().await;
+    work.conclude().await;
     let addresses = work.delivery.recipients.into_iter();
     let reports = addresses.zip(work.results).map(|(address, result)| RecipientReport {
         address,
@@ -159,6 +161,8 @@ struct Work<'a> {
     way: Way<'a>,
     trial: Trial,
     results: Vec<Option<Result<Stored, Error>>>,
+    /// For each recipient, the mailbox that the message was last sent to.
+    sent: Vec<Option<MailboxId>>,
 }
 
 impl Work<'_> {
@@ -169,16 +173,37 @@ impl Work<'_> {
             let outcomes = shares.iter().map(|share| self.deliver_to(share));
             let outcomes = futures::future::join_all(outcomes).await;
             for (share, outcome) in shares.into_iter().zip(outcomes) {
+                for (at, place) in &share.members {
+                    self.sent[*at] = Some(place.mailbox);
+                }
                 self.settle(share, outcome, fresh);
             }
             if self.open().next().is_none() {
                 return;
+            }
+            if !self.trial.doubts().lineages.is_empty() {
+                self.trial.maybe_done("an earlier attempt received no response".into());
             }
             if fresh {
                 self.trial.pause(None).await;
             }
             fresh = true;
         }
+    }
+
+    /// A recipient bounces only if no attempt can have stored the message.
+    async fn conclude(&mut self) {
+        let (shared, trial) = (self.shared, &self.trial);
+        let mut concluding = Vec::new();
+        for (result, sent) in self.results.iter_mut().zip(&self.sent) {
+            if let (Some(Err(error)), Some(mailbox)) = (result, sent) {
+                let subject = MailboxName::from(*mailbox).subject();
+                concluding.push(async move {
+                    *error = shared.conclude(trial, subject, error.clone()).await;
+                });
+            }
+        }
+        futures::future::join_all(concluding).await;
     }
 
     /// Positions of recipients without a result.
@@ -223,6 +248,7 @@ impl Work<'_> {
                 let subject = MailboxName::from(share.members[0].1.mailbox).subject();
                 let mut question = Question::new(Whom::Active(share.database), subject);
                 question.extra = self.shared.upload_extra(&content);
+                question.is_change = true;
                 let call =
                     |attempt: Attempt| deliver_once(attempt, header.clone(), content.clone());
                 self.shared.ask(question, &mut trial, call).await

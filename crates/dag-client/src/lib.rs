@@ -37,6 +37,7 @@ mod ask;
 mod chunks;
 mod client;
 mod deliver;
+mod doubt;
 mod error;
 mod lifecycle;
 mod lineage;

@@ -65,14 +65,20 @@ impl Client {
     {
         let mut trial = Trial::new(&self.shared.options);
         loop {
-            let question = self.question(Whom::Active(DatabaseId::DIRECTORY), name.subject());
-            match self.shared.ask(question, &mut trial, &call).await {
+            let mut question = self.question(Whom::Active(DatabaseId::DIRECTORY), name.subject());
+            question.is_change = true;
+            let stop = match self.shared.ask(question, &mut trial, &call).await {
                 Ok(answer) => {
                     self.shared.places.forget(name);
                     return Ok(answer);
                 }
-                Err(Stop::Failed(error)) => return Err(error),
-                Err(Stop::Relocate(problem)) => {
+                Err(stop) => stop,
+            };
+            match stop {
+                Stop::Failed(error) => {
+                    return Err(self.shared.conclude(&trial, name.subject(), error).await);
+                }
+                Stop::Relocate(problem) => {
                     trial.not_done(problem.to_string());
                     trial.pause(problem.retry_after).await;
                 }

@@ -10,7 +10,8 @@
 //!   declares the branch of the one known superseded.
 //! - Everything else is older, or a fork, and its answers do not count.
 
-use std::sync::Mutex;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
 
 use dag_api::convert;
 use dag_api::mailbox::v1::LineageLink;
@@ -56,6 +57,20 @@ impl LineageMemory {
         if goes_on && !chain.is_empty() {
             *known = chain;
         }
+    }
+}
+
+/// The lineage in which each node has last responded, by endpoint.
+#[derive(Default)]
+pub(crate) struct NodeLineages(Mutex<HashMap<Arc<str>, Lineage>>);
+
+impl NodeLineages {
+    pub(crate) fn note(&self, endpoint: &Arc<str>, lineage: Lineage) {
+        self.0.lock().expect("nobody panics while holding it").insert(endpoint.clone(), lineage);
+    }
+
+    pub(crate) fn of(&self, endpoint: &str) -> Option<Lineage> {
+        self.0.lock().expect("nobody panics while holding it").get(endpoint).copied()
     }
 }
 

@@ -131,7 +131,7 @@ impl Client {
             };
             append_once(attempt, header, append.content.clone())
         };
-        self.ask_mailbox_with(&name.into(), extra, call).await
+        self.change_mailbox_with(&name.into(), extra, call).await
     }
 
     /// One page of a folder, ascending by UID; an empty token asks for the first.
@@ -251,7 +251,7 @@ impl Client {
                 Ok((answer, token))
             }
         };
-        self.ask_mailbox(&name.into(), call).await
+        self.change_mailbox(&name.into(), call).await
     }
 
     /// Removes messages.
@@ -279,7 +279,7 @@ impl Client {
                 Ok((answer, token))
             }
         };
-        self.ask_mailbox(&name.into(), call).await
+        self.change_mailbox(&name.into(), call).await
     }
 }
 

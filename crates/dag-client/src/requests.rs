@@ -33,7 +33,7 @@ use crate::places::{MailboxName, Place};
 use crate::trial::Trial;
 
 macro_rules! ask {
-    ($client:expr, $name:expr, $method:ident, $request:expr) => {{
+    ($client:expr, $ask:ident, $name:expr, $method:ident, $request:expr) => {{
         let call = |attempt: Attempt, place: Place| {
             let mut message = $request.clone();
             message.mailbox = $client.reference($request.mailbox.as_ref(), place);
@@ -45,7 +45,7 @@ macro_rules! ask {
                 Ok((answer, token))
             }
         };
-        $client.ask_mailbox(&$name.into(), call).await
+        $client.$ask(&$name.into(), call).await
     }};
 }
 
@@ -58,7 +58,7 @@ macro_rules! reads {
                 name: impl Into<MailboxName>,
                 request: $request,
             ) -> Result<$response, Error> {
-                ask!(self, name, $method, request)
+                ask!(self, ask_mailbox, name, $method, request)
             }
         )*}
     };
@@ -76,7 +76,7 @@ macro_rules! changes {
                 if request.request_id.is_empty() {
                     request.request_id = new_id();
                 }
-                ask!(self, name, $method, request)
+                ask!(self, change_mailbox, name, $method, request)
             }
         )*}
     };

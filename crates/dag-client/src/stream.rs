@@ -191,9 +191,10 @@ impl DatabaseStream {
     fn next_frame(&mut self, wire: &mut Wire) -> DeliverMessagesRequest {
         let frame = wire.outbox.pop_front().expect("the outbox was looked at just now");
         let next_begins = wire.outbox.front().is_none_or(|next| next.header.is_some());
-        if let Some((_, flight)) = self.flights.get_mut(&frame.delivery_id)
+        if let Some((job, flight)) = self.flights.get_mut(&frame.delivery_id)
             && next_begins
         {
+            job.trial.sends(self.shared.change_at(&wire.node));
             *flight = Flight::Sent(Instant::now());
         }
         frame
@@ -327,6 +328,7 @@ impl DatabaseStream {
 
     fn settle(&mut self, wire: &mut Wire, id: &str, outcome: Result<Delivered, Stop>) {
         let (job, _) = self.flights.remove(id).expect("looked up by the caller");
+        job.trial.answered_by(&wire.node);
         // Where the caller is gone, so is the interest.
         let _ = job.answer.send(outcome);
         let held = self.held_back.iter().position(|job| job.header.delivery_id == id);

@@ -1,12 +1,32 @@
 //! One operation's series of attempts: what is left of its patience, and what it has seen.
 
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use dag_api::{Problem, Reason};
+use dag_types::Lineage;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Outcome};
+use crate::nodes::Node;
 use crate::options::Options;
+
+/// The attempts of a change that may have been executed; [`crate::doubt`] judges them.
+#[derive(Clone, Default)]
+pub(crate) struct Doubts {
+    /// The lineage in which each attempt's node had last responded when it was sent.
+    pub(crate) lineages: Vec<Option<Lineage>>,
+    /// The nodes that responded after such an attempt.
+    pub(crate) responders: Vec<Node>,
+}
+
+/// What the current attempt asks for.
+#[derive(Clone, Copy)]
+pub(crate) enum Sent {
+    Read,
+    /// With the lineage in which its node has last responded.
+    Change(Option<Lineage>),
+}
 
 #[derive(Clone)]
 pub(crate) struct Trial {
@@ -15,6 +35,9 @@ pub(crate) struct Trial {
     pause: Duration,
     maybe_done: bool,
     last: String,
+    sent: Sent,
+    /// Shared with the clones that serve the recipients of one delivery.
+    doubts: Arc<Mutex<Doubts>>,
 }
 
 impl Trial {
@@ -25,6 +48,8 @@ impl Trial {
             pause: options.pause_first,
             maybe_done: false,
             last: "no node was contacted".into(),
+            sent: Sent::Read,
+            doubts: Arc::default(),
         }
     }
 
@@ -38,6 +63,28 @@ impl Trial {
         (now < self.deadline).then(|| self.deadline.min(now + self.options.attempt + extra))
     }
 
+    /// An attempt starts.
+    pub(crate) fn sends(&mut self, sent: Sent) {
+        self.sent = sent;
+    }
+
+    /// A node has given a response that counts, or a final rejection.
+    pub(crate) fn answered_by(&self, node: &Node) {
+        let mut doubts = self.lock();
+        let is_known = doubts.responders.iter().any(|known| known.endpoint == node.endpoint);
+        if !doubts.lineages.is_empty() && !is_known {
+            doubts.responders.push(node.clone());
+        }
+    }
+
+    pub(crate) fn doubts(&self) -> Doubts {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Doubts> {
+        self.doubts.lock().expect("nobody panics while holding it")
+    }
+
     /// An attempt ended without having been carried out.
     pub(crate) fn not_done(&mut self, why: String) {
         self.last = why;
@@ -45,6 +92,9 @@ impl Trial {
 
     /// An attempt may have been carried out.
     pub(crate) fn maybe_done(&mut self, why: String) {
+        if let Sent::Change(lineage) = self.sent {
+            self.lock().lineages.push(lineage);
+        }
         self.maybe_done = true;
         self.last = why;
     }
@@ -64,13 +114,18 @@ impl Trial {
         if !self.maybe_done || !problem.reason.is_about_caller() {
             return problem.into();
         }
-        let message =
-            format!("an earlier attempt may have succeeded; a later one failed: {problem}");
-        Problem { reason: Reason::OutcomeUnknown, message, ..problem }.into()
+        outcome_unknown(problem)
     }
 
     pub(crate) fn timed_out(&self) -> Error {
         let outcome = if self.maybe_done { Outcome::Unknown } else { Outcome::NotCarriedOut };
         Error::TimedOut { patience: self.options.patience, outcome, last: self.last.clone() }
     }
+}
+
+/// The error for a rejection that says nothing about the attempts before it. Its `check` is the rejection's reason.
+pub(crate) fn outcome_unknown(problem: Problem) -> Error {
+    let message = format!("an earlier attempt may have succeeded; a later one failed: {problem}");
+    let rejection = problem.reason.as_str();
+    Problem { reason: Reason::OutcomeUnknown, message, ..problem }.check(rejection).into()
 }
