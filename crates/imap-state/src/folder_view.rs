@@ -41,14 +41,26 @@ impl FolderView {
     /// A message below a UID that the client knew, as an import may bring one, waits for the next SELECT.
     pub fn update(&mut self, update: &Update) -> Option<u32> {
         let (present, gone) = match update {
+            // A message whose expunge was lost is kept, if the client has not been told yet.
             Update::Whole(present) => (present, self.uids.difference(present)),
-            Update::Changes { present, vanished } => (present, vanished.intersection(&self.uids)),
+            Update::Changes { present, vanished } => {
+                (present, self.gone.union(&vanished.intersection(&self.uids)))
+            }
         };
-        self.gone = self.gone.union(&gone);
+        self.gone = gone;
         let new = present.difference(&Ranges::new([(0, self.highest)]));
         self.highest = new.iter().next_back()?;
         self.renumber(self.uids.union(&new));
         Some(self.exists())
+    }
+
+    /// Whether a session that knows this UIDNEXT can be brought to the state of an update. It cannot if the folder has
+    /// a message below that UID which the session lacks, as after the loss of an expunge: a message can only be
+    /// announced at the end (RFC 9051 2.3.1.1).
+    pub fn can_follow(&self, update: &Update, uid_next: u32) -> bool {
+        let Update::Whole(present) = update else { return true };
+        let first_new = present.difference(&self.uids).iter().next();
+        first_new.is_none_or(|uid| uid > self.highest && uid >= uid_next)
     }
 
     /// Forgets what is gone. Gives their UIDs, and their numbers of before: to be told from the greatest down.

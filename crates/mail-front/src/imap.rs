@@ -81,6 +81,7 @@ async fn converse(
 async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
     // RFC 9051 5.5: the next command may be under way, with the numbers of before.
     let keeps_numbers = command.keeps_numbers();
+    let adds_messages = matches!(command, Command::Append(_) | Command::Copy(..));
     (session.has_changed, session.is_current) = (false, false);
     let result = match carry_out(session, tag, command).await {
         Err(Failure::No(_, why) | Failure::Bad(why)) if session.has_changed => {
@@ -89,7 +90,13 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
         result @ (Ok(_) | Err(Failure::No("EXPUNGEISSUED", _))) => result,
         failed => return failed,
     };
-    session.tell_news(!keeps_numbers).await?;
+    if let Err(end) = session.tell_news(!keeps_numbers).await {
+        // Without its response the client would repeat the command, and store the messages twice.
+        if adds_messages && matches!(end, Failure::Bye(_)) {
+            failure::answer(session.connection, tag, result)?;
+        }
+        return Err(end);
+    }
     match (result, &session.selected) {
         (Ok(code), Some(selected)) if code.is_empty() && !selected.view.gone().is_empty() => {
             Ok("EXPUNGEISSUED".into())

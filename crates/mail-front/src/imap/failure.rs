@@ -89,7 +89,10 @@ impl From<Error> for Failure {
             (Error::TimedOut { outcome: Outcome::Unknown, .. } | Error::Foreign { .. }, _)
             | (_, Some(Reason::OutcomeUnknown | Reason::Internal)) => {
                 tracing::warn!(%error, "the outcome of a command is unknown");
-                Self::Bye("[UNAVAILABLE] the outcome of the command is unknown".into())
+                let rejection = error.problem().and_then(|it| it.facts.check.as_deref());
+                let is_gone = rejection == Some(Reason::FolderNotFound.as_str());
+                let why = if is_gone { "the folder is gone, and " } else { "" };
+                Self::Bye(format!("[UNAVAILABLE] {why}the outcome of the command is unknown"))
             }
             _ => Self::harmless(error),
         }

@@ -60,7 +60,8 @@ impl Session<'_> {
             } else {
                 Ranges::default()
             };
-            self.is_current = !self.has_changed && page.highest_modseq <= self.selected()?.modseq;
+            let known = self.selected()?.folder.highest_modseq;
+            self.is_current = !self.has_changed && page.highest_modseq == known;
             for message in page.messages {
                 self.tell_message(&fetch, message, &marked).await?;
                 self.connection.flush_if_full().await?;

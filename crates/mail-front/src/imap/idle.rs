@@ -11,6 +11,8 @@ use super::session::Session;
 const KEEPALIVE: Duration = Duration::from_secs(120);
 /// Sessions of a database that is down keep their turns; others do not wait for them longer than this.
 const TURN: Duration = Duration::from_secs(5);
+/// After an update that failed. No further notification may come for the changes that it missed.
+const RETRY: Duration = Duration::from_secs(5);
 
 impl Session<'_> {
     pub async fn idle(&mut self) -> Result {
@@ -30,6 +32,7 @@ impl Session<'_> {
                     return is_done.then(String::new).ok_or_else(|| Failure::bad("expected DONE"));
                 }
                 () = subscription.changed() => self.is_current = false,
+                () = sleep(RETRY), if !self.is_current && self.selected.is_some() => {}
                 () = sleep(KEEPALIVE) => self.connection.line("* OK still here"),
                 () = gateway.stopping.cancelled() => return Err(Failure::stopping()),
             }

@@ -59,8 +59,20 @@ impl Session<'_> {
         if let Some(known) = select.resync.filter(|known| known.uid_validity == folder.uid_validity)
         {
             let uids = self.selected()?.view.by_uids(&known.uids);
-            let changed = self.changed_since(known.modseq, uids, &known.uids).await?;
-            self.tell_flags_of(changed, known.modseq).await?;
+            // A MODSEQ that this mailbox has not reached is from a site that continued separately. It says nothing
+            // about what the client has, so all flags and all vanished UIDs are reported (RFC 7162 3.2.5.1).
+            let is_foreign = known.modseq > state.modseq;
+            let since = if is_foreign { 0 } else { known.modseq };
+            let changed = self.changed_since(since, uids, &known.uids).await?;
+            if is_foreign && self.account.read.is_none() {
+                let is_listed = |&(first, last): &(u32, u32)| {
+                    [first, last].iter().all(|uid| ![LAST, u32::MAX].contains(uid))
+                };
+                let listed = Ranges::new(known.uids.iter().copied().filter(is_listed));
+                let beyond = listed.intersection(&Ranges::new([(folder.uid_next, u32::MAX)]));
+                self.tell_vanished("(EARLIER) ", &beyond);
+            }
+            self.tell_flags_of(changed, since).await?;
         }
         Ok(if read_only { "READ-ONLY" } else { "READ-WRITE" }.into())
     }
@@ -97,21 +109,20 @@ impl Session<'_> {
         if !self.is_current {
             match self.catch_up().await {
                 Err(Failure::No("NONEXISTENT", _)) => {
-                    return Err(Failure::Bye("the selected folder no longer exists".into()));
+                    return Err(Failure::Bye("the selected folder is gone".into()));
                 }
                 Ok(()) | Err(Failure::No(..)) => {}
                 Err(end) => return Err(end),
             }
         }
-        let selected = self.selected()?;
-        if !may_expunge && !selected.view.gone().is_empty() {
-            // Else the client would resume behind expunges that it never heard of (RFC 7162 6).
-            let told = selected.told_modseq;
-            if self.has_qresync {
-                self.connection.line(format!("* OK [HIGHESTMODSEQ {told}] known"));
-            }
+        let withholds = !may_expunge && !self.selected()?.view.gone().is_empty();
+        if !self.is_current || (withholds && self.has_qresync) {
+            self.hold_modseq()?;
+        }
+        if withholds {
             return Ok(());
         }
+        let selected = self.selected()?;
         selected.told_modseq = selected.folder.highest_modseq.max(1);
         let (uids, numbers) = selected.view.expunge();
         if self.has_qresync {
@@ -125,12 +136,30 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Keeps the client from resuming at the MODSEQ of a FETCH response, behind changes that it has not been told of
+    /// (RFC 7162 6).
+    fn hold_modseq(&mut self) -> Result<()> {
+        let told = self.selected()?.told_modseq;
+        if self.has_condstore {
+            self.connection.line(format!("* OK [HIGHESTMODSEQ {told}] known"));
+        }
+        Ok(())
+    }
+
     async fn catch_up(&mut self) -> Result<()> {
         let (folder, since) = self.selected().map(|it| (it.folder.clone(), it.modseq))?;
         let state = self.account.sync(&folder, since).await?;
         // In the reading room a copy may answer that is further behind.
-        if state.modseq < since {
+        if state.modseq < since && self.account.read.is_some() {
             return Ok(());
+        }
+        let update = update(&state);
+        if state.modseq < since || !self.selected()?.view.can_follow(&update, folder.uid_next) {
+            self.hold_modseq()?;
+            return Err(Failure::Bye(
+                "[UNAVAILABLE] this view of the folder is gone after a recovery; select it again"
+                    .into(),
+            ));
         }
         if state.keywords != self.selected()?.keywords {
             self.tell_keywords(state.keywords.clone())?;
@@ -145,7 +174,7 @@ impl Session<'_> {
             let all = self.selected()?.view.uids().clone();
             self.tell_flags_of(all, since).await?;
         }
-        let (update, selected) = (update(&state), self.selected()?);
+        let selected = self.selected()?;
         (selected.modseq, selected.folder) = (state.modseq, state.folder.unwrap_or(folder));
         if let Some(exists) = selected.view.update(&update) {
             self.connection.line(format_args!("* {exists} EXISTS"));
