@@ -89,12 +89,6 @@ pub fn pending_on(
     has_no_current_copy(state, reports, database).then_some(node)
 }
 
-/// Says why a plan has to wait, if any node is still looking for an old copy that a database may need.
-pub(crate) fn search_under_way(state: &ControlState, reports: &Reports) -> Option<String> {
-    let node = state.databases.iter().find_map(|database| pending_on(state, reports, database))?;
-    Some(format!("{} is still opening its old copies", state.name_of(node)))
-}
-
 /// The old copy that a database can go on from, with its node. There is none while a current copy may be left.
 pub fn last_resort(
     state: &ControlState,

@@ -115,7 +115,8 @@ pub(crate) fn control_voters(state: &ControlState, dag: &Dag) -> Vec<NodeId> {
 /// commit, and nothing else could commit after it. An operation that was planned before the loss asks for this.
 pub fn can_form_majority(state: &ControlState, reports: &Reports, voters: &[NodeId]) -> bool {
     // Right after its start, a node counts peers as reachable that have not said anything yet.
-    let has_answered = |node| reports.node(node).is_some_and(|it| it.reachable && !it.version.is_empty());
+    let has_answered =
+        |node| reports.node(node).is_some_and(|it| it.reachable && !it.version.is_empty());
     let gone = voters.iter().filter(|node| state.is_outside(**node) && !has_answered(**node));
     2 * gone.count() < voters.len()
 }

@@ -56,6 +56,8 @@ pub struct CopyReport {
     pub whole: Option<(Millis, LogId)>,
     /// The copy of an earlier generation that its node keeps until this one has been admitted.
     pub old: OldCopyReport,
+    /// Its node is opening it, and needs no other node for that.
+    pub is_opening: bool,
 }
 
 /// A group as one of its copies sees it.

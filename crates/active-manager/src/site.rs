@@ -142,7 +142,7 @@ fn settled(state: &ControlState, (reports, asked): (&Reports, Millis), site: &st
     let others = state.nodes.iter().filter(other).filter_map(|node| reports.node(node.id()));
     let unsure = others.filter(|node| node.reachable && node.last_heard > asked);
     let unsure: Vec<NodeId> = unsure.map(|node| node.node).collect();
-    let looking = old_copy::search_under_way(state, reports);
+    let looking = copy_being_opened(state, reports);
     let is_idle = state.databases.iter().all(|it| reports.active(it.id()).is_none());
     let found = if !unsure.is_empty() {
         Some(format!("{} was seen a moment ago but does not respond", names(state, &unsure)))
@@ -162,6 +162,20 @@ fn settled(state: &ControlState, (reports, asked): (&Reports, Millis), site: &st
         "a response, or several seconds without contact",
     )
     .advice("retry in a few seconds")
+}
+
+/// Says which copy a plan has to wait for. Without it, the plan would report a greater loss than is necessary.
+pub(crate) fn copy_being_opened(state: &ControlState, reports: &Reports) -> Option<String> {
+    let mut idle = state.databases.iter().filter(|it| serving(reports, it).is_none());
+    idle.find_map(|database| {
+        let is_opening = |node: &NodeId| {
+            let copy = reports.copy(database.id(), *node);
+            reports.reaches(*node) && copy.is_some_and(|copy| copy.is_opening)
+        };
+        let opening = database.replicas.iter().map(|copy| copy.node()).find(is_opening);
+        let node = opening.or_else(|| old_copy::pending_on(state, reports, database))?;
+        Some(format!("{} is still opening its copy of {}", state.name_of(node), database.name))
+    })
 }
 
 /// The other started sites of which no data node answers.

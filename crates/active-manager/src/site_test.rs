@@ -77,6 +77,16 @@ fn a_silent_site_is_given_up_and_its_databases_go_on() {
 }
 
 #[test]
+fn a_plan_waits_for_a_copy_that_is_being_opened() {
+    let mut scene = scene();
+    scene.copy("DB1", 3).is_opening = true;
+    assert_eq!(failing(&plan(&scene, "B", &[])), Vec::<&str>::new(), "DB1 serves");
+    scene.lose(1);
+    scene.lose(2);
+    assert_eq!(failing(&plan(&scene, "B", &[])), ["sites-settled"]);
+}
+
+#[test]
 fn without_an_open_gate_a_person_has_to_name_the_lost_site() {
     let mut scene = scene();
     for node in [1, 2] {

@@ -21,7 +21,6 @@ use dag_types::{ActivationId, DagVersion, Generation, Kinship, NodeId};
 
 use crate::check::Check;
 use crate::control::{ControlState, NodeRecord};
-use crate::old_copy;
 use crate::recovery;
 use crate::reform::{self, Survivor, names};
 use crate::report::Reports;
@@ -184,7 +183,7 @@ fn silence(state: &ControlState, reports: &Reports, participants: &[Participant]
     let objection = participants
         .iter()
         .find_map(|it| Some(format!("{}: {}", state.name_of(it.node), it.objections.first()?)));
-    let found = ahead.or(objection).or_else(|| old_copy::search_under_way(state, reports));
+    let found = ahead.or(objection).or_else(|| site::copy_being_opened(state, reports));
     let passed = found.is_none();
     let value = found.unwrap_or_else(|| {
         "every node either responds or has been unreachable for long enough".into()

@@ -19,7 +19,8 @@ use active_manager::old_copy;
 use active_manager::reform::{self, Verdict, in_started_sites, survivors};
 use active_manager::report::Reports;
 use active_manager::site::{
-    Activation, Failover, Fate, Planned, SITES, control_voters, failover, may_gain_vote, plan_activation, serving,
+    Activation, Failover, Fate, Planned, SITES, control_voters, failover, may_gain_vote,
+    plan_activation, serving,
 };
 use active_manager::takeover::is_confirmed;
 use dag_api::admin::v1 as api;
@@ -357,7 +358,8 @@ impl Leader {
         let (Leadership { state, .. }, _) = self.record(at).await?;
         let reports = self.node.ask_all(STALE).await;
         let nodes = state.nodes.iter().map(|node| node.id()).filter(|_| state.lineage.len() > 1);
-        let silent: Vec<NodeId> = nodes.filter(|it| !may_gain_vote(&state, &reports, *it)).collect();
+        let silent: Vec<NodeId> =
+            nodes.filter(|it| !may_gain_vote(&state, &reports, *it)).collect();
         let wanted = control_voters(&state, &silent);
         let wanted: Vec<u64> = wanted.iter().map(|node| node.0).collect();
         self.place_control_voters(at, &wanted).await

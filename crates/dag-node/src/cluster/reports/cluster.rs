@@ -167,6 +167,7 @@ fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> 
         seed: copy.seed.as_ref().map(seed_report),
         ailment: dag_api::ailment::from_number(copy.ailment),
         whole: copy.whole_until.and_then(whole),
+        is_opening: copy.opening,
         old: super::seeds::old_copy_report(copy),
     }
 }

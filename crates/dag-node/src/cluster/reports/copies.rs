@@ -110,6 +110,8 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     let group = node.member().ok().and_then(|member| member.registry.get(record.id()));
     // The copy that it replaces may still be closing.
     let Some(group) = group.filter(|group| group.replica() == replica.id()) else {
+        let is_held = node.held.databases(node.control().as_deref()).contains(&record.id());
+        let copy = api::DatabaseCopy { opening: !is_held, ..copy };
         return with_status(copy, CopyStatus::Initializing, why_not_started(node, record.id()));
     };
     let status = group.status();
@@ -119,6 +121,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     let open = node.store.copy(record.id());
     let copy = api::DatabaseCopy {
         whole_until: open.and_then(|copy| node.whole_until(&status, copy.log())),
+        opening: word == CopyStatus::Initializing,
         last_log_index: index(status.last),
         applied_index: index(status.applied),
         term: status.term,

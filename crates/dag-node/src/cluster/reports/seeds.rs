@@ -63,8 +63,7 @@ pub(super) fn with_earlier_copy(
         last: Some(api::LogEntryId { term: earlier.last_log_term, index: earlier.last_log_index }),
         whole_until_ms: earlier.whole_until.map_or(0, |until| until.time_ms),
     });
-    let is_opening = earlier.status() == api::CopyStatus::Initializing;
-    let old_copy_pending = earlier.old_copy_pending || (is_opening && !is_sound);
+    let old_copy_pending = earlier.old_copy_pending || (earlier.opening && !is_sound);
     api::DatabaseCopy { old_copy: running.or(earlier.old_copy), old_copy_pending, ..copy }
 }
 

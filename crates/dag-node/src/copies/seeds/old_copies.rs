@@ -65,7 +65,7 @@ async fn search(node: &Node, record: &DatabaseRecord, assigned: ReplicaId) -> Se
                 generation: copy.generation.0,
                 replica_id: copy.replica.0,
                 last: Some(log.bounds().last?.into()),
-                whole_until_ms: 0,
+                whole_until_ms: node.closed_whole_until(db, log).map_or(0, |at| at.0),
             })
         });
         match read.await {
