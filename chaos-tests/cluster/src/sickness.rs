@@ -45,8 +45,11 @@ pub fn drop_large_packets(cluster: &ScratchCluster, nodes: &[&str]) -> anyhow::R
                 let (user, address) = (crate::cuts::user(from.id), to.peers.ip());
                 let ports = format!("{{ {}, {} }}", to.peers.port(), to.admin.port());
                 // A closed socket has no owner any more, and still sends what it holds.
-                let owner = if to.id == sick.id { String::new() } else { format!("meta skuid {user}") };
-                rules += &format!("{owner} ip daddr {address} tcp dport {ports} ip length > 1000 drop; ");
+                let owner =
+                    if to.id == sick.id { String::new() } else { format!("meta skuid {user}") };
+                rules += &format!(
+                    "{owner} ip daddr {address} tcp dport {ports} meta length > 1000 drop; "
+                );
             }
         }
     }

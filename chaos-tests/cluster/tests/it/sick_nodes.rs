@@ -70,7 +70,7 @@ impl Service {
         Ok(())
     }
 
-    /// Expects deliveries to be deferred with this health code, and no election meanwhile.
+    /// Expects deliveries to be deferred with this health code, with no election meanwhile, and reading to work.
     fn expect_no_failover(&self, code: &str) -> anyhow::Result<()> {
         let mounts = |cluster: &ScratchCluster| -> anyhow::Result<usize> {
             let logs = ["n1", "n2"].map(|node| {
@@ -89,7 +89,7 @@ impl Service {
             seen.join().expect("it does not panic")
         })?;
         ensure!(mounts(self.cluster())? == before, "leadership moved");
-        Ok(())
+        self.front.login("ann")?.ok("EXAMINE INBOX").map(drop)
     }
 
     fn expect_every_message_once(&self) -> anyhow::Result<()> {
@@ -165,6 +165,10 @@ async fn writes_stalled() -> anyhow::Result<()> {
     slow_disk(service.cluster(), &sick, true)?;
     service.expect_failover(&sick, "its disk takes more than a second")?;
 
+    // Leadership of the control group may still be moving, and no election succeeds once every disk is slow.
+    let is_led_elsewhere = |it: &Value| it["control_leader"].as_str().is_some_and(|it| it != sick);
+    service.cluster().dagctl(["dag", "set", "--nag-after", "5h"])?;
+    ask::wait_for(service.cluster(), "another control leader", WITHIN, is_led_elsewhere)?;
     let others = ["w".to_owned(), ask::active(service.cluster(), "DB1")?];
     others.iter().try_for_each(|node| slow_disk(service.cluster(), node, true))?;
     service.expect_no_failover("WRITES_STALLED")?;
