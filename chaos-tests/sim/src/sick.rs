@@ -63,7 +63,7 @@ pub fn draw(dice: &mut Dice, within_ms: u64) -> Option<Planned> {
     dice.chance(500).then_some(Planned { at_ms, for_ms, fault })
 }
 
-/// The leader alone is sick; the seed chooses how. Finds `L1` if writes do not succeed again in time.
+/// The leader alone is sick; the seed chooses how. Finds `L1` unless another copy serves writes in time.
 pub fn leader(seed: u64) -> Vec<String> {
     with_leader(seed, |world, database, leader, sickness| {
         sickness.set(world, leader, true);
@@ -71,12 +71,9 @@ pub fn leader(seed: u64) -> Vec<String> {
         world.advance(1_000);
         let end = world.now_ms + OUTAGE_MAX_MS - 1_000;
         while world.now_ms < end {
-            if write(world, database) {
-                let is_moved = world.serving(database) != Some(leader);
-                // Two followers can commit without a leader's slow disk.
-                return (is_moved || sickness == Sickness::SlowDisk)
-                    .then_some(())
-                    .ok_or("the sick leader serves writes");
+            // Two followers can commit without a leader's slow disk, which still delays its reads.
+            if write(world, database) && world.serving(database) != Some(leader) {
+                return Ok(());
             }
         }
         world.find(format!("L1: a leader with {sickness:?} keeps its office without progress"));
