@@ -1,0 +1,90 @@
+//! An operator learns of a lost node from the log, and of a gateway in trouble from its metrics.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use cluster::ask;
+use cluster::front::{Front, WEB, Wire};
+use cluster::prometheus::RULES;
+use testkit::scratch::{Scratch, ScratchCluster};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Waits until a node has logged this many lines about the reachability of its peers.
+fn peer_lines(cluster: &ScratchCluster, node: &str, count: usize) -> anyhow::Result<Vec<String>> {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        let log = fs::read_to_string(&cluster.node(node)?.log)?;
+        let lines = log.lines().filter(|line| line.contains("peer_name="));
+        let lines: Vec<String> = lines.map(str::to_owned).collect();
+        if lines.len() >= count {
+            return Ok(lines);
+        }
+        ensure!(Instant::now() < end, "{node} logged only {lines:?}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_server_and_the_witness_log_a_lost_peer_and_its_return() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("two-servers").formed().await?;
+    ask::wait_healthy(&cluster, PATIENCE)?;
+    // A peer that has never responded gets a minute to start.
+    for observer in ["n1", "w"] {
+        let admin = cluster.node(observer)?.admin.to_string();
+        cluster.dagctl(["status", "--wait-healthy", "--nodes", &admin])?;
+    }
+    cluster.kill("n2")?;
+    for observer in ["n1", "w"] {
+        peer_lines(&cluster, observer, 1)?;
+    }
+    cluster.restart(&["n2".to_owned()]).await?;
+    for observer in ["n1", "w"] {
+        let lines = peer_lines(&cluster, observer, 2)?;
+        ensure!(lines.len() == 2 && lines.iter().all(|line| line.contains("peer_name=\"n2\"")));
+        ensure!(lines[0].contains("WARN"), "{lines:?}");
+        ensure!(lines[1].contains("INFO") && lines[1].contains("outage_s="), "{lines:?}");
+    }
+    ensure!(peer_lines(&cluster, "n2", 0)?.is_empty(), "a node that starts warns of nothing");
+    Ok(())
+}
+
+fn metric(front: &Front, name: &str) -> anyhow::Result<u64> {
+    let (_, page) = testkit::http::get((front.host, WEB).into(), "/metrics")?;
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    Ok(value.with_context(|| format!("the gateway does not export {name}"))?.parse()?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gateway_down() -> anyhow::Result<()> {
+    const DEFERRALS: &str = "holdfast_front_deferrals_total";
+    let _turn = cluster::turn().await;
+    let mut front = Front::up("patience_seconds = 4").await?;
+    let words = RULES.split(|c: char| !c.is_ascii_lowercase() && c != '_');
+    for name in words.filter(|word| word.starts_with("holdfast_front_")) {
+        ensure!(metric(&front, name)? == 0, "{name}");
+    }
+    let ready = |front: &Front| testkit::http::get((front.host, WEB).into(), "/readyz");
+    front.login("ann")?;
+    let mut lmtp = Wire::lmtp(front.host)?;
+    lmtp.deliver("1", "ann@example.org", "Subject: before")?;
+    ensure!(
+        lmtp.codes("MAIL FROM:<>\r\nRCPT TO:<nobody@example.org>\r\nRSET", 3)? == "250 550 250"
+    );
+    ensure!(metric(&front, DEFERRALS)? == 0);
+
+    let nodes = front.cluster.names();
+    front.cluster.kill_all(&nodes)?;
+    ensure!(lmtp.codes("MAIL FROM:<>\r\nRCPT TO:<bob@example.org>\r\nRSET", 3)? == "250 451 250");
+    ensure!(lmtp.deliver("2", "ann@example.org", "Subject: during").is_err());
+    ensure!(metric(&front, DEFERRALS)? == 2 && ready(&front)?.0 == 503);
+
+    front.cluster.restart(&nodes).await?;
+    ask::wait_healthy(&front.cluster, PATIENCE)?;
+    front.restart()?;
+    ensure!(ready(&front)?.0 == 200);
+    Wire::lmtp(front.host)?.deliver("2", "ann@example.org", "Subject: during")?;
+    front.login("ann")?.expect("SELECT INBOX", "* 2 EXISTS")
+}
