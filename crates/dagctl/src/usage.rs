@@ -180,6 +180,9 @@ fn turned(words: &[&str]) -> Option<Vec<String>> {
 /// `copy add DB1 b2`.
 fn joined(words: &[&str]) -> Option<Vec<String>> {
     let ["copy", what, database, node, rest @ ..] = words else { return None };
+    if database.contains('@') || [database, node].iter().any(|word| word.starts_with('-')) {
+        return None;
+    }
     let copy = ["copy".to_owned(), (*what).to_owned(), format!("{database}@{node}")];
     Some(copy.into_iter().chain(rest.iter().map(|word| (*word).to_owned())).collect())
 }
@@ -213,6 +216,12 @@ mod tests {
         ] {
             assert_eq!(of(theirs).as_deref(), Some(ours), "{theirs}");
         }
+    }
+
+    #[test]
+    fn an_option_is_not_taken_for_the_node_of_a_copy() {
+        assert_eq!(joined(&["copy", "remove", "DB2@n1", "--apply"]), None);
+        assert_eq!(joined(&["copy", "remove", "DB2", "--apply"]), None);
     }
 
     #[test]

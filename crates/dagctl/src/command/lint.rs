@@ -82,6 +82,7 @@ fn show(shown: &Shown) -> String {
     let mut text = format!("As seen by {}, {age} old: ", shown.answered_by);
     text.push_str(&match shown.findings.len() {
         0 => "no findings".into(),
+        1 => "1 finding".into(),
         count => format!("{count} findings"),
     });
     for FindingLine { code, subject, found, why, advice, allowed } in &shown.findings {
