@@ -12,7 +12,7 @@ use dag_node::store::machine::View;
 use dag_types::{DatabaseId, MailboxId};
 use history::op::{Seen, SeenMessage, Token};
 use mailbox::query::{self, MessageFilter};
-use mailbox::{Command, Operation, Response};
+use mailbox::{Operation, Response};
 use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 
@@ -76,7 +76,7 @@ async fn write(
     operation: Operation,
     deadline: Instant,
 ) -> Result<Reply, Problem> {
-    let command = Command::new(request_id, node.wall(), operation);
+    let command = node.mailbox_command(database, request_id, operation).await;
     let command = command.by_rules_of(|| node.mailbox_commands());
     let (version, command) = (command.version, command.encode_to_bytes());
     let _permit = node.admit(database, Kind::Write, command.len() as u64)?;

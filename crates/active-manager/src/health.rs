@@ -1,6 +1,8 @@
 //! Everything that is wrong, with stable codes. The first eighteen cover the checks that an
 //! Exchange administrator knows; the others are about what Exchange does not have.
 
+pub mod clocks;
+
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,14 +11,13 @@ use dag_types::fitness::Ailment;
 use dag_types::{CopyStatus, DatabaseId, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord};
+use crate::dag_clock::TOLERANCE;
 use crate::report::{CopyReport, GateReport, NodeReport, Reports};
 use crate::tolerance;
 use crate::{maintenance, witness};
 
 /// A copy that is so far behind the active one does not follow it any more.
 const STANDS_STILL_MS: u64 = 15_000;
-/// A wall clock may be off by this much before people are told: stamps and expiry go by it.
-const CLOCK_SKEW_MS: u64 = 2000;
 
 /// What is wrong. Names are stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -57,6 +58,8 @@ pub enum Code {
     WitnessFilling,
     WritesStalled,
     DiskSlow,
+    ClocksJumped,
+    DatabaseTimeAhead,
 }
 
 impl Code {
@@ -82,6 +85,8 @@ impl Code {
                 | Self::NotInPreferredSite
                 | Self::ForgottenByPeople
                 | Self::ClockSkew
+                | Self::ClocksJumped
+                | Self::DatabaseTimeAhead
                 | Self::DatabaseOneFromStopping
                 | Self::MailToRestore
                 | Self::DatabaseOneCopy
@@ -93,7 +98,7 @@ impl Code {
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 35] = [
+pub const CODES: [(Code, &str, &str); 37] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -204,7 +209,7 @@ pub const CODES: [(Code, &str, &str); 35] = [
     (
         Code::ClockSkew,
         "CLOCK_SKEW",
-        "synchronize the node's clock with NTP: timestamps and expiry depend on it",
+        "synchronize the node's clock with NTP; until then, the node uses the time of the majority",
     ),
     (
         Code::ContentDiffers,
@@ -263,6 +268,18 @@ pub const CODES: [(Code, &str, &str); 35] = [
          disks of all voters and the MTU of the links between them",
     ),
     (Code::DiskSlow, "DISK_SLOW", "check the disk of NODE for errors and for other load"),
+    (
+        Code::ClocksJumped,
+        "CLOCKS_JUMPED",
+        "run `dagctl dag time`; correct the clocks if they are wrong, or else run `dagctl dag time \
+         --accept`",
+    ),
+    (
+        Code::DatabaseTimeAhead,
+        "DATABASE_TIME_AHEAD",
+        "correct the clocks; Holdfast then corrects the database, once `dagctl dag version` shows \
+         version 3 or newer",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -333,6 +350,7 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
         found.extend(of_witness_log(state, reports, database));
     }
     found.extend(of_witness_disk(state, reports));
+    found.extend(clocks::findings(state, reports));
     for forgotten in maintenance::forgotten(state, reports.at_ms) {
         found.push(Finding {
             code: Code::ForgottenByPeople,
@@ -418,8 +436,9 @@ fn of_node(
         found.push(Finding { code: Code::MailToRestore, node, database, message });
     }
     let mut say = |code, message| found.push(about_node(code, report.node, message));
-    if report.clock_skew.0 > CLOCK_SKEW_MS {
-        say(Code::ClockSkew, format!("the clock of {name} is off by {}", report.clock_skew));
+    if report.clock_skew > TOLERANCE {
+        let skew = clocks::span(report.clock_skew);
+        say(Code::ClockSkew, format!("the clock of {name} is off by {skew}"));
     }
 }
 

@@ -119,6 +119,21 @@ fn a_database_with_one_copy_is_told_of_where_there_is_a_place_for_another() {
 }
 
 #[test]
+fn clocks_that_jumped_and_a_database_in_the_future_are_reported() {
+    const DAY: u64 = 86_400_000;
+    let mut scene = scene();
+    let now = scene.reports.at_ms;
+    scene.reports.steady_time = Some(Millis(now));
+    assert_eq!(codes(&scene), []);
+    scene.reports.future_times.insert(DatabaseId(16), Millis(now + DAY));
+    assert_eq!(codes(&scene), [Code::DatabaseTimeAhead]);
+    scene.reports.at_ms += DAY;
+    assert_eq!(codes(&scene), [Code::ClocksJumped]);
+    (scene.reports.at_ms, scene.reports.steady_time) = (now, Some(Millis(now + DAY)));
+    assert_eq!(codes(&scene), [Code::ClocksJumped]);
+}
+
+#[test]
 fn errors_come_before_warnings() {
     let mut scene = scene();
     scene.mount("DB1", 2);

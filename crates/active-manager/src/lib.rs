@@ -21,6 +21,7 @@
 //! | [`removal`] | whether a node may leave for good, and who votes without it |
 //! | [`seed`] | whether a copy may be built or removed, from where, and which are built by themselves |
 //! | [`seed_course`] | what a copy that is built needs next |
+//! | [`dag_clock`] | which time dates messages, and how far expiry may go |
 //! | [`mark`] | up to when a copy surely has all that was acknowledged |
 //! | [`site`] | which site serves, which silent ones are given up for it, when they are whole again |
 //! | [`takeover`] | the same without the control group's majority, and after a fork |
@@ -52,6 +53,7 @@ mod change;
 pub mod check;
 pub mod control;
 pub mod course;
+pub mod dag_clock;
 pub mod directory;
 pub mod eligibility;
 #[cfg(test)]

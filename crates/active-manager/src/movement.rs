@@ -424,7 +424,8 @@ pub(crate) fn block_time(
     database: &DatabaseRecord,
 ) -> Check {
     let last = state.database_policy(database.id()).last_move_ms;
-    let since = reports.at_ms.saturating_sub(last);
+    // A move that wrong clocks dated far in the future blocks nothing.
+    let since = reports.at_ms.abs_diff(last);
     let limit = state.settings.move_block_ms;
     let value = match last {
         0 => "never moved by balancing or a site move".into(),

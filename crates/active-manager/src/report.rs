@@ -157,7 +157,7 @@ pub struct NodeReport {
     pub control_copy_runs: bool,
     /// Its disk has less free space than the reserve.
     pub disk_low: bool,
-    /// How far its wall clock is from the reporter's.
+    /// How far its wall clock is from the majority's.
     pub clock_skew: Millis,
     /// The version of its program; empty: it did not say.
     pub version: String,
@@ -187,6 +187,10 @@ pub struct ControlReport {
 pub struct Reports {
     /// Milliseconds since 1970.
     pub at_ms: u64,
+    /// The time that expiry uses, if it is known.
+    pub steady_time: Option<Millis>,
+    /// The times of the databases whose active copies find them to be in the future.
+    pub future_times: BTreeMap<DatabaseId, Millis>,
     /// The control group.
     pub control: ControlReport,
     /// In the order of their numbers.

@@ -151,6 +151,8 @@ impl Scene {
         let logs = self.control.databases.iter().flat_map(|database| &database.witness);
         self.reports = Reports {
             at_ms: self.now,
+            steady_time: None,
+            future_times: Default::default(),
             control: ControlReport { leader: Some(NodeId(1)), term: self.term },
             nodes: self.control.nodes.iter().map(node).collect(),
             copies: copies.collect(),

@@ -73,12 +73,12 @@ pub struct Kept<Id> {
 pub fn is_due<Id>(kept: &[Kept<Id>], since: Millis, every: Millis, now: Millis) -> bool {
     let counts = |kept: &&Kept<Id>| kept.scheduled && !kept.bad && kept.taken <= now;
     let newest = kept.iter().filter(counts).map(|kept| kept.taken).max();
-    every.0 > 0 && now.saturating_sub(newest.unwrap_or(since)) >= every
+    every.0 > 0 && now.0.abs_diff(newest.unwrap_or(since).0) >= every.0
 }
 
 /// What is kept no longer, the oldest first. Of what a schedule took, the newest sound one of each
 /// interval stays, `keep` of them; what a person took stays as long as the oldest of those would. What is
-/// protected stays.
+/// protected stays. A snapshot that is dated after `now` stays too, and replaces no other.
 pub fn expired<Id: Copy>(kept: &[Kept<Id>], every: Millis, keep: u32, now: Millis) -> Vec<Id> {
     if every.0 == 0 {
         return Vec::new();
@@ -86,13 +86,14 @@ pub fn expired<Id: Copy>(kept: &[Kept<Id>], every: Millis, keep: u32, now: Milli
     let window = |kept: &Kept<Id>| now.saturating_sub(kept.taken).0 / every.0;
     let newest = |one: &Kept<Id>| {
         let better = |other: &&Kept<Id>| {
-            other.scheduled && !other.bad && window(other) == window(one) && other.taken > one.taken
+            let is_newer = one.taken < other.taken && other.taken <= now;
+            other.scheduled && !other.bad && window(other) == window(one) && is_newer
         };
         !kept.iter().any(|other| better(&other))
     };
     let stays = |one: &Kept<Id>| {
         let young = window(one) < u64::from(keep);
-        one.protected || (young && (!one.scheduled || (!one.bad && newest(one))))
+        one.protected || one.taken > now || (young && (!one.scheduled || (!one.bad && newest(one))))
     };
     let mut gone: Vec<&Kept<Id>> = kept.iter().filter(|one| !stays(one)).collect();
     gone.sort_by_key(|one| one.taken);

@@ -88,6 +88,14 @@ fn one_is_due_when_the_newest_of_the_schedule_is_old_enough() {
 }
 
 #[test]
+fn a_wrong_date_neither_removes_a_snapshot_nor_stops_the_schedule() {
+    let ahead = |id, hours: u64| Kept { taken: Millis(NOW.0 + hours * HOUR), ..kept(id, 0) };
+    assert_eq!(expired(&[kept(1, 1), ahead(2, 30), ahead(3, 9_600)], DAY, 3, NOW), [0_u32; 0]);
+    assert_eq!(expired(&[kept(1, 1), kept(2, 999)], DAY, 3, Millis(0)), [0_u32; 0]);
+    assert!(is_due::<u32>(&[], Millis(NOW.0 + 9_600 * HOUR), DAY, NOW));
+}
+
+#[test]
 fn the_newest_of_each_of_three_days_is_kept_and_nothing_older() {
     let gone = |kept: &[Kept<u32>]| expired(kept, DAY, 3, NOW);
     assert_eq!(gone(&[kept(1, 0), kept(2, 24), kept(3, 48), kept(4, 72)]), [4]);

@@ -345,6 +345,14 @@ impl DagAdminService for AdminService {
         respond(self.node.take_part(&request).await)
     }
 
+    async fn accept_time(
+        &self,
+        request: Request<api::AcceptTimeRequest>,
+    ) -> Result<Response<api::AcceptTimeResponse>, Status> {
+        let caller = caller(&request, |request| &request.reason);
+        respond(self.node.accept_time(request.into_inner().plan_only, &caller).await)
+    }
+
     async fn raise_dag_version(
         &self,
         request: Request<api::RaiseDagVersionRequest>,

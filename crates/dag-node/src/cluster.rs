@@ -6,6 +6,7 @@
 //! | [`reports`] | collects what every node reports, and derives the DAG's health |
 //! | [`outages`] | logs when another node is lost, and when it returns |
 //! | [`gate`] | holds the lease without which no database serves |
+//! | [`time`] | compares the nodes' clocks, and supplies the time for dates and for expiry |
 //! | [`steps`] | executes each step of a long operation once |
 //! | [`notes`], [`failovers`] | sends events to the control leader |
 
@@ -17,3 +18,4 @@ pub mod peer_calls;
 pub mod peers;
 pub mod reports;
 pub mod steps;
+pub mod time;

@@ -56,7 +56,7 @@ pub struct Protection {
 
 /// What a node takes from outside.
 pub trait Host: Send + Sync {
-    /// Milliseconds since 1970, for people and for other machines.
+    /// Milliseconds since 1970 by this machine's clock, which may be wrong. Use [`Node::wall`] instead.
     fn wall(&self) -> Millis;
 
     /// Nanoseconds since the machine started, sleep included: what leases and the journal count by.
@@ -122,11 +122,6 @@ pub trait Host: Send + Sync {
 }
 
 impl Node {
-    /// Milliseconds since 1970.
-    pub fn wall(&self) -> Millis {
-        self.host.wall()
-    }
-
     /// Milliseconds since the machine started, sleep included.
     pub fn boottime(&self) -> Millis {
         Millis(self.host.boottime_ns() / NANOS)

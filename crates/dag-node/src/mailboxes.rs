@@ -7,10 +7,12 @@
 //! | [`merge`] | brings back the mail of a site that was lost |
 //! | `jump` | raises UIDs and MODSEQs above those of an abandoned branch |
 //! | `sweep` | removes what has expired |
+//! | `future_time` | corrects a database whose time is in the future |
 //! | [`anywhere`] | reaches a database on whichever node has its active copy |
 
 pub mod anywhere;
 pub mod directory;
+pub(crate) mod future_time;
 pub(crate) mod jump;
 pub mod merge;
 pub(crate) mod reconcile;

@@ -33,6 +33,7 @@ use crate::cluster::notes::Notes;
 use crate::cluster::peers::Peers;
 use crate::cluster::reports::PeerReports;
 use crate::cluster::steps::Steps;
+use crate::cluster::time::Timekeeper;
 use crate::copies::compare::Differing;
 use crate::copies::held::Held;
 use crate::copies::marks::Marks;
@@ -73,6 +74,8 @@ pub struct Node {
     pub journal: Arc<dyn Journal>,
     /// What the others say.
     pub reports: PeerReports,
+    /// What it knows of the time.
+    pub time: Timekeeper,
     /// Who waits for changes of mailboxes.
     pub watchers: Arc<Watchers>,
     /// When it started; milliseconds since 1970.
@@ -186,6 +189,7 @@ impl Node {
             settings,
             journal,
             reports: PeerReports::default(),
+            time: Timekeeper::open(&store, &*host),
             watchers: Arc::default(),
             started_at: host.wall(),
             started: Instant::now(),

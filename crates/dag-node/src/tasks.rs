@@ -6,11 +6,11 @@ use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
 use crate::cluster::failovers::Failover;
-use crate::cluster::{gate, notes};
+use crate::cluster::{gate, notes, time};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::copies::{compare, driver, marks, scrub, seeds, snapshots, space, tidy};
 use crate::leader;
-use crate::mailboxes::{jump, merge, reconcile, relocation, sweep};
+use crate::mailboxes::{future_time, jump, merge, reconcile, relocation, sweep};
 use crate::node::Node;
 
 /// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
@@ -35,7 +35,9 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(driver::keep_house(here()));
     node.spawn(space::run(here()));
     node.spawn(compare::run(here()));
+    node.spawn(time::run(here()));
     node.spawn(sweep::run(here()));
+    node.spawn(future_time::run(here()));
     node.spawn(relocation::run(here()));
     node.spawn(reconcile::run(here()));
     node.spawn(jump::run(here()));

@@ -96,6 +96,8 @@ pub enum Mutant {
     StreamOutlivesBlock,
     /// The last operator can be revoked.
     LastOperatorRevoked,
+    /// A node stamps and expires by its own wall clock.
+    ExpiryByOneClock,
     /// A leader keeps its office although it makes no progress and another copy could serve.
     SickLeaderStays,
     /// The branch that is chosen after a fork does not jump above the numbers of the other one.

@@ -29,6 +29,7 @@ mod staging;
 mod subscription;
 mod sweep;
 mod thread;
+mod time;
 mod trace;
 mod transfer;
 
@@ -173,6 +174,7 @@ fn scope(operation: &Operation) -> Result<Option<MailboxId>, Rejection> {
         | Operation::AdoptRows(_)
         | Operation::AdoptMailbox(_)
         | Operation::CloseDatabase(_)
+        | Operation::CorrectTime(_)
         | Operation::ReadHistories(_)
         | Operation::MergeFolder(_)
         | Operation::MergeExpunge(_)
@@ -310,6 +312,7 @@ fn carry_out_on_mailbox<V: MailboxView>(
             relocation::adopt_mailbox(transaction, adopt).map(Outcome::Done)
         }
         Operation::CloseDatabase(_) => removal::close_database(transaction).map(Outcome::Done),
+        Operation::CorrectTime(correct) => time::correct(transaction, correct).map(Outcome::Swept),
         Operation::ReadHistories(read) => {
             merge::histories(transaction, read).map(Outcome::Histories)
         }

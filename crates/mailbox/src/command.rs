@@ -16,6 +16,7 @@ mod outline;
 mod relocation;
 mod removal;
 mod settings;
+mod time;
 
 use alloc::format;
 use alloc::string::String;
@@ -41,6 +42,7 @@ pub use outline::{bodies, is_brief};
 pub use relocation::{AdoptMailbox, AdoptRows, AdoptedRow, LeaveMailbox, SealMailbox};
 pub use removal::{ChangeAddresses, CloseDatabase, PurgeMailbox, UndeleteMailbox};
 pub use settings::{SettingsChange, UpdateMailbox};
+pub use time::CorrectTime;
 
 /// The newest version of the commands that this crate can read.
 pub const COMMAND_VERSION: u32 = 11;
@@ -58,6 +60,8 @@ pub(crate) const OLD_COPIES_MERGE: u32 = 8;
 pub const FEWER_ROWS: u32 = 9;
 /// From this version on a delivery may have a folder, flags, and an id that is bound to its content.
 pub const DELIVERIES_ARE_FILED: u32 = 10;
+/// From this version on a database whose time is in the future can be corrected.
+pub const TIME_IS_CORRECTED: u32 = 11;
 /// From this version on counters jump above those of other branches, a conditional STORE takes jumps into account,
 /// and the merge takes over permanent expunges.
 pub const BRANCHES_CONVERGE: u32 = 11;
@@ -79,7 +83,7 @@ pub struct Command {
     /// everything but a delivery, which has its own `delivery_id`, and a sweep.
     #[prost(string, tag = "1")]
     pub request_id: String,
-    /// The proposer's clock, milliseconds since 1970. `apply` never lets it go back.
+    /// The proposer's time, milliseconds since 1970. Only [`CorrectTime`] takes a database's time back.
     #[prost(uint64, tag = "2")]
     pub proposed_at_ms: u64,
     /// Who it is done for: a user and its groups, as rights name them. Empty is the mailbox's owner,
@@ -96,7 +100,7 @@ pub struct Command {
     #[prost(
         oneof = "Operation",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, \
-                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47"
+                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48"
     )]
     pub operation: Option<Operation>,
 }
@@ -197,6 +201,9 @@ pub enum Operation {
     /// An email that came or changed in an old copy.
     #[prost(message, tag = "40")]
     MergeEmail(MergeEmail),
+    /// Takes a time that is in the future back.
+    #[prost(message, tag = "48")]
+    CorrectTime(CorrectTime),
     /// An email that came and was expunged permanently in an old copy.
     #[prost(message, tag = "45")]
     MergeExpunge(MergeExpunge),
@@ -232,6 +239,9 @@ impl Operation {
 
     /// The version that is needed to read it; 0 where version 1 will do.
     fn version(&self) -> u32 {
+        if matches!(self, Self::CorrectTime(_)) {
+            return TIME_IS_CORRECTED;
+        }
         if matches!(self, Self::MergeExpunge(_) | Self::JumpDatabase(_) | Self::JumpMailbox(_))
             || matches!(self, Self::MergeEmail(old) if old.origin_ms != 0)
         {
@@ -762,6 +772,7 @@ operation_from!(
     AdoptRows,
     AdoptMailbox,
     CloseDatabase,
+    CorrectTime,
     ReadHistories,
     MergeFolder,
     MergeExpunge,

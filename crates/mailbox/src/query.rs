@@ -64,6 +64,8 @@ pub struct Database {
     pub mailboxes: u64,
     /// The latest stamp of a proposer, since 1970.
     pub stamp: Millis,
+    /// A correction of its time has rows left to examine.
+    pub is_correcting_time: bool,
     /// The UIDVALIDITY given out last.
     pub last_uid_validity: u32,
 }
@@ -136,6 +138,7 @@ pub fn get_database<V: MailboxView>(view: &V) -> Result<Database, V::Error> {
     Ok(Database {
         mailboxes: record.mailboxes,
         stamp: Millis(record.stamp_ms),
+        is_correcting_time: !record.correcting_from.is_empty(),
         last_uid_validity: record.last_uid_validity,
     })
 }

@@ -18,7 +18,7 @@ pub struct DatabaseRecord {
     /// Lower half of the sum.
     #[prost(fixed64, tag = "2")]
     pub digest_low: u64,
-    /// The latest stamp of a proposer; never goes back.
+    /// The latest stamp of a proposer. It goes back only when the time is corrected.
     #[prost(uint64, tag = "3")]
     pub stamp_ms: u64,
     /// The UIDVALIDITY given out last. One counter for all mailboxes: a name that is deleted and
@@ -31,6 +31,9 @@ pub struct DatabaseRecord {
     /// It is about to be removed, and takes no mailbox.
     #[prost(bool, tag = "6")]
     pub is_closed: bool,
+    /// The key at which a correction of the time continues; empty if none is in progress.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub correcting_from: Bytes,
     /// How many jumps of other branches the counters of all mailboxes have passed.
     #[prost(uint32, tag = "16")]
     pub foreign_jumps_passed: u32,

@@ -74,6 +74,8 @@ pub(crate) struct Transaction<'v, V: MailboxView> {
     pub(crate) actor: Vec<String>,
     /// By which version's rules the command is carried out.
     pub(crate) version: u32,
+    /// The command's own stamp, which may be before the database's time.
+    pub(crate) proposed_ms: u64,
 }
 
 impl<'v, V: MailboxView> Transaction<'v, V> {
@@ -96,6 +98,7 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
             database,
             actor: Vec::new(),
             version: 0,
+            proposed_ms: proposed_at.0,
         })
     }
 

@@ -116,6 +116,7 @@ fn fit(operation: Operation) -> Option<Operation> {
         | Operation::LeaveMailbox(_)
         | Operation::AdoptRows(_)
         | Operation::AdoptMailbox(_)
+        | Operation::CorrectTime(_)
         | Operation::CloseDatabase(_) => None,
     }
 }

@@ -50,7 +50,7 @@ impl AdminService {
             record.map(|record| record.name.clone()).unwrap_or_default()
         };
         // Pages are cut before they are filtered, so one may be short and not be the last.
-        let now_ms = self.node.wall().0;
+        let now_ms = self.node.expiry_horizon().0;
         let mailboxes = found.into_iter().filter_map(|(address, record)| {
             let here = wanted.is_none_or(|wanted| wanted == record.database());
             let gone = (1..=now_ms).contains(&record.deleted_until_ms);

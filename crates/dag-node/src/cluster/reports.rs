@@ -83,8 +83,8 @@ pub struct Facts {
     pub insecure: bool,
     /// Its volume has less free space than its reserve.
     pub disk_low: bool,
-    /// How far its wall clock surely is from this node's.
-    pub clock_skew: Millis,
+    /// The times of its active databases that are in the future.
+    pub future_times: BTreeMap<DatabaseId, Millis>,
     /// What its program can be a node of.
     pub reads: ReadableVersions,
     /// Since its start.
@@ -97,28 +97,27 @@ pub struct Facts {
     pub settings_operator: String,
 }
 
-/// What a node answered, and when it was asked: the answer was made some time in between.
+/// What a node answered.
 #[derive(Debug, Clone, Default)]
 pub struct Word {
     /// Its copies, its gate, itself.
     pub answer: ListCopiesResponse,
-    /// By this node's wall clock.
-    pub asked: Millis,
-    /// By this node's wall clock.
-    pub heard: Millis,
     /// Its lineage.
     pub chain: Option<LineageChain>,
 }
 
 impl Word {
-    /// Asks, by what `call` does.
+    /// Asks, by what `call` does, and compares the clocks of the node that responds.
     pub async fn of<E>(
         node: &Node,
         call: impl Future<Output = Result<tonic::Response<ListCopiesResponse>, E>>,
     ) -> Option<Self> {
-        let asked = node.wall();
+        let asked = node.boottime();
         let answer = call.await.ok()?.into_inner();
-        Some(Self { answer, asked, heard: node.wall(), chain: None })
+        if let (Some(gate), Some(facts)) = (&answer.gate, &answer.facts) {
+            node.hear_clocks(NodeId(gate.node_id), facts, asked);
+        }
+        Some(Self { answer, chain: None })
     }
 
     fn facts(&self) -> Option<Facts> {
@@ -129,7 +128,11 @@ impl Word {
             settings_operator: said.settings_operator.clone(),
             insecure: said.insecure,
             disk_low: said.disk_low,
-            clock_skew: surely_off(said.time_ms, self.asked.0, self.heard.0),
+            future_times: said
+                .future_times_ms
+                .iter()
+                .map(|(id, ms)| (DatabaseId(*id), Millis(*ms)))
+                .collect(),
             reads: readable(said.oldest_dag_version, said.newest_dag_version),
             running: Millis(said.running_ms),
             round_trips_us: said
@@ -145,11 +148,6 @@ impl Word {
 /// What a program can be a node of, by its own word; 0: it does not say.
 pub fn readable(oldest: u32, newest: u32) -> ReadableVersions {
     ReadableVersions { oldest: DagVersion::of(oldest), newest: DagVersion::of(newest) }
-}
-
-/// How far a clock is off at least that said this time at some moment between two of ours.
-fn surely_off(said: u64, asked: u64, heard: u64) -> Millis {
-    Millis(asked.saturating_sub(said).max(said.saturating_sub(heard)))
 }
 
 impl Report {
@@ -241,13 +239,6 @@ mod tests {
         };
         let copies = databases.iter().map(copy).collect();
         Word { answer: ListCopiesResponse { copies, ..Default::default() }, ..Word::default() }
-    }
-
-    #[test]
-    fn what_a_question_took_is_not_taken_for_a_wrong_clock() {
-        for (said, off) in [(995, 5), (1000, 0), (1600, 0), (1700, 0), (1750, 50)] {
-            assert_eq!(surely_off(said, 1000, 1700), Millis(off), "{said}");
-        }
     }
 
     #[test]

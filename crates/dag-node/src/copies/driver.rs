@@ -163,7 +163,7 @@ async fn open(node: Arc<Node>, place: CopyPlace) -> Option<Result<Opened, SeedFa
     let opening = move || match (from, seeded) {
         (Some(Origin::Snapshot(snapshot)), _) => {
             let made = (generation, replica);
-            let made_of = (snapshot, random, node.wall());
+            let made_of = (snapshot, random, node.retention_start());
             node.store.open_restored(database, made, &path, made_of, &*machine)
         }
         (Some(Origin::Copy(before, from)), _) => {

@@ -173,8 +173,7 @@ impl Node {
         let (end, ago) = match (newest, saved) {
             (Some(mark), _) => (mark.end, now.saturating_sub(mark.asked)),
             (None, saved) => {
-                let before_start = self.started_at.saturating_sub(saved?.asked);
-                (saved?.end, before_start + self.running())
+                (saved?.end, self.wall().saturating_sub(saved?.asked).max(self.running()))
             }
         };
         let time_ms = self.wall().saturating_sub(ago).0;

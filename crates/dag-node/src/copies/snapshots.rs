@@ -246,7 +246,7 @@ impl Snapshots {
             copy: node.store.root.copy_identity(database, spec.generation, spec.replica),
             database_name: name,
             lineage: node.lineage(),
-            now: node.wall(),
+            now: node.retention_start(),
             protected: wish.protected,
             scheduled: wish.scheduled,
             made_by: wish.by.who.clone(),
@@ -294,7 +294,7 @@ impl Snapshots {
             return Err(Problem::new(Reason::CheckFailed, text).check("snapshot-protected"));
         }
         self.mounts.close(id);
-        match found.shelf.discard(id, node.wall()).map_err(|fault| failed(&fault))? {
+        match found.shelf.discard(id, node.retention_start()).map_err(|fault| failed(&fault))? {
             true => self.note(node, found.database, id, SnapshotNote::Deleted, by),
             // Somebody else was quicker.
             false => drop(self.find(node, id)?),

@@ -159,12 +159,16 @@ impl Steps for Move {
     ) -> StepResult {
         // Sites and balance: at most one move in the block time, which begins with the move.
         if number == 1 {
+            let is_misdated = leader.node.control().is_some_and(|state| {
+                let last_ms = state.database_policy(DatabaseId(self.database)).last_move_ms;
+                last_ms >= leader.node.wall().0 + state.settings.move_block_ms
+            });
             let recorded = RecordMove {
                 database: self.database,
                 from: self.from,
                 to: self.to,
                 cause: self.cause.recorded().into(),
-                acknowledged: self.acknowledged,
+                acknowledged: self.acknowledged || is_misdated,
                 operation: at.operation,
             };
             leader.order_at(at, Order::RecordMove(recorded)).await?;

@@ -50,7 +50,7 @@ impl Anywhere {
     ) -> Result<(Outcome, u64), Problem> {
         // All attempts are one request.
         let request_id = self.node.new_id();
-        let command = mailbox::Command::new(request_id, self.node.wall(), operation);
+        let command = self.node.mailbox_command(database, &request_id, operation).await;
         let command = command.by_rules_of(|| self.node.mailbox_commands());
         let answer = self.propose(database, command.encode_to_bytes(), deadline).await?;
         let response = Response::decode_from(answer.reply).ok();
@@ -75,7 +75,8 @@ impl Anywhere {
         deadline: Instant,
     ) -> Result<Result<directory::Outcome, directory::Rejection>, Problem> {
         let database = DatabaseId::DIRECTORY;
-        let command = directory::Command { at_ms: self.node.wall().0, order: Some(order) };
+        let command =
+            directory::Command { at_ms: self.node.directory_stamp().0, order: Some(order) };
         let answer = self.propose(database, command.encode_to_vec().into(), deadline).await?;
         let response = directory::Response::decode(answer.reply).ok();
         let answer = response.and_then(|response| match response.outcome? {
@@ -102,7 +103,8 @@ impl Anywhere {
         let database = DatabaseId::DIRECTORY;
         // There is no such mailbox: nothing changes, and the entry is the youngest.
         let order = directory::Order::Forget(directory::Forget::default());
-        let command = directory::Command { at_ms: self.node.wall().0, order: Some(order) };
+        let command =
+            directory::Command { at_ms: self.node.directory_stamp().0, order: Some(order) };
         let marked = self.propose(database, command.encode_to_vec().into(), deadline).await?;
         let group = self.node.group(database)?;
         while group.status().applied.is_none_or(|at| at.index < marked.log_index) {

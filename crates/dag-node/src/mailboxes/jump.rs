@@ -11,7 +11,7 @@ use active_manager::control::{ControlState, foreign_jumps};
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
 use mailbox::command::{BRANCHES_CONVERGE, JumpDatabase, version_in};
-use mailbox::{Command, query};
+use mailbox::query;
 use replication::Group;
 use replication::peer::PeerRegistry as _;
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ async fn jump(node: &Node, database: DatabaseId, group: Group, foreign_jumps: u3
     let is_behind = || passed(database, &group).is_ok_and(|passed| passed < foreign_jumps);
     while group.serving().is_ok() && is_behind() {
         let jump = JumpDatabase { foreign_jumps, random: node.random() as u32 };
-        let command = Command::new("", node.wall(), jump.into()).encode_to_bytes();
+        let command = node.mailbox_command(database, "", jump.into()).await.encode_to_bytes();
         if let Err(error) = group.propose(command, Instant::now() + STEP).await {
             tracing::warn!(db = %database, %error, "failed to raise the UIDs and MODSEQs; retrying");
             return;

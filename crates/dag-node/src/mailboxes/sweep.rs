@@ -38,13 +38,15 @@ pub async fn run(node: Arc<Node>) {
 
 async fn sweep(node: &Node, group: &Group) {
     for _ in 0..ROUNDS {
-        let now = node.wall().0;
-        if !is_due(group, now) {
+        let (before_ms, Some(stamp)) = (node.expiry_horizon().0, node.confirmed_stamp()) else {
+            return;
+        };
+        if !is_due(group, before_ms) {
             return;
         }
         let keeps_delivery_ids = node.control().is_some_and(|state| state.awaits_merge());
-        let sweep = Sweep { before_ms: now, limit: SWEEP_ROWS.max as u32, keeps_delivery_ids };
-        let command = Command::new("", node.wall(), sweep.into()).encode_to_bytes();
+        let sweep = Sweep { before_ms, limit: SWEEP_ROWS.max as u32, keeps_delivery_ids };
+        let command = Command::new("", stamp, sweep.into()).encode_to_bytes();
         let swept = group.propose(command, Instant::now() + STEP).await;
         let outcome = swept.ok().and_then(|swept| Response::decode_from(swept.reply).ok());
         match outcome.and_then(|response| response.outcome) {

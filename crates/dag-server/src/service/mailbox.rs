@@ -56,7 +56,6 @@ use storage::state::StateError;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::clock;
 use audit::{CHANGE, READ};
 use weak::Consistency;
 
@@ -137,9 +136,9 @@ impl MailboxServer {
         operation: impl Into<Operation>,
         deadline: Instant,
     ) -> Result<Carried, Problem> {
-        let place = self.database_of(mailbox)?;
+        let (place, operation) = (self.database_of(mailbox)?, operation.into());
         check_request_id(request_id)?;
-        let command = Command::new(request_id, clock::wall(), operation.into());
+        let command = self.node.mailbox_command(place.database, request_id, operation).await;
         let command = command.on_behalf_of(actor(mailbox));
         self.propose(place.database, request_id, command, None, deadline).await
     }
@@ -159,7 +158,7 @@ impl MailboxServer {
             Operation::Deliver(delivery) => (String::new(), delivery.delivery_id.clone()),
             _ => (request_id.to_owned(), request_id.to_owned()),
         };
-        let command = Command::new(scoped, clock::wall(), operation);
+        let command = self.node.mailbox_command(database, &scoped, operation).await;
         self.propose(database, &shown, command, Some(bytes), deadline).await
     }
 

@@ -32,7 +32,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::mailbox::stored;
-use crate::clock;
 
 /// How long a call waits for a snapshot that is being taken.
 const WAIT: Duration = Duration::from_secs(2);
@@ -118,7 +117,7 @@ impl SnapshotServer {
         Ok(api::ListSnapshotsResponse {
             node_id: self.node.id().0,
             snapshots: listed.await?,
-            now: Some(dag_api::convert::timestamp(clock::wall())),
+            now: Some(dag_api::convert::timestamp(self.node.wall())),
         })
     }
 

@@ -4,6 +4,7 @@
 //! any of them become a member. So an interrupted creation is finished by the same command, and a
 //! node that lost its disk is never mistaken for one that was not reached yet.
 
+mod time;
 mod version;
 
 use std::path::{Path, PathBuf};
@@ -21,6 +22,7 @@ use tonic::{Response, Status};
 
 use crate::admin::{Admin, Client, PATIENCE, attempt, get_node};
 use crate::change::{ChangeArgs, show_plan};
+use crate::command::dag::time::TimeArgs;
 use crate::command::dag::version::VersionArgs;
 use crate::command::local::node_state;
 use crate::command::site::recover::{self, RecoverArgs};
@@ -59,6 +61,11 @@ pub enum Dag {
     ///
     /// Raise the version after every node has been upgraded.
     Version(VersionArgs),
+    /// Show the time of the nodes' clocks and the time that expiry uses, or accept a jump
+    ///
+    /// When most clocks jump, or the whole DAG was stopped, expiry catches up only gradually.
+    /// Accept the time to end that delay.
+    Time(TimeArgs),
     /// Resume service on the surviving nodes after the permanent loss of a majority
     ///
     /// One node with its data directory is enough. The most recent messages may be missing. Run the
@@ -270,6 +277,7 @@ pub async fn run(dag: Dag, target: &TargetArgs, timeout: Option<Duration>, form:
         Dag::Create { from, plan } => (from, plan),
         Dag::Settings => return settings(&admin()?, form).await,
         Dag::Hook(command) => return hook(command, &admin()?, form).await,
+        Dag::Time(args) => return time::run(args, &admin()?, form).await,
         Dag::Version(args) => return version::run(args, &admin()?, form).await,
         Dag::Recover(args) => return recover::run(args, &admin()?, form).await,
         Dag::Set(args) => return set(args, &admin()?, form).await,

@@ -40,6 +40,7 @@ pub(super) fn check_actor(actor: &[String], operation: &Operation) -> Result<(),
         | Operation::AdoptRows(_)
         | Operation::AdoptMailbox(_)
         | Operation::CloseDatabase(_)
+        | Operation::CorrectTime(_)
         | Operation::ReadHistories(_)
         | Operation::MergeFolder(_)
         | Operation::MergeExpunge(_)

@@ -19,7 +19,7 @@ use crate::response::{
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
 
-const HOUR_MS: u64 = 60 * 60 * 1_000;
+pub(super) const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// Notes what a command did, if it did something.
 pub(super) fn note<V: MailboxView>(

@@ -50,6 +50,8 @@ impl Node {
         };
         Reports {
             at_ms: self.wall().0,
+            steady_time: self.steady_time().map(|steady| Millis(steady.time_ms)),
+            future_times: self.reported_future_times(gates),
             control: ControlReport {
                 leader: control.as_ref().and_then(|status| status.leader).map(|at| at.node),
                 term: control.map_or(0, |status| status.term),
@@ -67,13 +69,22 @@ impl Node {
         }
     }
 
+    fn reported_future_times(&self, gates: &[api::GateStatus]) -> BTreeMap<DatabaseId, Millis> {
+        let mut times = self.time.future_times();
+        let reports = gates.iter().filter_map(|gate| self.reports.of(NodeId(gate.node_id)));
+        for report in reports.filter(|report| report.is_fresh()) {
+            times.extend(report.facts.iter().flat_map(|facts| &facts.future_times));
+        }
+        times
+    }
+
     fn own_facts(&self) -> Facts {
         Facts {
             version: VERSION.to_owned(),
             commit: self.settings.commit.to_owned(),
             insecure: self.is_insecure(),
             disk_low: self.admission.disk_is_low(),
-            clock_skew: Millis(0),
+            future_times: self.time.future_times(),
             reads: ReadableVersions::OURS,
             running: self.running(),
             settings_operator: self.settings_operator(),
@@ -107,7 +118,7 @@ impl Node {
             apart,
             control_copy_runs: reachable,
             disk_low: facts.as_ref().is_some_and(|facts| facts.disk_low),
-            clock_skew: facts.as_ref().map_or(Millis(0), |facts| facts.clock_skew),
+            clock_skew: self.clock_skew(node),
             insecure: facts.as_ref().is_some_and(|facts| facts.insecure),
             mail_to_restore: facts
                 .as_ref()

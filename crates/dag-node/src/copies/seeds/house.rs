@@ -92,7 +92,7 @@ fn discard_strays(
                     && !state.keeps_copy(node.id(), database, generation) =>
             {
                 let old = node.store.root.copy_identity(database, generation, replica);
-                install::retire(&place, &old, node.wall())?;
+                install::retire(&place, &old, node.retention_start())?;
                 let copy = CopyOf::new(database, generation, replica);
                 let why = "the control log does not name it any more; it lies in the trash";
                 node.journal.write(&Event::ReplicaRemoved { copy, why });
@@ -149,9 +149,10 @@ fn expire(node: &Node, database: DatabaseId, folder: &Path) -> Result<(), SeedFa
         }
     }
     let disk = &*node.store.disk;
+    let (now, keep) = node.retention(trash::KEEP);
     // Nobody can read an old log of the witness, and its disk is small.
-    let keep = if node.is_witness() { Millis(0) } else { trash::KEEP };
-    for name in trash::empty(disk, folder, node.wall(), keep, 0)? {
+    let keep = if node.is_witness() { Millis(0) } else { keep };
+    for name in trash::empty(disk, folder, now, keep, 0)? {
         tracing::info!(db = %database, name = %name.display(), "removed from the trash");
     }
     Ok(())

@@ -73,7 +73,7 @@ fn thin(
 ) -> Result<(), seeding::SeedFault> {
     let kept: Vec<_> = shelf.list()?.iter().map(known).collect();
     let (every, keep) = (state.settings.snapshot_every(), state.settings.snapshot_keep());
-    for id in snapshot::expired(&kept, Millis(every), keep, node.wall()) {
+    for id in snapshot::expired(&kept, Millis(every), keep, node.expiry_horizon()) {
         // What cannot be read is left for a person to look at, until the space is needed.
         if kept.iter().any(|kept| kept.id == id && kept.taken == Millis(0)) {
             continue;
@@ -99,7 +99,8 @@ fn make_room(node: &Arc<Node>, shelves: &[(DatabaseId, Shelf)]) {
     let mut due: Vec<(snapshot::Kept<SnapshotId>, DatabaseId, &Shelf)> = Vec::new();
     for (database, shelf) in shelves {
         let Some((folder, wanted)) = short(shelf) else { continue };
-        match trash::empty(&*node.store.disk, &folder, node.wall(), trash::KEEP, wanted) {
+        let (now, keep) = node.retention(trash::KEEP);
+        match trash::empty(&*node.store.disk, &folder, now, keep, wanted) {
             Ok(gone) if gone.is_empty() => {}
             Ok(gone) => {
                 tracing::warn!(db = %database, ?gone, floor, "emptied the trash because free \
@@ -152,7 +153,7 @@ fn is_due_here(
     let kept = own.flat_map(|(_, shelf)| shelf.list().unwrap_or_default());
     let kept: Vec<_> = kept.map(|kept| known(&kept)).collect();
     let (every, since) = (Millis(state.settings.snapshot_every()), Millis(record.created_at_ms));
-    snapshot::is_due(&kept, since, every, node.wall())
+    snapshot::is_due(&kept, since, every, node.retention_start())
         && snapshot::taker(state, record, &candidates(node, record)) == Some(node.id())
 }
 

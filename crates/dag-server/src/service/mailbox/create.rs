@@ -26,7 +26,6 @@ use tokio::time::Instant;
 use super::folder::api_folder;
 use super::locate::stored_form;
 use super::{MailboxServer, Place, Seen, check_is_mailbox_database, check_request_id, unexpected};
-use crate::clock;
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
 /// The folder that every mailbox begins with.
@@ -65,7 +64,15 @@ impl MailboxServer {
         // Without a DAG there is nobody to wait for.
         self.node.member()?;
         request.address = stored_form(&self.node, &request.address)?;
-        let reserved = self.reserve(&request, deadline).await?;
+        let reserved = match self.reserve(&request, deadline).await {
+            Err(problem) if problem.reason == Reason::MailboxExists => {
+                if !self.forget_if_removed(&request.address, deadline).await? {
+                    return Err(problem);
+                }
+                self.reserve(&request, deadline).await?
+            }
+            reserved => reserved?,
+        };
         let mailbox = MailboxId::from_slice(&reserved.mailbox).ok_or_else(|| {
             Problem::new(Reason::RecordCorrupt, "the reservation has no mailbox id")
         })?;
@@ -133,7 +140,8 @@ impl MailboxServer {
         order: Order,
         deadline: Instant,
     ) -> Result<DirectoryOutcome, Problem> {
-        let command = Command { at_ms: clock::wall().0, order: Some(order) }.encode_to_vec();
+        let at_ms = self.node.directory_stamp().0;
+        let command = Command { at_ms, order: Some(order) }.encode_to_vec();
         let _permit = self.node.admit(DIRECTORY, Kind::Write, command.len() as u64)?;
         let answer = self.node.propose(DIRECTORY, request_id, command, deadline).await?;
         let response =

@@ -9,7 +9,7 @@ use mailbox::command::{
     Append, AppendItem, AppendMany, Content, Deliver, NUMBERS_TAKEN_OVER, Recipient,
 };
 use mailbox::response::{DeliverCode, RecipientResult, StoredAt};
-use mailbox::{Command, Operation, Outcome};
+use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
 use super::list::uid_set;
@@ -17,7 +17,6 @@ use super::locate::stored_form;
 use super::{
     Carried, MailboxServer, Place, check_is_mailbox_database, check_request_id, parse, unexpected,
 };
-use crate::clock;
 use crate::service::upload::{self, Upload};
 
 impl MailboxServer {
@@ -141,7 +140,8 @@ impl MailboxServer {
             uid: self.readable_uid(header.uid),
             content,
         };
-        let command = Command::new(header.request_id.clone(), clock::wall(), append.into());
+        let command =
+            self.node.mailbox_command(place.database, &header.request_id, append.into()).await;
         let command = command.on_behalf_of(actor);
         let carried =
             self.propose(place.database, &header.request_id, command, Some(admit), deadline);

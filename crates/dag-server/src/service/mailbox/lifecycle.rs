@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use super::audit::object;
 use super::locate::{by_address, directory_fault, forms, stored_form};
 use super::{MailboxServer, unexpected};
-use crate::clock;
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
 
@@ -83,12 +82,49 @@ impl MailboxServer {
     }
 
     async fn revive(&self, record: &MailboxRecord, deadline: Instant) -> Result<(), Problem> {
-        self.change(record, UndeleteMailbox::new(record.id()), deadline).await?;
+        match self.change(record, UndeleteMailbox::new(record.id()), deadline).await {
+            // A deleted mailbox does not move, so there is no other database to try.
+            Err(problem) if problem.reason == Reason::MailboxMoved && !record.is_live() => {
+                let text = format!(
+                    "the deleted mailbox {} has already been removed from its database; create \
+                     it again, and restore its messages from a snapshot or a backup",
+                    record.address
+                );
+                let problem = Problem::new(Reason::MailboxNotFound, text).database(DIRECTORY);
+                return Err(problem.next(format!("dagctl mailbox create {}", record.address)));
+            }
+            changed => changed?,
+        };
         let retire = Order::Retire(Retire { mailbox: record.mailbox.clone(), kept_until_ms: 0 });
         if !record.is_live() {
             self.anywhere.directory(retire, deadline).await?;
         }
         Ok(())
+    }
+
+    /// Frees an address whose deleted mailbox has left its database before the date that the directory has.
+    /// Returns whether it did.
+    pub(super) async fn forget_if_removed(
+        &self,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<bool, Problem> {
+        let reading = self.node.read(DIRECTORY, deadline).await?;
+        let found = by_address(&*reading.view, &forms(address)?)?.map(|(record, _)| record);
+        let deleted = found.filter(|record| record.deleted_until_ms != 0);
+        // An old copy that awaits its merge may still have the mailbox.
+        let control = self.node.control().filter(|state| !state.awaits_merge());
+        let (Some(record), Some(control)) = (deleted, control) else { return Ok(false) };
+        if !control.was_removed(record.database()) {
+            // This changes nothing, whatever state the mailbox is in.
+            let probe = mailbox::command::ChangeAddresses::new(record.id(), Vec::new(), Vec::new());
+            let answer = self.change(&record, probe, deadline).await;
+            if !answer.is_err_and(|problem| problem.reason == Reason::MailboxMoved) {
+                return Ok(false);
+            }
+        }
+        let forget = Order::Forget(Forget { mailbox: record.mailbox.clone() });
+        self.anywhere.directory(forget, deadline).await.map(|_| true)
     }
 
     pub(super) async fn purge_mailbox(
@@ -249,7 +285,7 @@ impl MailboxServer {
             let id = dag_api::convert::mailbox_id(text)?;
             query::by_id(&view, id).map_err(|fault| directory_fault(&fault))?
         };
-        let now_ms = clock::wall().0;
+        let now_ms = self.node.expiry_horizon().0;
         let record = record.filter(|record| {
             record.confirmed && (record.is_live() || record.deleted_until_ms > now_ms)
         });

@@ -17,7 +17,6 @@ use replication::Group;
 use tokio::time::{Instant, sleep};
 
 use super::MailboxServer;
-use crate::clock;
 
 /// Between two looks whether a copy has come far enough.
 const LOOK: Duration = Duration::from_millis(2);
@@ -75,7 +74,7 @@ impl MailboxServer {
             Err(_) => {
                 let stamp = query::get_database(&View(&*view)).map(|database| database.stamp.0);
                 let stamp = stamp.map_err(|fault| status::fault(&fault, database))?;
-                clock::wall().0.saturating_sub(stamp)
+                self.node.wall().0.saturating_sub(stamp)
             }
         };
         Ok((Reading { view, token, confirmed: None }, Some(api::Staleness { age_ms })))
