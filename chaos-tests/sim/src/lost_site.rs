@@ -7,6 +7,7 @@
 //! | A3 | in the end an acknowledged message is not there, or twice |
 //! | A4 | a message is missing that was acknowledged before the time that the plan stated |
 //! | A5 | a site was taken over without a majority though it was heard, or a fork closed a gate |
+//! | A6 | after a fork, a folder's UIDNEXT or HIGHESTMODSEQ is below what the other site has shown |
 //! | S9 | the other site does not serve, or the lost one does not come back |
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_types::DatabaseId;
+use history::op::Seen;
 use mailbox::command::{Content, CreateMailbox, Deliver, Parsed, Recipient};
 use mailbox::{Operation, Outcome};
 use tokio::sync::oneshot;
@@ -52,13 +54,24 @@ pub struct Played {
 
 /// Plays the run of a seed.
 pub fn run(seed: u64) -> Played {
+    run_with(seed, false)
+}
+
+/// Plays a run that always forks, in a DAG of the newest version. Odd seeds choose the site that did not jump.
+pub fn fork(seed: u64) -> Vec<String> {
+    run_with(seed, true).findings
+}
+
+fn run_with(seed: u64, forks: bool) -> Played {
     let mut schedule = calm(seed);
+    schedule.weather.raised = forks;
     // Every database has copies in both sites.
     schedule.weather.pair = false;
     let mut played = Played::default();
     played.findings = play(&schedule, |world| {
         let dice = world.dice("lost site");
-        Scene { world, dice, played: &mut played, sent: 0, acknowledged: Vec::new() }.play()
+        let choice = forks.then_some(usize::from(seed.is_multiple_of(2)));
+        Scene { world, dice, played: &mut played, choice, sent: 0, acknowledged: Vec::new() }.play()
     });
     played
 }
@@ -111,6 +124,8 @@ struct Scene<'a> {
     world: &'a mut World,
     dice: Dice,
     played: &'a mut Played,
+    /// In a run that always forks: 0 chooses the site that was given up first, 1 the other one.
+    choice: Option<usize>,
     sent: u64,
     acknowledged: Vec<Mail>,
 }
@@ -163,7 +178,11 @@ impl Scene<'_> {
     }
 
     fn happens(&mut self, what: &'static str, permille: u64) -> bool {
-        let happens = self.dice.chance(permille);
+        let happens = match (self.choice, what) {
+            (Some(_), "no majority" | "cut" | "alive" | "fork") => true,
+            (Some(_), "one way") => false,
+            _ => self.dice.chance(permille),
+        };
         if happens {
             self.played.seen.insert(what);
         }
@@ -288,8 +307,25 @@ impl Scene<'_> {
             self.world.find("A5: a fork closed a gate".into());
         }
         both.iter().for_each(|side| self.deliver(side, COMMON));
-        let chosen = self.dice.pick(&both).clone();
-        self.activate(&chosen, &[]).map(|_| chosen)
+        let Some(choice) = self.choice else {
+            let chosen = self.dice.pick(&both).clone();
+            return self.activate(&chosen, &[]).map(|_| chosen);
+        };
+        let (chosen, other) = (&both[choice], &both[1 - choice]);
+        let known = mailbox_databases().map(|database| self.read(other, database, COMMON));
+        let known = known.collect::<Result<Vec<_>, _>>()?;
+        self.activate(chosen, &[])?;
+        for (database, known) in mailbox_databases().zip(known) {
+            let numbers = |seen: &Seen| (seen.uid_next, seen.highest_modseq);
+            let now = self.read(chosen, database, COMMON)?;
+            let is_lower =
+                now.uid_next < known.uid_next || now.highest_modseq < known.highest_modseq;
+            if now.uid_validity == known.uid_validity && is_lower {
+                let (now, known) = (numbers(&now), numbers(&known));
+                self.world.find(format!("A6: database {database} shows {now:?} after {known:?}"));
+            }
+        }
+        Ok(chosen.clone())
     }
 
     // --- Mail -----------------------------------------------------------------------------------
@@ -342,22 +378,25 @@ impl Scene<'_> {
         }
     }
 
+    /// The INBOX of a mailbox, as the side shows it.
+    fn read(&mut self, side: &Side, database: DatabaseId, number: u64) -> Result<Seen, Missing> {
+        let request = Request::Read { database, mailbox: mailbox_id(database, number) };
+        let seen = (0..120).find_map(|attempt| {
+            self.world.advance(attempt.min(1) * 500);
+            let node = side.serving(self.world, database)?;
+            let Reply::Seen(seen, _) = ask(self.world, node, request.clone())? else {
+                return None;
+            };
+            Some(seen)
+        });
+        seen.ok_or("a read is not answered")
+    }
+
     /// Each acknowledged mail, and how often the side has it.
     fn count(&mut self, side: &Side) -> Result<Vec<(Mail, usize)>, Missing> {
         let mut keys = Vec::new();
         for (database, number) in mailbox_databases().flat_map(|it| [(it, COMMON), (it, LATE)]) {
-            let request = Request::Read { database, mailbox: mailbox_id(database, number) };
-            let seen = (0..120).find_map(|attempt| {
-                self.world.advance(attempt.min(1) * 500);
-                let node = side.serving(self.world, database)?;
-                let Reply::Seen(seen, _) = ask(self.world, node, request.clone())? else {
-                    return None;
-                };
-                Some(seen)
-            });
-            keys.extend(
-                seen.ok_or("a read is not answered")?.messages.into_iter().map(|it| it.key),
-            );
+            keys.extend(self.read(side, database, number)?.messages.into_iter().map(|it| it.key));
         }
         let count =
             |mail: &Mail| (mail.clone(), keys.iter().filter(|key| **key == mail.key).count());

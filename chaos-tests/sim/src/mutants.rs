@@ -13,7 +13,7 @@ use dag_types::Mutant;
 use crate::run::run;
 use crate::schedule::Schedule;
 use crate::upgrade;
-use crate::{body_files, flip, leases, sick, witness};
+use crate::{body_files, flip, leases, lost_site, sick, witness};
 
 /// Those of the gate that one lineage is enough for. What only an activation can break, and a word of
 /// a peer, which no shell hands to the gate, are hunted by `chaos-tests/model`.
@@ -28,7 +28,12 @@ pub const GATE: [Mutant; 6] = [
 
 /// All that are hunted here.
 fn hunted() -> impl Iterator<Item = Mutant> {
-    Mutant::ALL.into_iter().chain(GATE).chain(Mutant::SEEDS).chain(Mutant::WITNESS)
+    Mutant::ALL
+        .into_iter()
+        .chain(GATE)
+        .chain([Mutant::ChosenBranchStaysBelow])
+        .chain(Mutant::SEEDS)
+        .chain(Mutant::WITNESS)
 }
 
 /// How a mutant fared.
@@ -79,6 +84,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         // All but one thing must be right for these, which schedules bring about too seldom.
         Mutant::NoDriftMargin => return leases::drift(seed),
         Mutant::SickLeaderStays => return sick::leader(seed),
+        Mutant::ChosenBranchStaysBelow => return lost_site::fork(seed),
         Mutant::SeedUnchecked => return flip::run(seed),
         Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {
             return leases::silent_site(seed);

@@ -38,6 +38,13 @@ fn every_planted_fault_breaks_its_scene() {
         }
     }
 
+    // Only odd seeds choose the site that did not jump when it was activated.
+    Mutant::plant(Some(Mutant::ChosenBranchStaysBelow));
+    let found = sim::lost_site::fork(1);
+    Mutant::plant(None);
+    println!("ChosenBranchStaysBelow, seed 1: {found:?}");
+    assert!(found.iter().any(|what| what.starts_with("A6")));
+
     // Whether the witness gets to lead depends on timing, so not every seed finds these.
     for (mutant, loss, rule) in [
         (Mutant::BodyReleasedEarly, Loss::InTurn(1), "W1"),

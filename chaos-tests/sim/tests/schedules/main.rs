@@ -260,6 +260,16 @@ fn a_site_that_was_activated_over_comes_back_and_nothing_is_missing() {
 }
 
 #[test]
+fn numbers_do_not_go_back_whichever_side_of_a_fork_is_chosen() {
+    panics::keep();
+    for seed in 1..=4 {
+        let found = sim::lost_site::fork(seed);
+        println!("seed {seed}: {found:?}");
+        assert!(found.is_empty());
+    }
+}
+
+#[test]
 fn with_a_witness_that_votes_no_single_loss_stops_mail() {
     panics::keep();
     for seed in 1..=8 {

@@ -1,8 +1,10 @@
 //! After a loss no number names anything else than before (RFC 9051 2.3.1.1, RFC 7162 3.1).
 
-use dag_types::MailboxId;
+use dag_types::{MailboxId, Millis};
+use mailbox::command::{FlagAction, JumpDatabase, JumpMailbox, StoreFlags, id_bytes};
 use mailbox::lost_numbers::jump;
-use mailbox::query::{self, ChangesSince, FeedPosition, FolderChanges};
+use mailbox::query::{self, ChangesSince, FeedPosition, FolderChanges, MessageFilter, Search};
+use mailbox::{Command, Outcome};
 
 use crate::world::*;
 
@@ -74,6 +76,81 @@ fn two_generations_of_one_copy_give_out_different_numbers() {
     assert!(one.uid != other.uid && one.modseq != other.modseq && one.email_id != other.email_id);
 }
 
+/// The UIDNEXT and HIGHESTMODSEQ of Anna's INBOX, and the last UIDVALIDITY.
+fn counters(world: &World) -> [u64; 3] {
+    let (inbox, database) = (world.folder(ANNA, INBOX), query::get_database(&world.view));
+    let uid_validity = database.expect("readable").last_uid_validity;
+    [inbox.uid_next.into(), inbox.highest_modseq, uid_validity.into()]
+}
+
+fn assert_above(chosen: &World, other: &World) {
+    let (ours, theirs) = (counters(chosen), counters(other));
+    assert!(ours.iter().zip(theirs).all(|(ours, theirs)| *ours > theirs), "{ours:?} {theirs:?}");
+}
+
+#[test]
+fn the_chosen_branch_jumps_above_the_longest_jumps_of_the_other() {
+    for foreign_jumps in 1..=3 {
+        let mut chosen = anna_and_ben();
+        chosen.fill_inbox(3);
+        let mut other = chosen.clone();
+        for _ in 0..foreign_jumps {
+            lose(&mut other, u32::MAX);
+            other.fill_inbox(2);
+        }
+        chosen.run(JumpDatabase { foreign_jumps, random: 0 });
+        assert_above(&chosen, &other);
+        assert!(matches!(changes(&chosen, counters(&other)[1]), ChangesSince::TooOld { .. }));
+        let before = counters(&chosen);
+        chosen.run(JumpDatabase { foreign_jumps, random: 9 });
+        assert_eq!(counters(&chosen), before, "a repeated command changes nothing");
+    }
+}
+
+#[test]
+fn a_mailbox_jumps_above_an_old_copy_that_is_still_ahead() {
+    let mut chosen = anna_and_ben();
+    let mut other = chosen.clone();
+    for _ in 0..5 {
+        lose(&mut other, u32::MAX);
+        other.fill_inbox(2);
+    }
+    let [_, modseq, uid_validity] = counters(&other);
+    let (mailbox_id, uid_validity) = (id_bytes(id(ANNA)), uid_validity as u32);
+    let jump = JumpMailbox { mailbox_id, modseq, uid_validity, random: 0 };
+    chosen.run(jump.clone());
+    chosen.run(create_folder(ANNA, 0, "Recreated"));
+    assert_above(&chosen, &other);
+    let before = counters(&chosen);
+    chosen.run(jump);
+    assert_eq!(counters(&chosen), before);
+}
+
+#[test]
+fn a_jump_counts_as_a_change_of_every_message() {
+    let mut world = anna_and_ben();
+    world.fill_inbox(2);
+    let known = world.mailbox(ANNA).highest_modseq;
+    lose(&mut world, 7);
+    let floor = world.folder(ANNA, INBOX).highest_modseq;
+    assert_eq!(world.message(ANNA, INBOX, 1).expect("there").modseq, floor);
+    for (changed_since, changed) in [(known, 2), (known + 5, 2), (floor, 0)] {
+        let filter = MessageFilter { changed_since, ..MessageFilter::default() };
+        let listed = query::list_messages(&world.view, id(ANNA), INBOX, &filter, None, 9);
+        assert_eq!(listed.expect("readable").items.len(), changed);
+        let search = Search { filter, ..Search::default() };
+        let found = query::search_messages(&world.view, id(ANNA), INBOX, &search, None, 9);
+        assert_eq!(found.expect("readable").items.len(), changed);
+
+        let add = store(ANNA, &[(1, 2)], FlagAction::Add, 1);
+        let store = StoreFlags { unchanged_since: Some(changed_since), ..add };
+        let command = Command::new(changed_since.to_string(), Millis(1_000), store.into());
+        let (response, _) = world.apply(&command.by_rules_of(|| mailbox::COMMAND_VERSION));
+        let Some(Outcome::FlagsStored(stored)) = response.outcome else { panic!("{response:?}") };
+        assert_eq!(stored.modified.is_empty(), changed == 0);
+    }
+}
+
 /// However often a database loses its last entries, mail comes in.
 #[test]
 fn a_hundred_losses_leave_numbers() {
@@ -100,4 +177,12 @@ fn many_mailboxes_jump_in_several_batches_each_once() {
     assert_eq!(world.rows(mailbox::keys::table::LOST_NUMBERS), usize::from(mailboxes));
     let database = query::get_database(&world.view).expect("readable");
     assert_eq!(database.last_uid_validity, u32::from(mailboxes) + (1 << 20));
+
+    let mut batches = 0;
+    while query::foreign_jumps_passed(&world.view) == Ok(0) {
+        world.run(JumpDatabase { foreign_jumps: 1, random: batches });
+        batches += 1;
+    }
+    assert_eq!(batches, 2);
+    assert_eq!(world.rows(mailbox::keys::table::LOST_NUMBERS), 2 * usize::from(mailboxes));
 }

@@ -2,8 +2,8 @@
 
 use dag_types::Millis;
 use mailbox::command::{
-    CopyMessages, CreateMailbox, DeleteFolder, FlagAction, MoveMessages, SettingsChange,
-    StoreFlags, Sweep, id_bytes,
+    CopyMessages, CreateMailbox, DeleteFolder, FlagAction, JumpDatabase, MoveMessages,
+    SettingsChange, StoreFlags, Sweep, id_bytes,
 };
 use mailbox::flags::{FLAGGED, SEEN};
 use mailbox::query::{self, MergeCount, OldMailbox};
@@ -45,7 +45,8 @@ fn flag(uid: u32, flags: u32) -> StoreFlags {
 fn merge(old: &World, serving: &mut World) -> (u64, u64, u64) {
     let [theirs, ours] = [old, &*serving].map(|it| query::history(&it.view, id(ANNA)).unwrap());
     let Some(common) = theirs.common_past(&ours) else { return (0, 0, 0) };
-    let mut mailbox = OldMailbox::read(&old.view, (id(ANNA), id(ANNA)), common).unwrap();
+    let mailbox = OldMailbox::read(&old.view, (id(ANNA), id(ANNA)), common).unwrap();
+    let mut mailbox = mailbox.with_expunges(&old.view).unwrap();
     while let Some(operation) = mailbox.next(&old.view).unwrap() {
         mailbox.answered(&old.view, &serving.run(operation)).unwrap();
     }
@@ -181,8 +182,7 @@ fn whatever_one_side_did_alone_the_other_ends_the_same() {
                 2 => flag(uid, 1 << (step % 3)).into(),
                 3 => archive(uid).into(),
                 4 => CopyMessages { transfer: transfer(&[(uid, uid)], ARCHIVE) }.into(),
-                // What came and went for good leaves nothing that could overrule a copy that lags.
-                _ => expunge(ANNA, &[(uid.min(4), uid.min(4))]).into(),
+                _ => expunge(ANNA, &[(uid, uid)]).into(),
             };
             act(&mut old, operation);
             if step == 15 {
@@ -193,6 +193,75 @@ fn whatever_one_side_did_alone_the_other_ends_the_same() {
         assert_eq!(order.map(|copy| merge(copy, &mut serving).2), [0, 0], "seed {seed}");
         assert_eq!(shown(&serving), shown(&old), "seed {seed}");
     }
+}
+
+#[test]
+fn what_was_expunged_on_the_lost_site_stays_expunged_with_and_without_retention() {
+    for (retention_ms, lagging_first) in [(0, false), (0, true), (60_000, false), (60_000, true)] {
+        let mut dallas = anna_and_ben();
+        dallas
+            .set(SettingsChange { retention_ms: Some(retention_ms), ..SettingsChange::default() });
+        let mut serving = dallas.clone();
+        lose(&mut serving, 7);
+        let bound = mailbox::delivery_id::bind("4Q", b"bound");
+        for name in ["both", "touched", "late", "reused"] {
+            act(&mut dallas, deliver(name, &[ANNA], name));
+        }
+        act(&mut dallas, deliver(&bound, &[ANNA], "1bound"));
+        act(&mut dallas, append(ANNA, INBOX, "draft"));
+        dallas.run_as("retry", append(ANNA, INBOX, "retried"));
+        act(&mut dallas, deliver("kept", &[ANNA], "kept"));
+        let lagging = dallas.clone();
+        act(&mut dallas, expunge(ANNA, &[(1, 7)]));
+
+        let touched = serving.folder(ANNA, INBOX).uid_next;
+        for (id, body) in [("touched", "touched"), ("both", "both"), ("reused", "other")] {
+            act(&mut serving, deliver(id, &[ANNA], body));
+        }
+        act(&mut serving, deliver(&bound, &[ANNA], "2bound"));
+        // As from the end of the log that the new generation started with.
+        serving.now_ms = dallas.email(ANNA, 8).received.0 - 1;
+        serving.run_as("retry", append(ANNA, INBOX, "retried"));
+        act(&mut serving, flag(touched, FLAGGED));
+        let copies = if lagging_first { [&lagging, &dallas] } else { [&dallas, &lagging] };
+        for copy in copies.into_iter().chain(copies) {
+            merge(copy, &mut serving);
+        }
+        let late = serving.deliver(deliver("late", &[ANNA], "late"));
+        assert_eq!(late[0].code(), DeliverCode::Duplicate);
+        let expected = ["INBOX kept 0", "INBOX other 0", "INBOX touched 4"];
+        assert_eq!(shown(&serving), expected, "{retention_ms} {lagging_first}");
+    }
+}
+
+#[test]
+fn an_expunge_takes_only_one_of_two_equal_appends() {
+    let (mut dallas, mut serving) = parted();
+    dallas.run_as("first", append(ANNA, INBOX, "equal"));
+    dallas.run_as("second", append(ANNA, INBOX, "equal"));
+    serving.run_as("second", append(ANNA, INBOX, "equal"));
+    let lagging = dallas.clone();
+    act(&mut dallas, expunge(ANNA, &[(6, 6)]));
+    for copies in [[&lagging, &dallas], [&dallas, &lagging]] {
+        let mut serving = serving.clone();
+        for copy in copies {
+            merge(copy, &mut serving);
+        }
+        assert_eq!(shown(&serving), shown(&dallas));
+    }
+}
+
+#[test]
+fn a_chosen_branch_that_has_jumped_still_merges_the_other() {
+    let (mut dallas, mut los_angeles) = parted();
+    act(&mut dallas, deliver("dallas", &[ANNA], "dallas"));
+    let seen = los_angeles.append(append(ANNA, INBOX, "seen")).uid;
+    act(&mut los_angeles, deliver("angeles", &[ANNA], "angeles"));
+    act(&mut los_angeles, flag(1, SEEN));
+    dallas.run(JumpDatabase { foreign_jumps: 1, random: 0 });
+    act(&mut dallas, expunge(ANNA, &[(seen, seen)]));
+    assert_eq!(merge(&los_angeles, &mut dallas), (1, 1, 0));
+    assert_eq!(shown(&dallas)[4..], ["INBOX angeles 0", "INBOX dallas 0"]);
 }
 
 #[test]
