@@ -85,6 +85,25 @@ fn a_number_never_names_another_message_than_the_client_thinks() {
 }
 
 #[test]
+fn a_lost_expunge_is_undone_only_until_the_client_is_told() {
+    let whole = |last| Update::Whole(Ranges::new([(1, last)]));
+    let mut view = FolderView::default();
+    view.update(&whole(3));
+    let expunge = Update::Changes { present: Ranges::default(), vanished: Ranges::new([(3, 3)]) };
+    view.update(&expunge);
+    assert!(view.can_follow(&whole(3), 4));
+    view.update(&whole(3));
+    assert!(view.gone().is_empty());
+
+    view.update(&expunge);
+    view.expunge();
+    assert!(!view.can_follow(&whole(3), 4));
+    let with = |uid| Update::Whole(Ranges::new([(1, 2), (uid, uid)]));
+    assert!(!view.can_follow(&with(8), 9), "it was expunged before the folder was selected");
+    assert!(view.can_follow(&with(9), 9));
+}
+
+#[test]
 fn a_range_of_uids_up_to_the_star_always_has_the_last_message() {
     let mut view = FolderView::default();
     assert!(view.by_uids(&[(1, LAST)]).is_empty());

@@ -8,6 +8,7 @@ mod access_table;
 mod addresses;
 mod bad_input;
 mod body_files;
+mod convergence;
 mod cut_off;
 mod damage;
 mod disk;

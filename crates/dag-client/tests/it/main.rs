@@ -2,6 +2,7 @@
 
 mod calls;
 mod deliveries;
+mod doubts;
 mod fake;
 mod sessions;
 

@@ -1,0 +1,69 @@
+//! A rejection that follows an attempt of unknown outcome.
+
+use dag_client::{Append, Client, Delivery, Error, Problem, Reason};
+
+use crate::fake::{Cluster, DB_A, Fault, INBOX};
+use crate::{client, content};
+
+#[derive(Debug, Clone, Copy)]
+enum Change {
+    Append,
+    Deliver,
+    DeliverInSession,
+}
+
+async fn change(client: &Client, change: Change, id: &str) -> Result<(), Error> {
+    let delivery = Delivery::new(id, ["ann@x"], content(9));
+    let mut report = match change {
+        Change::Append => {
+            let append =
+                Append { folder_id: INBOX.into(), content: content(9), ..Append::default() };
+            return client.append("ann@x", append).await.map(drop);
+        }
+        Change::Deliver => client.deliver(delivery).await?,
+        Change::DeliverInSession => client.session().deliver(delivery).await?,
+    };
+    report.recipients.remove(0).result.map(drop)
+}
+
+/// Node 0 has served the client. Then its next attempt meets these faults, and the last of them is final.
+async fn reason(kind: Change, is_activated: bool, faults: Vec<Fault>) -> Reason {
+    let cluster = Cluster::start(1).await;
+    cluster.lock().add_mailbox("ann@x", DB_A);
+    let client = client(&cluster);
+    change(&client, kind, "first").await.unwrap();
+    if is_activated {
+        cluster.lock().activate(2, &[]);
+    }
+    cluster.plant(0, faults);
+    change(&client, kind, "second").await.unwrap_err().problem().unwrap().reason
+}
+
+fn refuse(reason: Reason) -> Fault {
+    Fault::Refuse(Problem::new(reason, "planted"))
+}
+
+#[tokio::test]
+async fn a_rejection_is_final_only_in_the_lineage_of_all_earlier_attempts() {
+    for kind in [Change::Append, Change::Deliver, Change::DeliverInSession] {
+        let doubtful = || vec![Fault::Break, refuse(Reason::OverQuota)];
+        assert_eq!(reason(kind, false, doubtful()).await, Reason::OverQuota, "{kind:?}");
+        assert_eq!(reason(kind, true, doubtful()).await, Reason::OutcomeUnknown, "{kind:?}");
+        let certain = vec![refuse(Reason::NoQuorum), refuse(Reason::OverQuota)];
+        assert_eq!(reason(kind, true, certain).await, Reason::OverQuota, "{kind:?}");
+        let of_node = vec![Fault::Break, refuse(Reason::CheckFailed)];
+        assert_eq!(reason(kind, false, of_node).await, Reason::OutcomeUnknown, "{kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_read_is_always_final() {
+    let cluster = Cluster::start(1).await;
+    cluster.lock().add_mailbox("ann@x", DB_A);
+    let client = client(&cluster);
+    client.mailbox("ann@x").await.unwrap();
+    cluster.lock().activate(2, &[]);
+    cluster.plant(0, [Fault::Break, refuse(Reason::FolderNotFound)]);
+    let error = client.mailbox("ann@x").await.unwrap_err();
+    assert_eq!(error.problem().unwrap().reason, Reason::FolderNotFound);
+}
