@@ -135,7 +135,7 @@ fn a_copy_that_hears_no_active_one_lets_no_other_go() {
     }
     assert_eq!(removal(&scene, NodeId(2)), "last-healthy-copy");
     let group = tolerance::of_database(&scene.control, &scene.reports, &scene.database("DB1"));
-    assert_eq!(group.words(), "DB1 has no majority: 2 of 3 voters live");
+    assert_eq!(group.words(), "DB1 has no active copy, although 2 of 3 voters are running");
 }
 
 #[test]

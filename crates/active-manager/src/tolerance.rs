@@ -53,6 +53,10 @@ impl Tolerance {
                     self.running, self.voters, self.starting
                 )
             }
+            None if 2 * self.running > self.voters => format!(
+                "{name} has no active copy, although {} of {} voters are running",
+                self.running, self.voters
+            ),
             None => {
                 format!("{name} has no majority: {} of {} voters live", self.running, self.voters)
             }

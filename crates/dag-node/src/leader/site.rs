@@ -15,6 +15,7 @@ use std::time::Duration;
 use active_manager::control::command::{ActivateSite, ConfirmLink};
 use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
+use active_manager::movement::is_settled;
 use active_manager::old_copy;
 use active_manager::reform::{self, Verdict, in_started_sites, survivors};
 use active_manager::report::Reports;
@@ -25,7 +26,7 @@ use active_manager::site::{
 use active_manager::takeover::is_confirmed;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
-use dag_types::{ActivationId, DagVersion, Millis, NodeId};
+use dag_types::{ActivationId, DagVersion, DatabaseId, Millis, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -82,7 +83,7 @@ impl Activate {
     /// `forms`: the control group is formed anew.
     pub(super) fn of(found: &Activation, site: &str, request: &str, forms: bool) -> Self {
         use ActivateStep::{Confirm, Decide, GoOn, Move, Votes};
-        let is_lost = |it: &Planned| it.fate.may_lack_mail();
+        let is_lost = |it: &Planned| it.fate.may_lack_mail() && it.fate != Fate::Waits;
         let steps = match (forms, found.lost.is_empty()) {
             // A change of the voters may take the lead from the former; mail does not wait for that.
             (true, _) => vec![Confirm, GoOn, Votes],
@@ -159,6 +160,21 @@ impl Activate {
         }
     }
 
+    /// The planned databases that are not at home in the site yet. Some were there before, or were recovered there.
+    async fn still_away(
+        &self,
+        leader: &Leader,
+        at: &Execution,
+    ) -> Result<Vec<(u64, String)>, Problem> {
+        let (Leadership { state, .. }, _) = leader.record(at).await?;
+        let reports = leader.node.ask_all(STALE).await;
+        let is_home = |id: DatabaseId| {
+            let found = state.database(id).zip(reports.active(id));
+            found.is_some_and(|(record, active)| is_settled(&state, record, active, &self.site))
+        };
+        Ok(self.databases.iter().filter(|(id, _)| !is_home(DatabaseId(*id))).cloned().collect())
+    }
+
     /// What is decided is seen through, also where a person would rather not.
     fn course(&self, known: &Operation) -> Next<ActivateStep> {
         let mut known = known.clone();
@@ -197,7 +213,7 @@ impl Steps for Activate {
         match step {
             ActivateStep::Move => {
                 let skip = vec!["move-block-time".to_owned()];
-                let (site, databases) = (self.site.clone(), self.databases.clone());
+                let (site, databases) = (self.site.clone(), self.still_away(leader, at).await?);
                 let moves = ToSite { site, skip, databases }.moves(at);
                 match leader.move_all(at, moves).await? {
                     (OperationState::Done, outcome) => Ok(outcome),
