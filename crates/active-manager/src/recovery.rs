@@ -7,11 +7,12 @@ use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, NodeId};
 
-use crate::control::{ControlState, voters};
+use crate::control::{ActivationPolicy, ControlState, voters};
 use crate::health::{Code, Finding};
 use crate::placement::{self, Dag};
 use crate::reform::names;
 use crate::report::{GateReport, Reports};
+use crate::site::{Activation, Fate};
 use crate::takeover::{has_half, lost_argument, to_be_named};
 use crate::tolerance;
 
@@ -89,6 +90,35 @@ fn fork_advice(state: &ControlState, reports: &Reports) -> Option<String> {
          dag recover --lost {} --plan`; the mail of the side that stops is merged",
         lost_argument(state, &here)
     ))
+}
+
+/// The commands that lift what an operator has imposed on the copies that a recovery needs. They cannot run earlier
+/// than the recovery, because they need the control group.
+pub fn restrictions(state: &ControlState, reports: &Reports, plan: &Activation) -> Vec<String> {
+    let mut commands = Vec::new();
+    for planned in &plan.databases {
+        let copies = state.database(planned.database).into_iter().flat_map(|it| &it.replicas);
+        let is_needed = |node: &NodeId| match planned.fate {
+            Fate::GoesOn(from, ..) => from == *node,
+            Fate::Waits => reports.reaches(*node),
+            _ => false,
+        };
+        for node in copies.map(|copy| copy.node()).filter(is_needed) {
+            let (name, policy) = (state.name_of(node), state.node_policy(node));
+            if policy.maintenance.is_some() {
+                commands.push(format!("dagctl node undrain {name}"));
+            } else if policy.policy == ActivationPolicy::Blocked as i32 {
+                commands.push(format!("dagctl node allow {name}"));
+            }
+            let copy = state.copy_policy(planned.database, node);
+            if copy.suspended || copy.activation_suspended {
+                commands.push(format!("dagctl copy resume {}@{name}", planned.name));
+            }
+        }
+    }
+    commands.sort();
+    commands.dedup();
+    commands
 }
 
 /// The nodes that may get a vote in the control group when a node joins or leaves.

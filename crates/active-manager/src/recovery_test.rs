@@ -5,7 +5,9 @@ use dag_types::{DagVersion, LogId, ReadableVersions};
 
 use super::*;
 use crate::control::command::{ActivateSite, ConfirmLink};
-use crate::control::{Command, FormControl, LineageLink, OpeningRecord, Order, form_control};
+use crate::control::{
+    Command, CopyPolicy, FormControl, LineageLink, NodePolicy, OpeningRecord, Order, form_control,
+};
 use crate::health::findings;
 use crate::removal::plan_removal;
 use crate::scene::{Scene, TERM};
@@ -119,6 +121,19 @@ fn status_advises_the_command_that_works_and_no_other() {
         }
     }
     assert!(!is_needed(&without("A1 A2 A3", &[1]).control, &without("A1 A2 A3", &[1]).reports));
+}
+
+#[test]
+fn a_plan_names_the_commands_that_let_a_restricted_survivor_serve() {
+    let mut scene = without("A1 A2 A3", &[1, 2]);
+    let blocked =
+        |node| NodePolicy { node, policy: ActivationPolicy::Blocked as i32, ..Default::default() };
+    scene.control.node_policies = vec![blocked(1), blocked(3)];
+    let suspended = CopyPolicy { database: 16, node: 3, suspended: true, ..Default::default() };
+    scene.control.copy_policies = vec![suspended];
+    let found = plan(&scene.control, &scene.reports, &[], ("A", &ids(&[1, 2])));
+    let commands = restrictions(&scene.control, &scene.reports, &found);
+    assert_eq!(commands, ["dagctl copy resume DB1@n3", "dagctl node allow n3"]);
 }
 
 #[test]

@@ -20,7 +20,8 @@ type Fingerprint = BTreeMap<PathBuf, (Option<blake3::Hash>, u64, i64, i64)>;
 fn fingerprint(folder: &Path) -> anyhow::Result<Fingerprint> {
     let facts = fs::metadata(folder)?;
     let content = facts.is_file().then(|| fs::read(folder)).transpose()?;
-    let own = (content.map(|it| blake3::hash(&it)), facts.nlink(), facts.ctime(), facts.ctime_nsec());
+    let own =
+        (content.map(|it| blake3::hash(&it)), facts.nlink(), facts.ctime(), facts.ctime_nsec());
     let mut all = Fingerprint::from([(folder.into(), own)]);
     if facts.is_dir() {
         for entry in fs::read_dir(folder)? {
@@ -129,7 +130,8 @@ async fn mail_exported_offline() -> anyhow::Result<()> {
     ask::refused(cluster, &export("bob@example.org", &format!("flushed-{told}")))?;
     expect_same(&out("flushed-bob"), &bob[..3])?;
 
-    let is_scratch = |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(".holdfast");
+    let is_scratch =
+        |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(".holdfast");
     ensure!(!fs::read_dir(&top)?.flatten().any(is_scratch), "temporary files are left");
     Ok(())
 }

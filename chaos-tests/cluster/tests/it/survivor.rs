@@ -54,7 +54,8 @@ fn inbox(front: &Front) -> anyhow::Result<Vec<(u32, String)>> {
         let rest = text.split_once(word)?.1;
         rest.split([' ', ')', '\r']).next().map(str::to_owned)
     };
-    let message = |text: &str| Some((after(text, "UID ")?.parse().ok()?, after(text, "Subject: ")?));
+    let message =
+        |text: &str| Some((after(text, "UID ")?.parse().ok()?, after(text, "Subject: ")?));
     Ok(fetched.split(" FETCH (").skip(1).filter_map(message).collect())
 }
 
@@ -119,7 +120,8 @@ async fn join(cluster: &mut ScratchCluster, id: u64) -> anyhow::Result<()> {
 fn renumber(front: &mut Front, name: &str) -> anyhow::Result<()> {
     let old = front.cluster.node(name)?.clients.to_string();
     front.cluster.renumber(name)?;
-    let (new, file) = (front.cluster.node(name)?.clients, front.cluster.folder().join("front.toml"));
+    let (new, file) =
+        (front.cluster.node(name)?.clients, front.cluster.folder().join("front.toml"));
     Ok(fs::write(&file, fs::read_to_string(&file)?.replace(&old, &new.to_string()))?)
 }
 
@@ -285,8 +287,8 @@ async fn data_directory_recovered() -> anyhow::Result<()> {
 
     front.cluster.restart(&names("n3")).await?;
     let alone = format!("node reconnect --nodes {}", front.cluster.node("n3")?.admin);
-    recover(&front.cluster, "n1,n2")?;
     ask::json(&front.cluster, &alone)?;
+    recover(&front.cluster, "n1,n2")?;
     front.restart()?;
     deliver(&front, "after")?;
     expect_inbox(&front, "common,after")?;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::{ControlState, FormControl, LineageLink};
+use active_manager::recovery;
 use active_manager::reform::Survivor;
 use active_manager::report::Reports;
 use active_manager::site::named_are_silent;
@@ -129,6 +130,10 @@ impl Leader {
         first.extend(lost.iter().map(|node| {
             format!("declare {} lost until it returns or is replaced", state.name_of(*node))
         }));
+        let restrictions = recovery::restrictions(state, reports, &found).into_iter();
+        first.extend(
+            restrictions.map(|it| format!("wait until you run `{it}` in another terminal")),
+        );
         response.steps.splice(..0, first);
         response.former_node = former.node.0;
         response.forked_nodes =

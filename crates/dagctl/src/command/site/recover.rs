@@ -83,35 +83,46 @@ pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
     };
     let reword = |failure| reworded(failure, &request.lost);
     let mut answer = settled(&request, admin, form).await.map_err(reword)?;
-    answer.was_so = answer.operation == 0 && !has_work(&answer);
+    // With a control majority and no site to give up, an activation would only move databases between sites.
+    answer.was_so = answer.operation == 0 && answer.former_node == 0 && answer.lost.is_empty();
+    if answer.was_so {
+        expect_all_serving(&answer)?;
+    }
     if !how.plan && !answer.was_so && answer.operation == 0 {
         let token = apply.unwrap_or_default();
         let request = ActivateSiteRequest { plan_only: false, token, ..request.clone() };
         answer = ask(request, admin).await.map_err(reword)?;
     }
-    let waiting = answer.databases.iter().filter(|it| it.fate() == SiteFate::Waits);
-    let waiting: Vec<String> = waiting.map(|it| it.name.clone()).collect();
     let recovery = Recovery { activation: Activated::of(site, &answer, &names) };
     if answer.was_so {
-        Change::new(recovery, Vec::new(), &[]).done(form)?;
-    } else {
-        let mut change = Change::new(recovery, answer.steps, &answer.checks);
-        change.apply = format!("{} --apply {}", typed_command(), answer.token);
-        change.look = "dagctl status".into();
-        change.end(answer.operation, "be recovered", admin, form).await?;
+        return Change::new(recovery, Vec::new(), &[]).done(form);
     }
-    match waiting.first() {
-        None => Ok(()),
-        Some(first) => Err(Failure::new(Exit::Unhealthy, "Some databases are still unavailable.")
-            .why(format!("no reachable node has a usable copy of {}", waiting.join(", ")))
-            .next(format!("dagctl copies {first}"))),
+    if answer.operation != 0 {
+        answer.steps.iter().filter(|step| step.contains("`dagctl ")).for_each(|step| {
+            form.say(format!("The recovery will {step}."));
+        });
     }
+    let mut change = Change::new(recovery, answer.steps, &answer.checks);
+    change.apply = format!("{} --apply {}", typed_command(), answer.token);
+    change.look = "dagctl status".into();
+    change.end(answer.operation, "be recovered", admin, form).await
 }
 
-/// Whether anything has lost its majority. Without that, an activation would only move databases between sites.
-fn has_work(plan: &ActivateSiteResponse) -> bool {
-    let goes_on = plan.databases.iter().any(|it| it.fate() == SiteFate::GoesOn);
-    plan.former_node != 0 || !plan.lost.is_empty() || goes_on
+/// Where the control group has quorum, single databases are recovered with `db reform`.
+fn expect_all_serving(plan: &ActivateSiteResponse) -> Result {
+    let serves = [SiteFate::Serves, SiteFate::Moves];
+    let idle = plan.databases.iter().filter(|it| !serves.contains(&it.fate()));
+    let idle: Vec<&str> = idle.map(|it| it.name.as_str()).collect();
+    if idle.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Refused, WHAT)
+        .why(format!(
+            "control-majority-lost: the control group has quorum, so these databases are recovered \
+             individually: {}",
+            idle.join(", ")
+        ))
+        .next("dagctl db reform --all --plan"))
 }
 
 /// The nodes answer in terms of `site activate`.
