@@ -92,12 +92,16 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
     };
     if let Err(end) = session.tell_news(!keeps_numbers).await {
         // Without its response the client would repeat the command, and store the messages twice.
-        if adds_messages && matches!(end, Failure::Bye(_)) {
+        if adds_messages && result.is_ok() && matches!(end, Failure::Bye(_)) {
             failure::answer(session.connection, tag, result)?;
         }
         return Err(end);
     }
     match (result, &session.selected) {
+        // The messages that this COPY did not find may have been copied by a site that was lost during the command.
+        (Err(_), Some(selected)) if adds_messages && selected.was_reloaded => {
+            Err(Failure::Bye("[UNAVAILABLE] the outcome of the command is unknown".into()))
+        }
         (Ok(code), Some(selected)) if code.is_empty() && !selected.view.gone().is_empty() => {
             Ok("EXPUNGEISSUED".into())
         }

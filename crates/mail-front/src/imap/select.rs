@@ -176,6 +176,7 @@ impl Session<'_> {
         }
         let selected = self.selected()?;
         (selected.modseq, selected.folder) = (state.modseq, state.folder.unwrap_or(folder));
+        selected.was_reloaded = state.all_uids.is_some();
         if let Some(exists) = selected.view.update(&update) {
             self.connection.line(format_args!("* {exists} EXISTS"));
         }

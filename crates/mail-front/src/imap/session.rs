@@ -34,6 +34,8 @@ pub struct Selected {
     pub modseq: u64,
     /// The client was told of everything up to here, expunges too.
     pub told_modseq: u64,
+    /// The last update replaced the whole folder, as it does after a site failover.
+    pub was_reloaded: bool,
     /// MODSEQs of own changes, of which the client knows.
     pub own_modseqs: Vec<u64>,
     pub keywords: Vec<String>,
