@@ -1,6 +1,8 @@
 //! A site that is lost for good, or only seems to be, with a witness and without:
 //! `docs/runbooks/active-site-lost.md`.
 
+mod old_copies;
+
 use std::fs::File;
 use std::time::Duration;
 

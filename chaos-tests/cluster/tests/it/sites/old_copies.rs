@@ -1,0 +1,255 @@
+//! The site that took over is lost before the first one has been rebuilt: `docs/runbooks/only-old-copies-left.md`.
+
+use std::fs::{self, File};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use cluster::ask;
+use cluster::front::{Front, Wire};
+use cluster::sites::{ALPHA, BETA, Site, expect_whole};
+use serde_json::Value;
+use testkit::scratch::{Scratch, ScratchCluster, shapes};
+
+const ANN: &str = "ann@example.org";
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// What an IMAP client sees of Ann's inbox.
+#[derive(Debug)]
+struct Inbox {
+    uid_validity: u64,
+    uid_next: u64,
+    highest_modseq: u64,
+    /// In the order of their UIDs.
+    subjects: Vec<String>,
+}
+
+impl Inbox {
+    fn read(front: &Front) -> anyhow::Result<Self> {
+        let mut imap = front.login("ann")?;
+        let selected = imap.ok("SELECT INBOX (CONDSTORE)")?;
+        let number = |name: &str| -> anyhow::Result<u64> {
+            let (_, rest) = selected.split_once(&format!("[{name} ")).context(name.to_owned())?;
+            Ok(rest.split(']').next().unwrap_or_default().parse()?)
+        };
+        let headers = imap.ok("FETCH 1:* BODY.PEEK[HEADER.FIELDS (Subject)]")?;
+        let subjects = headers.lines().filter_map(|line| line.strip_prefix("Subject: "));
+        Ok(Self {
+            uid_validity: number("UIDVALIDITY")?,
+            uid_next: number("UIDNEXT")?,
+            highest_modseq: number("HIGHESTMODSEQ")?,
+            subjects: subjects.map(str::to_owned).collect(),
+        })
+    }
+
+    /// Reads it, and fails unless it has exactly these messages, in any order.
+    fn expect(front: &Front, subjects: &[&str]) -> anyhow::Result<Self> {
+        let inbox = Self::read(front)?;
+        let has_all = subjects.iter().all(|subject| inbox.subjects.iter().any(|it| it == subject));
+        ensure!(has_all && inbox.subjects.len() == subjects.len(), "{inbox:?}, not {subjects:?}");
+        Ok(inbox)
+    }
+
+    /// Fails unless a client that saw `earlier` is never given one of its numbers again.
+    fn expect_above(&self, earlier: &Self) -> anyhow::Result<()> {
+        ensure!(
+            self.uid_validity == earlier.uid_validity
+                && self.uid_next > earlier.uid_next
+                && self.highest_modseq > earlier.highest_modseq,
+            "{self:?} after {earlier:?}"
+        );
+        Ok(())
+    }
+}
+
+fn deliver(front: &Front, subject: &str, body: &str) -> anyhow::Result<()> {
+    let mail = format!("Subject: {subject}\r\n\r\n{body}");
+    Wire::lmtp(front.host)?.deliver(&subject.replace(' ', "-"), ANN, &mail)
+}
+
+/// A gateway before a healthy DAG whose copies all have the message "first".
+async fn front(shape: &str) -> anyhow::Result<Front> {
+    let cluster = Scratch::shape(shape).formed().await?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
+    ask::wait_healthy(&cluster, PATIENCE)?;
+    let front = Front::before(cluster, "")?;
+    deliver(&front, "first", "")?;
+    ask::expect_equal(&front.cluster, "DB1", if shape.starts_with("two-site") { 4 } else { 2 })?;
+    Ok(front)
+}
+
+/// Alpha accepts "only alpha" and fails. Beta takes over and accepts "only beta". Gives what clients saw last.
+async fn fail_over_to_beta(front: &mut Front) -> anyhow::Result<Inbox> {
+    front.cluster.kill_all(&BETA.names())?;
+    deliver(front, "only alpha", "")?;
+    front.cluster.kill_all(&ALPHA.names())?;
+    front.cluster.restart(&BETA.names()).await?;
+    BETA.activate(&front.cluster, "--lost alpha")?;
+    deliver(front, "only beta", &"0123456789\r\n".repeat(20_000))?;
+    Inbox::expect(front, &["first", "only beta"])
+}
+
+fn planned<'a>(plan: &'a Value, database: &str) -> anyhow::Result<&'a Value> {
+    let mut lines = plan["databases"].as_array().into_iter().flatten();
+    lines.find(|line| line["database"] == database).with_context(|| format!("{plan:#}"))
+}
+
+/// Waits until the lines of `dagctl site status`, as a site sees them, are as wanted.
+fn wait_for_sites(
+    cluster: &ScratchCluster,
+    site: Site,
+    wanted: impl Fn(&Value) -> bool,
+) -> anyhow::Result<()> {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        let sites = ask::json(cluster, &site.command(cluster, "site status")?)?;
+        if wanted(&sites) {
+            return Ok(());
+        }
+        ensure!(Instant::now() < end, "{sites:#}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+fn is_merged(site: &Value) -> bool {
+    site["merged"]["pending"].as_array().is_some_and(Vec::is_empty)
+}
+
+/// Alpha serves again, with new numbers. Beta returns after all, and nothing is missing or doubled.
+async fn expect_recovery(mut front: Front, seen_in_beta: &Inbox) -> anyhow::Result<()> {
+    Inbox::read(&front)?.expect_above(seen_in_beta)?;
+    deliver(&front, "afterwards", "")?;
+    front.cluster.restart(&BETA.names()).await?;
+    ALPHA.wait_until(&front.cluster, BETA, "ready")?;
+    wait_for_sites(&front.cluster, ALPHA, |sites| is_merged(&sites[0]) && is_merged(&sites[1]))?;
+    expect_whole(&front.cluster)?;
+    Inbox::expect(&front, &["first", "only alpha", "only beta", "afterwards"]).map(drop)
+}
+
+/// Alpha starts only after beta is gone, and learns from the witness alone that its copies were left behind.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_old_copies_left() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = front("two-site-witness").await?;
+    let seen = fail_over_to_beta(&mut front).await?;
+    front.cluster.kill_all(&BETA.names())?;
+    front.cluster.restart(&ALPHA.names()).await?;
+
+    let cluster = &front.cluster;
+    let activate = ALPHA.command(cluster, "site activate alpha --lost beta")?;
+    ask::refused_by_check(cluster, &activate, "loss-acknowledged")?;
+    let plan = ALPHA.activate(cluster, "--lost beta")?;
+    let line = planned(&plan, "DB1")?;
+    ensure!(line["from_old_copy"] == true && line["missing"] != "NOTHING", "{plan:#}");
+    Inbox::expect(&front, &["first", "only alpha"])?;
+    expect_recovery(front, &seen).await
+}
+
+/// Alpha's mail has been merged into beta by then, so its old copies are no longer kept for that reason.
+#[tokio::test(flavor = "multi_thread")]
+async fn old_copies_serve_when_their_replacements_are_half_seeded() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = front("two-site").await?;
+    fail_over_to_beta(&mut front).await?;
+    let in_beta = |front: &Front, command: String| {
+        ask::json(&front.cluster, &BETA.command(&front.cluster, &command)?)
+    };
+    for node in ALPHA.nodes {
+        in_beta(&front, format!("copy suspend DB1@{node}"))?;
+    }
+    front.cluster.restart(&ALPHA.names()).await?;
+    wait_for_sites(&front.cluster, BETA, |sites| is_merged(&sites[0]))?;
+    for node in ALPHA.nodes {
+        in_beta(&front, format!("copy reseed DB1@{node} --whole --limit 1KB/s"))?;
+        in_beta(&front, format!("copy resume DB1@{node}"))?;
+    }
+    ask::wait_for(&front.cluster, "both are seeded", PATIENCE, |status| {
+        let is_seeded = |node| ask::copy_status(status, "DB1", node).as_deref() == Some("Seeding");
+        ALPHA.nodes.into_iter().all(is_seeded)
+    })?;
+    let seen = Inbox::expect(&front, &["first", "only alpha", "only beta"])?;
+    front.cluster.kill_all(&BETA.names())?;
+
+    let plan = ALPHA.activate(&front.cluster, "--lost beta")?;
+    ensure!(planned(&plan, "DB1")?["from_old_copy"] == true, "{plan:#}");
+    Inbox::expect(&front, &["first", "only alpha"])?;
+    expect_recovery(front, &seen).await
+}
+
+/// The locks keep alpha from reading its old copies, so the new ones are complete before the merge is.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_copies_serve_and_an_unfinished_merge_continues() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = front("two-site").await?;
+    let seen = fail_over_to_beta(&mut front).await?;
+    let mut locks = Vec::new();
+    for node in ALPHA.nodes {
+        let mut copies =
+            fs::read_dir(front.cluster.node(node)?.folder.join("copies/16"))?.flatten();
+        let old = copies.find(|it| it.file_name().to_string_lossy().starts_with("gen-"));
+        let lock = File::open(old.context("the old copy")?.path().join("LOCK"))?;
+        lock.lock()?;
+        locks.push(lock);
+    }
+    front.cluster.restart(&ALPHA.names()).await?;
+    let alpha = BETA.wait_until(&front.cluster, ALPHA, "ready")?;
+    ensure!(!is_merged(&alpha), "{alpha:#}");
+    front.cluster.kill_all(&BETA.names())?;
+    drop(locks);
+
+    let plan = ALPHA.activate(&front.cluster, "--lost beta")?;
+    ensure!(planned(&plan, "DB1")?["from_old_copy"] == false, "{plan:#}");
+    wait_for_sites(&front.cluster, ALPHA, |sites| is_merged(&sites[0]))?;
+    Inbox::expect(&front, &["first", "only alpha", "only beta"])?;
+    expect_recovery(front, &seen).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_activation_fails_if_a_database_does_not_serve_afterwards() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = front("two-site").await?;
+    front.cluster.dagctl(["db", "create", "DB2", "--copies", "a1,a2"])?;
+    ask::wait_healthy(&front.cluster, PATIENCE)?;
+    front.cluster.kill_all(&ALPHA.names())?;
+
+    let (plan, apply) = BETA.plan(&front.cluster, "--lost alpha")?;
+    ensure!(planned(&plan, "DB2")?["missing"] == "NO COPY", "{plan:#}");
+    let output = front.cluster.try_dagctl(apply.split_whitespace().chain(["-o", "json"]))?;
+    let result: Value = serde_json::from_slice(&output.stdout)?;
+    ensure!(output.status.code() == Some(4) && result["active"] == false, "{output:?}");
+    deliver(&front, "second", "")?;
+    Inbox::expect(&front, &["first", "second"]).map(drop)
+}
+
+/// The last part of `docs/runbooks/site-outlasted.md`.
+#[tokio::test(flavor = "multi_thread")]
+async fn with_one_server_in_each_site_the_first_serves_after_the_second_is_lost()
+-> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let shape = tempfile::tempdir()?;
+    for file in ["dag.toml", "n1.toml", "n2.toml", "w.toml"] {
+        let text = fs::read_to_string(shapes().join("two-servers").join(file))?;
+        let text = text.replace("\"n2\"\nsite = \"main\"", "\"n2\"\nsite = \"far\"");
+        let text = text.replace("name = \"main\"", "name = \"main\"\n[[sites]]\nname = \"far\"");
+        fs::write(shape.path().join(file), text)?;
+    }
+    let mut front = front(&shape.path().to_string_lossy()).await?;
+    let is_given_up = |status: &Value| status["warnings"].to_string().contains("SITE_GIVEN_UP");
+    front.cluster.kill("n1")?;
+    ask::wait_for(&front.cluster, "main is declared lost", PATIENCE, is_given_up)?;
+    deliver(&front, "second", "")?;
+    front.cluster.kill("n2")?;
+    front.cluster.restart(&["n1".into()]).await?;
+    ask::wait_for(&front.cluster, "main rejoins", PATIENCE, |status| !is_given_up(status))?;
+
+    let command = "site activate main --lost far";
+    let explained = ask::refused(&front.cluster, "gate explain")?;
+    ensure!(explained.contains(command), "{explained}");
+    let done = ask::json(&front.cluster, &format!("{command} --timeout 90"))?;
+    ensure!(done["active"] == true, "{done:#}");
+    deliver(&front, "third", "")?;
+    Inbox::expect(&front, &["first", "second", "third"])?;
+    let status = ask::status(&front.cluster)?;
+    ensure!(status["control_voters"].as_array().is_some_and(|it| it.len() == 3), "{status:#}");
+    Ok(())
+}
