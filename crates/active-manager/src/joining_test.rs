@@ -6,6 +6,7 @@ use crate::control::OperationKind;
 use crate::control::Order;
 use crate::control::command::{AdmitNode, BeginOperation};
 use crate::control::definition::example;
+use crate::placement;
 use crate::removal::MEMBERS;
 use crate::scene::{Scene, TERM};
 
