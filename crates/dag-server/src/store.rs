@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use dag_node::store::{Store, StoreError, StoreParts, start_root, system};
 use dag_types::Millis;
-use storage::disk::{Disk, RealDisk};
+use storage::disk::{Disk, GuardedDisk, RealDisk};
 use storage::flusher::{FlushRules, Flusher};
 use storage::log::EntryCache;
 use storage::resources::{open_files_per_copy, raise_open_files};
@@ -19,7 +19,7 @@ const COPIES_RECKONED: u64 = 128;
 
 /// Opens a node's root, or formats an empty folder, and counts this start.
 pub fn open(settings: &Settings) -> Result<Store, StoreError> {
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::default());
+    let disk: Arc<dyn Disk> = Arc::new(GuardedDisk::new(Arc::new(RealDisk::default())));
     let random = || uuid::Uuid::new_v4().as_u128();
     let root = start_root(disk.clone(), &settings.root, settings.node(), random)?;
     let began = Instant::now();

@@ -15,7 +15,8 @@ use bytes::Bytes;
 use dag_format::body::BodyPointer;
 use dag_types::{DagVersion, LogId, Write};
 use storage::body_file::BodyFile;
-use storage::copy_directory::{CopyDirectory, OpenFault};
+use storage::copy_directory::{CopyDirectory, CopyFiles, OpenFault};
+use storage::disk::FileLoss;
 use storage::flusher::{FlushFault, Flushable, LogSynced};
 use storage::log::{CopyLog, LogFault};
 use storage::state::{self, Position, Row, StateEngine, StateError, StateRead, StateStore, Tidied};
@@ -34,6 +35,8 @@ pub struct OpenCopy {
     slot: RwLock<Slot>,
     /// Held while space is taken back, which may take minutes.
     tidying: Mutex<()>,
+    /// Held while the files are checked; `None` once the copy is being closed.
+    files: Mutex<Option<CopyFiles>>,
     on_fault: OnceLock<OnFault>,
     /// The flusher's first fault. It may come during a replay, before any group listens.
     flush_fault: OnceLock<String>,
@@ -69,6 +72,7 @@ impl OpenCopy {
             log: directory.log.clone(),
             engine,
             volume,
+            files: Mutex::new(Some(directory.files())),
             directory: Mutex::new(Some(directory)),
             slot: RwLock::new(slot),
             tidying: Mutex::default(),
@@ -107,6 +111,15 @@ impl OpenCopy {
         self.state().tidy_if_due()
     }
 
+    /// Checks that none of the copy's files was deleted, replaced or unmounted. May wait for the disk, and
+    /// [`OpenCopy::close`] waits for it.
+    pub fn check_files(&self) -> Result<(), FileLoss> {
+        let files = self.files.lock().expect("no panic while held");
+        files
+            .as_ref()
+            .map_or(Ok(()), |files| files.check().and_then(|()| self.state().check_files()))
+    }
+
     /// Whether space is being taken back at this moment.
     pub(crate) fn is_tidying(&self) -> bool {
         self.tidying.try_lock().is_err()
@@ -115,6 +128,7 @@ impl OpenCopy {
     /// Closes the copy when everything asked of its log is durable, then calls `done`. Its group
     /// and whoever flushes it have been stopped, and no view of its state is held.
     pub fn close(&self, done: Box<dyn FnOnce(Result<(), LogFault>) + Send>) {
+        *self.files.lock().expect("no panic while held") = None;
         self.state().end_work();
         self.take_away();
         drop(self.tidying.lock().expect("no panic while held"));
@@ -302,6 +316,9 @@ impl StateStore for Used {
     }
     fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
         self.store.tidy_if_due()
+    }
+    fn check_files(&self) -> Result<(), FileLoss> {
+        self.store.check_files()
     }
     fn end_work(&self) {
         self.store.end_work();

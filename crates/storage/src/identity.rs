@@ -156,6 +156,10 @@ pub enum RootFault {
 pub struct NodeRoot {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
+    /// What was last written to the record's file; empty after a failed write. Held during disk calls, and
+    /// taken before `held`.
+    file: Mutex<Vec<u8>>,
+    /// Never held during a disk call, because the async runtime takes it.
     held: Mutex<Held>,
     _lock: DiskLock,
 }
@@ -164,8 +168,6 @@ struct Held {
     meta: NodeMeta,
     /// Votes are in memory that are not in the file.
     votes_changed: bool,
-    /// What was last written to the file.
-    written: Vec<u8>,
     fault: Option<RootFault>,
 }
 
@@ -227,8 +229,14 @@ impl NodeRoot {
         meta.boot_counter += 1;
         meta.boot_id = boot_id;
         meta.writer = WRITER.into();
-        let held = Held { meta, votes_changed: false, written: Vec::new(), fault: None };
-        let root = Self { disk, folder: folder.into(), held: Mutex::new(held), _lock: lock };
+        let held = Held { meta, votes_changed: false, fault: None };
+        let root = Self {
+            disk,
+            folder: folder.into(),
+            file: Mutex::default(),
+            held: Mutex::new(held),
+            _lock: lock,
+        };
         root.change(|_| ())?;
         Ok(root)
     }
@@ -349,27 +357,18 @@ impl NodeRoot {
     /// written. May wait for the disk.
     pub fn check_files(&self) -> Result<(), FileLoss> {
         self.disk.guard().map_or(Ok(()), |guard| guard.check(&self.folder))?;
-        let (path, expected) = (self.folder.join(META), self.held().written.clone());
-        let found = FileLoss::classify(&path, read_whole(&*self.disk, &path))?;
-        if found.is_none_or(|found| found == expected) {
-            return Ok(());
+        let (path, written) = (self.folder.join(META), self.file());
+        match FileLoss::classify(&path, read_whole(&*self.disk, &path))? {
+            Some(found) if !written.is_empty() && found != *written => {
+                Err(FileLoss::new(&path, LossKind::Replaced))
+            }
+            _ => Ok(()),
         }
-        // A write in the meantime, or one that failed halfway, also explains a difference.
-        let held = self.held();
-        if held.written != expected || expected.is_empty() {
-            return Ok(());
-        }
-        Err(FileLoss::new(&path, LossKind::Replaced))
     }
 
-    /// Rejects every further change until the node is restarted. Returns whether this is the first loss.
-    pub fn abandon(&self, loss: FileLoss) -> bool {
-        let mut held = self.held();
-        let is_first = !matches!(held.fault, Some(RootFault::Lost(_)));
-        if is_first {
-            held.fault = Some(loss.into());
-        }
-        is_first
+    /// Rejects every further change until the node is restarted.
+    pub fn abandon(&self, loss: FileLoss) {
+        self.held().fault = Some(loss.into());
     }
 
     /// What the root knows of a copy.
@@ -409,10 +408,15 @@ impl NodeRoot {
 
     /// Makes noted votes durable, all of them at once.
     pub(crate) fn write_votes(&self) -> Result<(), RootFault> {
+        let mut file = self.file();
         if !self.held().votes_changed {
             return Ok(());
         }
-        self.change(|_| ())
+        self.write(&mut file, |_| ())
+    }
+
+    fn file(&self) -> MutexGuard<'_, Vec<u8>> {
+        self.file.lock().expect("no panic while the root's record is written")
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
@@ -422,25 +426,40 @@ impl NodeRoot {
     /// Changes the record and makes it durable. After a failure nothing is tried again, but for a full
     /// disk, which has room again some day: until then the record stands as it was.
     fn change(&self, change: impl FnOnce(&mut NodeMeta)) -> Result<(), RootFault> {
+        self.write(&mut self.file(), change)
+    }
+
+    /// Readers see the change only once it is durable.
+    fn write(
+        &self,
+        file: &mut Vec<u8>,
+        change: impl FnOnce(&mut NodeMeta),
+    ) -> Result<(), RootFault> {
         let mut held = self.held();
         if let Some(fault) = held.fault.clone() {
             return Err(fault);
         }
-        let before = held.meta.clone();
-        change(&mut held.meta);
+        let mut next = held.meta.clone();
         held.votes_changed = false;
-        let bytes = held.meta.encode();
+        drop(held);
+        change(&mut next);
+        let bytes = next.encode();
         let written = replace_whole(&*self.disk, &self.folder.join(META), &bytes);
-        held.written = if written.is_ok() { bytes } else { Vec::new() };
-        written.map_err(|fault| {
-            let full = disk::is_full(&fault);
-            let fault = disk_fault("write the identity record", &self.folder, &fault);
-            match full {
-                true => held.meta = before,
-                false => held.fault = Some(fault.clone()),
+        let mut held = self.held();
+        if let Err(error) = written {
+            file.clear();
+            let fault = disk_fault("write the identity record", &self.folder, &error);
+            if !disk::is_full(&error) {
+                held.fault.get_or_insert_with(|| fault.clone());
             }
-            fault
-        })
+            return Err(fault);
+        }
+        // Votes that were noted during the write are left for the next one.
+        for memory in &held.meta.copies {
+            entry(&mut next.copies, memory.database, memory.replica).vote = memory.vote;
+        }
+        (held.meta, *file) = (next, bytes);
+        Ok(())
     }
 }
 

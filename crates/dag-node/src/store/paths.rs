@@ -145,18 +145,25 @@ impl Store {
             detail: fault.to_string(),
         };
         let refused = |why| SeedFault::Path { path: folder.display().to_string(), why };
+        let has_owner = self.disk.exists(&folder.join(relocate::OWNER)).map_err(disk)?;
+        if !has_owner && self.paths.knows(database, folder) {
+            return Err(refused(
+                "this directory held copies, but its OWNER file is missing: mount its disk; \
+                 if the disk is new, run `dagctl copy reseed DB@NODE --path DIR`",
+            ));
+        }
+        if self.disk.guard().is_some_and(|guard| guard.check(folder).is_err()) {
+            return Err(refused(
+                "this directory is no longer on the volume that held its copies: mount that \
+                 volume; if the volume is new, run `dagctl copy reseed DB@NODE --path DIR`",
+            ));
+        }
         self.disk.create_dir_all(folder).map_err(disk)?;
         sync_above(&*self.disk, folder).map_err(disk)?;
         if self.is_below_root(folder) {
             return Ok(());
         }
-        if !self.disk.exists(&folder.join(relocate::OWNER)).map_err(disk)? {
-            if self.paths.knows(database, folder) {
-                return Err(refused(
-                    "this directory held copies, but its OWNER file is missing: mount its disk; \
-                     if the disk is new, run `dagctl copy reseed DB@NODE --path DIR`",
-                ));
-            }
+        if !has_owner {
             self.write_owner(database, folder).map_err(disk)?;
         }
         match self.is_owner(database, folder) {
@@ -225,6 +232,9 @@ impl Store {
     /// it may be claimed again.
     pub fn begin_anew(&self, database: DatabaseId, path: &str) -> Result<(), PathRefusal> {
         let to = Path::new(path);
+        if let Some(guard) = self.disk.guard() {
+            guard.unpin(to);
+        }
         let forgotten = match self.disk.exists(&to.join(relocate::OWNER)) {
             Ok(false) => self.paths.forget(database, to),
             owned => owned.map(drop),
@@ -375,6 +385,7 @@ mod tests {
         let fault = one.claim_folder(database, &folder).unwrap_err();
         assert!(fault.to_string().contains("mount its disk"), "{fault}");
         assert!(one.folders().unwrap().is_empty());
+        assert!(!at("disk").exists(), "nothing is created on the volume underneath");
         // To look at it changes nothing; then a person says that it is a new disk.
         one.check_path(database, path, 0).unwrap();
         assert!(one.claim_folder(database, &folder).is_err());
