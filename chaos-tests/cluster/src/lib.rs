@@ -9,6 +9,7 @@
 //! | [`trial`] | a cluster with a history: phases, faults, and the verdict at the end |
 //! | [`work`] | clients that append, change flags, read and expunge, and write down what they saw |
 //! | [`ask`] | what `dagctl` says of the cluster |
+//! | [`correspondent`] | delivers over LMTP and checks over IMAP that nothing acknowledged is missing |
 //! | [`damage`] | flips bits and cuts files of a node that is down |
 //! | [`dovecot`] | another mail server, whose mail comes here |
 //! | [`front`] | `holdfast-front`, and clients of its protocols |
@@ -18,6 +19,7 @@
 //! | [`volume`] | disks of copies that can be filled |
 
 pub mod ask;
+pub mod correspondent;
 pub mod cuts;
 pub mod damage;
 pub mod dovecot;

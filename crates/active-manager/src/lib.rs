@@ -51,6 +51,7 @@ pub mod balance;
 pub mod best_copy;
 mod change;
 pub mod check;
+pub mod claim;
 pub mod control;
 pub mod course;
 pub mod dag_clock;

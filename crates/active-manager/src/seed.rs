@@ -404,13 +404,22 @@ fn may_begin(state: &ControlState, reports: &Reports, database: DatabaseId, node
     let held = state.copy_policy(database, node).suspended;
     let checks = check_seed(state, reports, record, node, SeedKind::Seed, None);
     let object = crate::control::copy_object(database.0, node.0);
+    // A seed from before the last reform was ended by it, and says nothing about the next attempt.
+    let reformed = state.operations.iter().rfind(|operation| {
+        operation.kind() == OperationKind::ReformDatabase
+            && operation.state() == OperationState::Done
+            && operation.object == crate::reform::object(database.0)
+    });
     let failed_just_now = state.operations.iter().any(|operation| {
         operation.object == object
+            && reformed.is_none_or(|reform| reform.operation < operation.operation)
             && operation.kind() == OperationKind::SeedCopy
             && matches!(operation.state(), OperationState::Failed | OperationState::Cancelled)
             && reports.at_ms.saturating_sub(operation.ended_ms) < AGAIN_MS
     });
-    !held && !failed_just_now && refusal(&checks, "").is_none()
+    // A node without its control copy would never learn of the seed.
+    let learns = reports.node(node).is_some_and(|report| report.control_copy_runs);
+    learns && !held && !failed_just_now && refusal(&checks, "").is_none()
 }
 
 /// Every copy that its own node reports as failed.

@@ -111,9 +111,10 @@ impl Access {
     }
 
     /// Takes the addresses that an operator gives after a renumbering.
-    pub fn give_addresses(&self, given: &[api::NodeAddresses]) {
-        self.addresses.give(given);
+    pub fn give_addresses(&self, given: &[api::NodeAddresses]) -> std::io::Result<()> {
+        let saved = self.addresses.give(given);
         self.change(|_| {});
+        saved
     }
 
     /// The members by this node's control log, for nodes that are behind.

@@ -7,23 +7,32 @@
 //! ```text
 //!  n3, at a new address ── how do you stand? I am at 10.1.0.3 ──► n1 ── n3 is at 10.1.0.3 ──► n2
 //! ```
-//! Where every node has moved none finds another, and `dagctl node reconnect` tells them. A node that joined by
-//! name is looked up by its name, whatever it says. Whose certificate speaks as a node is never decided by what
-//! nodes say: only what an operator gave counts there.
+//! A new address is adopted only after the node has stopped responding at its known one, so that a clone cannot
+//! displace it; `cluster/duplicates.rs` checks that. If every node has moved, none finds another, and
+//! `dagctl node reconnect` supplies the addresses. A node that joined by name is looked up by its name, whatever it
+//! says. Whose certificate speaks as a node is never decided by what nodes say: only what an operator gave counts there.
+
+pub mod claims;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, RwLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
+use active_manager::claim::is_same_boot;
 use active_manager::control::command::SetAddresses;
 use dag_api::admin::v1::NodeAddresses;
-use dag_types::{NodeId, StoreId};
+use dag_types::{Boot, NodeId, StoreId};
 use prost::Message as _;
 use storage::disk::{Disk, read_whole, replace_whole};
 
 use crate::settings::Listen;
+use claims::Claims;
+
+/// The health code for a process that runs from a copy of a running node's data directory.
+pub const DUPLICATE_NODE: &str = "DUPLICATE_NODE";
 
 const FILE: &str = "addresses";
 const FRAME_KEY: &[u8] = b"addresses";
@@ -35,6 +44,15 @@ pub struct Addresses {
     said: RwLock<BTreeMap<NodeId, NodeAddresses>>,
     /// What operators gave.
     given: RwLock<BTreeMap<NodeId, NodeAddresses>>,
+    /// See [`Self::original`]; empty if this process is no duplicate.
+    original: RwLock<String>,
+    /// Held while the file is written.
+    saving: Mutex<()>,
+    unsaved: AtomicBool,
+    /// Where this process listens, whether or not the other nodes have accepted that.
+    pub listening: OnceLock<NodeAddresses>,
+    /// Reports that contradict the known addresses.
+    pub claims: Claims,
 }
 
 /// As it is on the disk.
@@ -44,6 +62,8 @@ struct Noted {
     nodes: Vec<NodeAddresses>,
     #[prost(message, repeated, tag = "2")]
     given: Vec<NodeAddresses>,
+    #[prost(string, tag = "3")]
+    original: String,
 }
 
 impl Addresses {
@@ -56,26 +76,77 @@ impl Addresses {
                 .ok()
                 .and_then(|bytes| Noted::decode(bytes).ok()),
         };
-        let Noted { nodes, given } = noted.unwrap_or_default();
+        let Noted { nodes, given, original } = noted.unwrap_or_default();
         let table = |nodes: Vec<NodeAddresses>| {
             RwLock::new(nodes.into_iter().map(|said| (NodeId(said.node_id), said)).collect())
         };
-        Ok(Self { disk, file, said: table(nodes), given: table(given) })
+        Ok(Self {
+            disk,
+            file,
+            said: table(nodes),
+            given: table(given),
+            original: RwLock::new(original),
+            saving: Mutex::default(),
+            unsaved: AtomicBool::new(false),
+            listening: OnceLock::new(),
+            claims: Claims::default(),
+        })
     }
 
-    /// Takes what somebody says. Gives whether any of it is news.
-    pub fn learn(&self, heard: impl IntoIterator<Item = NodeAddresses>) -> bool {
-        let changed = take_later(&self.said, heard);
+    /// Adopts addresses that have been verified. `direct` comes from the node itself and replaces any other report;
+    /// a relayed report counts only if it is of a later boot. Returns whether anything changed.
+    pub fn learn(
+        &self,
+        direct: Option<NodeAddresses>,
+        relayed: impl IntoIterator<Item = NodeAddresses>,
+    ) -> bool {
+        let mut table = self.said.write().expect(UNPOISONED);
+        // What an operator supplied for this boot stays: a node that listens on all interfaces does not know it.
+        let direct = direct.filter(|said| !is_recorded(&table, said));
+        let mut changed = direct.is_some_and(|said| put(&mut table, said));
+        for said in relayed {
+            if is_later(&table, &said) {
+                changed |= put(&mut table, said);
+            }
+        }
+        drop(table);
         if changed {
-            self.save();
+            self.mark_unsaved();
         }
         changed
     }
 
-    /// Takes what an operator says.
-    pub fn give(&self, given: &[NodeAddresses]) {
-        if take_later(&self.given, given.iter().cloned()) {
-            self.save();
+    /// Whether a relayed report is of a later boot than the known one.
+    pub fn is_news(&self, said: &NodeAddresses) -> bool {
+        is_later(&self.said.read().expect(UNPOISONED), said)
+    }
+
+    /// Whether the known addresses of a node are those of this very boot.
+    pub fn is_recorded(&self, said: &NodeAddresses) -> bool {
+        is_recorded(&self.said.read().expect(UNPOISONED), said)
+    }
+
+    /// Adopts what an operator says, whatever nodes have reported. Durable on return.
+    pub fn give(&self, given: &[NodeAddresses]) -> io::Result<()> {
+        for node in given {
+            for table in [&self.said, &self.given] {
+                put(&mut table.write().expect(UNPOISONED), node.clone());
+            }
+            self.claims.forget(NodeId(node.node_id));
+        }
+        self.save()
+    }
+
+    /// If this process runs from a copy of a node's data directory, the address at which the original responded.
+    pub fn original(&self) -> Option<String> {
+        Some(self.original.read().expect(UNPOISONED).clone()).filter(|it| !it.is_empty())
+    }
+
+    /// Records that this process is a duplicate, or that it no longer is one. This outlasts a restart.
+    pub fn set_original(&self, address: Option<&str>) {
+        if self.original().as_deref() != address {
+            address.unwrap_or_default().clone_into(&mut self.original.write().expect(UNPOISONED));
+            self.mark_unsaved();
         }
     }
 
@@ -92,13 +163,26 @@ impl Addresses {
         self.given.read().expect(UNPOISONED).values().map(order).collect()
     }
 
-    fn save(&self) {
+    /// Asks for the file to be written in the background, because the caller may run on the async runtime.
+    fn mark_unsaved(&self) {
+        self.unsaved.store(true, Ordering::Release);
+        self.claims.wake.notify_one();
+    }
+
+    /// Whether [`Self::save`] is due.
+    pub fn is_unsaved(&self) -> bool {
+        self.unsaved.load(Ordering::Acquire)
+    }
+
+    /// Writes the file. Blocks.
+    pub fn save(&self) -> io::Result<()> {
+        let _turn = self.saving.lock().expect(UNPOISONED);
+        self.unsaved.store(false, Ordering::Release);
         let given = self.given.read().expect(UNPOISONED).values().cloned().collect();
-        let noted = Noted { nodes: self.all(), given };
+        let noted =
+            Noted { nodes: self.all(), given, original: self.original().unwrap_or_default() };
         let framed = dag_format::value::frame(FRAME_KEY, &noted.encode_to_vec());
-        if let Err(error) = replace_whole(&*self.disk, &self.file, &framed) {
-            tracing::warn!(%error, "failed to save the addresses of other nodes");
-        }
+        replace_whole(&*self.disk, &self.file, &framed)
     }
 
     /// All that is known, to be passed on.
@@ -114,7 +198,7 @@ impl Addresses {
 }
 
 /// What this node says of itself. Where it listens on all addresses, it does not know which one is meant.
-pub fn own(node: NodeId, store: StoreId, boot_counter: u64, listen: &Listen) -> NodeAddresses {
+pub fn own(node: NodeId, store: StoreId, boot: Boot, listen: &Listen) -> NodeAddresses {
     let address = |address: SocketAddr| match address.ip().is_unspecified() {
         true => String::new(),
         false => address.to_string(),
@@ -122,31 +206,40 @@ pub fn own(node: NodeId, store: StoreId, boot_counter: u64, listen: &Listen) -> 
     NodeAddresses {
         node_id: node.0,
         store_id: store.0.to_vec().into(),
-        boot_counter,
+        boot_counter: boot.counter,
+        boot_id: boot.id,
         peer_address: address(listen.peers),
         api_address: address(listen.clients),
         admin_address: address(listen.admin),
     }
 }
 
-/// Gives whether any of it is of a later start than the table had.
-fn take_later(
-    table: &RwLock<BTreeMap<NodeId, NodeAddresses>>,
-    heard: impl IntoIterator<Item = NodeAddresses>,
-) -> bool {
-    let mut table = table.write().expect(UNPOISONED);
-    let mut changed = false;
-    for node in heard {
-        let known = table.get(&NodeId(node.node_id));
-        let is_later = known.is_none_or(|known| {
-            known.store_id != node.store_id || known.boot_counter < node.boot_counter
-        });
-        if is_later && is_sound(&node) {
-            table.insert(NodeId(node.node_id), node);
-            changed = true;
-        }
+/// The boot that a report describes.
+pub fn boot_of(said: &NodeAddresses) -> Boot {
+    Boot { counter: said.boot_counter, id: said.boot_id }
+}
+
+type Table = BTreeMap<NodeId, NodeAddresses>;
+
+fn is_later(table: &Table, said: &NodeAddresses) -> bool {
+    table.get(&NodeId(said.node_id)).is_none_or(|known| {
+        known.store_id != said.store_id || known.boot_counter < said.boot_counter
+    })
+}
+
+fn is_recorded(table: &Table, said: &NodeAddresses) -> bool {
+    table.get(&NodeId(said.node_id)).is_some_and(|known| {
+        known.store_id == said.store_id && is_same_boot(boot_of(known), boot_of(said))
+    })
+}
+
+/// Returns false for a malformed report, which is ignored.
+fn put(table: &mut Table, said: NodeAddresses) -> bool {
+    let is_sound = is_sound(&said);
+    if is_sound {
+        table.insert(NodeId(said.node_id), said);
     }
-    changed
+    is_sound
 }
 
 fn is_sound(said: &NodeAddresses) -> bool {
@@ -166,6 +259,7 @@ mod tests {
             node_id: node,
             store_id: vec![node as u8; 16].into(),
             boot_counter,
+            boot_id: boot_counter,
             peer_address: address.into(),
             api_address: String::new(),
             admin_address: String::new(),
@@ -178,13 +272,23 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let open = || Addresses::open(disk.clone(), root.path()).unwrap();
         let addresses = open();
-        assert!(addresses.learn([said(2, 5, "10.1.0.2:1")]));
-        assert!(!addresses.learn([said(2, 5, "10.9.0.2:1"), said(2, 4, "10.8.0.2:1")]));
-        assert!(!addresses.learn([said(3, 1, "nonsense")]));
+        assert!(addresses.learn(None, [said(2, 5, "10.1.0.2:1")]));
+        assert!(!addresses.learn(None, [said(2, 5, "10.9.0.2:1"), said(2, 4, "10.8.0.2:1")]));
+        assert!(!addresses.learn(None, [said(3, 1, "nonsense")]));
+        assert!(addresses.is_unsaved());
+        addresses.save().unwrap();
         let place = |addresses: &Addresses, store: u8| {
             addresses.of(NodeId(2), StoreId([store; 16])).map(|said| said.peer_address)
         };
         assert_eq!(place(&open(), 2).as_deref(), Some("10.1.0.2:1"));
         assert_eq!(place(&addresses, 7), None, "another store took its place");
+
+        assert!(addresses.learn(Some(said(2, 4, "10.7.0.2:1")), []), "the node's own word counts");
+        addresses.give(&[said(2, 4, "10.6.0.2:1")]).unwrap();
+        assert!(!addresses.learn(Some(said(2, 4, "")), []));
+        addresses.set_original(Some("10.0.0.1:1"));
+        addresses.save().unwrap();
+        assert_eq!(place(&open(), 2).as_deref(), Some("10.6.0.2:1"));
+        assert_eq!(open().original().as_deref(), Some("10.0.0.1:1"));
     }
 }

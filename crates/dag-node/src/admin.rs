@@ -177,8 +177,8 @@ impl DagAdminService for AdminService {
         request: Request<api::ListCopiesRequest>,
     ) -> Result<Response<api::ListCopiesResponse>, Status> {
         self.check_dag(&request.get_ref().dag_id)?;
-        self.check_teller(&request).await?;
-        respond(self.node.copies(request.get_ref()))
+        let request = self.hear_teller(request).await?;
+        respond(self.node.copies(&request))
     }
 
     async fn lint_dag(

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`peers`], [`peer_calls`] | knows the other nodes and calls them |
+//! | [`duplicates`] | keeps a clone from taking the place of a running node |
 //! | [`reports`] | collects what every node reports, and derives the DAG's health |
 //! | [`outages`] | logs when another node is lost, and when it returns |
 //! | [`gate`] | holds the lease without which no database serves |
@@ -10,6 +11,7 @@
 //! | [`steps`] | executes each step of a long operation once |
 //! | [`notes`], [`failovers`] | sends events to the control leader |
 
+pub mod duplicates;
 pub mod failovers;
 pub mod gate;
 pub mod notes;

@@ -30,7 +30,7 @@ use prost::Message as _;
 use storage::disk::{Disk, read_whole, replace_whole};
 use thiserror::Error;
 
-const FILE: &str = "formation";
+pub(crate) const FILE: &str = "formation";
 /// Under this key the file's checksum is taken.
 const FRAME_KEY: &[u8] = b"formation";
 

@@ -44,11 +44,12 @@ use std::time::Duration;
 use active_manager::control::{ControlState, Order};
 use active_manager::report::Reports;
 use dag_types::DatabaseId;
-use replication::Role;
+use replication::{Group, Role};
 use tokio::time::Instant;
 
 pub use crate::access::Caller;
 use crate::cluster::reports::STALE;
+use crate::cluster::reports::copies::FOLLOWED;
 use crate::node::Node;
 
 /// Who moves a database in a failover.
@@ -74,10 +75,19 @@ impl Leader {
 
     /// The term in which this node leads the control group, by its own word.
     fn term(&self) -> Option<u64> {
-        match self.node.group(CONTROL).ok()?.role() {
-            (Role::Leader, term) => Some(term),
+        let group = self.node.group(CONTROL).ok()?;
+        match group.role() {
+            (Role::Leader, term) if !self.is_excluded(&group) => Some(term),
             _ => None,
         }
+    }
+
+    /// Whether this node is a duplicate or was removed. Raft never deposes such a leader, because no member
+    /// accepts its streams, so it would retry operations and run hooks forever.
+    fn is_excluded(&self, control: &Group) -> bool {
+        let is_rejected = self.node.member().is_ok_and(|it| it.peers.not_counted().is_some());
+        self.node.store.addresses.original().is_some()
+            || (is_rejected && !control.status().is_followed(FOLLOWED))
     }
 }
 

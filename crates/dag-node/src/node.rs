@@ -442,7 +442,9 @@ impl Node {
     /// A node's listener for those who ask for a database: operators for the control group, front
     /// ends for all others.
     pub fn endpoint(&self, node: NodeId, database: DatabaseId) -> Option<String> {
-        let member = self.member.get()?.peers.member(node)?;
+        // A duplicate must not send its clients to the original's DAG.
+        let is_original = self.store.addresses.original().is_none();
+        let member = self.member.get().filter(|_| is_original)?.peers.member(node)?;
         let address = match database {
             DatabaseId::CONTROL => member.admin_address,
             _ => member.client_address,

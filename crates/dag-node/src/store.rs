@@ -25,7 +25,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use dag_api::admin::v1::NodeAddresses;
 use dag_types::{DagVersion, DatabaseId, Generation, Millis, NodeId, ReplicaId, StoreId};
 use replication::{Machine, MachineFault, OpenCopy};
 use seeding::install::{self, InstallOrder};
@@ -44,8 +43,7 @@ use storage::state::{Position, StateEngine, StateStore};
 use storage::volume::Volume;
 use thiserror::Error;
 
-use crate::addresses::{self, Addresses};
-use crate::settings::NodeSettings;
+use crate::addresses::Addresses;
 use crate::store::acknowledged::Acknowledged;
 use paths::KnownPaths;
 
@@ -292,12 +290,6 @@ impl Store {
     /// Writes the formats of the DAG's version from now on, as far as the root keeps older programs away.
     pub fn use_formats_of(&self, version: DagVersion) {
         self.volume.raise_dag_version(version.min(self.root.dag_version()));
-    }
-
-    /// What this node says of where it is.
-    pub fn own_addresses(&self, settings: &NodeSettings) -> NodeAddresses {
-        let own = self.root.identity();
-        addresses::own(own.node, own.store, own.boot.counter, &settings.listen)
     }
 
     fn keep(&self, directory: CopyDirectory, born: Option<&'static str>) -> Opened {

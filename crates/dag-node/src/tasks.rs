@@ -6,9 +6,9 @@ use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
 use crate::cluster::failovers::Failover;
-use crate::cluster::{gate, notes, time};
+use crate::cluster::{duplicates, gate, notes, time};
 use crate::copies::snapshots::SnapshotEvent;
-use crate::copies::{compare, driver, marks, scrub, seeds, snapshots, space, tidy};
+use crate::copies::{compare, driver, marks, presence, scrub, seeds, snapshots, space, tidy};
 use crate::leader;
 use crate::mailboxes::{future_time, jump, merge, reconcile, relocation, sweep};
 use crate::node::Node;
@@ -18,6 +18,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     let here = || node.clone();
     let (running, ended) = oneshot::channel::<()>();
     let running = Arc::new(running);
+    node.spawn(duplicates::run(here()));
     for task in [
         driver::run(here()).boxed(),
         gate::keeper::run(here()).boxed(),
@@ -34,6 +35,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(marks::collect(here()));
     node.spawn(driver::keep_house(here()));
     node.spawn(space::run(here()));
+    node.spawn(presence::run(here()));
     node.spawn(compare::run(here()));
     node.spawn(time::run(here()));
     node.spawn(sweep::run(here()));

@@ -22,8 +22,13 @@ use replication::Role;
 use storage::durations::Durations;
 
 /// Codes with which a node warns of itself, beside those of the DAG's health.
-pub const OWN_CODES: [&str; 4] =
-    ["INSECURE_LISTENER", "TLS_CERTIFICATE_ENDS", "TLS_FILES_UNUSABLE", "TLS_KEY_EXPOSED"];
+pub const OWN_CODES: [&str; 5] = [
+    "DUPLICATE_NODE",
+    "INSECURE_LISTENER",
+    "TLS_CERTIFICATE_ENDS",
+    "TLS_FILES_UNUSABLE",
+    "TLS_KEY_EXPOSED",
+];
 
 /// All metrics of a node as of now, in Prometheus' text format.
 pub fn page(node: &Arc<Node>) -> String {

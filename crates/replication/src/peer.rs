@@ -60,6 +60,28 @@ pub trait PeerRegistry: Send + Sync + 'static {
     /// Whether a node with this identity may speak to this one. Remembers a newer boot.
     fn admit(&self, peer: &PeerIdentity) -> Result<(), Refusal>;
 
+    /// Where this node listens for peers; empty if it listens on all interfaces.
+    fn address(&self) -> String {
+        String::new()
+    }
+
+    /// Whether this process may open and accept streams at all. A duplicate of a node may not.
+    fn may_speak(&self) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    /// Whether a caller that listens at `address` is the node that it claims to be, and not a clone of it.
+    /// Asked before anything else in its Hello takes effect.
+    fn verify(
+        &self,
+        _node: NodeId,
+        _store: &[u8],
+        _boot: Boot,
+        _address: &str,
+    ) -> Result<(), Refusal> {
+        Ok(())
+    }
+
     /// Another node has another lineage, and named its chain.
     fn heard_chain(&self, theirs: &LineageChain);
 
@@ -97,6 +119,15 @@ pub enum Refusal {
         /// The greatest boot counter seen.
         newest: u64,
     },
+    /// The process runs from a copy of the data directory of a node that still responds.
+    #[error("the process is a duplicate of the node that responds at {original}")]
+    Duplicate {
+        /// The address of the original.
+        original: String,
+    },
+    /// The node's known address is still being checked.
+    #[error("the node's new boot is not accepted until its known address has been checked")]
+    Unconfirmed,
     /// The frame was meant for another node.
     #[error("the frame was meant for node {meant}, but reached a different node")]
     WrongNode {
@@ -169,7 +200,9 @@ impl Refusal {
             Self::UnknownNode { node } | Self::WrongNode { meant: node } => wire.newest = node.0,
             Self::WrongGeneration { newest } => wire.newest = u64::from(newest.0),
             Self::ProtocolVersion { spoken } => wire.newest = u64::from(*spoken),
-            Self::WrongReplica { detail } | Self::BadFrame { detail } => {
+            Self::WrongReplica { detail }
+            | Self::BadFrame { detail }
+            | Self::Duplicate { original: detail } => {
                 wire.detail.clone_from(detail);
             }
             _ => {}
@@ -204,6 +237,8 @@ impl Refusal {
             Reason::VoteQuarantine => Self::VoteQuarantine,
             Reason::MayNotCampaign => Self::MayNotCampaign,
             Reason::Overloaded => Self::Overloaded,
+            Reason::Duplicate => Self::Duplicate { original: detail() },
+            Reason::Unconfirmed => Self::Unconfirmed,
             Reason::Certificate => Self::Certificate { detail: detail() },
             Reason::BadFrame | Reason::Unspecified => Self::BadFrame { detail: detail() },
         }
@@ -228,6 +263,8 @@ impl Refusal {
             Self::MayNotCampaign => Reason::MayNotCampaign,
             Self::BadFrame { .. } => Reason::BadFrame,
             Self::Overloaded => Reason::Overloaded,
+            Self::Duplicate { .. } => Reason::Duplicate,
+            Self::Unconfirmed => Reason::Unconfirmed,
             Self::Certificate { .. } => Reason::Certificate,
         }
     }
@@ -263,7 +300,21 @@ pub(crate) fn hello(
         to_node: to.0,
         registered_at: local.registered_at,
         links: links::beside(chain),
+        address: String::new(),
     }
+}
+
+/// Checks the Hello of a stream that the other side opened. The response to this node's own Hello needs
+/// only [`check_hello`], because it comes from the known address.
+pub(crate) fn check_caller(
+    hello: &pb::Hello,
+    registry: &dyn PeerRegistry,
+) -> Result<(PeerIdentity, StreamKind), Refusal> {
+    // The caller must not conclude that it is the duplicate.
+    registry.may_speak().map_err(|_| Refusal::NotRunning)?;
+    let boot = Boot { counter: hello.boot_counter, id: hello.boot_id };
+    registry.verify(NodeId(hello.node), &hello.store, boot, &hello.address)?;
+    check_hello(hello, registry)
 }
 
 /// Checks an arriving Hello; gives who speaks, and for what the stream is.
@@ -513,6 +564,8 @@ mod tests {
             Refusal::MayNotCampaign,
             Refusal::BadFrame { detail: "11".to_owned() },
             Refusal::Overloaded,
+            Refusal::Duplicate { original: "10.0.0.2:1".to_owned() },
+            Refusal::Unconfirmed,
             Refusal::Certificate { detail: "12".to_owned() },
         ];
         for refusal in all {

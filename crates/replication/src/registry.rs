@@ -120,6 +120,7 @@ impl Registry {
             gate: gate.clone(),
             seeds: OnceLock::new(),
             recheck: rechecks,
+            warned: Default::default(),
             stop: stop.clone(),
         });
         let table = Arc::new(GroupTable::<R> { groups: RwLock::default() });

@@ -162,7 +162,8 @@ async fn a_node_that_was_away_hears_members_that_it_does_not_know() -> anyhow::R
     let kept = names[..3].iter().find(|name| **name != moved).context("three nodes")?.clone();
     names[..3].iter().filter(|name| **name != kept).try_for_each(|name| cluster.renumber(name))?;
     cluster.restart(&names[..3]).await?;
-    ask::json(&cluster, "node reconnect")?;
+    // The command fails because n4 does not respond, but it reconnects the others.
+    ask::refused(&cluster, "node reconnect")?;
     cluster.events("set addresses", 2)?;
     while ask::control_leader(&cluster)? == kept {
         cluster.kill(&kept)?;

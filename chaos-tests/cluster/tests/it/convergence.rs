@@ -235,7 +235,8 @@ async fn the_merge_does_not_restore_expunged_mail() -> anyhow::Result<()> {
     expunge(&mut imap, "retried")?;
     expunge(&mut imap, "late")?;
     // The move cannot finish without the other site, so DB1 keeps its sealed rows.
-    let moving = ALPHA.command(&front.cluster, &format!("mailbox move {ANN} --to DB2 --no-wait"))?;
+    let moving =
+        ALPHA.command(&front.cluster, &format!("mailbox move {ANN} --to DB2 --no-wait"))?;
     ask::json(&front.cluster, &moving)?;
     let (client, end) = (ALPHA.client(&front.cluster)?, Instant::now() + PATIENCE);
     while client.locate(ANN).await?.database == dag_types::DatabaseId::FIRST_MAILBOX_DATABASE {

@@ -1,6 +1,7 @@
 //! The grants as this node has them, and who may tell it where nodes are.
 
 use active_manager::access::Refusal;
+use active_manager::claim::Verdict;
 use active_manager::control::access::GrantRecord;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
@@ -26,18 +27,23 @@ impl AdminService {
         Ok(api::ListAccessResponse { grants: grants.collect(), enforced, age })
     }
 
-    /// A question for copies may say which node asks and where nodes are. Only that node may say the one, and beside
-    /// it only an operator the other.
-    pub(super) async fn check_teller(
+    /// Processes what a request for copies says about its caller and about addresses, and returns the request
+    /// that is to be answered. Only a node may speak for itself, and only a node or an operator may supply addresses.
+    pub(super) async fn hear_teller(
         &self,
-        request: &Request<api::ListCopiesRequest>,
-    ) -> Result<(), Problem> {
+        request: Request<api::ListCopiesRequest>,
+    ) -> Result<api::ListCopiesRequest, Problem> {
         let api::ListCopiesRequest { asking_node, addresses, .. } = request.get_ref();
         if *asking_node != 0 {
-            return self.node.check_speaker(request, NodeId(*asking_node));
+            self.node.check_speaker(&request, NodeId(*asking_node))?;
+            let from = request.remote_addr().map(|address| address.ip());
+            let verdict = self.node.hear_caller(request.get_ref(), from);
+            // A duplicate neither counts as a sign of life nor learns what the node has acknowledged.
+            let asking_node = if verdict == Verdict::Duplicate { 0 } else { *asking_node };
+            return Ok(api::ListCopiesRequest { asking_node, ..request.into_inner() });
         }
         if addresses.is_empty() {
-            return Ok(());
+            return Ok(request.into_inner());
         }
         if let Some(Admitted { identity, role: Some(role), .. }) = request.extensions().get()
             && *role != Role::Operator
@@ -50,10 +56,10 @@ impl AdminService {
                 Refusal::RoleMissing,
             ));
         }
-        self.node.access.give_addresses(addresses);
+        self.node.reconnect(addresses).await?;
         self.node
-            .audit_done(&Caller::of(request), "reconnect", &[format!("node {}", self.node.id())])
+            .audit_done(&Caller::of(&request), "reconnect", &[format!("node {}", self.node.id())])
             .await;
-        Ok(())
+        Ok(request.into_inner())
     }
 }

@@ -30,6 +30,9 @@ impl Node {
     pub fn admin_client(&self, node: NodeId) -> Result<AdminClient, Problem> {
         let unknown =
             || Problem::new(Reason::NodeNotFound, format!("node {node} is not known to this node"));
+        if let Some(text) = self.duplicate_message() {
+            return Err(Problem::new(Reason::NodeNotMember, text));
+        }
         let address = self.member()?.peers.member(node).ok_or_else(unknown)?.admin_address;
         self.admin_client_at(&address).map_err(|why| Problem::new(Reason::Internal, why))
     }
@@ -53,7 +56,8 @@ impl Node {
         let mut client = self.admin_client(node).ok()?;
         let dag = self.member().ok()?.formation.dag();
         let dag_id = dag.0.to_vec().into();
-        let request = api::ListCopiesRequest { node_id: node.0, dag_id, ..request };
+        let caller = (request.asking_node != 0).then(|| self.own_addresses());
+        let request = api::ListCopiesRequest { node_id: node.0, dag_id, caller, ..request };
         let began = Instant::now();
         let call =
             client.list_copies(request).inspect_err(|status| self.note_refusal(node, status));

@@ -5,13 +5,15 @@
 //! Until there is a control log to read, what was agreed when the DAG was formed counts.
 //!
 //! A boot counter greater than the registered one passes and is remembered: after a power loss of
-//! everything, votes come before anything can be registered.
+//! everything, votes come before anything can be registered. A new boot that connects from
+//! another address than the known one must first pass [`Peers::verdict`].
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
+use active_manager::claim::Verdict;
 use active_manager::control::ControlState;
 use dac::keeper::Heard;
 use dag_api::admin::v1::NodeAddresses;
@@ -20,6 +22,7 @@ use replication::peer::{PeerIdentity, PeerRegistry, Refusal};
 use tokio::time::Instant;
 
 use crate::addresses::Addresses;
+use crate::addresses::claims::Source;
 use crate::cluster::gate::NodeGate;
 use crate::formation::Formation;
 
@@ -167,8 +170,15 @@ impl Peers {
         changed || known_now
     }
 
-    /// A member.
+    /// A member. This node is where it listens, unless it is a duplicate.
     pub fn member(&self, node: NodeId) -> Option<Member> {
+        let mut member = self.recorded(node)?;
+        self.correct_own(node, &mut member);
+        Some(member)
+    }
+
+    /// A member at the addresses that have been accepted for it.
+    pub fn recorded(&self, node: NodeId) -> Option<Member> {
         let mut member = self.known.read().expect(UNPOISONED).members.get(&node).cloned()?;
         member.correct(self.addresses.of(node, member.store));
         Some(member)
@@ -180,9 +190,38 @@ impl Peers {
         let corrected = |(node, member): (&NodeId, &Member)| {
             let mut member = member.clone();
             member.correct(self.addresses.of(*node, member.store));
+            self.correct_own(*node, &mut member);
             (*node, member)
         };
         known.members.iter().map(corrected).collect()
+    }
+
+    fn correct_own(&self, node: NodeId, member: &mut Member) {
+        let own = self.addresses.listening.get().filter(|own| {
+            own.node_id == node.0
+                && own.store_id[..] == member.store.0
+                && self.addresses.original().is_none()
+        });
+        member.correct(own.cloned());
+    }
+
+    /// Whether a process that listens for peers at `address` may speak for a node. A claim that needs a check
+    /// is recorded. An unknown node or store displaces no member, and is left to [`PeerRegistry::admit`].
+    pub fn verdict(
+        &self,
+        (node, store, boot): (NodeId, &[u8], Boot),
+        address: &str,
+        source: Source<'_>,
+    ) -> Verdict {
+        let Some(member) = self.member(node).filter(|member| member.store.0 == store) else {
+            return Verdict::Accepted;
+        };
+        let is_known =
+            member.boot == boot || (!address.is_empty() && address == member.peer_address);
+        if is_known && !matches!(source, Source::Duplicate(_)) {
+            return Verdict::Accepted;
+        }
+        self.addresses.claims.note(node, boot, source, &member.peer_address)
     }
 
     /// A member spoke, on whichever port: it is not silent.
@@ -234,6 +273,25 @@ impl PeerRegistry for Peers {
         *self.not_counted.lock().expect(UNPOISONED) = Some((Instant::now(), peer, why.clone()));
         if before.is_none() {
             tracing::warn!(%peer, why, "a peer does not accept this node as a member");
+        }
+    }
+
+    fn address(&self) -> String {
+        self.addresses.listening.get().map(|own| own.peer_address.clone()).unwrap_or_default()
+    }
+
+    fn may_speak(&self) -> Result<(), Refusal> {
+        self.addresses.original().map_or(Ok(()), |original| Err(Refusal::Duplicate { original }))
+    }
+
+    fn verify(&self, node: NodeId, store: &[u8], boot: Boot, address: &str) -> Result<(), Refusal> {
+        match self.verdict((node, store, boot), address, Source::Direct(address)) {
+            Verdict::Accepted => Ok(()),
+            Verdict::Pending => Err(Refusal::Unconfirmed),
+            Verdict::Duplicate => {
+                let original = self.member(node).map(|it| it.peer_address).unwrap_or_default();
+                Err(Refusal::Duplicate { original })
+            }
         }
     }
 
@@ -364,6 +422,25 @@ mod tests {
         assert_eq!(peers.admit(&peer(2, 5, 50)), Err(Refusal::OlderBoot { newest: 6 }));
         assert_eq!(peers.admit(&peer(2, 6, 61)), Err(Refusal::OlderBoot { newest: 6 }));
         assert_eq!(peers.admit(&peer(2, 6, 60)), Ok(()));
+    }
+
+    #[test]
+    fn a_new_boot_at_another_address_is_heard_only_if_the_original_does_not_respond() {
+        let peers = peers();
+        let (node, home) = (NodeId(2), "10.0.0.2:1");
+        peers.known.write().unwrap().members.get_mut(&node).unwrap().peer_address = home.into();
+        let verify = |id, address| peers.verify(node, &[2; 16], Boot { counter: 6, id }, address);
+        assert_eq!(verify(60, home), Ok(()));
+
+        assert_eq!(verify(61, "10.9.0.2:1"), Err(Refusal::Unconfirmed));
+        peers.addresses.claims.checked((node, 6, 61), Some(Boot { counter: 5, id: 50 }));
+        peers.addresses.claims.checked((node, 6, 61), None);
+        assert_eq!(verify(61, "10.9.0.2:1"), Err(Refusal::Duplicate { original: home.into() }));
+        assert_eq!(peers.addresses.claims.duplicates(), [(node, "10.9.0.2:1".to_owned())]);
+
+        assert_eq!(verify(62, ""), Err(Refusal::Unconfirmed), "it listens on all interfaces");
+        peers.addresses.claims.checked((node, 6, 62), Some(Boot { counter: 6, id: 62 }));
+        assert_eq!(verify(62, ""), Ok(()));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | [`cluster`] | how everything stands, for decisions |
 //! | [`copies`], [`seeds`], `queues` | each copy, for people |
 //! | `access` | warnings on who may call |
+//! | `duplicates` | warnings about clones |
 //! | `witness` | the witness's logs |
 //! | [`gates`] | each node's gate |
 //! | [`sites`] | each site, what is missing and what came back |
@@ -17,6 +18,7 @@
 mod access;
 pub mod cluster;
 pub mod copies;
+mod duplicates;
 pub mod gates;
 mod queues;
 pub mod seeds;

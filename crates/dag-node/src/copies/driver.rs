@@ -87,8 +87,7 @@ pub async fn collect_reports(node: Arc<Node>) {
     let mut outages = OutageLog::default();
     while !node.stopping.is_cancelled() {
         if let Ok(member) = node.member() {
-            node.store.addresses.learn([node.store.own_addresses(&node.settings)]);
-            let addresses = node.store.addresses.all();
+            let addresses = node.announce(member);
             let others = member.peers.members().into_iter().filter(|(id, _)| *id != node.id());
             let asking = others.map(|(id, _)| {
                 let (asking_node, addresses) = (node.id().0, addresses.clone());
@@ -117,7 +116,7 @@ async fn hear(
     word: impl Future<Output = Option<Word>>,
 ) {
     let Some(word) = word.await else { return };
-    node.store.addresses.learn(word.answer.addresses.clone());
+    node.hear_addresses(member, None, &word.answer.addresses);
     node.access.hear(&word.answer);
     turned_back::hear(node, member, id, word.answer.acknowledged.clone());
     node.reports.heard(id, word);

@@ -1,12 +1,14 @@
 //! Opening a stream: connect, say who we are, hear who they are.
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use dag_api::peer::v1 as pb;
 use dag_types::NodeId;
 use futures::StreamExt;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::gate::ServingGate;
@@ -16,6 +18,8 @@ use crate::seeds::SeedServer;
 
 /// How long the other side may take for its Hello.
 const HELLO_DEADLINE: Duration = Duration::from_secs(2);
+/// A rejected node dials many times a second, and is logged once in this time.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Opens streams, and judges whether open ones may stay.
 pub(crate) struct Dialer {
@@ -27,6 +31,8 @@ pub(crate) struct Dialer {
     pub seeds: OnceLock<Arc<dyn SeedServer>>,
     /// Counts the changes of what the registry knows; every open stream is judged again.
     pub recheck: watch::Receiver<u64>,
+    /// When the rejection of each node was last logged.
+    pub warned: Mutex<BTreeMap<u64, Instant>>,
     /// Ends everything at shutdown.
     pub stop: CancellationToken,
 }
@@ -43,6 +49,7 @@ pub(crate) struct Opened {
 
 impl Dialer {
     pub async fn open(&self, to: NodeId, kind: StreamKind) -> Result<Opened, LinkError> {
+        self.registry.may_speak()?;
         let mut recheck = self.recheck.clone();
         recheck.mark_unchanged();
         let mut pipe =
@@ -67,6 +74,7 @@ impl Dialer {
                 why @ (Refusal::UnknownStore
                 | Refusal::UnknownNode { .. }
                 | Refusal::OlderBoot { .. }
+                | Refusal::Duplicate { .. }
                 | Refusal::Certificate { .. }),
             ) => {
                 self.registry.not_counted_by(from, why);
@@ -81,24 +89,38 @@ impl Dialer {
         recheck.mark_unchanged();
         let hello = first_hello(&mut pipe).await?;
         let said = self.registry.local();
-        match peer::check_hello(&hello, &*self.registry) {
+        match peer::check_caller(&hello, &*self.registry) {
             Ok((peer, kind)) => {
                 self.send_hello(&pipe.sender, &said, kind, peer.node).await?;
                 Ok(Opened { pipe, peer, kind, said, recheck })
             }
             Err(refusal) => {
                 match refusal {
-                    // Repeated for as long as sites are forked, which the status says.
-                    Refusal::OlderLineage { .. } => {
+                    // These repeat for as long as their cause lasts, which is reported elsewhere.
+                    Refusal::OlderLineage { .. }
+                    | Refusal::Duplicate { .. }
+                    | Refusal::Unconfirmed
+                    | Refusal::NotRunning => {
                         tracing::debug!(peer = hello.node, %refusal, "refuse a stream")
                     }
-                    _ => tracing::warn!(peer = hello.node, %refusal, "refuse a stream"),
+                    _ if self.is_warning_due(hello.node) => {
+                        tracing::warn!(peer = hello.node, %refusal, "refuse a stream")
+                    }
+                    _ => {}
                 }
                 let frame = pb::frame::Frame::Refusal(refusal.to_wire());
                 let _ = pipe.sender.send(pb::Frame { frame: Some(frame) }).await;
                 Err(refusal.into())
             }
         }
+    }
+
+    fn is_warning_due(&self, peer: u64) -> bool {
+        let mut warned = self.warned.lock().expect("no panic while the warnings are locked");
+        warned.retain(|_, at| at.elapsed() < WARN_EVERY);
+        let is_due = !warned.contains_key(&peer);
+        warned.entry(peer).or_insert_with(Instant::now);
+        is_due
     }
 
     async fn send_hello(
@@ -109,6 +131,7 @@ impl Dialer {
         to: NodeId,
     ) -> Result<(), LinkError> {
         let hello = peer::hello(said, &self.registry.chain(), kind, to);
+        let hello = pb::Hello { address: self.registry.address(), ..hello };
         let sent = sender.send(pb::Frame { frame: Some(pb::frame::Frame::Hello(hello)) }).await;
         sent.map_err(|_| LinkError::broken("closed before the Hello"))
     }

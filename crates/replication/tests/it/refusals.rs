@@ -28,6 +28,7 @@ fn hello(kind: pb::StreamKind) -> pb::Hello {
         to_node: 1,
         registered_at: 0,
         links: bytes::Bytes::new(),
+        address: String::new(),
     }
 }
 

@@ -17,8 +17,10 @@ pub fn known_copies(node: &Node) -> Vec<api::DatabaseCopy> {
 }
 
 /// Nobody but its own disk makes a node a member: a new copy of the control group comes with a new disk.
-const CONTROL_COMES_BACK: &str =
-    "stop the node, empty its data directory, start it, then run `dagctl node replace`";
+const CONTROL_COMES_BACK: &str = "to rebuild it, stop the node, empty its data directory, start it, then run `dagctl node replace`";
+
+const NO_OTHER_COPY: &str = "there is no other copy to rebuild it from; `dagctl snapshot list` \
+                             shows what `dagctl db restore` can restore";
 
 /// Without its copy of the control group a node learns of no database. That this copy is Failed is
 /// told all the same, or the others would wait for it for ever.
@@ -96,7 +98,8 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
     }
     if let Some(reason) = node.failed.of_copy(record.id(), replica.id()) {
         let way = match record.id() {
-            DatabaseId::CONTROL => CONTROL_COMES_BACK,
+            _ if record.replicas.len() == 1 => NO_OTHER_COPY,
+            _ if node.failed.of(DatabaseId::CONTROL).is_some() => CONTROL_COMES_BACK,
             _ => "it is rebuilt as soon as another copy is active",
         };
         let message = format!("{reason}; {way}");
@@ -173,7 +176,7 @@ fn group_needs_mount(record: &DatabaseRecord) -> bool {
 
 /// A leader that its voters did not answer for so long serves nobody, though Raft lets it lead on; one that was
 /// not heard for so long is none.
-pub(super) const FOLLOWED: Millis = Millis(5_000);
+pub(crate) const FOLLOWED: Millis = Millis(5_000);
 
 /// A copy's state in Exchange's words, and why it is not mounted or healthy.
 fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStatus, &'static str) {

@@ -104,6 +104,12 @@ impl Node {
 
     /// How the node stands, in words, and the command that helps.
     fn message(&self, stage: &Stage) -> String {
+        if let Some(fault) = self.store.root.fault() {
+            return format!("This node cannot use its data directory: {fault}.");
+        }
+        if let Some(text) = self.duplicate_message() {
+            return format!("This node is a duplicate: {text}.");
+        }
         if let Some((peer, why)) = self.not_counted() {
             return format!(
                 "This node's disk records it as a member, but it is not accepted: node {peer} \
@@ -248,7 +254,6 @@ impl Node {
         };
         let acknowledged = self.store.acknowledged.of(asking);
         let (age, gate) = (Some(self.age()), self.own_gate());
-        self.store.addresses.learn(request.addresses.iter().cloned());
         Ok(api::ListCopiesResponse {
             copies,
             age,
@@ -333,6 +338,7 @@ impl Node {
         let mut warnings = self.own_warnings();
         warnings.extend(gates::warnings(gates, name));
         warnings.extend(self.access_warnings(&members));
+        warnings.extend(self.duplicate_warnings(member));
         let found = self.findings(member, copies, gates, &warnings);
         warnings.extend(found);
         warnings

@@ -1,9 +1,12 @@
 //! `dagctl node reconnect`: tells the nodes where the others are, after all of them got new addresses.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
-use dag_api::admin::v1::{GetNodeResponse, ListCopiesRequest, ListenerRole, NodeAddresses};
+use dag_api::admin::v1::{
+    GetNodeResponse, GetStatusRequest, ListCopiesRequest, ListenerRole, NodeAddresses, NodeStatus,
+};
 use futures::future::join_all;
 use serde::Serialize;
 use testkit::host_port::HostPort;
@@ -14,7 +17,11 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};
 
-const ATTEMPT: Duration = Duration::from_secs(3);
+/// A node checks the old addresses before it responds.
+const ATTEMPT: Duration = Duration::from_secs(10);
+/// How long the nodes may take to reach each other.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(200);
 
 /// A node that was told.
 #[derive(Debug, Serialize)]
@@ -63,6 +70,7 @@ pub async fn reconnect(plan: bool, admin: &Admin, form: Form) -> Result {
         let told = attempt(admin.way(), at, ATTEMPT, &request, Client::list_copies).await;
         told.map_err(|status| Failure::of_status(WHAT, &status))?;
     }
+    await_connections(admin, &known, &addresses).await?;
     let line = |((at, said), place): (&(HostPort, GetNodeResponse), &NodeAddresses)| Line {
         node: said.node.as_ref().map(|node| node.name.clone()).unwrap_or_default(),
         admin: at.to_string(),
@@ -70,11 +78,78 @@ pub async fn reconnect(plan: bool, admin: &Admin, form: Form) -> Result {
     };
     let lines: Vec<Line> = known.values().zip(&addresses).map(line).collect();
     form.print(&lines, |lines| show(lines))?;
-    for silent in silent {
-        form.say(format!("no response from {silent}"));
+    if !silent.is_empty() {
+        return Err(Failure::new(Exit::Failed, "Only the nodes that responded were reconnected.")
+            .why(format!("no response from {}", silent.join("; ")))
+            .next(format!("start those nodes or omit them, then run {again}")));
     }
     form.say("\nNext: dagctl status --wait-healthy");
     Ok(())
+}
+
+/// Waits until each of these nodes has heard from every other one at its new address.
+async fn await_connections(
+    admin: &Admin,
+    known: &BTreeMap<u64, (HostPort, GetNodeResponse)>,
+    addresses: &[NodeAddresses],
+) -> Result {
+    const WHAT: &str = "The nodes have the new addresses, but are not all connected.";
+    let told = Instant::now();
+    for (at, _) in known.values() {
+        loop {
+            let since = told.elapsed();
+            let request = GetStatusRequest::default();
+            let status = attempt(admin.way(), at, ATTEMPT, &request, Client::get_status).await;
+            let status = status.map_err(|status| Failure::of_status(WHAT, &status))?;
+            let mut found =
+                addresses.iter().filter_map(|given| obstacle(&status.nodes, given, since));
+            let Some((why, next)) = found.next() else { break };
+            if since > CONNECTED_WITHIN {
+                return Err(Failure::new(Exit::Failed, WHAT).why(format!("{at} {why}")).next(next));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+    Ok(())
+}
+
+/// Why a node with this view of the members is not connected to `given`, and what to do about it. `since` is
+/// the time since it received the addresses.
+fn obstacle(
+    members: &[NodeStatus],
+    given: &NodeAddresses,
+    since: Duration,
+) -> Option<(String, &'static str)> {
+    let at = &given.admin_address;
+    let member = members.iter().find_map(|member| {
+        let node = member.node.as_ref()?;
+        (node.node_id == given.node_id && node.store_id == given.store_id).then_some((member, node))
+    });
+    let Some((member, node)) = member else {
+        let why = format!("does not count the data directory of the node at {at} as a member");
+        return Some((why, "omit that node, then run dagctl node join or dagctl node replace"));
+    };
+    let is_superseded = node.boot_counter > given.boot_counter
+        || (node.boot_counter == given.boot_counter && node.boot_id != given.boot_id);
+    if is_superseded {
+        let why = format!(
+            "has accepted boot {} of another process as {}, so it rejects boot {} at {at}",
+            node.boot_counter, node.name, given.boot_counter
+        );
+        let next = "stop the other process, restart this node until its boot is the higher one, \
+                    then run dagctl node reconnect again; or empty its data directory and run \
+                    dagctl node replace";
+        return Some((why, next));
+    }
+    // A host name is never replaced.
+    let is_adopted = member.admin_address.parse::<SocketAddr>().is_err()
+        || at.is_empty()
+        || member.admin_address == *at;
+    let is_heard = member.reachable && u128::from(member.last_heard_ms) <= since.as_millis();
+    (!is_adopted || !is_heard).then(|| {
+        let why = format!("cannot reach {} at {}", node.name, member.admin_address);
+        (why, "check the firewall, DNS and certificates, then run dagctl node reconnect again")
+    })
 }
 
 fn problem<'a>(dags: impl Iterator<Item = &'a [u8]>) -> Option<&'static str> {
@@ -93,16 +168,16 @@ fn addresses(at: &HostPort, said: &GetNodeResponse) -> NodeAddresses {
     let own = said.node.clone().unwrap_or_default();
     let listens = |role: ListenerRole| {
         let found = said.listeners.iter().find(|listener| listener.role() == role)?;
-        let address: std::net::SocketAddr = found.address.parse().ok()?;
+        let address: SocketAddr = found.address.parse().ok()?;
         let reached = at.socket().map(|reached| (reached.ip(), address.port()).into());
         if address.ip().is_unspecified() { reached } else { Some(address) }
     };
-    let text =
-        |role| listens(role).map_or_else(String::new, |it: std::net::SocketAddr| it.to_string());
+    let text = |role| listens(role).map_or_else(String::new, |it: SocketAddr| it.to_string());
     NodeAddresses {
         node_id: own.node_id,
         store_id: own.store_id,
         boot_counter: own.boot_counter,
+        boot_id: own.boot_id,
         peer_address: text(ListenerRole::Peer),
         api_address: text(ListenerRole::Api),
         admin_address: text(ListenerRole::Admin),
@@ -117,6 +192,41 @@ fn show(lines: &[Line]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_is_connected_only_if_its_own_boot_was_heard_at_the_new_address() {
+        let given = NodeAddresses {
+            node_id: 3,
+            boot_counter: 5,
+            boot_id: 50,
+            admin_address: "10.1.0.3:1".into(),
+            ..NodeAddresses::default()
+        };
+        let is_connected = |(boot_counter, boot_id), address: &str, last_heard_ms| {
+            let node = dag_api::admin::v1::NodeIdentity {
+                node_id: 3,
+                boot_counter,
+                boot_id,
+                ..Default::default()
+            };
+            let (node, admin_address) = (Some(node), address.to_owned());
+            let member = NodeStatus {
+                node,
+                admin_address,
+                reachable: true,
+                last_heard_ms,
+                ..Default::default()
+            };
+            obstacle(&[member], &given, Duration::from_secs(1)).is_none()
+        };
+        assert!(is_connected((5, 50), "10.1.0.3:1", 10) && is_connected((4, 40), "n3:1", 10));
+        assert!(!is_connected((5, 50), "10.1.0.3:1", 2000), "it was heard before the change");
+        assert!(!is_connected((5, 50), "10.0.0.3:1", 10));
+        assert!(
+            !is_connected((5, 51), "10.1.0.3:1", 10) && !is_connected((6, 60), "10.1.0.3:1", 10)
+        );
+        assert!(obstacle(&[], &given, Duration::ZERO).is_some());
+    }
 
     #[test]
     fn nodes_of_one_dag_are_told_and_others_are_not() {
