@@ -286,7 +286,11 @@ async fn data_directory_recovered() -> anyhow::Result<()> {
     names("n1,n2,n3").iter().try_for_each(|name| renumber(&mut front, name))?;
 
     front.cluster.restart(&names("n3")).await?;
-    let alone = format!("node reconnect --nodes {}", front.cluster.node("n3")?.admin);
+    let (admin, tls) = (front.cluster.node("n3")?.admin, tls.display());
+    let alone = format!(
+        "node reconnect --nodes {admin} --tls-authority {tls}/authority.pem --tls-certificate \
+         {tls}/operator.pem --tls-key {tls}/operator.key"
+    );
     ask::json(&front.cluster, &alone)?;
     recover(&front.cluster, "n1,n2")?;
     front.restart()?;

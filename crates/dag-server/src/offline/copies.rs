@@ -209,7 +209,9 @@ impl Copies {
             path: path.display().to_string(),
             ..OfflineDatabase::default()
         };
-        let log_folder = self.scratch.join("log");
+        // The volume may still prepare a spare segment for a log that is closed, so no path is used twice.
+        let log_folder =
+            self.scratch.join(format!("log-{}-{}", copy.database(), copy.incarnation().1));
         let applied = self.apply_log(&copy, &*state, &log_folder, &mut database);
         drop(fs::remove_dir_all(&log_folder));
         state.flush().map_err(|fault| fault.to_string())?;
