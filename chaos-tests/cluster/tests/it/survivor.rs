@@ -234,7 +234,7 @@ async fn two_of_five_voters_recover_and_the_lost_nodes_are_removed() -> anyhow::
     recover(&front.cluster, "n1,n2,n3")?;
     deliver(&front, "after")?;
     join(&mut front.cluster, 6).await?;
-    ask::json(&front.cluster, "copy add DB1@n6 --timeout 120")?;
+    front.cluster.dagctl(["copy", "add", "DB1@n6", "--follow"])?;
     for name in names("n1,n2,n3") {
         ask::json(&front.cluster, &format!("copy remove DB1@{name} --timeout 120"))?;
         ask::json(&front.cluster, &format!("node remove {name} --timeout 120"))?;
