@@ -1,7 +1,7 @@
 //! A simulated machine as a node sees it: clocks, dice, disk and network are the world's.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
@@ -42,11 +42,13 @@ pub struct Clock {
     boottime: AtomicU64,
     /// For how long of it the machine slept.
     asleep: AtomicU64,
+    /// How far its wall clock is ahead of real time, in milliseconds.
+    wall_offset: AtomicI64,
 }
 
 impl Default for Clock {
     fn default() -> Self {
-        Self { boottime: SWITCHED_ON.into(), asleep: 0.into() }
+        Self { boottime: SWITCHED_ON.into(), asleep: 0.into(), wall_offset: 0.into() }
     }
 }
 
@@ -59,6 +61,11 @@ impl Clock {
     /// The same without the time that the machine slept.
     fn monotonic(&self) -> Millis {
         Millis(self.boottime().0 - self.asleep.load(Ordering::SeqCst))
+    }
+
+    /// Sets the wall clock this far ahead of real time. The other clocks do not move.
+    pub fn set_wall_offset(&self, ms: i64) {
+        self.wall_offset.store(ms, Ordering::SeqCst);
     }
 
     /// So much time passed, and for some of it the machine slept.
@@ -220,7 +227,8 @@ impl Journal for SimHost {
 
 impl Host for SimHost {
     fn wall(&self) -> Millis {
-        Millis(EPOCH + self.notes.trace.now_ns() / NANOS)
+        let real = EPOCH + self.notes.trace.now_ns() / NANOS;
+        Millis(real.saturating_add_signed(self.clock.wall_offset.load(Ordering::SeqCst)))
     }
 
     fn boottime_ns(&self) -> u64 {

@@ -20,6 +20,7 @@
 //! | [`sick`] | leaders that answer heartbeats and cannot serve |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
+//! | [`clock_jumps`] | wall clocks that jump on some or all nodes, with restarts and failovers |
 //! | [`minimise`] | a failing schedule made small |
 //!
 //! Why it has an executor of its own: `docs/design.md`.
@@ -27,6 +28,7 @@
 pub mod away;
 pub mod body_files;
 pub mod calls;
+pub mod clock_jumps;
 pub mod damage;
 pub mod dice;
 pub mod faults;

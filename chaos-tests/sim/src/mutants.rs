@@ -34,6 +34,7 @@ fn hunted() -> impl Iterator<Item = Mutant> {
         .chain([Mutant::ChosenBranchStaysBelow])
         .chain(Mutant::SEEDS)
         .chain(Mutant::WITNESS)
+        .chain([Mutant::ExpiryByOneClock])
 }
 
 /// How a mutant fared.
@@ -85,6 +86,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::NoDriftMargin => return leases::drift(seed),
         Mutant::SickLeaderStays => return sick::leader(seed),
         Mutant::ChosenBranchStaysBelow => return lost_site::fork(seed),
+        Mutant::ExpiryByOneClock => return crate::clock_jumps::run(seed),
         Mutant::SeedUnchecked => return flip::run(seed),
         Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {
             return leases::silent_site(seed);

@@ -47,6 +47,8 @@ pub struct Node {
     pub life: Option<Life>,
     /// Thousandths of a tick that its clock makes in a tick.
     pub clock_permille: u64,
+    /// How far its wall clock is ahead of real time, also after a restart.
+    wall_offset_ms: i64,
     /// Milliseconds that it has not been given.
     pub paused_ms: Option<u64>,
     /// It does not stand still but sleeps: MONOTONIC will not have gone on.
@@ -88,6 +90,7 @@ impl Node {
             disk,
             life: None,
             clock_permille: 1000,
+            wall_offset_ms: 0,
             paused_ms: None,
             sleeps: false,
             ran_ms: 0,
@@ -116,6 +119,7 @@ impl Node {
             self.weather.clone(),
             self.trace.clone(),
         ));
+        host.clock.set_wall_offset(self.wall_offset_ms);
         calls.network.back(self.id);
         let boot = Boot { host: host.clone(), disk: self.disk.clone(), weather: &self.weather };
         let node = runtime.block_on(Rt::scope(dice.bits(), boot.run(dice.fork("pace"))));
@@ -170,6 +174,14 @@ impl Node {
             life.host.clock.advance(whole, 0);
             let tick = Duration::from_millis(whole);
             life.runtime.block_on(async { tokio::time::sleep(tick).await });
+        }
+    }
+
+    /// Sets its wall clock this far ahead of real time.
+    pub fn set_wall_offset(&mut self, ms: i64) {
+        self.wall_offset_ms = ms;
+        if let Some(life) = &self.life {
+            life.host.clock.set_wall_offset(ms);
         }
     }
 

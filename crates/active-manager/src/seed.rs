@@ -415,7 +415,7 @@ fn may_begin(state: &ControlState, reports: &Reports, database: DatabaseId, node
             && reformed.is_none_or(|reform| reform.operation < operation.operation)
             && operation.kind() == OperationKind::SeedCopy
             && matches!(operation.state(), OperationState::Failed | OperationState::Cancelled)
-            && reports.at_ms.saturating_sub(operation.ended_ms) < AGAIN_MS
+            && reports.at_ms.abs_diff(operation.ended_ms) < AGAIN_MS
     });
     // A node without its control copy would never learn of the seed.
     let learns = reports.node(node).is_some_and(|report| report.control_copy_runs);

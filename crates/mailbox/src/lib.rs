@@ -27,7 +27,8 @@
 //!    the same log index, which the [`digest`] proves: 16 bytes, kept with each command, equal
 //!    exactly when all rows are.
 //! 2. **Time comes with the command.** The proposer stamps it; `apply` never lets it go back, so a
-//!    new leader with a slow clock cannot make anything younger than it was.
+//!    new leader with a slow clock cannot make anything younger than it was. The one exception is
+//!    [`command::CorrectTime`].
 //! 3. **Numbers come from the state.** UIDs, UIDVALIDITY, mod-sequences and ids are counters in
 //!    records that are written in the same batch as what they number. No crash and no failover gives
 //!    one out twice.

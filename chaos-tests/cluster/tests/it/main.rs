@@ -8,6 +8,7 @@ mod access_table;
 mod addresses;
 mod bad_input;
 mod body_files;
+mod clocks;
 mod clones;
 mod convergence;
 mod cut_off;

@@ -195,6 +195,14 @@ fn a_sick_leader_gives_way_unless_every_copy_is_as_sick() {
 }
 
 #[test]
+fn wall_clocks_that_jump_expire_nothing_and_leave_no_wrong_dates() {
+    panics::keep();
+    for seed in 1..=2 {
+        assert_eq!(sim::clock_jumps::run(seed), Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+#[test]
 fn an_old_leader_with_a_slow_clock_answers_no_read() {
     panics::keep();
     for seed in 1..=3 {

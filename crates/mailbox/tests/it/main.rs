@@ -26,6 +26,7 @@ mod rights;
 mod script;
 mod staging;
 mod threads;
+mod time;
 mod trace;
 mod transfers;
 mod uids;
