@@ -266,3 +266,7 @@ fn prefer_own(own: Millis, other: Millis) -> Millis {
 fn distance(one: Millis, other: Millis) -> Millis {
     Millis(one.0.abs_diff(other.0))
 }
+
+#[cfg(test)]
+#[path = "dag_clock_test.rs"]
+mod tests;
