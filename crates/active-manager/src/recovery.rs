@@ -22,10 +22,14 @@ pub fn command(state: &ControlState, reports: &Reports) -> Option<String> {
     let live = |site: &str| state.data_nodes(site).filter(|node| reports.reaches(*node)).count();
     let sites = state.sites.iter().map(|site| &site.name).filter(|site| live(site) > 0);
     let site = sites.max_by_key(|site| (*site == primary, state.is_started(site), live(site)))?;
-    let verb = if site == primary { "dag recover".into() } else { format!("site activate {site}") };
+    let verb = if site == primary {
+        "dagctl dag recover".into()
+    } else {
+        format!("dagctl site activate {site}")
+    };
     Some(match lost_argument(state, &to_be_named(state, reports, site)) {
-        lost if lost.is_empty() => format!("dagctl {verb} --plan"),
-        lost => format!("dagctl {verb} --lost {lost} --plan"),
+        lost if lost.is_empty() => format!("{verb} --plan"),
+        lost => format!("{verb} --lost {lost} --plan"),
     })
 }
 
