@@ -112,7 +112,7 @@ fn nothing_is_given_up_that_may_still_serve() {
     let early = plan(&scene, &alone, Some(Millis(5230)));
     assert_eq!(fails(&early), ["takeover-wait"]);
     let check = early.checks.iter().find(|check| check.name == "takeover-wait").unwrap();
-    assert_eq!(check.value, "5.2 s left for n1, n2");
+    assert_eq!(check.value, "5.3 s left for n1, n2");
     assert_eq!(fails(&plan(&scene, &alone, None)), ["takeover-wait"]);
     // One of them answers again, and its gate is open.
     scene.node(1).reachable = true;

@@ -61,8 +61,8 @@ impl Inbox {
     }
 }
 
-fn deliver(front: &Front, subject: &str, body: &str) -> anyhow::Result<()> {
-    let mail = format!("Subject: {subject}\r\n\r\n{body}");
+fn deliver(front: &Front, subject: &str) -> anyhow::Result<()> {
+    let mail = format!("Subject: {subject}\r\n");
     Wire::lmtp(front.host)?.deliver(&subject.replace(' ', "-"), ANN, &mail)
 }
 
@@ -73,7 +73,7 @@ async fn front(shape: &str) -> anyhow::Result<Front> {
     cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
     ask::wait_healthy(&cluster, PATIENCE)?;
     let front = Front::before(cluster, "")?;
-    deliver(&front, "first", "")?;
+    deliver(&front, "first")?;
     ask::expect_equal(&front.cluster, "DB1", if shape.starts_with("two-site") { 4 } else { 2 })?;
     Ok(front)
 }
@@ -81,11 +81,11 @@ async fn front(shape: &str) -> anyhow::Result<Front> {
 /// Alpha accepts "only alpha" and fails. Beta takes over and accepts "only beta". Gives what clients saw last.
 async fn fail_over_to_beta(front: &mut Front) -> anyhow::Result<Inbox> {
     front.cluster.kill_all(&BETA.names())?;
-    deliver(front, "only alpha", "")?;
+    deliver(front, "only alpha")?;
     front.cluster.kill_all(&ALPHA.names())?;
     front.cluster.restart(&BETA.names()).await?;
     BETA.activate(&front.cluster, "--lost alpha")?;
-    deliver(front, "only beta", &"0123456789\r\n".repeat(20_000))?;
+    deliver(front, "only beta")?;
     Inbox::expect(front, &["first", "only beta"])
 }
 
@@ -111,6 +111,18 @@ fn wait_for_sites(
     }
 }
 
+/// Keeps alpha from reading its old copies of DB1. That stops their merge, and holds each seed up for ten seconds.
+fn lock_old_copies(cluster: &ScratchCluster) -> anyhow::Result<Vec<File>> {
+    let lock = |node: &str| -> anyhow::Result<File> {
+        let mut copies = fs::read_dir(cluster.node(node)?.folder.join("copies/16"))?.flatten();
+        let old = copies.find(|it| it.file_name().to_string_lossy().starts_with("gen-"));
+        let file = File::open(old.context("the old copy")?.path().join("LOCK"))?;
+        file.lock()?;
+        Ok(file)
+    };
+    ALPHA.nodes.into_iter().map(lock).collect()
+}
+
 fn is_merged(site: &Value) -> bool {
     site["merged"]["pending"].as_array().is_some_and(Vec::is_empty)
 }
@@ -118,7 +130,7 @@ fn is_merged(site: &Value) -> bool {
 /// Alpha serves again, with new numbers. Beta returns after all, and nothing is missing or doubled.
 async fn expect_recovery(mut front: Front, seen_in_beta: &Inbox) -> anyhow::Result<()> {
     Inbox::read(&front)?.expect_above(seen_in_beta)?;
-    deliver(&front, "afterwards", "")?;
+    deliver(&front, "afterwards")?;
     front.cluster.restart(&BETA.names()).await?;
     ALPHA.wait_until(&front.cluster, BETA, "ready")?;
     wait_for_sites(&front.cluster, ALPHA, |sites| is_merged(&sites[0]) && is_merged(&sites[1]))?;
@@ -147,7 +159,7 @@ async fn only_old_copies_left() -> anyhow::Result<()> {
 
 /// Alpha's mail has been merged into beta by then, so its old copies are no longer kept for that reason.
 #[tokio::test(flavor = "multi_thread")]
-async fn old_copies_serve_when_their_replacements_are_half_seeded() -> anyhow::Result<()> {
+async fn old_copies_serve_while_their_replacements_are_being_seeded() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut front = front("two-site").await?;
     fail_over_to_beta(&mut front).await?;
@@ -159,16 +171,17 @@ async fn old_copies_serve_when_their_replacements_are_half_seeded() -> anyhow::R
     }
     front.cluster.restart(&ALPHA.names()).await?;
     wait_for_sites(&front.cluster, BETA, |sites| is_merged(&sites[0]))?;
+    let seen = Inbox::expect(&front, &["first", "only alpha", "only beta"])?;
+    let locks = lock_old_copies(&front.cluster)?;
     for node in ALPHA.nodes {
-        in_beta(&front, format!("copy reseed DB1@{node} --whole --limit 1KB/s"))?;
         in_beta(&front, format!("copy resume DB1@{node}"))?;
     }
     ask::wait_for(&front.cluster, "both are seeded", PATIENCE, |status| {
         let is_seeded = |node| ask::copy_status(status, "DB1", node).as_deref() == Some("Seeding");
         ALPHA.nodes.into_iter().all(is_seeded)
     })?;
-    let seen = Inbox::expect(&front, &["first", "only alpha", "only beta"])?;
     front.cluster.kill_all(&BETA.names())?;
+    drop(locks);
 
     let plan = ALPHA.activate(&front.cluster, "--lost beta")?;
     ensure!(planned(&plan, "DB1")?["from_old_copy"] == true, "{plan:#}");
@@ -182,15 +195,7 @@ async fn new_copies_serve_and_an_unfinished_merge_continues() -> anyhow::Result<
     let _turn = cluster::turn().await;
     let mut front = front("two-site").await?;
     let seen = fail_over_to_beta(&mut front).await?;
-    let mut locks = Vec::new();
-    for node in ALPHA.nodes {
-        let mut copies =
-            fs::read_dir(front.cluster.node(node)?.folder.join("copies/16"))?.flatten();
-        let old = copies.find(|it| it.file_name().to_string_lossy().starts_with("gen-"));
-        let lock = File::open(old.context("the old copy")?.path().join("LOCK"))?;
-        lock.lock()?;
-        locks.push(lock);
-    }
+    let locks = lock_old_copies(&front.cluster)?;
     front.cluster.restart(&ALPHA.names()).await?;
     let alpha = BETA.wait_until(&front.cluster, ALPHA, "ready")?;
     ensure!(!is_merged(&alpha), "{alpha:#}");
@@ -217,7 +222,7 @@ async fn an_activation_fails_if_a_database_does_not_serve_afterwards() -> anyhow
     let output = front.cluster.try_dagctl(apply.split_whitespace().chain(["-o", "json"]))?;
     let result: Value = serde_json::from_slice(&output.stdout)?;
     ensure!(output.status.code() == Some(4) && result["active"] == false, "{output:?}");
-    deliver(&front, "second", "")?;
+    deliver(&front, "second")?;
     Inbox::expect(&front, &["first", "second"]).map(drop)
 }
 
@@ -237,7 +242,7 @@ async fn with_one_server_in_each_site_the_first_serves_after_the_second_is_lost(
     let is_given_up = |status: &Value| status["warnings"].to_string().contains("SITE_GIVEN_UP");
     front.cluster.kill("n1")?;
     ask::wait_for(&front.cluster, "main is declared lost", PATIENCE, is_given_up)?;
-    deliver(&front, "second", "")?;
+    deliver(&front, "second")?;
     front.cluster.kill("n2")?;
     front.cluster.restart(&["n1".into()]).await?;
     ask::wait_for(&front.cluster, "main rejoins", PATIENCE, |status| !is_given_up(status))?;
@@ -247,7 +252,7 @@ async fn with_one_server_in_each_site_the_first_serves_after_the_second_is_lost(
     ensure!(explained.contains(command), "{explained}");
     let done = ask::json(&front.cluster, &format!("{command} --timeout 90"))?;
     ensure!(done["active"] == true, "{done:#}");
-    deliver(&front, "third", "")?;
+    deliver(&front, "third")?;
     Inbox::expect(&front, &["first", "second", "third"])?;
     let status = ask::status(&front.cluster)?;
     ensure!(status["control_voters"].as_array().is_some_and(|it| it.len() == 3), "{status:#}");
