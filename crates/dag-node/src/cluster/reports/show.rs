@@ -427,10 +427,11 @@ impl Node {
         for (code, text) in self.host.protection().warnings {
             warnings.push(warning(code, api::Severity::Warning, &text, own, 0));
         }
-        for volume in self.admission.low_volumes() {
+        if let [volume, others @ ..] = &self.admission.low_volumes()[..] {
             let text = format!(
-                "the volume of {} has {} MiB free, which is less than the reserve of {} MiB; {}",
+                "the volume of {}{} has {} MiB free, which is less than the reserve of {} MiB; {}",
                 volume.path.display(),
+                if others.is_empty() { "" } else { " (and of other copies)" },
                 volume.free >> 20,
                 self.settings.budget.disk_reserve.0 >> 20,
                 Code::DiskLow.advice().replace("NODE", &name),
