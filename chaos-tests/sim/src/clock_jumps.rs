@@ -67,20 +67,20 @@ fn scene(world: &mut World) -> Result<(), Missing> {
             restart_some(world, &mut dice, &nodes);
         }
         world.advance(SWEPT_MS);
+        check_kept(world, kept, deleted)?;
+        if !world.findings.is_empty() {
+            return Ok(());
+        }
         if count <= NODES / 2 {
             check_dates(world, kept, may_be_ahead)?;
         } else {
             deliver(world, kept)?;
             may_be_ahead = !world.schedule.weather.raised;
         }
-        check_kept(world, kept, deleted)?;
         set_clocks(world, &nodes, 0);
         restart_some(world, &mut dice, &nodes);
         world.advance(SETTLED_MS);
         check_dates(world, kept, may_be_ahead)?;
-        if !world.findings.is_empty() {
-            break;
-        }
     }
     check_kept(world, kept, deleted)
 }
