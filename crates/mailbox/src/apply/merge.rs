@@ -135,6 +135,11 @@ pub(super) fn expunged<V: MailboxView>(
     Ok(EmailMerged { merged: merged.into() })
 }
 
+/// Where the old email's branch parted from this one. Commands from before version 11 name no branch.
+fn branch_of(old: &MergeEmail) -> Option<CommonPast> {
+    (old.origin_ms != 0).then_some(old.common)
+}
+
 /// A mailbox that takes something from an old copy.
 struct Merge<'t, 'v, V: MailboxView> {
     transaction: &'t mut Transaction<'v, V>,
@@ -217,7 +222,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let Some(Outcome::Appended(at)) = response.and_then(|it| it.outcome) else {
             return Ok(None);
         };
-        Ok(self.claim(at.email_id)?.then(|| known(at.email_id, at.modseq)))
+        Ok(self.claim(at.email_id, Some(old.common))?.then(|| known(at.email_id, at.modseq)))
     }
 
     /// Identifies an old email without its body. Two old copies can give one id to different emails only if at least
@@ -262,17 +267,23 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             let same = email.blake3 == old.blake3
                 && email.delivery_id.is_empty()
                 && (email.received_ms == old.received_ms || email.placements.iter().any(beside));
-            if same && self.claim(keys::last_u64(&key))? {
+            if same && self.claim(keys::last_u64(&key), branch_of(old))? {
                 return Ok(Some((keys::last_u64(&key), email)));
             }
         }
         Ok(None)
     }
 
-    /// An email here stands for one old email at most: what was appended twice is two. False: it is taken.
-    fn claim(&mut self, id: u64) -> Result<bool, V> {
-        let key = keys::merged(self.mailbox, &[b"claim", &id.to_be_bytes()]);
-        let is_free = !self.has(&key)?;
+    /// An email here stands for one old email of each branch at most: what was appended twice is two, but another
+    /// branch may have merged the same email before it was lost too. A claim without a branch holds against all of
+    /// them. False: it is taken.
+    fn claim(&mut self, id: u64, branch: Option<CommonPast>) -> Result<bool, V> {
+        let of_all = keys::merged(self.mailbox, &[b"claim", &id.to_be_bytes()]);
+        let key = branch.map_or(of_all.clone(), |common| {
+            let numbers = [id, common.modseq].map(u64::to_be_bytes).concat();
+            keys::merged(self.mailbox, &[b"claim", &numbers])
+        });
+        let is_free = !self.has(&of_all)? && !self.has(&key)?;
         if is_free {
             self.transaction.insert(key, &MergedRecord { id, ..MergedRecord::default() });
         }
@@ -359,7 +370,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         message::refer_to_body(self.transaction, &digest, content, 1)?;
         match has_id {
             true => self.transaction.insert(key, &deliver::delivery_record(&at, &digest)),
-            false => self.claim(at.email_id).map(drop)?,
+            false => self.claim(at.email_id, branch_of(old)).map(drop)?,
         }
         Ok(at.email_id)
     }

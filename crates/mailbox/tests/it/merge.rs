@@ -252,6 +252,25 @@ fn an_expunge_takes_only_one_of_two_equal_appends() {
 }
 
 #[test]
+fn an_append_that_a_lost_branch_had_merged_too_comes_back_once() {
+    let (mut dallas, mut los_angeles) = parted();
+    for _ in 0..2 {
+        act(&mut dallas, append(ANNA, INBOX, "twice"));
+    }
+    // Dallas is rebuilt, and continues from its new copy before the merge has been replicated to it.
+    let mut rebuilt = los_angeles.clone();
+    assert_eq!(merge(&dallas, &mut los_angeles), (2, 0, 0));
+    lose(&mut rebuilt, 9);
+    for copies in [[&dallas, &los_angeles], [&los_angeles, &dallas]] {
+        let mut serving = rebuilt.clone();
+        for copy in copies {
+            merge(copy, &mut serving);
+        }
+        assert_eq!(shown(&serving), shown(&dallas));
+    }
+}
+
+#[test]
 fn a_chosen_branch_that_has_jumped_still_merges_the_other() {
     let (mut dallas, mut los_angeles) = parted();
     act(&mut dallas, deliver("dallas", &[ANNA], "dallas"));
