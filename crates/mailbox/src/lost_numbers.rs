@@ -71,6 +71,58 @@ pub fn jump<V: MailboxView>(
     Ok((transaction.finish(), next))
 }
 
+/// Notes in the mailboxes behind `done` what the rest of the old log has changed since their [`jump`], so that a
+/// merge does not take it for a conflicting change. Gives the same as [`jump`].
+pub fn mark_replayed<V: MailboxView>(
+    view: &V,
+    done: Option<MailboxId>,
+) -> Result<(Vec<Write>, Option<MailboxId>), V::Error> {
+    let mut transaction = Transaction::begin(view, Millis(0))?;
+    let next = for_mailboxes(&mut transaction, done, |transaction, id, mailbox| {
+        let last = of_mailbox(transaction, id)?.pop();
+        if let Some((key, lost)) =
+            last.filter(|(key, _)| keys::last_u64(key) < mailbox.highest_modseq)
+        {
+            transaction
+                .update(&key, &LostNumbers { replayed_through: mailbox.highest_modseq, ..lost });
+        }
+        Ok(2)
+    });
+    match next {
+        Ok(next) => Ok((transaction.finish(), next)),
+        Err(Stop::Fault(fault)) => Err(fault),
+        Err(Stop::Rejected(_)) => unreachable!("nothing here can be refused"),
+    }
+}
+
+/// Visits the whole mailboxes behind `done` until the rows that `visit` reports fill a batch. Gives the last of them;
+/// none: all have been visited.
+fn for_mailboxes<'v, V: MailboxView>(
+    transaction: &mut Transaction<'v, V>,
+    done: Option<MailboxId>,
+    mut visit: impl FnMut(
+        &mut Transaction<'v, V>,
+        MailboxId,
+        MailboxRecord,
+    ) -> Result<usize, Stop<V::Error>>,
+) -> Result<Option<MailboxId>, Stop<V::Error>> {
+    let mut from = match done {
+        None => Bytes::from_static(&[table::MAILBOX]),
+        Some(mailbox) => keys::end_of(&keys::mailbox(mailbox)),
+    };
+    let to = Bytes::from_static(&[table::MAILBOX + 1]);
+    let mut rows = 0;
+    while let Some((key, mailbox)) = transaction.scan(&from, &to, 1)?.pop() {
+        let id = MailboxId(*key[1..].first_chunk().expect("a mailbox's key has its id"));
+        rows += if is_whole(&mailbox) { visit(transaction, id, mailbox)? } else { 1 };
+        if rows >= BATCH_ROWS {
+            return Ok(Some(id));
+        }
+        from = keys::end_of(&key);
+    }
+    Ok(None)
+}
+
 /// Lets the counters of one mailbox jump that was brought back from an older state.
 pub(crate) fn jump_mailbox<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
@@ -165,21 +217,7 @@ impl Jump {
         transaction: &mut Transaction<'_, V>,
         done: Option<MailboxId>,
     ) -> Result<Option<MailboxId>, Stop<V::Error>> {
-        let mut from = match done {
-            None => Bytes::from_static(&[table::MAILBOX]),
-            Some(mailbox) => keys::end_of(&keys::mailbox(mailbox)),
-        };
-        let to = Bytes::from_static(&[table::MAILBOX + 1]);
-        let mut rows = 0;
-        while let Some((key, mailbox)) = transaction.scan(&from, &to, 1)?.pop() {
-            let id = MailboxId(*key[1..].first_chunk().expect("a mailbox's key has its id"));
-            rows += if is_whole(&mailbox) { self.mailbox(transaction, id, mailbox)? } else { 1 };
-            if rows >= BATCH_ROWS {
-                return Ok(Some(id));
-            }
-            from = keys::end_of(&key);
-        }
-        Ok(None)
+        for_mailboxes(transaction, done, |transaction, id, it| self.mailbox(transaction, id, it))
     }
 
     fn mailbox<V: MailboxView>(

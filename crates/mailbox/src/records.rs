@@ -464,6 +464,10 @@ pub struct LostNumbers {
     /// Those of them that somebody expunged or moved since, though nothing was there: it counts when they come back.
     #[prost(message, repeated, tag = "5")]
     pub removed: Vec<LostUids>,
+    /// The mod-sequence that the rest of the old log reached, which is applied after the jump; 0 if it changed nothing.
+    /// Those changes come from the lost branch. From DAG version 3.
+    #[prost(uint64, tag = "6")]
+    pub replayed_through: u64,
 }
 
 /// UIDs that lost entries may have given out.

@@ -65,6 +65,15 @@ pub trait Machine: Send + Sync + 'static {
         Ok((Vec::new(), None))
     }
 
+    /// Notes what the rest of the old log has changed since [`Machine::jump`], in batches of the same kind.
+    fn mark_replayed(
+        &self,
+        _view: &dyn StateRead,
+        _done: Bytes,
+    ) -> Result<(Vec<Write>, Option<Bytes>), MachineFault> {
+        Ok((Vec::new(), None))
+    }
+
     /// Whether the command touches a few rows only, so that applying it is a matter of
     /// microseconds. It decides where the work is done, never what it does.
     fn is_brief(&self, _command: &Bytes) -> bool {

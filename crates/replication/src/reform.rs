@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dag_types::{LogId, NodeId, ReplicaId};
+use dag_types::{LogId, NodeId, ReplicaId, Write};
 use storage::log::CopyLog;
 use storage::state::{self, Position, StateStore};
 
@@ -31,6 +31,8 @@ pub struct Loss {
     pub committed: Option<LogId>,
     /// How far counters jump; drawn once for the new generation.
     pub random: u32,
+    /// Whether every node knows the rows of [`Machine::mark_replayed`].
+    pub marks_replayed: bool,
 }
 
 /// Applies the rest of a log to a state that is of the same copy and is used by nobody else, and
@@ -43,6 +45,7 @@ pub fn level(
     mut loss: Option<Loss>,
 ) -> Result<Position, MachineFault> {
     let end = log.bounds().last.map_or(0, |last| last.index + 1);
+    let marks_replayed = loss.is_some_and(|loss| loss.marks_replayed);
     loop {
         let from = state::applied(state)?.map_or(0, |(at, _)| at.index + 1);
         let agreed = |loss: &Loss| {
@@ -59,6 +62,9 @@ pub fn level(
         while !replay.is_done() {
             replay.apply_next(machine, log, state)?;
         }
+    }
+    if marks_replayed {
+        write_batches(state, |done| machine.mark_replayed(state, done))?;
     }
     sole_member(state, (replica, node))
 }
@@ -89,9 +95,16 @@ fn sole_member(
 }
 
 fn jump(machine: &dyn Machine, state: &dyn StateStore, random: u32) -> Result<(), MachineFault> {
+    write_batches(state, |done| machine.jump(state, random, done))
+}
+
+fn write_batches(
+    state: &dyn StateStore,
+    batch: impl Fn(Bytes) -> Result<(Vec<Write>, Option<Bytes>), MachineFault>,
+) -> Result<(), MachineFault> {
     let mut done = Some(Bytes::new());
     while let Some(behind) = done {
-        let (writes, next) = machine.jump(state, random, behind)?;
+        let (writes, next) = batch(behind)?;
         state.write(writes)?;
         done = next;
     }

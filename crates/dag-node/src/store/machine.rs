@@ -79,6 +79,17 @@ impl Machine for MailboxMachine {
         Ok((writes, done.map(|mailbox| Bytes::copy_from_slice(&mailbox.0))))
     }
 
+    fn mark_replayed(
+        &self,
+        view: &dyn StateRead,
+        done: Bytes,
+    ) -> Result<(Vec<Write>, Option<Bytes>), MachineFault> {
+        let done = MailboxId::from_slice(&done);
+        let (writes, done) =
+            mailbox::lost_numbers::mark_replayed(&View(view), done).map_err(fault)?;
+        Ok((writes, done.map(|mailbox| Bytes::copy_from_slice(&mailbox.0))))
+    }
+
     fn is_brief(&self, command: &Bytes) -> bool {
         mailbox::command::is_brief(command)
     }

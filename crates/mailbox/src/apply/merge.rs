@@ -122,7 +122,7 @@ pub(super) fn expunged<V: MailboxView>(
         Some(known) => Some(known),
         None => merge.find_expunged(old)?,
     };
-    let nowhere = MergeEmail { changed: FINAL, ..MergeEmail::default() };
+    let nowhere = MergeEmail { changed: FINAL, common: old.common, ..MergeEmail::default() };
     let merged = match known {
         Some(known) => merge.change(&nowhere, known)?.0,
         None => Merged::Known,
@@ -320,8 +320,13 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let stands = |old: &OldPlacement| {
             here.iter().any(|(at, _)| (at.folder, at.uid) == (old.folder, old.uid))
         };
+        // The end of the lost branch's own log was applied after the jump, and is no change of this branch.
+        let losses = lost_numbers::of_mailbox(self.transaction, self.mailbox)?;
+        let parting = losses.iter().find(|(_, lost)| lost.after == old.common.modseq);
+        let untouched_through =
+            parting.map_or(0, |(_, lost)| lost.replayed_through).max(known.modseq);
         let is_untouched = here.len() >= known.placements.max(1) as usize
-            && here.iter().all(|(_, message)| message.modseq <= known.modseq)
+            && here.iter().all(|(_, message)| message.modseq <= untouched_through)
             && wanted.iter().filter(|old| old.is_common).all(stands);
         match is_untouched {
             true => Ok((Merged::Changed, self.arrange(known.id, wanted, old.changed)?)),

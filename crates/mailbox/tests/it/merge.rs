@@ -113,6 +113,22 @@ fn changes_count_where_nobody_touched_the_message_since() {
 }
 
 #[test]
+fn the_replayed_end_of_the_lost_log_is_no_conflicting_change() {
+    let (mut dallas, mut serving) = parted();
+    for world in [&mut dallas, &mut serving] {
+        act(world, flag(1, SEEN));
+        act(world, flag(2, SEEN));
+    }
+    let (writes, next) = mailbox::lost_numbers::mark_replayed(&serving.view, None).unwrap();
+    serving.view.write(writes);
+    assert_eq!(next, None);
+    act(&mut dallas, expunge(ANNA, &[(1, 2)]));
+    act(&mut serving, flag(2, FLAGGED));
+    assert_eq!(merge(&dallas, &mut serving), (0, 1, 1));
+    assert_eq!(serving.uids(ANNA, INBOX), [2, 3, 4]);
+}
+
+#[test]
 fn nothing_returns_that_was_deleted_since() {
     let (mut dallas, mut serving) = parted();
     for name in ["seen", "filed", "again", "unseen"] {
