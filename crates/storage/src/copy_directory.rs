@@ -57,7 +57,7 @@ pub enum OpenFault {
         detail: String,
     },
     /// The volume is full.
-    #[error("{operation} in {folder}: the volume is full; free up space, then resume this copy")]
+    #[error("{operation} in {folder}: the volume is full; free up space, then restart holdfastd")]
     NoSpace {
         /// Verb and object.
         operation: &'static str,

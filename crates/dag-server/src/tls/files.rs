@@ -357,7 +357,7 @@ fn words(error: &Error, usage: &str) -> String {
     match error {
         Error::InvalidCertificate(reason) => match reason {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                "has expired; issue a new one".into()
+                "has expired; check this machine's clock, or issue a new one".into()
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
                 "is not valid yet; compare its dates with this machine's clock".into()

@@ -47,7 +47,7 @@ pub struct LogBounds {
 pub enum LogFault {
     /// The volume is full. Nothing that was acknowledged is lost; the copy can be opened again
     /// when there is room.
-    #[error("{operation}: the volume is full; free up space, then resume this copy")]
+    #[error("{operation}: the volume is full; free up space, then restart holdfastd")]
     NoSpace {
         /// Verb and object, as in "make a segment".
         operation: &'static str,
@@ -134,7 +134,7 @@ pub enum LogOpenFault {
         detail: String,
     },
     /// The volume is full.
-    #[error("{operation}: the volume is full; free up space, then resume this copy")]
+    #[error("{operation}: the volume is full; free up space, then restart holdfastd")]
     NoSpace {
         /// Verb and object.
         operation: &'static str,
