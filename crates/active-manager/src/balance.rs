@@ -4,12 +4,15 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::{DatabaseId, NodeId};
+use dag_types::{DatabaseId, Millis, NodeId};
 
 use crate::best_copy::{active_site, objections};
 use crate::control::{ControlState, DatabaseRecord};
 use crate::movement::block_time;
 use crate::report::Reports;
+
+/// A copy that lags this far is not moved to: writes would pause while it fails to catch up.
+const LAG_MAX: Millis = Millis(3_000);
 
 /// One move.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,6 +139,11 @@ fn hindrance(
     let (value, limit) = (copy.copy_queue + copy.replay_queue, state.settings.copy_queue_max);
     if value > limit {
         return Some(format!("its queues hold {value} entries; the limit is {limit}"));
+    }
+    // On a quiet database, a copy can stand still for a long time with a short queue.
+    let lag = copy.copy_queue_age.max(copy.replay_queue_age);
+    if value > 0 && lag >= LAG_MAX {
+        return Some(format!("it is {lag} behind the active copy"));
     }
     let preferred = state.node_policy(node).preferred_active;
     let active = world.active_on(node);

@@ -40,6 +40,19 @@ fn the_next_best_preferred_copy_is_taken_where_the_first_cannot_serve() {
 }
 
 #[test]
+fn a_database_does_not_return_to_a_copy_that_is_sick_or_stands_still() {
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+    scene.mount("DB1", 2);
+    scene.copy("DB1", 1).ailment = Some(dag_types::fitness::Ailment::SlowDisk);
+    assert_eq!(moves(&plan(&scene)), []);
+    let copy = scene.copy("DB1", 1);
+    (copy.ailment, copy.copy_queue, copy.copy_queue_age) = (None, 1, LAG_MAX);
+    assert_eq!(moves(&plan(&scene)), []);
+    scene.copy("DB1", 1).copy_queue_age = Millis(100);
+    assert_eq!(moves(&plan(&scene)), [("DB1", 2, 1)]);
+}
+
+#[test]
 fn a_database_that_just_moved_stays_for_the_block_time() {
     let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
     scene.mount("DB1", 2);

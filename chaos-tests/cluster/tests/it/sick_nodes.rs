@@ -140,6 +140,7 @@ async fn disk_full() -> anyhow::Result<()> {
     let mut ann = service.front.login("ann")?;
     ann.ok("SELECT INBOX")?;
     ann.expect("APPEND INBOX {1+}\r\nx", "NO [UNAVAILABLE] the mail store's disk is full")?;
+    ann.expect("FETCH 1 BODY[]", "\\Seen")?;
     ann.ok("STORE 1 +FLAGS (\\Deleted)")?;
     ann.expect("EXPUNGE", "* 1 EXPUNGE")?;
     ann.ok("DELETE Junk")?;

@@ -201,6 +201,9 @@ async fn a_fork_within_one_site_ends_when_one_side_is_named() -> anyhow::Result<
 
     ask::wait_for(&front.cluster, "FORKED", CALM, is_forked)?;
     ask::refused_by_check(&front.cluster, "dag recover", "surely-lost")?;
+    // A node on the side that is to stop passes the request on.
+    let n1 = front.cluster.node("n1")?.admin;
+    ask::plan(&front.cluster, &format!("dag recover --lost n1,n2 --nodes {n1} --timeout 30"))?;
     recover(&front.cluster, "n1,n2")?;
     front.restart()?;
     expect_inbox(&front, "common,survivor,returned")?;

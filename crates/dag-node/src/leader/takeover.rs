@@ -95,15 +95,23 @@ impl Leader {
             (site_named(&state, &request.site)?, nodes_named(&state, &request.lost)?);
         let survey = self.survey(state, &site).await?;
         let Survey { state, reports, participants, .. } = &survey;
+        let to_other_side = |text: String| {
+            let mut chosen =
+                survey.apart().filter(|it| state.site_of(*it) == site && !named.contains(it));
+            match chosen.find_map(|it| Some((it, self.node.endpoint(it, CONTROL)?))) {
+                Some((node, endpoint)) => ask_again(text).active(node, endpoint),
+                None => ask_again(text),
+            }
+        };
         if reports.is_forked() && state.dag.primary_site != site {
             let own = &state.dag.primary_site;
-            return Err(ask_again(format!(
+            return Err(to_other_side(format!(
                 "FORKED: this node follows {own}; send the request to a node that follows {site}"
             )));
         }
         if reports.is_forked() && named.contains(&self.node.id()) {
             let text = "FORKED: this node is declared lost; send the request to the other side";
-            return Err(ask_again(text));
+            return Err(to_other_side(text.into()));
         }
         let is_needed = |former: &&Participant| {
             takeover::is_needed(state, reports, former)

@@ -1,4 +1,4 @@
-//! Which commands may use the disk reserve: those that an operator or a user needs to make room.
+//! Which commands may use the disk reserve: those that an operator or a user needs to read mail and to make room.
 
 use bytes::Bytes;
 use dag_types::DatabaseId;
@@ -26,9 +26,11 @@ impl Kind {
 
 fn relieves(operation: &Operation) -> bool {
     match operation {
-        // Mail clients delete by setting this flag, or by moving a message to the trash.
-        Operation::StoreFlags(store) => store.system_flags & mailbox::flags::DELETED != 0,
-        Operation::MoveMessages(_)
+        // Mail clients set flags in order to read and to delete, and create the trash at their first login.
+        Operation::StoreFlags(_)
+        | Operation::CreateFolder(_)
+        | Operation::UpdateFolder(_)
+        | Operation::MoveMessages(_)
         | Operation::Expunge(_)
         | Operation::DeleteFolder(_)
         | Operation::DeleteMailbox(_)
