@@ -55,7 +55,8 @@ fn every_kind_of_fault_is_drawn() {
         .flat_map(|seed| Schedule::draw(seed).faults)
         .map(|planned| planned.fault.kind())
         .collect();
-    assert_eq!(drawn.len(), KINDS as usize + Hit::ALL.len(), "{drawn:?}");
+    // Sick leaders are drawn apart from the catalogue.
+    assert_eq!(drawn.len(), KINDS as usize + Hit::ALL.len() + 1, "{drawn:?}");
 }
 
 #[test]
