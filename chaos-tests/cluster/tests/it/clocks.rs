@@ -207,6 +207,9 @@ async fn a_single_node_expires_by_a_new_time_only_once_it_is_accepted() -> anyho
         Ok(ask::json(cluster, "mailbox list")?.to_string().contains(OLD))
     };
 
+    // A new DAG stores its time within a second. Without a stored time, a start trusts the clock.
+    let stored = cluster.node(&node[0])?.folder.join("steady-time");
+    eventually("the time is stored", || Ok(stored.exists()))?;
     cluster.kill_all(&node)?;
     set_clocks(&cluster, &node, "+400d")?;
     cluster.restart(&node).await?;

@@ -166,10 +166,17 @@ async fn writes_stalled() -> anyhow::Result<()> {
     slow_disk(service.cluster(), &sick, true)?;
     service.expect_failover(&sick, "its disk takes more than a second")?;
 
-    // Leadership of the control group may still be moving, and no election succeeds once every disk is slow.
-    let is_led_elsewhere = |it: &Value| it["control_leader"].as_str().is_some_and(|it| it != sick);
+    // The control group and the directory give way at their next write. They must have done so before every disk is
+    // slow, because no election succeeds then.
     service.cluster().dagctl(["dag", "set", "--nag-after", "5h"])?;
-    ask::wait_for(service.cluster(), "another control leader", WITHIN, is_led_elsewhere)?;
+    service.cluster().dagctl(["mailbox", "create", "bob@example.org"])?;
+    ask::wait_for(service.cluster(), "other leaders", WITHIN, |status| {
+        let is_led = |copy: &Value| {
+            copy["database"] == "directory" && copy["status"] == "Mounted" && copy["node"] != sick
+        };
+        status["control_leader"].as_str().is_some_and(|it| it != sick)
+            && status["copies"].as_array().is_some_and(|copies| copies.iter().any(is_led))
+    })?;
     let others = ["w".to_owned(), ask::active(service.cluster(), "DB1")?];
     others.iter().try_for_each(|node| slow_disk(service.cluster(), node, true))?;
     service.expect_no_failover("WRITES_STALLED")?;
