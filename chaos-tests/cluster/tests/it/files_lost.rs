@@ -178,7 +178,8 @@ async fn a_witness_without_its_files_does_not_acknowledge() -> anyhow::Result<()
     let _turn = cluster::turn().await;
     let mut mail = with_mail("two-servers").await?;
     let cluster = &mail.front.cluster;
-    remove_one(&directory(cluster, "DB1", "w")?, ".seg")?;
+    let damaged = directory(cluster, "DB1", "w")?;
+    remove_one(&damaged, ".seg")?;
     let is_named = |status: &Value| {
         let mut warnings = status["warnings"].as_array().into_iter().flatten();
         warnings.any(|warning| warning["code"] == "WITNESS_LOG_FAILED")
@@ -188,6 +189,8 @@ async fn a_witness_without_its_files_does_not_acknowledge() -> anyhow::Result<()
     let is_logged = || fs::read_to_string(log).is_ok_and(|text| text.contains(LOSS));
     ask::wait_for(cluster, "noticed", CALM, |status| is_named(status) || is_logged())?;
     mail.deliver(1)?;
+    // The status can still be healthy from before the loss, so wait for the new log first.
+    ask::wait_for(&mail.front.cluster, "replaced", CALM, |_| !damaged.exists())?;
     ask::wait_healthy(&mail.front.cluster, CALM)?;
 
     let passive = [ask::passive(&mail.front.cluster, "DB1")?];

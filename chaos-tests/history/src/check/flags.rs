@@ -3,6 +3,9 @@
 //! The model of a message is its flags and the MODSEQ of its last change, from its append to its
 //! expunge. A store whose outcome is unknown changes the flags to what it must, and the MODSEQ to
 //! one that nobody was told; the next answer that names it settles which.
+//!
+//! When a database is formed anew, its counters jump. That counts as a change of every message:
+//! the flags stay, and the MODSEQ rises by at least [`JUMP_MIN`].
 
 use std::collections::BTreeMap;
 
@@ -14,6 +17,8 @@ use crate::op::{Answer, Change, Flags, Op, Operation, Place, ReadMode, SeenMessa
 
 /// Steps that the search may take for one message before it gives up.
 const STEPS_MAX: u64 = 2_000_000;
+/// The least distance by which a MODSEQ jumps. No trial makes so many changes.
+const JUMP_MIN: u64 = 1 << 40;
 
 pub(super) fn check(looking: &mut Looking<'_>, history: &History) -> Step {
     history.places().into_iter().try_for_each(|place| {
@@ -35,13 +40,29 @@ struct Folder<'a> {
     about: BTreeMap<u64, Vec<usize>>,
     /// Operations that may be about any message: reads, and appends without an answer.
     about_any: Vec<usize>,
+    /// The highest MODSEQ that any answer named.
+    highest_modseq: u64,
+}
+
+fn highest_modseq(operations: &[&Operation], place: &Place) -> u64 {
+    let written = operations.iter().filter_map(|operation| match operation.answer()? {
+        Answer::Stored { modseq, .. } => *modseq,
+        _ => Some(appended_at(operation, place)?.modseq),
+    });
+    let read = reads(operations).flat_map(|(_, seen, _)| &seen.messages);
+    written.chain(read.map(|message| message.modseq)).max().unwrap_or(0)
+}
+
+fn is_jump(from: u64, to: u64) -> bool {
+    to.saturating_sub(from) >= JUMP_MIN
 }
 
 impl<'a> Folder<'a> {
     fn gather(operations: Vec<&'a Operation>, place: &'a Place) -> Self {
         let (seen, keys) = (BTreeMap::new(), BTreeMap::new());
         let (about, about_any) = (BTreeMap::new(), Vec::new());
-        let mut folder = Self { place, operations, seen, keys, about, about_any };
+        let highest_modseq = highest_modseq(&operations, place);
+        let mut folder = Self { place, operations, seen, keys, about, about_any, highest_modseq };
         folder.sort_out();
         for operation in &folder.operations {
             if let (Op::Append { key, .. }, Some(at)) =
@@ -114,7 +135,8 @@ impl<'a> Folder<'a> {
         }
         looking.one();
         let place = self.place;
-        match wgl::search(&Message, None, &calls, STEPS_MAX) {
+        match wgl::search(&Message { highest_modseq: self.highest_modseq }, None, &calls, STEPS_MAX)
+        {
             Found::Order => Ok(()),
             Found::NoOrder => looking.breach(
                 format!("flags {place} {uid}"),
@@ -217,7 +239,9 @@ impl Folder<'_> {
     }
 }
 
-struct Message;
+struct Message {
+    highest_modseq: u64,
+}
 
 /// Flags, and the MODSEQ of the last change where somebody was told it; `None` is no message.
 type State = Option<(Flags, Option<u64>)>;
@@ -232,7 +256,7 @@ impl Model for Message {
             (Call::Append { .. }, Some(_)) => None,
             (Call::Saw(None), None) => Some(None),
             (Call::Saw(Some((flags, modseq))), Some((have, last))) => (flags == have
-                && last.is_none_or(|last| last == *modseq))
+                && last.is_none_or(|last| last == *modseq || is_jump(last, *modseq)))
             .then(|| Some((flags.clone(), Some(*modseq)))),
             (Call::Saw(_), _) => None,
             (Call::Expunge { gone: Some(false) }, None) => Some(None),
@@ -241,6 +265,14 @@ impl Model for Message {
             (Call::Expunge { .. }, _) => None,
             (Call::Store { told, .. }, None) => {
                 told.as_ref().is_none_or(|told| told.result == StoreResult::Missing).then_some(None)
+            }
+            // A refusal names no MODSEQ, so the jump that explains it shows in other answers only.
+            (Call::Store { unchanged_since: Some(since), told: Some(told), .. }, Some(_))
+                if told.result == StoreResult::Modified
+                    && told.flags.is_none()
+                    && is_jump(*since, self.highest_modseq) =>
+            {
+                Some(state.clone())
             }
             (Call::Store { change, flags, unchanged_since, told }, Some((have, last))) => {
                 store(have, *last, *change, flags, *unchanged_since, told.as_ref())

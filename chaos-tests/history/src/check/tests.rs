@@ -334,6 +334,14 @@ fn m5_finds_a_conditional_store_that_was_carried_out_in_spite_of_its_condition()
 }
 
 #[test]
+fn m5_finds_a_store_that_was_lost_in_a_jump() {
+    let (mut story, jumped) = (sound(), 1 << 41);
+    story.store(1, "flagged", 8);
+    story.read(&[message("a", 1, jumped, &["seen"]), message("c", 3, jumped, &[])], 4, jumped);
+    breaks(&story, Rule::M5, "flags ada/INBOX 1");
+}
+
+#[test]
 fn m5_finds_flags_that_nobody_set() {
     let mut story = sound();
     story.read(&[message("a", 1, 5, &["seen"]), message("c", 3, 9, &["seen"])], 4, 9);
