@@ -97,6 +97,15 @@ impl Claims {
         self.table().iter().filter(|(_, claim)| waits(claim)).map(|(key, _)| *key).collect()
     }
 
+    /// Whether a process that may turn out to be this node is calling from another address.
+    pub fn is_moving(&self, node: NodeId) -> bool {
+        self.table().iter().any(|((claimed, ..), claim)| {
+            *claimed == node
+                && claim.verdict != Verdict::Duplicate
+                && claim.repeated.elapsed() < ACTIVE_FOR
+        })
+    }
+
     /// Records which boot responded at the node's known address, and returns the verdict.
     pub fn checked(&self, claimant: Claimant, responder: Option<Boot>) -> Option<Verdict> {
         let mut table = self.table();

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_manager::claim::MOVE_DELAY;
 use active_manager::eligibility;
 use dac::hearing::Unreached;
 use dac::keeper::{Action, Heard, Lease, Seen};
@@ -284,18 +285,23 @@ fn look(node: &Node, gate: &NodeGate) -> (Option<Group>, Option<u64>) {
 
 /// Whether a node that has just restarted should not ask for its first lease yet. A silent node may have continued
 /// alone at an address that this one does not know. It calls once per renewal, and its lineage must arrive before a
-/// gate opens here: a gate that is open does not yield to a minority.
+/// gate opens here: a gate that is open does not yield to a minority. A caller at a new address is heard only
+/// after [`MOVE_DELAY`], so the wait is that much longer once one has called.
 fn awaits_survivor(node: &Node) -> bool {
     const RENEWALS: u64 = 3;
     let Ok(member) = node.member() else { return false };
-    if node.running().0 >= RENEWALS * member.lease_times().renewal.0 || node.boot().counter <= 1 {
+    let (running, to_call) = (node.running().0, RENEWALS * member.lease_times().renewal.0);
+    // The first call, the delay, the check that ends it, and the next call.
+    if running >= MOVE_DELAY.0 + 3 * to_call || node.boot().counter <= 1 {
         return false;
     }
     let others = member.peers.members().into_iter();
     let others = others.filter(|(id, other)| *id != node.id() && !other.witness);
-    let reports: Vec<_> = others.map(|(id, _)| node.reports.of(id)).collect();
-    let mut gates = reports.iter().flatten().filter_map(|report| report.gate.as_ref());
-    reports.iter().any(Option::is_none) && !gates.any(|gate| gate.state() == GateState::Open)
+    let reports: Vec<_> = others.map(|(id, _)| (id, node.reports.of(id))).collect();
+    let is_awaited = |id| running < to_call || node.store.addresses.claims.is_moving(id);
+    let mut gates = reports.iter().filter_map(|(_, report)| report.as_ref()?.gate.as_ref());
+    reports.iter().any(|(id, report)| report.is_none() && is_awaited(*id))
+        && !gates.any(|gate| gate.state() == GateState::Open)
 }
 
 impl Node {
