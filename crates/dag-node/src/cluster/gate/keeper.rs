@@ -299,9 +299,14 @@ fn awaits_survivor(node: &Node) -> bool {
     let others = others.filter(|(id, other)| *id != node.id() && !other.witness);
     let reports: Vec<_> = others.map(|(id, _)| (id, node.reports.of(id))).collect();
     let is_awaited = |id| running < to_call || node.store.addresses.claims.is_moving(id);
-    let mut gates = reports.iter().filter_map(|(_, report)| report.as_ref()?.gate.as_ref());
-    reports.iter().any(|(id, report)| report.is_none() && is_awaited(*id))
-        && !gates.any(|gate| gate.state() == GateState::Open)
+    let gates = reports.iter().filter_map(|(_, report)| report.as_ref()?.gate.as_ref());
+    let open = gates.filter(|gate| gate.state() == GateState::Open);
+    let own = member.peers.lineage().epoch;
+    let (newer, serving): (Vec<_>, Vec<_>) =
+        open.partition(|gate| gate.lineage.as_ref().is_some_and(|it| it.epoch > own));
+    // Having heard the survivor does not end the wait: a node that has not heard it yet would confirm the lease.
+    let is_silent = reports.iter().any(|(id, report)| report.is_none() && is_awaited(*id));
+    (is_silent || !newer.is_empty()) && serving.is_empty()
 }
 
 impl Node {
