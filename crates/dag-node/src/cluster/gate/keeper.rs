@@ -291,8 +291,8 @@ fn awaits_survivor(node: &Node) -> bool {
     const RENEWALS: u64 = 3;
     let Ok(member) = node.member() else { return false };
     let (running, to_call) = (node.running().0, RENEWALS * member.lease_times().renewal.0);
-    // The first call, the delay, the check that ends it, and the next call.
-    if running >= MOVE_DELAY.0 + 3 * to_call || node.boot().counter <= 1 {
+    // The gate adopts a minority's lineage only after it has been closed for the time of a promise.
+    if running >= MOVE_DELAY.0 + member.lease_times().promise().0 || node.boot().counter <= 1 {
         return false;
     }
     let others = member.peers.members().into_iter();
