@@ -27,6 +27,7 @@ mod imap;
 mod import;
 mod inverse;
 mod joins;
+mod json_fields;
 mod lint;
 mod lost_numbers;
 mod mailboxes;
