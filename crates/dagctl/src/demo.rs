@@ -23,7 +23,7 @@ use crate::mail::deliver::{Mail, Report, deliver};
 use crate::mail::progress::Progress;
 use crate::mail::reader;
 use crate::output::{Form, bytes};
-use crate::target::Target;
+use crate::target;
 use crate::way::Way;
 
 /// What the demonstration does.
@@ -113,7 +113,7 @@ struct Story<'a> {
 
 impl Story<'_> {
     async fn tell(&self, cluster: &mut LocalCluster, times: &mut Times) -> Result {
-        let admin = Admin::new(Target::of(cluster)?, Some(PATIENCE));
+        let admin = Admin::new(target::of(cluster)?, Some(PATIENCE));
         self.form(cluster, &admin, times).await?;
         let client = connect(&admin).await?;
         create_mailboxes(&client, &admin).await?;
@@ -283,7 +283,7 @@ impl Story<'_> {
     async fn bring_back(&self, cluster: &mut LocalCluster, times: &mut Times) -> Result {
         let begin = Instant::now();
         cluster.start(&times.killed_node, self.lifetime).await?;
-        let admin = Admin::new(Target::of(cluster)?, Some(PATIENCE));
+        let admin = Admin::new(target::of(cluster)?, Some(PATIENCE));
         status::wait_healthy(&admin).await?;
         times.node_back_seconds = begin.elapsed().as_secs_f64();
         self.form.say(format!(

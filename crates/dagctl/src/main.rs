@@ -1,23 +1,20 @@
-//! `dagctl`: what operators type.
+//! `dagctl`: what operators type. Calls, retries and failures are in [`dag_admin`].
 //!
 //! | module | what it does |
 //! | --- | --- |
 //! | [`target`] | which nodes a command speaks to |
 //! | [`way`] | plainly or with TLS |
-//! | [`admin`] | calls of the admin service, to any node or to the one that leads |
 //! | [`change`] | the one way of every command that changes something: plan, begin, follow, show |
-//! | [`operation`] | long operations, and following them |
+//! | [`operation`] | the progress of long operations |
 //! | [`command`] | one file per noun: local, dag, db, status, copies, mailbox, mail |
 //! | [`snapshots`] | databases as they were, asked of every node |
 //! | [`mail`] | files of mail, the import, reading mailboxes |
 //! | [`demo`] | the whole story in a minute |
 //! | [`waiting`] | what a command waits for, said while it waits |
-//! | [`wording`] | current wording for recorded text that cannot change |
 //! | [`usage`] | the right form of a command that was mistyped |
 //! | [`examples`], [`reference`](mod@reference) | the examples in help; the generated command reference |
-//! | [`output`], [`failure`], [`exit`] | what people and programs get to see |
+//! | [`output`] | what people and programs get to see |
 
-mod admin;
 mod change;
 mod checks;
 mod cli;
@@ -28,24 +25,20 @@ mod demo;
 #[cfg(test)]
 mod docs_test;
 mod examples;
-mod exit;
-mod failure;
 mod mail;
-mod names;
 mod operation;
 mod output;
 mod reference;
 mod snapshots;
 mod target;
-mod time;
 mod usage;
 mod waiting;
 mod way;
-mod wording;
 
 use std::process::ExitCode;
 
 use clap::Parser as _;
+use dag_admin::{admin, exit, failure, names, time, wording};
 
 fn main() -> ExitCode {
     let cli = match cli::Cli::try_parse() {

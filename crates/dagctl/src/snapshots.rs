@@ -10,7 +10,7 @@ use dag_api::mailbox::v1::{Folder, Mailbox, MessageMeta};
 use dag_api::{Problem, Reason};
 use dag_client::Fetched;
 use futures::future::join_all;
-use testkit::host_port::HostPort;
+use host_port::HostPort;
 use tonic::metadata::BinaryMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;

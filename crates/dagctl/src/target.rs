@@ -5,45 +5,22 @@
 
 use std::path::{Path, PathBuf};
 
+pub use dag_admin::target::{Known, Target};
+use host_port::HostPort;
 use serde::Deserialize;
 use testkit::LocalCluster;
-use testkit::host_port::HostPort;
 use testkit::record::FILE;
 
 use crate::cli::GLOBAL;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::way::{TlsArgs, Way};
+use crate::way::{self, TlsArgs, Way};
 
 /// Where `dagctl local` keeps its cluster unless `--cluster` says otherwise.
 pub const LOCAL_FOLDER: &str = "data/local";
 
 /// Where a package keeps the settings of this machine's node.
 const INSTALLED: &str = "/etc/holdfast/holdfast.toml";
-
-/// The nodes that a command may ask.
-#[derive(Debug, Clone)]
-pub struct Target {
-    /// Never empty.
-    pub nodes: Vec<Known>,
-    /// The folder of the local cluster that they belong to.
-    pub folder: Option<PathBuf>,
-    /// How they are reached.
-    pub way: Way,
-}
-
-/// A node as the command line knows it, before it has answered.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Known {
-    /// Its number, where a local cluster's record tells it.
-    pub id: Option<u64>,
-    /// Its name, or else its address.
-    pub name: String,
-    /// Where it answers operators.
-    pub admin: HostPort,
-    /// Where it answers mail front ends.
-    pub clients: HostPort,
-}
 
 /// How the nodes were named.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -63,7 +40,7 @@ impl TargetArgs {
     pub fn resolve(&self) -> Result<Target> {
         if !self.nodes.is_empty() {
             let nodes = self.nodes.iter().map(Known::at).collect();
-            let way = Way::find(&self.tls, None)?;
+            let way = way::find(&self.tls, None)?;
             return Ok(Target { nodes, folder: None, way });
         }
         let folder = self.folder();
@@ -74,8 +51,8 @@ impl TargetArgs {
                 false => Err(nothing_known(&folder)),
             };
         }
-        let way = Way::find(&self.tls, Some(&folder))?;
-        Ok(Target { way, ..Target::of(&LocalCluster::open(&folder)?)? })
+        let way = way::find(&self.tls, Some(&folder))?;
+        Ok(Target { way, ..of(&LocalCluster::open(&folder)?)? })
     }
 
     /// The node with these settings, reached with its own certificate where no other is named; who may not
@@ -94,7 +71,7 @@ impl TargetArgs {
             },
             _ => self.tls.clone(),
         };
-        let way = Way::find(&tls, None)?;
+        let way = way::find(&tls, None)?;
         Ok(Target { nodes: vec![Known::at(&node.listen.admin)], folder: None, way })
     }
 
@@ -115,21 +92,13 @@ impl TargetArgs {
         let installed = Path::new(INSTALLED);
         match folder == installed.parent() && installed.exists() {
             true => Ok(self.installed(installed)?.way),
-            false => Way::find(&self.tls, Some(folder.unwrap_or(Path::new(".")))),
+            false => way::find(&self.tls, Some(folder.unwrap_or(Path::new(".")))),
         }
     }
 
     /// The local cluster's folder.
     pub fn folder(&self) -> PathBuf {
         self.cluster.clone().unwrap_or_else(|| LOCAL_FOLDER.into())
-    }
-}
-
-impl Known {
-    /// A node of which the address for operators is known.
-    fn at(address: &HostPort) -> Self {
-        let (admin, clients) = (address.clone(), address.clone());
-        Self { id: None, name: address.to_string(), admin, clients }
     }
 }
 
@@ -160,28 +129,16 @@ impl Installed {
     }
 }
 
-impl Target {
-    /// The nodes of a local cluster.
-    pub fn of(cluster: &LocalCluster) -> Result<Self> {
-        let known = cluster.nodes().iter().map(|node| Known {
-            id: Some(node.id),
-            name: node.name.clone(),
-            admin: node.admin.into(),
-            clients: node.clients.into(),
-        });
-        let folder = Some(cluster.folder().to_path_buf());
-        Ok(Self { nodes: known.collect(), folder, way: Way::of(cluster)? })
-    }
-
-    /// What to do when nobody answers.
-    pub fn revive(&self) -> String {
-        match &self.folder {
-            Some(folder) => format!("dagctl local status --cluster {}", folder.display()),
-            None => {
-                "check that holdfastd is running there, with this port as `listen.admin`".to_owned()
-            }
-        }
-    }
+/// The nodes of a local cluster.
+pub fn of(cluster: &LocalCluster) -> Result<Target> {
+    let known = cluster.nodes().iter().map(|node| Known {
+        id: Some(node.id),
+        name: node.name.clone(),
+        admin: node.admin.into(),
+        clients: node.clients.into(),
+    });
+    let folder = Some(cluster.folder().to_path_buf());
+    Ok(Target { nodes: known.collect(), folder, way: way::of(cluster)? })
 }
 
 fn nothing_known(folder: &Path) -> Failure {

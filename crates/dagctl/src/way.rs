@@ -1,15 +1,10 @@
-//! How `dagctl` reaches a node: plainly, or with TLS.
+//! The TLS files that `dagctl` uses: those of the command line, or those of a local cluster.
 
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use dag_api::{Problem, Reason};
-use dag_client::tls::{Tls, Trouble};
+pub use dag_admin::way::{Way, check_private, lost};
 use testkit::LocalCluster;
-use testkit::host_port::HostPort;
 use testkit::record::FILE;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
 
 use crate::cli::GLOBAL;
 use crate::exit::Exit;
@@ -31,7 +26,7 @@ pub struct TlsArgs {
 
 impl TlsArgs {
     /// What the files say; `None` where none is named.
-    fn read(&self) -> Result<Option<Tls>> {
+    fn read(&self) -> Result<Option<Way>> {
         let identity = match (&self.tls_certificate, &self.tls_key) {
             (Some(certificate), Some(key)) => Some((certificate.as_path(), key.as_path())),
             (None, None) => None,
@@ -41,7 +36,7 @@ impl TlsArgs {
         match &self.tls_authority {
             None if identity.is_some() => Err(incomplete("--tls-authority")),
             None => Ok(None),
-            Some(authority) => read(authority, identity).map(Some),
+            Some(authority) => Way::with_tls(authority, identity).map(Some),
         }
     }
 }
@@ -52,127 +47,21 @@ fn incomplete(missing: &str) -> Failure {
         .next("dagctl --tls-authority FILE --tls-certificate FILE --tls-key FILE ...")
 }
 
-fn read(authority: &Path, identity: Option<(&Path, &Path)>) -> Result<Tls> {
-    Tls::read(authority, identity)
-        .map(|tls| tls.user_agent("dagctl"))
-        .map_err(|error| Failure::new(Exit::Usage, "Cannot read the TLS files.").why(error))
-}
-
-/// The way to nodes.
-#[derive(Debug, Clone, Default)]
-pub struct Way {
-    tls: Option<Tls>,
-    /// The file of the key that is shown.
-    key: Option<PathBuf>,
-    /// Why the command is given, for the audit.
-    pub reason: String,
-}
-
-impl Way {
-    /// As the command line says, or else as the local cluster in this folder speaks.
-    pub fn find(args: &TlsArgs, folder: Option<&Path>) -> Result<Self> {
-        if let Some(tls) = args.read()? {
-            return Ok(Self { tls: Some(tls), key: args.tls_key.clone(), ..Self::default() });
-        }
-        match folder.filter(|folder| folder.join(FILE).exists()) {
-            Some(folder) => Self::of(&LocalCluster::open(folder)?),
-            None => Ok(Self::default()),
-        }
+/// As the command line says, or else as the local cluster in this folder speaks.
+pub fn find(args: &TlsArgs, folder: Option<&Path>) -> Result<Way> {
+    if let Some(way) = args.read()? {
+        return Ok(way);
     }
-
-    /// To the nodes of a local cluster.
-    pub fn of(cluster: &LocalCluster) -> Result<Self> {
-        let Some(files) = cluster.operator() else { return Ok(Self::default()) };
-        let tls = read(&files.authority, Some((&files.certificate, &files.key)))?;
-        Ok(Self { tls: Some(tls), key: Some(files.key), ..Self::default() })
-    }
-
-    /// Refuses where everybody may read the key that is shown.
-    pub fn check_key(&self) -> Result {
-        self.key.as_deref().map_or(Ok(()), check_private)
-    }
-
-    /// Certificates for a mail client.
-    pub fn tls(&self) -> Option<Tls> {
-        self.tls.clone()
-    }
-
-    /// An address as a URL.
-    pub fn url(&self, address: impl std::fmt::Display) -> String {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://{address}")
-    }
-
-    /// Connects. The error says what people can do about it.
-    pub async fn connect(
-        &self,
-        address: &HostPort,
-        limit: std::time::Duration,
-        shape: impl FnOnce(Endpoint) -> Endpoint,
-    ) -> Result<Channel, Status> {
-        let endpoint = Endpoint::from_shared(self.url(address))
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let endpoint = match &self.tls {
-            None => endpoint,
-            Some(tls) => tls.secure(endpoint).map_err(Status::invalid_argument)?,
-        };
-        // tonic's own timeout ends before the TLS handshake, which a frozen node never answers.
-        let connected = tokio::time::timeout(limit, shape(endpoint).connect()).await;
-        let connected = connected.map_err(|_| Status::unavailable("is not responding"))?;
-        connected.map_err(|error| {
-            Status::unavailable(match Trouble::of(&error) {
-                Some(trouble) => advice(trouble),
-                None => "is not responding".to_owned(),
-            })
-        })
+    match folder.filter(|folder| folder.join(FILE).exists()) {
+        Some(folder) => of(&LocalCluster::open(folder)?),
+        None => Ok(Way::default()),
     }
 }
 
-/// Refuses a key file that everybody may read.
-pub fn check_private(key: &Path) -> Result {
-    let mode = std::fs::metadata(key).map_or(0, |found| found.permissions().mode() & 0o777);
-    if mode & 0o004 == 0 {
-        return Ok(());
-    }
-    let key = key.display();
-    let text = format!(
-        "every user on this machine can read {key} (mode {mode:03o}) and act under its name; if \
-         the key may have been copied, block that name (`dagctl access whoami` shows it)"
-    );
-    let problem = Problem::new(Reason::KeyExposed, text).next(format!("chmod 600 {key}"));
-    Err(Failure::of_problem("The key is not private.", &problem))
-}
-
-/// What a call's failure says about the way to the node, in words. What the node itself says stays
-/// as it is.
-pub fn lost(status: Status) -> Status {
-    if Problem::from_status(&status).is_some() {
-        return status;
-    }
-    match (Trouble::of(&status), status.code()) {
-        (Some(trouble), _) => Status::unavailable(advice(trouble)),
-        (None, Code::Unavailable) => Status::unavailable("is not responding"),
-        (None, _) => status,
-    }
-}
-
-/// What is wrong, and which option helps.
-fn advice(trouble: Trouble) -> String {
-    let option = match trouble {
-        Trouble::NodeSpeaksTls => "specify the CA certificate with --tls-authority",
-        Trouble::NodeSpeaksPlainly => {
-            "omit --tls-authority and unset HOLDFAST_TLS_AUTHORITY, or check the port"
-        }
-        Trouble::CertificateWanted | Trouble::CertificateRefused => {
-            "specify a certificate from the DAG's CA with --tls-certificate and --tls-key"
-        }
-        Trouble::NodeOfAnotherAuthority => {
-            "check --tls-authority, and that this node belongs to the intended DAG"
-        }
-        Trouble::NodeOfAnotherName => "use an address listed in the certificate, or reissue it",
-        Trouble::NodeExpired => "reissue it (docs/tls.md)",
-    };
-    format!("{trouble}; {option}")
+/// To the nodes of a local cluster.
+pub fn of(cluster: &LocalCluster) -> Result<Way> {
+    let Some(files) = cluster.operator() else { return Ok(Way::default()) };
+    Way::with_tls(&files.authority, Some((&files.certificate, &files.key)))
 }
 
 #[cfg(test)]

@@ -21,11 +21,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use host_port::HostPort;
 use rustix::process::Signal;
 
 use crate::authority::{self, TlsFiles};
 use crate::figures::Figures;
-use crate::host_port::HostPort;
 use crate::process::{Lifetime, ProcessName, start};
 use crate::record::{FILE, NodeRecord, Record};
 use crate::shape::{Setting, Shape, move_addresses, settings_file};

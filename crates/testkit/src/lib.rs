@@ -19,7 +19,6 @@
 pub mod authority;
 pub mod cluster;
 pub mod figures;
-pub mod host_port;
 pub mod http;
 pub mod mail;
 pub mod power;

@@ -10,10 +10,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use host_port::HostPort;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::host_port::HostPort;
 use crate::subnet::Subnet;
 
 /// The definition of a DAG, from which `dagctl dag create` makes it. Used once.

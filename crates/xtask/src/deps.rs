@@ -42,7 +42,7 @@ const OWNERS: [(&str, &[&str]); 5] = [
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 21] = [
+const EDGES: [(&str, &[&str]); 23] = [
     ("dag-types", &[]),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
@@ -52,6 +52,7 @@ const EDGES: [(&str, &[&str]); 21] = [
     ("mail-files", &[]),
     ("mail-imap", &["mail-files"]),
     ("mail-mime", &["dag-api"]),
+    ("host-port", &[]),
     ("imap-state", &[]),
     ("server-tls", &[]),
     ("units", &[]),
@@ -63,13 +64,16 @@ const EDGES: [(&str, &[&str]); 21] = [
     ("seeding", &["dag-format", "dag-types", "storage"]),
     ("replication", &["dac", "dag-api", "dag-format", "dag-types", "storage"]),
     ("dag-client", &["dag-api", "dag-types"]),
+    ("dag-admin", &["active-manager", "dag-api", "dag-client", "dag-types", "host-port"]),
     (
         "dagctl",
         &[
             "active-manager",
+            "dag-admin",
             "dag-api",
             "dag-client",
             "dag-types",
+            "host-port",
             "mail-files",
             "mail-imap",
             "testkit",

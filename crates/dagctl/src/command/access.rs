@@ -9,8 +9,8 @@ use dag_api::access::v1::{WhoAmIRequest, WhoAmIResponse};
 use dag_api::admin::v1::{
     AccessChange, ChangeAccessRequest, ChangedGrant, Grant, ListAccessRequest,
 };
+use host_port::HostPort;
 use serde::Serialize;
-use testkit::host_port::HostPort;
 use tonic::Status;
 
 use crate::admin::{Admin, Client};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use active_manager::access::{Name, Signer, host_of};
+use host_port::HostPort;
 use serde::Serialize;
 use testkit::authority::{AUTHORITY, Authority, CLIENTS_AUTHORITY, TlsFiles, make_authorities};
-use testkit::host_port::HostPort;
 use testkit::shape::DagFile;
 
 use crate::exit::Exit;

@@ -17,7 +17,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, state_name, table};
 use crate::target::TargetArgs;
-use crate::way::Way;
+use crate::way;
 
 /// What can be done with a local cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -278,7 +278,7 @@ fn done(form: Form, verb: &str, names: &[String]) -> Result {
 }
 
 async fn status(cluster: &LocalCluster, form: Form) -> Result {
-    let way = Way::of(cluster)?;
+    let way = way::of(cluster)?;
     let mut nodes = Vec::new();
     for node in cluster.nodes() {
         let process = match &node.process {

@@ -9,7 +9,7 @@ use dag_api::admin::v1::{GetNodeRequest, GetNodeResponse, GetStatusRequest, GetS
 use dag_api::limits::WIRE_BYTES_MAX;
 use dag_api::{Problem, Reason};
 use futures::future::join_all;
-use testkit::host_port::HostPort;
+use host_port::HostPort;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 

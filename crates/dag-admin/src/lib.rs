@@ -1,0 +1,27 @@
+//! The client side of administration, shared by every program that operates a DAG.
+//!
+//! It returns values together with their sentences and never prints.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`target`], [`way`] | which nodes are asked, and whether with TLS |
+//! | [`admin`] | calls of the admin service, to any node or to the one that leads |
+//! | [`operation`] | long operations, and following them |
+//! | [`obstacles`] | what a command waits for |
+//! | [`names`] | the names of nodes and databases, and suggestions for mistyped ones |
+//! | [`failure`], [`exit`] | what went wrong, why, and what to do next |
+//! | [`wording`], [`words`], [`time`] | recorded text, amounts and moments as they are shown |
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod admin;
+pub mod exit;
+pub mod failure;
+pub mod names;
+pub mod obstacles;
+pub mod operation;
+pub mod target;
+pub mod time;
+pub mod way;
+pub mod wording;
+pub mod words;
