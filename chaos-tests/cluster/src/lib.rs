@@ -16,6 +16,7 @@
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
 //! | [`secured`] | a cluster with TLS, and callers with names |
 //! | [`sickness`] | slow disks, and links that drop large packets |
+//! | [`states`] | a DAG that is healthy, frozen, starting, without a majority, or has an empty node |
 //! | [`volume`] | disks of copies that can be filled |
 
 pub mod ask;
@@ -28,6 +29,7 @@ pub mod prometheus;
 pub mod secured;
 pub mod sickness;
 pub mod sites;
+pub mod states;
 pub mod trial;
 pub mod volume;
 pub mod work;
