@@ -21,6 +21,7 @@ mod method;
 pub mod pipe;
 mod problem;
 mod reason;
+mod status;
 mod uid_set;
 
 pub use convert::{BadMessage, Token};

@@ -85,6 +85,8 @@ reasons! {
     CopyFailed = "COPY_FAILED", Unavailable, Elsewhere;
     /// The node is being stopped.
     ShuttingDown = "SHUTTING_DOWN", Unavailable, Elsewhere;
+    /// The node has not replayed its control log yet, so it cannot tell what exists.
+    Starting = "STARTING", Unavailable, Elsewhere;
     /// The node belongs to no DAG yet. Fact: the command that helps.
     Unprovisioned = "UNPROVISIONED", FailedPrecondition, Elsewhere;
     /// More bytes or requests are in flight than the node admits. Facts: value and limit.

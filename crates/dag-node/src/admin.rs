@@ -106,6 +106,7 @@ fn shown(finding: Finding) -> api::LintFinding {
         found: finding.found,
         why: finding.code.why().into(),
         advice: finding.advice,
+        informational: false,
     }
 }
 

@@ -91,6 +91,7 @@ fn event(control: Option<&ControlState>, row: AuditRow) -> api::DagEvent {
         role: row.role,
         change: row.change,
         outcome_unknown: row.outcome_unknown,
+        operation_state: String::new(),
     }
 }
 

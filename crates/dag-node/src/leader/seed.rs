@@ -123,8 +123,14 @@ impl Leader {
     ) -> Option<api::VerifyDatabaseResponse> {
         let request_id = self.node.new_id();
         let (wait_ms, deep) = (MARK_MS, false);
-        let request =
-            api::VerifyDatabaseRequest { database_name, wait_ms, request_id, deep, nodes };
+        let request = api::VerifyDatabaseRequest {
+            database_name,
+            wait_ms,
+            request_id,
+            deep,
+            nodes,
+            skip_unreachable: false,
+        };
         if active == self.node.id() {
             return self.node.verify(request, Instant::now() + COMPARE).await.ok();
         }

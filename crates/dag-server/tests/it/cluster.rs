@@ -317,8 +317,7 @@ impl Nodes {
             database_name: database.into(),
             wait_ms: 20_000,
             request_id: "verify".into(),
-            deep: false,
-            nodes: Vec::new(),
+            ..admin::VerifyDatabaseRequest::default()
         };
         let end = Instant::now() + LIMIT;
         loop {

@@ -419,7 +419,7 @@ pub async fn verify_one(name: &str, wait: Duration, deep: bool, admin: &Admin) -
         wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
         request_id: uuid::Uuid::new_v4().to_string(),
         deep,
-        nodes: Vec::new(),
+        ..VerifyDatabaseRequest::default()
     };
     let names = Names::of(&admin.get_status().await?);
     let (what, limit) = (format!("Cannot verify database {name}."), wait + Duration::from_secs(5));

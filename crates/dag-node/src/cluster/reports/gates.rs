@@ -56,7 +56,7 @@ pub fn warnings(gates: &[api::GateStatus], name: impl Fn(NodeId) -> String) -> V
             severity: api::Severity::Error.into(),
             message,
             node_id: gate.node_id,
-            database_id: 0,
+            ..api::Warning::default()
         })
     };
     gates.iter().filter(fresh).filter_map(warn).collect()

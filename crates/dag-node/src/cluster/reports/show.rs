@@ -251,6 +251,7 @@ impl Node {
             commit: self.settings.commit.to_owned(),
             access_revision: self.access.revision(),
             settings_operator: self.settings_operator(),
+            certificate_warnings: Vec::new(),
         };
         let acknowledged = self.store.acknowledged.of(asking);
         let (age, gate) = (Some(self.age()), self.own_gate());
@@ -397,6 +398,7 @@ impl Node {
             maintenance: self.maintenance(id).to_owned(),
             version,
             commit,
+            maximum_active: 0,
         }
     }
 
@@ -519,5 +521,6 @@ pub(super) fn warning(
     database_id: u64,
 ) -> api::Warning {
     let (code, message) = (code.to_owned(), message.to_owned());
-    api::Warning { code, severity: severity.into(), message, node_id, database_id }
+    let severity = severity.into();
+    api::Warning { code, severity, message, node_id, database_id, ..api::Warning::default() }
 }

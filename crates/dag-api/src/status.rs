@@ -1,0 +1,11 @@
+//! What a status response can be relied on for.
+
+use crate::admin::v1::{GetStatusResponse, NodeState};
+
+impl GetStatusResponse {
+    /// Whether the responding node is a member that cannot tell yet what exists and who is reachable. A node of an
+    /// older release does not say so, but lists no copies until it has read its control log.
+    pub fn is_starting(&self) -> bool {
+        self.starting || (self.state() == NodeState::Member && self.copies.is_empty())
+    }
+}
