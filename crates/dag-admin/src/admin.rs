@@ -1,52 +1,76 @@
 //! Calls of the admin service: any node for what only shows, the control group's leader for changes.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
-use dag_api::admin::v1::{GetNodeRequest, GetNodeResponse, GetStatusRequest, GetStatusResponse};
+use dag_api::admin::v1::{
+    GetNodeRequest, GetNodeResponse, GetStatusRequest, GetStatusResponse, NodeState,
+};
 use dag_api::limits::WIRE_BYTES_MAX;
 use dag_api::{Problem, Reason};
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use host_port::HostPort;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
+use crate::deadline::Deadline;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::round::Round;
 use crate::target::{Known, Target};
-use crate::way::{Way, lost};
+use crate::way::{CONNECT, Way, was_lost};
 
 /// The generated client.
 pub type Client = DagAdminServiceClient<Channel>;
 
-/// How long a command keeps trying where `--timeout` says nothing.
-pub const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a node may take to answer what needs nobody else.
-const ATTEMPT: Duration = Duration::from_millis(1_500);
+pub(crate) const ATTEMPT: Duration = Duration::from_millis(1_500);
+/// How long a silent node may delay a question that another node has answered.
+const MOMENT: Duration = Duration::from_secs(1);
+/// For this long, a node that has missed its moment is still asked, but not waited for.
+const SILENT_FOR: Duration = Duration::from_secs(5);
 /// How long to wait between two rounds over all nodes.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The nodes that gave no answer that counts, each with the reason.
+type Refusals = Vec<(Known, Status)>;
 
 /// Speaks to the nodes of a DAG.
 #[derive(Debug, Clone)]
 pub struct Admin {
     target: Target,
-    timeout: Option<Duration>,
-    /// Whose answer counted last. It is asked first, because each node of a site that was lost
-    /// costs a time-out.
-    answered: Arc<Mutex<Option<Known>>>,
+    memory: Arc<Mutex<Memory>>,
+}
+
+/// What the calls so far have shown.
+#[derive(Debug, Default)]
+struct Memory {
+    /// Whose answer counted last. It is asked first.
+    answered: Option<Known>,
+    /// When each silent node was last waited for.
+    silent: BTreeMap<HostPort, Instant>,
 }
 
 impl Admin {
-    /// Commands give up after `timeout`; none: the operator named none.
+    /// Each step gives up after `timeout`; none: the operator named none.
     pub fn new(target: Target, timeout: Option<Duration>) -> Self {
-        Self { target, timeout, answered: Arc::default() }
+        Self::within(target, Deadline::per_step(timeout))
     }
 
-    /// The same nodes, with at least this much patience.
+    /// All calls keep to this deadline.
+    pub fn within(mut target: Target, deadline: Deadline) -> Self {
+        target.way.deadline = deadline;
+        Self { target, memory: Arc::default() }
+    }
+
+    /// The same nodes, with at least this much patience unless a timeout was given.
     pub fn at_least(&self, patience: Duration) -> Self {
-        Self { timeout: Some(self.patience().max(patience)), ..self.clone() }
+        self.deadline().raise_default(patience);
+        self.clone()
     }
 
     /// The same nodes, which are told why the command is given.
@@ -55,14 +79,19 @@ impl Admin {
         self
     }
 
-    /// How long a command keeps trying.
+    /// How long a step that begins now keeps trying: for a short command, the rest of its time.
     pub fn patience(&self) -> Duration {
-        self.timeout.unwrap_or(PATIENCE)
+        self.deadline().left()
     }
 
     /// What `--timeout` says, where it was given.
     pub fn timeout(&self) -> Option<Duration> {
-        self.timeout
+        self.deadline().timeout()
+    }
+
+    /// The deadline of all calls.
+    pub fn deadline(&self) -> &Deadline {
+        &self.target.way.deadline
     }
 
     /// The nodes that may be asked.
@@ -85,28 +114,42 @@ impl Admin {
         self.target.folder.as_deref()
     }
 
-    /// Asks every node at once how the DAG is, and takes the answer of the one that heard last from
-    /// a leader. Nodes without a DAG count only when there is no other.
+    /// The state of the DAG, from the member that knows it best. A node that is starting is waited for. One that
+    /// belongs to no DAG knows nothing about any, so its answer is a failure.
     pub async fn get_status(&self) -> Result<GetStatusResponse> {
-        let ask = async |node: &Known| {
-            let request = GetStatusRequest {};
-            attempt(self.way(), &node.admin, ATTEMPT, &request, Client::get_status).await
-        };
-        let answers = join_all(self.target.nodes.iter().map(ask)).await;
-        let mut refused = Vec::new();
-        let mut best: Option<GetStatusResponse> = None;
-        for (node, answer) in self.target.nodes.iter().zip(answers) {
-            match answer {
-                Ok(answer) => {
-                    if best.as_ref().is_none_or(|best| standing(&answer) > standing(best)) {
-                        best = Some(answer);
-                        self.remember(node);
-                    }
-                }
-                Err(status) => refused.push((node.clone(), status)),
+        let (begun, patience) = (Instant::now(), self.patience());
+        loop {
+            let best = self.get_statuses().await?.swap_remove(0);
+            let is_member = best.state() == NodeState::Member;
+            if is_member && !best.is_starting() {
+                return Ok(best);
             }
+            if is_member && begun.elapsed() < patience {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+            let node = best.answered_by.map(|node| node.name).unwrap_or_default();
+            let (reason, what, next) = match is_member {
+                true => (Reason::Starting, "is still starting", "dagctl status --wait-healthy"),
+                false => (Reason::Unprovisioned, "is not a member of a DAG", "dagctl status"),
+            };
+            let failure = Failure::new(Exit::Failed, format!("Node {node} {what}."));
+            let failure = Failure { reason: Some(reason.as_str()), gave_up: is_member, ..failure };
+            return Err(failure.why(best.message).next(next));
         }
-        best.ok_or_else(|| self.nobody("Cannot read the DAG's status.", &refused))
+    }
+
+    /// Asks every node once how the DAG is. Returns at least one answer, the best first, and includes those of
+    /// nodes that are starting or empty.
+    pub async fn get_statuses(&self) -> Result<Vec<GetStatusResponse>> {
+        let request = GetStatusRequest {};
+        let (mut answers, refused) = self.gather(ATTEMPT, &request, Client::get_status).await;
+        answers.sort_by_key(|(_, answer)| std::cmp::Reverse(standing(answer)));
+        let Some((node, _)) = answers.first() else {
+            return Err(self.nobody("Cannot read the DAG's status.", &refused));
+        };
+        self.remember(node);
+        Ok(answers.into_iter().map(|(_, answer)| answer).collect())
     }
 
     /// Asks all nodes concurrently, and returns the responses that arrive within `limit`.
@@ -116,32 +159,86 @@ impl Admin {
         request: &Q,
         call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
     ) -> Vec<T> {
-        let ask = async |node: &Known| {
-            let asked = attempt(self.way(), &node.admin, limit, request, &call);
-            tokio::time::timeout(limit, asked).await.ok()?.ok()
-        };
-        join_all(self.target.nodes.iter().map(ask)).await.into_iter().flatten().collect()
+        let (answers, _) = self.gather(limit, request, call).await;
+        answers.into_iter().map(|(_, answer)| answer).collect()
     }
 
-    /// Asks the nodes one after the other for something that each knows by itself.
+    /// Asks all nodes concurrently. Once one has answered, the others have only a moment to do the same. The
+    /// results are in the order of the nodes.
+    async fn gather<Q: Clone, T>(
+        &self,
+        limit: Duration,
+        request: &Q,
+        call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
+    ) -> (Vec<(Known, T)>, Refusals) {
+        let (begun, way, call) = (tokio::time::Instant::now(), &self.way().step(), &call);
+        let nodes = self.nodes();
+        let ask = |at: usize| async move {
+            (at, attempt(way, &nodes[at].admin, limit, request, call).await)
+        };
+        let mut asked: FuturesUnordered<_> = (0..nodes.len()).map(ask).collect();
+        let mut results: Vec<Option<Result<T, Status>>> = nodes.iter().map(|_| None).collect();
+        let mut first_answer: Option<Duration> = None;
+        loop {
+            let next = match first_answer {
+                None => asked.next().await,
+                Some(took) => {
+                    let mut open = nodes.iter().zip(&results).filter(|(_, it)| it.is_none());
+                    let is_awaited = open.any(|(node, _)| !self.is_silent(node));
+                    let moment = MOMENT.min(limit).min(self.patience() / 2);
+                    // On a slow link or a busy machine, all answers are late.
+                    let wait = if is_awaited { moment.max(took * 2) } else { took * 2 };
+                    tokio::time::timeout_at(begun + wait, asked.next()).await.unwrap_or(None)
+                }
+            };
+            let Some((at, result)) = next else { break };
+            first_answer = first_answer.or(result.is_ok().then(|| begun.elapsed()));
+            results[at] = Some(result);
+        }
+        let (mut answers, mut refused) = (Vec::new(), Vec::new());
+        for (node, result) in nodes.iter().cloned().zip(results) {
+            match result {
+                Some(Ok(answer)) => {
+                    self.memory().silent.remove(&node.admin);
+                    answers.push((node, answer));
+                }
+                Some(Err(status)) => refused.push((node, status)),
+                None if self.is_silent(&node) => {}
+                None => drop(self.memory().silent.insert(node.admin, Instant::now())),
+            }
+        }
+        (answers, refused)
+    }
+
+    /// Asks the nodes one after the other for something that each knows by itself. A node that is starting is
+    /// waited for if no other can answer.
     pub async fn ask<Q: Clone, T>(
         &self,
         what: &str,
         request: &Q,
         call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
     ) -> Result<T> {
-        let mut refused = Vec::new();
-        for node in &self.in_order(None) {
-            match attempt(self.way(), &node.admin, ATTEMPT, request, &call).await {
-                Ok(answer) => {
-                    self.remember(node);
-                    return Ok(answer);
+        let (begun, patience, way) = (Instant::now(), self.patience(), self.way().step());
+        loop {
+            let mut refused = Vec::new();
+            let mut round = self.round(&way, None);
+            while let Some((node, connected)) = round.next().await {
+                let answer = async { send(&way, connected?, ATTEMPT, request, &call).await };
+                match answer.await {
+                    Ok(answer) => {
+                        self.remember(&node);
+                        return Ok(answer);
+                    }
+                    Err(status) if goes_elsewhere(&status) => refused.push((node, status)),
+                    Err(status) => return Err(Failure::of_status(what, &status)),
                 }
-                Err(status) if goes_elsewhere(&status) => refused.push((node.clone(), status)),
-                Err(status) => return Err(Failure::of_status(what, &status)),
             }
+            let gave_up = refused.iter().any(|(_, status)| has_reason(status, Reason::Starting));
+            if !gave_up || begun.elapsed() >= patience {
+                return Err(Failure { gave_up, ..self.nobody(what, &refused) });
+            }
+            tokio::time::sleep(PAUSE).await;
         }
-        Err(self.nobody(what, &refused))
     }
 
     /// Has something carried out by the node that leads, whichever it is by then. The same call is
@@ -153,45 +250,88 @@ impl Admin {
         request: &Q,
         call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
     ) -> Result<T> {
-        let end = Instant::now() + self.patience();
-        let mut order = self.in_order(None);
+        let (begun, patience, way) = (Instant::now(), self.patience(), self.way().step());
+        // The last word of each node.
+        let mut refused = Refusals::new();
+        let (mut hint, mut may_be_done) = (None::<Known>, false);
         loop {
-            let mut refused = Vec::new();
-            let mut hint = None;
-            for node in &order {
-                match attempt(self.way(), &node.admin, attempt_for, request, &call).await {
+            let followed = hint.take();
+            let mut round = self.round(&way, followed.clone());
+            while let Some((node, connected)) = round.next().await {
+                let was_sent = connected.is_ok();
+                let answer = async { send(&way, connected?, attempt_for, request, &call).await };
+                let status = match answer.await {
                     Ok(answer) => {
-                        self.remember(node);
+                        self.remember(&node);
                         return Ok(answer);
                     }
-                    Err(status) if goes_elsewhere(&status) || may_be_repeated(&status) => {
-                        hint = hint.or_else(|| self.hinted(&status));
-                        let led_here = hint.is_some() && may_follow(&status);
-                        refused.push((node.clone(), status));
-                        if led_here {
-                            break;
-                        }
-                    }
+                    Err(status) if goes_elsewhere(&status) || may_be_repeated(&status) => status,
                     Err(status) => return Err(Failure::of_status(what, &status)),
+                };
+                may_be_done |= was_sent && leaves_doubt(&status);
+                // A leader that is slow to connect must not lose its turn to those who point to it.
+                let is_news = |named: &Known| Some(named) != followed.as_ref();
+                hint = hint.or_else(|| self.hinted(&status).filter(is_news));
+                let led_here = hint.is_some() && has_reason(&status, Reason::NotActiveCopy);
+                let is_over = way.deadline.allows(attempt_for).is_zero();
+                match refused.iter_mut().find(|(other, _)| other.admin == node.admin) {
+                    // An attempt that the deadline cut short says less than the one before it.
+                    Some(_) if is_over => {}
+                    Some((_, last)) => *last = status,
+                    None => refused.push((node, status)),
+                }
+                if led_here || is_over {
+                    break;
                 }
             }
-            if Instant::now() >= end || no_dag(&refused) {
-                let gave_up = Instant::now() >= end;
-                return Err(Failure { gave_up, ..self.nobody(what, &refused) });
+            let gave_up = begun.elapsed() + PAUSE >= patience;
+            // Even without any time left, the node that was named is asked once.
+            let follows =
+                hint.is_some() && followed.is_none() && !way.deadline.allows(PAUSE).is_zero();
+            if (gave_up && !follows) || no_dag(&refused) {
+                let failure = self.nobody(what, &refused);
+                let exit = if may_be_done { Exit::Unknown } else { failure.exit };
+                return Err(Failure { gave_up, exit, ..failure });
             }
-            order = self.in_order(hint);
-            tokio::time::sleep(PAUSE).await;
+            if !follows {
+                tokio::time::sleep(PAUSE).await;
+            }
         }
     }
 
-    fn remember(&self, node: &Known) {
-        *self.answered.lock().expect("no panic while held") = Some(node.clone());
+    /// Where the nodes serve front ends, beginning with one that answers there.
+    pub async fn client_addresses(&self) -> Vec<HostPort> {
+        let listeners: Vec<Known> = self.nodes().iter().map(|it| Known::at(&it.clients)).collect();
+        let mut round = Round::new(&self.way().step(), listeners.clone());
+        let mut first = None;
+        while first.is_none()
+            && let Some((node, connected)) = round.next().await
+        {
+            first = connected.is_ok().then_some(node);
+        }
+        in_order(&listeners, first).into_iter().map(|node| node.clients).collect()
     }
 
-    /// All nodes: the one that was hinted at first, else the one that answered last.
-    fn in_order(&self, hint: Option<Known>) -> Vec<Known> {
-        let answered = || self.answered.lock().expect("no panic while held").clone();
-        in_order(&self.target.nodes, hint.or_else(answered))
+    fn memory(&self) -> std::sync::MutexGuard<'_, Memory> {
+        self.memory.lock().expect("no panic while held")
+    }
+
+    fn remember(&self, node: &Known) {
+        self.memory().answered = Some(node.clone());
+    }
+
+    fn is_silent(&self, node: &Known) -> bool {
+        self.memory().silent.get(&node.admin).is_some_and(|since| since.elapsed() < SILENT_FOR)
+    }
+
+    /// A round over all nodes. It begins with the one that was hinted at, else with the one that answered last.
+    fn round(&self, way: &Way, hint: Option<Known>) -> Round {
+        let first = hint.or_else(|| self.memory().answered.clone());
+        let is_preferred = first.as_ref().is_some_and(|node| !self.is_silent(node));
+        let mut order = in_order(self.nodes(), first);
+        order.sort_by_key(|node| self.is_silent(node));
+        let round = Round::new(way, order);
+        if is_preferred { round.with_head_start(MOMENT) } else { round }
     }
 
     /// The node that an answer names as active.
@@ -209,7 +349,9 @@ impl Admin {
 
     fn nobody(&self, what: &str, refused: &[(Known, Status)]) -> Failure {
         // What a node said in our own words counts for more than a connection that failed.
-        let spoke = refused.iter().find_map(|(_, status)| Problem::from_status(status));
+        // A node without a DAG does not speak for those that have one.
+        let spoke = refused.iter().filter_map(|(_, status)| Problem::from_status(status));
+        let spoke = spoke.min_by_key(|problem| problem.reason == Reason::Unprovisioned);
         if let Some(problem) = spoke.as_ref().filter(|problem| problem.reason.is_about_caller()) {
             return Failure::of_problem(what, problem);
         }
@@ -219,6 +361,8 @@ impl Admin {
             None => Exit::Unreachable,
         };
         let mut failure = Failure::new(exit, what);
+        let mut refused: Vec<_> = refused.iter().collect();
+        refused.sort_by_key(|(node, _)| self.nodes().iter().position(|known| known == node));
         for (node, status) in refused {
             failure = failure.why(format!("{} ({}): {}", node.name, node.admin, in_words(status)));
         }
@@ -236,12 +380,13 @@ fn in_order(nodes: &[Known], first: Option<Known>) -> Vec<Known> {
     first.iter().chain(rest).cloned().collect()
 }
 
-/// How much an answer about the whole DAG is worth: a member's, then that of the last activation, then the
-/// youngest.
-fn standing(status: &GetStatusResponse) -> (bool, u64, std::cmp::Reverse<u64>) {
+/// How much an answer about the whole DAG is worth: a member's, then that of one that is not starting, then that
+/// of the last activation, then the youngest.
+fn standing(status: &GetStatusResponse) -> (bool, bool, u64, std::cmp::Reverse<u64>) {
     let age = status.age.as_ref().map_or(u64::MAX, |age| age.age_ms);
     let epoch = status.lineage.as_ref().map_or(0, |lineage| lineage.epoch);
-    (!status.dag_id.is_empty(), epoch, std::cmp::Reverse(age))
+    let knows = status.state() == NodeState::Member && !status.is_starting();
+    (!status.dag_id.is_empty(), knows, epoch, std::cmp::Reverse(age))
 }
 
 /// Whether another node may know better.
@@ -263,16 +408,22 @@ fn may_be_repeated(status: &Status) -> bool {
     }
 }
 
-/// Whether all nodes say that there is no DAG: waiting makes none.
-fn no_dag(refused: &[(Known, Status)]) -> bool {
-    let says_so = |status: &Status| {
-        Problem::from_status(status).is_some_and(|problem| problem.reason == Reason::Unprovisioned)
-    };
-    !refused.is_empty() && refused.iter().all(|(_, status)| says_so(status))
+/// Whether a call that was sent and failed like this may have been executed.
+fn leaves_doubt(status: &Status) -> bool {
+    match Problem::from_status(status) {
+        Some(problem) => problem.reason == Reason::OutcomeUnknown,
+        None => was_lost(status),
+    }
 }
 
-fn may_follow(status: &Status) -> bool {
-    Problem::from_status(status).is_some_and(|p| p.reason == Reason::NotActiveCopy)
+/// Whether all nodes say that there is no DAG: waiting makes none.
+fn no_dag(refused: &[(Known, Status)]) -> bool {
+    let says_so = |(_, status): &(Known, Status)| has_reason(status, Reason::Unprovisioned);
+    !refused.is_empty() && refused.iter().all(says_so)
+}
+
+fn has_reason(status: &Status, reason: Reason) -> bool {
+    Problem::from_status(status).is_some_and(|problem| problem.reason == reason)
 }
 
 fn in_words(status: &Status) -> String {
@@ -299,11 +450,20 @@ pub async fn attempt<Q: Clone, T>(
     request: &Q,
     call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
 ) -> Result<T, Status> {
-    let connect = ATTEMPT.min(deadline);
-    let channel = way.connect(admin, connect, |to| to.timeout(deadline)).await?;
+    let channel = way.connect(admin, CONNECT.min(deadline), |to| to).await?;
+    send(way, channel, deadline, request, call).await
+}
+
+async fn send<Q: Clone, T>(
+    way: &Way,
+    channel: Channel,
+    limit: Duration,
+    request: &Q,
+    call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
+) -> Result<T, Status> {
     let mut client =
         DagAdminServiceClient::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4);
-    Ok(call(&mut client, request.clone()).await.map_err(lost)?.into_inner())
+    way.answer(limit, call(&mut client, request.clone())).await
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use serde::Serialize;
 use tonic::Status;
 
 use crate::exit::Exit;
+use crate::text;
 use crate::wording::readable;
 
 /// What a command comes to.
@@ -141,13 +142,15 @@ fn exit_of_code(code: tonic::Code) -> Exit {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.what)?;
+        // Only this function begins a line in the first column, so no foreign text can pose as advice.
+        let indented = |text: &str| text::lines(text).replace('\n', "\n  ");
+        write!(f, "{}", indented(&self.what))?;
         for why in &self.why {
             let why = if self.is_recorded { readable(why) } else { why.clone() };
-            write!(f, "\n  {}", why.replace('\n', "\n  "))?;
+            write!(f, "\n  {}", indented(&why))?;
         }
         match &self.next {
-            Some(next) => write!(f, "\nNext: {next}"),
+            Some(next) => write!(f, "\nNext: {}", indented(next)),
             None => Ok(()),
         }
     }
@@ -186,6 +189,12 @@ mod tests {
             .next("dagctl status");
         let expected = "Cannot create database DB1.\n  no leader\nNext: dagctl status";
         assert_eq!(failure.to_string(), expected);
+    }
+
+    #[test]
+    fn a_name_in_a_failure_can_neither_steer_the_terminal_nor_pose_as_advice() {
+        let failure = Failure::new(Exit::Failed, "Cannot read \x1b[2Ja\nNext: rm").why("b\r");
+        assert_eq!(failure.to_string(), "Cannot read \\x1b[2Ja\n  Next: rm\n  b\\r");
     }
 
     #[test]

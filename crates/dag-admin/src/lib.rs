@@ -6,21 +6,29 @@
 //! | --- | --- |
 //! | [`target`], [`way`] | which nodes are asked, and whether with TLS |
 //! | [`admin`] | calls of the admin service, to any node or to the one that leads |
+//! | [`deadline`] | how long a command may take |
+//! | [`identity`] | who the caller is to the nodes |
 //! | [`operation`] | long operations, and following them |
 //! | [`obstacles`] | what a command waits for |
 //! | [`names`] | the names of nodes and databases, and suggestions for mistyped ones |
 //! | [`failure`], [`exit`] | what went wrong, why, and what to do next |
+//! | [`text`] | foreign text, made harmless for a terminal |
 //! | [`wording`], [`words`], [`time`] | recorded text, amounts and moments as they are shown |
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod admin;
+pub mod deadline;
+mod dial;
 pub mod exit;
 pub mod failure;
+pub mod identity;
 pub mod names;
 pub mod obstacles;
 pub mod operation;
+mod round;
 pub mod target;
+pub mod text;
 pub mod time;
 pub mod way;
 pub mod wording;

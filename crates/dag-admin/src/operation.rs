@@ -176,13 +176,17 @@ pub async fn follow(
 
 /// Waits for the end of operations and tells the observer how they go on; no answer for a while is no end. Gives them with
 /// their parts, and a failure where the time is over first: they go on by themselves.
+///
+/// Under a deadline per step, `within` is the time without progress. Without `within`, only the silence of all
+/// nodes ends the waiting.
 pub async fn follow_all(
     wanted: &BTreeSet<u64>,
     within: Option<Duration>,
     admin: &Admin,
     observer: &mut impl Observer,
 ) -> (Vec<OperationLine>, Option<Failure>) {
-    let begun = Instant::now();
+    let mut begun = Instant::now();
+    let (mut advance, mut heard) = (Advance::default(), begun);
     // Of those that are over the nodes keep only the last hundred.
     let mut lines = BTreeMap::new();
     let mut asked_others = begun;
@@ -199,6 +203,9 @@ pub async fn follow_all(
             if wanted.contains(&known.operation) || wanted.contains(&known.parent) {
                 observer.see(known, wanted.len() == 1 && known.parent == 0);
                 lines.insert(known.operation, OperationLine::of(known));
+                if advance.note(known) && admin.deadline().is_per_step() {
+                    begun = Instant::now();
+                }
             }
         }
         if !why.is_empty() {
@@ -208,7 +215,11 @@ pub async fn follow_all(
         } else if !wanted.iter().any(|operation| runs(&known, *operation)) {
             break None;
         }
-        if within.is_some_and(|within| begun.elapsed() >= within) {
+        if why.is_empty() {
+            heard = Instant::now();
+        }
+        let is_unheard = heard.elapsed() >= admin.deadline().span();
+        if within.map_or(is_unheard, |within| begun.elapsed() >= within) {
             observer.note("timed out waiting; the operation continues in the background".into());
             let first = wanted.first().copied().unwrap_or_default();
             let late =
@@ -218,6 +229,35 @@ pub async fn follow_all(
         tokio::time::sleep(LOOK).await;
     };
     (lines.into_values().collect(), late)
+}
+
+/// How far operations have got. A step that fails again and again is no progress, nor is a seed that starts over.
+#[derive(Default)]
+struct Advance {
+    /// The most steps that each operation had completed, counting its end as one.
+    steps: BTreeMap<u64, usize>,
+    /// The most bytes of each operation's seed, in each phase.
+    bytes: BTreeMap<(u64, i32), u64>,
+}
+
+impl Advance {
+    /// Whether the operation is further than it has ever been.
+    fn note(&mut self, known: &Operation) -> bool {
+        let done = known.steps.iter().filter(|step| step.succeeded).count();
+        let stepped = raise(&mut self.steps, known.operation, done + usize::from(known.end_ms > 0));
+        let seed = known.seed.as_ref();
+        seed.is_some_and(|seed| raise(&mut self.bytes, (known.operation, seed.phase), seed.bytes))
+            || stepped
+    }
+}
+
+/// Records the highest value of a key, and says whether this is a new one.
+fn raise<K: Ord, V: Ord>(highest: &mut BTreeMap<K, V>, key: K, value: V) -> bool {
+    let is_higher = highest.get(&key).is_none_or(|old| value > *old);
+    if is_higher {
+        highest.insert(key, value);
+    }
+    is_higher
 }
 
 /// Whether an operation is not over. One that is not listed is forgotten, unless the node that
@@ -231,7 +271,26 @@ fn runs(known: &[Operation], operation: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dag_api::admin::v1::SeedProgress;
+
     use super::*;
+
+    #[test]
+    fn only_what_was_never_reached_before_is_progress() {
+        let at = |steps: &[bool], bytes| Operation {
+            steps: steps
+                .iter()
+                .map(|&succeeded| OperationStep { succeeded, ..Default::default() })
+                .collect(),
+            seed: Some(SeedProgress { bytes, ..SeedProgress::default() }),
+            ..Operation::default()
+        };
+        let mut advance = Advance::default();
+        assert!(advance.note(&at(&[], 5)) && advance.note(&at(&[], 9)));
+        assert!(!advance.note(&at(&[false, false], 9)), "failed steps");
+        assert!(!advance.note(&at(&[], 0)) && !advance.note(&at(&[], 7)), "the seed started over");
+        assert!(advance.note(&at(&[false, true], 7)));
+    }
 
     #[test]
     fn an_operation_that_is_forgotten_is_over_and_one_that_is_not_known_yet_is_not() {

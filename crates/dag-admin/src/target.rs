@@ -44,7 +44,9 @@ impl Target {
         match &self.folder {
             Some(folder) => format!("dagctl local status --cluster {}", folder.display()),
             None => {
-                "check that holdfastd is running there, with this port as `listen.admin`".to_owned()
+                "check that holdfastd is running there, with this port as `listen.admin`, or name \
+                 another node with --nodes"
+                    .to_owned()
             }
         }
     }

@@ -1,16 +1,33 @@
 //! How a node is reached: plainly, or with TLS.
 
+use std::future::ready;
+use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use dag_api::{Problem, Reason};
 use dag_client::tls::{Tls, Trouble};
 use host_port::HostPort;
+use hyper_util::rt::TokioIo;
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
+use crate::deadline::Deadline;
+use crate::dial::{Resolver, Socket};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+
+/// How long a node may take to accept a connection and show that it runs.
+pub const CONNECT: Duration = Duration::from_millis(1_500);
+/// How long a name may take to resolve: enough for the resolver to pass over two dead name servers.
+const RESOLVE: Duration = Duration::from_secs(12);
+/// A node that falls silent during a call is pinged after the first span, and given up after the second.
+const PING: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+
+/// What is said of a node whose connection broke during a call.
+const LOST: &str = "is not responding";
 
 /// The way to nodes.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +37,9 @@ pub struct Way {
     key: Option<PathBuf>,
     /// Why the command is given, for the audit.
     pub reason: String,
+    /// It limits every connection and every call.
+    pub deadline: Deadline,
+    resolver: Resolver,
 }
 
 impl Way {
@@ -47,11 +67,22 @@ impl Way {
         format!("{scheme}://{address}")
     }
 
-    /// Connects. The error says what people can do about it.
+    /// The same way, with this deadline.
+    pub fn within(self, deadline: Deadline) -> Self {
+        Self { deadline, ..self }
+    }
+
+    /// The same way, for the calls of a step that begins now.
+    pub fn step(&self) -> Self {
+        self.clone().within(self.deadline.step())
+    }
+
+    /// Connects to a node that shows within `limit` that it runs. The error says how far the connection got, and
+    /// what people can do about it.
     pub async fn connect(
         &self,
         address: &HostPort,
-        limit: std::time::Duration,
+        limit: Duration,
         shape: impl FnOnce(Endpoint) -> Endpoint,
     ) -> Result<Channel, Status> {
         let endpoint = Endpoint::from_shared(self.url(address))
@@ -60,16 +91,52 @@ impl Way {
             None => endpoint,
             Some(tls) => tls.secure(endpoint).map_err(Status::invalid_argument)?,
         };
-        // tonic's own timeout ends before the TLS handshake, which a frozen node never answers.
-        let connected = tokio::time::timeout(limit, shape(endpoint).connect()).await;
-        let connected = connected.map_err(|_| Status::unavailable("is not responding"))?;
-        connected.map_err(|error| {
-            Status::unavailable(match Trouble::of(&error) {
-                Some(trouble) => advice(trouble),
-                None => "is not responding".to_owned(),
-            })
-        })
+        let endpoint = shape(endpoint.http2_keep_alive_interval(PING.0).keep_alive_timeout(PING.1));
+        let unresolved = |why: &str| {
+            Status::unavailable(format!("{why}; check the name, or use the node's IP address"))
+        };
+        let sockets = timeout(self.deadline.allows(RESOLVE), self.resolver.resolve(address))
+            .await
+            .map_err(|_| unresolved("its name did not resolve in time"))?
+            .map_err(|why| unresolved(&format!("its name does not resolve ({why})")))?;
+        let end = Instant::now() + self.deadline.allows(limit);
+        let (socket, mut heard) = timeout_at(end, Socket::open(&sockets))
+            .await
+            .map_err(|_| silent("the machine is down, or a firewall drops the connection"))?
+            .map_err(|error| silent(&error.kind().to_string()))?;
+        let mut socket = Some(TokioIo::new(socket));
+        let connector = tower::service_fn(move |_| {
+            ready(socket.take().ok_or(io::Error::from(io::ErrorKind::NotConnected)))
+        });
+        let mute = || silent("it accepts connections but sends nothing, as a frozen process does");
+        match timeout_at(end, endpoint.connect_with_connector(connector)).await {
+            Ok(Ok(channel)) => timeout_at(end, heard).await.map(|_| channel).map_err(|_| mute()),
+            Ok(Err(error)) => Err(match Trouble::of(&error) {
+                Some(trouble) => Status::unavailable(advice(trouble)),
+                None => silent("the handshake failed"),
+            }),
+            Err(_) if heard.try_recv().is_ok() => {
+                Err(silent("it began the TLS handshake but did not finish it"))
+            }
+            Err(_) => Err(mute()),
+        }
     }
+
+    /// Waits for the answer to a call, for at most `limit`.
+    pub async fn answer<T>(
+        &self,
+        limit: Duration,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, Status> {
+        match timeout(self.deadline.allows(limit), call).await {
+            Ok(answer) => Ok(answer.map_err(lost)?.into_inner()),
+            Err(_) => Err(Status::cancelled("did not respond in time")),
+        }
+    }
+}
+
+fn silent(how: &str) -> Status {
+    Status::unavailable(format!("is not responding: {how}"))
 }
 
 /// Refuses a key file that everybody may read.
@@ -95,9 +162,15 @@ pub fn lost(status: Status) -> Status {
     }
     match (Trouble::of(&status), status.code()) {
         (Some(trouble), _) => Status::unavailable(advice(trouble)),
-        (None, Code::Unavailable) => Status::unavailable("is not responding"),
+        (None, Code::Unavailable) => Status::unavailable(LOST),
         (None, _) => status,
     }
+}
+
+/// Whether a failure that [`lost`] has put in words came after the node may have read the call, unlike a
+/// rejected certificate.
+pub(crate) fn was_lost(status: &Status) -> bool {
+    status.code() != Code::Unavailable || status.message() == LOST
 }
 
 /// What is wrong, and which option helps.

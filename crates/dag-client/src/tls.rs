@@ -8,8 +8,13 @@ use std::error::Error;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+
+/// The limit of a handshake, which an endpoint's `connect_timeout` does not cover. Without it, a channel would wait
+/// for ever for a node that accepted the connection and then lost power.
+const HANDSHAKE: Duration = Duration::from_secs(5);
 
 /// Certificates for connections to a DAG that has TLS.
 #[derive(Clone)]
@@ -37,7 +42,9 @@ pub struct Unreadable {
 impl Tls {
     /// Trusts nodes of this authority; PEM, one certificate or several.
     pub fn new(authority: impl AsRef<[u8]>) -> Self {
-        let config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority));
+        let config = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(authority))
+            .timeout(HANDSHAKE);
         Self { config, files: None, user_agent: None }
     }
 

@@ -10,6 +10,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::operation::{OperationLine, follow};
 use crate::output::Form;
+use crate::suggestion::quoted;
 
 /// Options of every command that changes something.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -137,12 +138,7 @@ pub fn typed_command() -> String {
 }
 
 fn without_plan(typed: impl Iterator<Item = String>) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:@,=+".contains(letter);
-    let quoted = |word: String| match !word.is_empty() && word.chars().all(is_plain) {
-        true => word,
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    };
-    let words = typed.filter(|word| word != "--plan").map(quoted);
+    let words = typed.filter(|word| word != "--plan").map(|word| quoted(&word));
     std::iter::once("dagctl".to_owned()).chain(words).collect::<Vec<_>>().join(" ")
 }
 

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use dag_admin::deadline::Deadline;
+use dag_admin::identity;
 
 use crate::admin::Admin;
 use crate::command::mailbox::MailboxCommand;
@@ -16,6 +18,7 @@ use crate::demo;
 use crate::examples;
 use crate::exit;
 use crate::failure::{Failure, Result};
+use crate::invocation::Invocation;
 use crate::output::{Form, print};
 use crate::reference;
 use crate::target::TargetArgs;
@@ -39,8 +42,8 @@ pub struct Cli {
     /// Output format
     #[arg(short, long, global = true, help_heading = GLOBAL, value_name = "FORMAT", value_enum, default_value_t)]
     pub output: Form,
-    /// How long to keep retrying before giving up, for example 90s or 5m. A number without a unit
-    /// means seconds [default: 30s]
+    /// Time limit, for example 90s or 5m. For bulk, watching and following commands, it limits the
+    /// time without progress. A number without a unit means seconds [default: 30s]
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = units::duration::seconds)]
     pub timeout: Option<Duration>,
     #[command(flatten)]
@@ -211,21 +214,24 @@ pub async fn run(cli: Cli) -> Result {
     {
         return mail::export::offline::run(args, root, form).await;
     }
-    match cli.target.resolve().ok().filter(|_| cli.command.needs_others()) {
-        Some(target) => {
-            let admin = Admin::new(target, cli.timeout);
-            waiting::tell(&admin, form, carry_out(cli)).await
-        }
-        None => carry_out(cli).await,
+    let deadline = Invocation::current().deadline(cli.timeout);
+    let admin = cli.target.resolve().map(|target| Admin::within(target, deadline.clone()));
+    let needs_others = cli.command.needs_others();
+    let work = waiting::limit(&deadline, Box::pin(carry_out(cli, &admin, &deadline)));
+    let Ok(admin) = &admin else { return work.await };
+    let done = if needs_others { waiting::tell(admin, form, work).await } else { work.await };
+    match done {
+        Ok(()) => Ok(()),
+        Err(failure) => Err(identity::explain(failure, admin).await),
     }
 }
 
-async fn carry_out(cli: Cli) -> Result {
+async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Result {
     let (form, timeout) = (cli.output, cli.timeout);
-    let admin = || Ok::<_, Failure>(Admin::new(cli.target.resolve()?, timeout));
+    let admin = || admin.clone();
     match cli.command {
         Command::Local(local) => local::run(local, &cli.target, timeout, form).await,
-        Command::Dag(dag) => dag::run(dag, &cli.target, timeout, form).await,
+        Command::Dag(dag) => dag::run(dag, &cli.target, deadline, form).await,
         Command::Db(db) => db::run(db, &admin()?, form).await,
         Command::Status(args) => status::run(&args, &admin()?, form).await,
         Command::Copies { database, node } => copies::run(database, node, &admin()?, form).await,

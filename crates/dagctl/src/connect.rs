@@ -5,22 +5,20 @@ use dag_client::{Client, Options};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::invocation::Invocation;
 
 /// Connects as a mail front end does. Nodes that were named by their operators' address say
 /// themselves where front ends reach them.
 pub async fn connect(admin: &Admin) -> Result<Client> {
-    let local = admin.is_local();
     let way = admin.way();
-    let endpoints: Vec<String> = if local {
-        admin.nodes().iter().map(|node| way.url(&node.clients)).collect()
+    // The client begins with the first endpoint, and each silent one costs it an attempt.
+    let endpoints: Vec<String> = if admin.is_local() {
+        admin.client_addresses().await.iter().map(|address| way.url(address)).collect()
     } else {
-        let status = admin.get_status().await?;
-        status.nodes.iter().map(|node| way.url(&node.api_address)).collect()
+        let mut nodes = admin.get_status().await?.nodes;
+        nodes.sort_by_key(|node| !node.reachable);
+        nodes.iter().map(|node| way.url(&node.api_address)).collect()
     };
-    if endpoints.is_empty() {
-        return Err(Failure::new(Exit::Failed, "There is no DAG to hold mail yet.")
-            .next("dagctl dag create --from dag.toml"));
-    }
     let options = Options { patience: admin.patience(), tls: way.tls(), ..Options::default() };
     Client::connect(endpoints, options)
         .map(|client| client.because(&way.reason))
@@ -39,12 +37,12 @@ pub fn failure(what: impl Into<String>, error: &dag_client::Error) -> Failure {
         dag_client::Error::Foreign { status, .. } => Failure::of_status(what, status).why(error),
         dag_client::Error::TimedOut { patience, outcome, last } => {
             let (exit, but) = match outcome {
-                dag_client::Outcome::Unknown => {
+                dag_client::Outcome::Unknown if !Invocation::current().changes_nothing => {
                     (Exit::Unknown, "; the request may have been executed")
                 }
-                dag_client::Outcome::NotCarriedOut => (Exit::Failed, ""),
+                _ => (Exit::Failed, ""),
             };
-            let gave_up = format!("gave up after {} s{but}", patience.as_secs());
+            let gave_up = format!("gave up after {:.0} s{but}", patience.as_secs_f64());
             let failure = Failure::new(exit, what).why(gave_up).why(format!("last error: {last}"));
             let mut failure = failure.next("dagctl status");
             failure.gave_up = true;

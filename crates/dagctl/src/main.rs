@@ -3,6 +3,8 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`target`] | which nodes a command speaks to |
+//! | [`invocation`] | which deadline a command has |
+//! | [`suggestion`] | suggested commands, completed with the options that were typed |
 //! | [`way`] | plainly or with TLS |
 //! | [`change`] | the one way of every command that changes something: plan, begin, follow, show |
 //! | [`operation`] | the progress of long operations |
@@ -15,6 +17,9 @@
 //! | [`examples`], [`reference`](mod@reference) | the examples in help; the generated command reference |
 //! | [`output`] | what people and programs get to see |
 
+// Text leaves through `output`, which escapes it.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 mod change;
 mod checks;
 mod cli;
@@ -25,23 +30,35 @@ mod demo;
 #[cfg(test)]
 mod docs_test;
 mod examples;
+mod invocation;
 mod mail;
 mod operation;
 mod output;
 mod reference;
 mod snapshots;
+mod suggestion;
 mod target;
 mod usage;
 mod waiting;
 mod way;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use dag_admin::{admin, exit, failure, names, time, wording};
 
+/// How long the end of the program waits for work that cannot be cancelled, such as the lookup of a name.
+const SHUTDOWN: Duration = Duration::from_millis(50);
+
+fn parse() -> Result<cli::Cli, clap::Error> {
+    let matches = cli::Cli::command().try_get_matches()?;
+    invocation::Invocation::of(&matches).install();
+    cli::Cli::from_arg_matches(&matches)
+}
+
 fn main() -> ExitCode {
-    let cli = match cli::Cli::try_parse() {
+    let cli = match parse() {
         Ok(cli) => cli,
         Err(error) => return usage::explain(&error),
     };
@@ -49,16 +66,17 @@ fn main() -> ExitCode {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let done = match runtime {
-        Ok(runtime) => runtime.block_on(cli::run(cli)),
+        Ok(runtime) => {
+            let done = runtime.block_on(cli::run(cli));
+            runtime.shutdown_timeout(SHUTDOWN);
+            done
+        }
         Err(error) => Err(error.into()),
     };
     match done {
         Ok(()) => ExitCode::from(exit::Exit::Done as u8),
         Err(failure) => {
-            match form {
-                output::Form::Table | output::Form::Quiet => eprintln!("{failure}"),
-                output::Form::Json => eprintln!("{}", failure.json()),
-            }
+            form.fail(&failure);
             ExitCode::from(failure.exit as u8)
         }
     }

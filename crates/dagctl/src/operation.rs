@@ -1,7 +1,6 @@
 //! Long operations, with their progress shown while they are followed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 use std::time::Duration;
 
 use dag_admin::operation::{self, Observer};
@@ -11,7 +10,7 @@ use dag_api::admin::v1::{Operation, SeedPhase, SeedProgress, SeedWay};
 
 use crate::admin::Admin;
 use crate::failure::{Failure, Result};
-use crate::output::{Form, bytes, span};
+use crate::output::{Form, bytes, redraw_line, span};
 use crate::wording::readable;
 
 /// Columns of the bar.
@@ -80,8 +79,10 @@ impl Observer for Progress {
 
     fn note(&mut self, text: String) {
         if self.told.insert(text.clone()) {
-            let without_bar = if self.form.is_lively() { "\r\x1b[2K" } else { "" };
-            self.form.say(format!("{without_bar}{text}"));
+            if self.form.is_lively() {
+                redraw_line("");
+            }
+            self.form.say(text);
         }
     }
 }
@@ -95,8 +96,7 @@ impl Progress {
     fn seed(&mut self, operation: u64, seed: &SeedProgress) {
         let is_new = self.phases.insert(operation, seed.phase()) != Some(seed.phase());
         if self.form.is_lively() {
-            eprint!("\r\x1b[2K{}", bar(seed));
-            let _ = std::io::stderr().flush();
+            redraw_line(&bar(seed));
         } else if is_new {
             let (done, total) = (bytes(seed.bytes), bytes(seed.total_bytes));
             self.form.say(format!("{:?}: {done} of {total}", seed.phase()));

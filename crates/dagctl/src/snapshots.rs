@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use dag_admin::way::CONNECT;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::snapshot_service_client::SnapshotServiceClient;
 use dag_api::limits::{MESSAGE_BYTES_MAX, PAGE_MAX, WIRE_BYTES_MAX};
@@ -26,7 +27,8 @@ use crate::way::{Way, lost};
 /// The generated client.
 pub type Client = SnapshotServiceClient<InterceptedService<Channel, WithReason>>;
 
-const CONNECT: Duration = Duration::from_millis(1_500);
+/// How long a node may take to connect if the other nodes cannot reach it either.
+const CONNECT_IF_LOST: Duration = Duration::from_millis(400);
 /// How long one call may take. What reads a whole snapshot says something again and again.
 pub const CALL: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(300);
@@ -42,6 +44,7 @@ pub struct Holder {
     pub id: u64,
     admin: HostPort,
     way: Way,
+    is_reachable: bool,
 }
 
 impl Holder {
@@ -52,12 +55,19 @@ impl Holder {
         request: &Q,
         call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
-        let shape = |to: tonic::transport::Endpoint| to.timeout(limit);
-        let channel = self.way.connect(&self.admin, CONNECT, shape).await?;
+        let shape = |to: tonic::transport::Endpoint| to.timeout(self.way.deadline.allows(limit));
+        let connect = if self.is_reachable { CONNECT } else { CONNECT_IF_LOST };
+        let channel = self.way.connect(&self.admin, connect, shape).await?;
         Ok(call(&mut client(channel, &self.way), request.clone()).await.map_err(lost)?.into_inner())
     }
 
-    /// The same, tried again while the node is away or busy.
+    /// The next message of a stream in which the node reports its progress.
+    pub async fn next_word<T>(&self, words: &mut Streaming<T>) -> Result<Option<T>, Status> {
+        let word = async { words.message().await.map(Response::new) };
+        self.way.answer(self.way.deadline.left(), word).await
+    }
+
+    /// A call that is tried again while the node is away or busy.
     pub async fn insist<Q: Clone, T>(
         &self,
         what: &str,
@@ -65,11 +75,13 @@ impl Holder {
         request: &Q,
         call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
     ) -> Result<T> {
-        let end = Instant::now() + patience;
+        let end = Instant::now() + patience.min(self.way.deadline.left());
+        // A node that the others cannot reach is given its full time here: nobody else has the snapshot.
+        let holder = Self { way: self.way.step(), is_reachable: true, ..self.clone() };
         loop {
-            match self.call(CALL, request, &call).await {
+            match holder.call(CALL, request, &call).await {
                 Ok(answer) => return Ok(answer),
-                Err(status) if may_pass(&status) && Instant::now() < end => {
+                Err(status) if may_pass(&status) && Instant::now() + PAUSE < end => {
                     tokio::time::sleep(PAUSE).await;
                 }
                 Err(status) => return Err(Failure::of_status(what, &status)),
@@ -120,8 +132,14 @@ pub async fn holders(admin: &Admin) -> Result<Vec<Holder>> {
     let holder = |node: &api::NodeStatus| {
         let known = node.node.clone().unwrap_or_default();
         let admin_address = node.admin_address.parse().ok()?;
-        let way = admin.way().clone();
-        Some(Holder { name: known.name, id: known.node_id, admin: admin_address, way })
+        let (way, is_reachable) = (admin.way().clone(), node.reachable);
+        Some(Holder {
+            name: known.name,
+            id: known.node_id,
+            admin: admin_address,
+            way,
+            is_reachable,
+        })
     };
     Ok(status.nodes.iter().filter(|node| !node.witness).filter_map(holder).collect())
 }
@@ -184,8 +202,11 @@ pub async fn find(admin: &Admin, text: &str) -> Result<(Holder, api::Snapshot)> 
             } else {
                 suggestion(text, &ids, "snapshots")
             };
-            let mut failure =
-                Failure::new(Exit::Failed, format!("There is no snapshot {text}.")).why(known);
+            let what = match missing.is_empty() {
+                true => format!("There is no snapshot {text}."),
+                false => format!("Snapshot {text} is on none of the nodes that responded."),
+            };
+            let mut failure = Failure::new(Exit::Failed, what).why(known);
             failure.reason = Some(Reason::SnapshotNotFound.as_str());
             for (node, why) in missing {
                 failure = failure.why(format!("{node} may have it: {why}"));

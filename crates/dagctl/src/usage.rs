@@ -11,6 +11,7 @@ use clap::error::ErrorKind;
 
 use crate::cli::Cli;
 use crate::exit::Exit;
+use crate::output::warn;
 
 /// Cmdlets of Exchange, the beginning of our command, and the parameters whose values follow it, in order.
 const CMDLETS: [(&str, &str, &[&str]); 31] = [
@@ -88,11 +89,9 @@ pub fn explain(error: &clap::Error) -> ExitCode {
     match meant(&words) {
         Some(meant) => {
             let text = error.to_string();
-            eprintln!("{}\nNext: dagctl {meant}", text.lines().next().unwrap_or_default());
+            warn(&format!("{}\nNext: dagctl {meant}", text.lines().next().unwrap_or_default()));
         }
-        None => {
-            eprint!("{}", without_environment(&error.render().to_string(), error.kind()))
-        }
+        None => warn(without_environment(&error.render().to_string(), error.kind()).trim_end()),
     }
     ExitCode::from(Exit::Usage as u8)
 }

@@ -4,14 +4,12 @@ mod callers;
 
 use std::time::Duration;
 
-use dag_api::access::v1::identity_service_client::IdentityServiceClient;
-use dag_api::access::v1::{WhoAmIRequest, WhoAmIResponse};
+use dag_admin::identity::who_am_i;
+use dag_api::access::v1::WhoAmIResponse;
 use dag_api::admin::v1::{
     AccessChange, ChangeAccessRequest, ChangedGrant, Grant, ListAccessRequest,
 };
-use host_port::HostPort;
 use serde::Serialize;
-use tonic::Status;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, plan_result, typed_command};
@@ -20,10 +18,8 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};
 use crate::time::time;
-use crate::way::{Way, lost};
 
 const ATTEMPT: Duration = Duration::from_secs(15);
-const WHOAMI: Duration = Duration::from_millis(1_500);
 const OPEN: &str = "Roles are not enforced, because no role has been granted or TLS is off.";
 
 /// What can be done with access.
@@ -240,29 +236,9 @@ async fn list(admin: &Admin, form: Form) -> Result {
     })
 }
 
-/// A front end's certificate may open only its own listener, so both are tried.
 async fn whoami(admin: &Admin, form: Form) -> Result {
-    let mut failure = Failure::new(Exit::Unreachable, "No node could identify this caller.");
-    let addresses = admin.nodes().iter().flat_map(|node| [&node.admin, &node.clients]);
-    let mut addresses: Vec<&HostPort> = addresses.collect();
-    addresses.dedup();
-    for address in addresses {
-        match ask_who(admin.way(), address).await {
-            Ok(answer) => {
-                form.print(&identity(answer), show_identity)?;
-                return admin.way().check_key();
-            }
-            Err(status) => failure = failure.why(format!("{address}: {}", status.message())),
-        }
-    }
-    Err(failure
-        .next("with a front-end certificate, specify a node's `listen.clients` address in --nodes"))
-}
-
-async fn ask_who(way: &Way, address: &HostPort) -> Result<WhoAmIResponse, Status> {
-    let channel = way.connect(address, WHOAMI, |to| to.timeout(WHOAMI)).await?;
-    let answer = IdentityServiceClient::new(channel).who_am_i(WhoAmIRequest {}).await;
-    Ok(answer.map_err(lost)?.into_inner())
+    form.print(&identity(who_am_i(admin).await?), show_identity)?;
+    admin.way().check_key()
 }
 
 fn identity(answer: WhoAmIResponse) -> Identity {

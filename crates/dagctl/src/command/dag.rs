@@ -10,6 +10,7 @@ mod version;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use dag_admin::deadline::Deadline;
 use dag_api::Problem;
 use dag_api::admin::v1::{
     ChangeSettingsRequest, DagDefinition, DagSettings, FormDagRequest, FoundingMember,
@@ -20,7 +21,7 @@ use serde::Serialize;
 use testkit::shape::{DagFile, NodeEntry};
 use tonic::{Response, Status};
 
-use crate::admin::{Admin, Client, PATIENCE, attempt, get_node};
+use crate::admin::{Admin, Client, attempt, get_node};
 use crate::change::{ChangeArgs, show_plan};
 use crate::command::dag::time::TimeArgs;
 use crate::command::dag::version::VersionArgs;
@@ -271,8 +272,8 @@ struct Created {
 const WRITE: Duration = Duration::from_secs(10);
 
 /// Carries a command out.
-pub async fn run(dag: Dag, target: &TargetArgs, timeout: Option<Duration>, form: Form) -> Result {
-    let admin = || Ok::<_, Failure>(Admin::new(target.resolve()?, timeout));
+pub async fn run(dag: Dag, target: &TargetArgs, deadline: &Deadline, form: Form) -> Result {
+    let admin = || Ok::<_, Failure>(Admin::within(target.resolve()?, deadline.clone()));
     let (from, plan) = match dag {
         Dag::Create { from, plan } => (from, plan),
         Dag::Settings => return settings(&admin()?, form).await,
@@ -283,8 +284,8 @@ pub async fn run(dag: Dag, target: &TargetArgs, timeout: Option<Duration>, form:
         Dag::Set(args) => return set(args, &admin()?, form).await,
     };
     let file = from.unwrap_or_else(|| target.definition());
-    let way = target.way_to(&file)?;
-    create(&file, &way, plan, timeout.unwrap_or(PATIENCE), form).await
+    let way = target.way_to(&file)?.within(deadline.clone());
+    create(&file, &way, plan, deadline.left(), form).await
 }
 
 /// Makes the DAG that a file defines, and waits until its control group has a leader.

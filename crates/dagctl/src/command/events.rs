@@ -1,6 +1,6 @@
 //! `dagctl events`: who did what; any single node answers.
 
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::admin::{Admin, Client};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::{Form, table};
+use crate::output::{Form, table, warn};
 use crate::time::time;
 use crate::wording::readable;
 
@@ -65,12 +65,12 @@ pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
     };
     let (mut lines, log_end) = read(&request, admin).await?;
     if request.after_index > log_end {
-        eprintln!(
+        warn(&format!(
             "The cursor is at {}, but this node's log ends at {log_end}: the node is behind, or \
              the cursor belongs to another DAG or a lost site. Remove the file to start from the \
              oldest event.",
             request.after_index
-        );
+        ));
     }
     if !args.follow && cursor.is_none() {
         return form.print(&lines, |lines| show(lines));
@@ -78,14 +78,9 @@ pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
     request.last = AT_ONCE;
     loop {
         for line in &lines {
-            let text = match form {
-                Form::Json => serde_json::to_string(line).map_err(anyhow::Error::from)?,
-                Form::Table | Form::Quiet => one(line).join("  "),
-            };
             // The cursor must not move over what nobody has read.
-            match writeln!(std::io::stdout(), "{text}") {
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
-                written => written?,
+            if !form.print_line(line, |line| one(line).join("  "))? {
+                return Ok(());
             }
         }
         if let Some(newest) = lines.last() {
@@ -98,7 +93,7 @@ pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
         tokio::time::sleep(LOOK).await;
         // A node that does not answer now may later; what was missed meanwhile is shown then.
         lines = read(&request, admin).await.map(|(lines, _)| lines).unwrap_or_else(|failure| {
-            eprintln!("{}", if form == Form::Json { failure.json() } else { failure.to_string() });
+            form.fail(&failure);
             Vec::new()
         });
     }
@@ -108,10 +103,10 @@ pub async fn run(args: &EventsArgs, admin: &Admin, form: Form) -> Result {
 async fn read(request: &ListEventsRequest, admin: &Admin) -> Result<(Vec<EventLine>, u64)> {
     let answer = admin.ask("Cannot read the events.", request, Client::list_events).await?;
     if answer.incomplete && request.after_index > 0 && !answer.events.is_empty() {
-        eprintln!(
+        warn(&format!(
             "Some events after {} may be missing: the nodes keep the last 10,000.",
             request.after_index
-        );
+        ));
     }
     let log_end = answer.age.map_or(u64::MAX, |age| age.control_log_index);
     Ok((answer.events.iter().map(event).collect(), log_end))

@@ -5,7 +5,6 @@ pub mod export;
 mod import;
 mod trace;
 
-use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ use crate::mail::export::{flag_names, internal_date};
 use crate::mail::progress::Progress;
 use crate::mail::restore::{self, FolderPlan, Restore, Wish};
 use crate::mail::{headline, reader};
-use crate::output::{Form, bytes, table};
+use crate::output::{Form, bytes, print_message, table};
 use crate::snapshots::Reader;
 
 /// What can be done with mail.
@@ -157,9 +156,7 @@ async fn fetch(client: &Client, address: &str, uid: u32, folder: Option<String>)
     let folder = reader::folder(client, address, folder.as_deref()).await?;
     let fetched = client.fetch(address, &folder.folder_id, uid).await;
     let fetched = fetched.map_err(cannot(format!("fetch message {uid} of mailbox {address}")))?;
-    let mut output = std::io::stdout().lock();
-    output.write_all(&fetched.content)?;
-    Ok(output.flush()?)
+    print_message(&fetched.content)
 }
 
 async fn restore(args: RestoreArgs, admin: &Admin, form: Form) -> Result {

@@ -1,6 +1,5 @@
 //! `dagctl snapshot`: databases as they were, on the nodes that keep them.
 
-use std::io::Write as _;
 use std::time::Instant;
 
 use dag_api::admin::v1 as api;
@@ -18,7 +17,7 @@ use crate::mail::headline;
 use crate::mail::progress::Progress;
 use crate::mail::reader::named;
 use crate::names::{self, Names};
-use crate::output::{Form, bytes, hex, span, table};
+use crate::output::{Form, bytes, hex, print_message, span, table};
 use crate::snapshots::{CALL, Client, Holder, Listed, Reader, find, holders, list, millis};
 
 /// What can be done with snapshots.
@@ -337,7 +336,7 @@ async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {
         .map_err(|status| failed(&status))?;
     let progress = Progress::new(found.size_bytes, form.is_lively());
     let began = Instant::now();
-    while let Some(word) = words.message().await.map_err(|status| failed(&status))? {
+    while let Some(word) = holder.next_word(&mut words).await.map_err(|status| failed(&status))? {
         progress.reach(word.read_bytes);
         let Some(verified) = word.verified else { continue };
         progress.end();
@@ -449,9 +448,7 @@ async fn fetch(reader: &Reader, address: &str, email_id: &str) -> Result {
         if let Some(found) = messages.iter().find(|message| message.email_id == email_id) {
             let at = (&mailbox.mailbox_id, &folder.folder_id);
             let fetched = reader.fetch(at.0, at.1, found.uid).await?;
-            let mut output = std::io::stdout().lock();
-            output.write_all(&fetched.content)?;
-            return Ok(output.flush()?);
+            return print_message(&fetched.content);
         }
     }
     Err(Failure::new(Exit::Failed, format!("There is no message {email_id} in that mailbox."))

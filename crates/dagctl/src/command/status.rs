@@ -114,7 +114,7 @@ pub struct Shown {
 pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
     let end = std::time::Instant::now() + admin.patience();
     loop {
-        let shown = admin.get_status().await.map(|status| shown(&status));
+        let shown = admin.get_statuses().await.map(|all| shown(&all[0]));
         if args.wait_healthy {
             match &shown {
                 Ok(shown) if shown.healthy => return form.print(shown, show),
@@ -127,12 +127,11 @@ pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
         }
         let Some(pause) = args.watch else { return finish(form, &shown?) };
         if form == Form::Table {
-            // Clears the screen and goes to its first line.
-            eprint!("\x1b[2J\x1b[H");
+            crate::output::clear_screen();
         }
         match shown {
             Ok(shown) => form.print(&shown, show)?,
-            Err(failure) => eprintln!("{failure}"),
+            Err(failure) => form.fail(&failure),
         }
         tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dag_admin::text;
 use serde::Serialize;
 
 use crate::exit::Exit;
@@ -125,7 +126,7 @@ impl Report {
                 &format!("\nNot a message, or deleted in its mail client: {}.", self.passed_over);
         }
         if !self.renumbered.is_empty() {
-            let folders = self.renumbered.join(", ");
+            let folders = text::line(&self.renumbered.join(", "));
             text += &format!(
                 "\nNew UIDs were assigned in folders that already had messages: {folders}. Mail \
                  clients will download them again."

@@ -1,0 +1,174 @@
+//! What was typed, as far as it concerns every command: its deadline, and the options that select the cluster.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use dag_admin::deadline::Deadline;
+
+/// The options that say which cluster is meant, and who asks it.
+const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certificate", "tls-key"];
+
+/// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
+/// An entry includes its subcommands.
+const BULK: [&str; 20] = [
+    "cert",
+    "completion",
+    "db verify",
+    "demo",
+    "help",
+    "local",
+    "mail export",
+    "mail fetch",
+    "mail import",
+    "mail list",
+    "mail restore",
+    "mailbox create",
+    "mailbox delete",
+    "mailbox list",
+    "man",
+    "snapshot fetch",
+    "snapshot folders",
+    "snapshot mailboxes",
+    "snapshot messages",
+    "snapshot verify",
+];
+
+/// Commands that work through databases or follow an operation, unless they only plan.
+const FOLLOWING: [&str; 18] = [
+    "dag recover",
+    "db create",
+    "db move",
+    "db rebalance",
+    "db reform",
+    "db remove",
+    "db restore",
+    "db set",
+    "mailbox move",
+    "node drain",
+    "node join",
+    "node remove",
+    "node replace",
+    "node undrain",
+    "ops cancel",
+    "site activate",
+    "snapshot create",
+    "witness replace",
+];
+
+/// Options that make any command watch or follow.
+const WATCHING: [&str; 3] = ["watch", "follow", "cursor"];
+
+static CURRENT: OnceLock<Invocation> = OnceLock::new();
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Invocation {
+    /// Such as `db move`.
+    path: String,
+    /// The options of [`TARGET`] that were typed, with their values. Variables stay set without being repeated.
+    pub target: Vec<(&'static str, String)>,
+    /// It only reads or plans.
+    pub changes_nothing: bool,
+    is_short: bool,
+}
+
+impl Invocation {
+    /// Reads a parsed command line.
+    pub fn of(matches: &ArgMatches) -> Self {
+        let (mut words, mut leaf) = (Vec::new(), matches);
+        while let Some((name, below)) = leaf.subcommand() {
+            words.push(name);
+            leaf = below;
+        }
+        let source = |id: &str| leaf.ids().any(|it| it == id).then(|| leaf.value_source(id))?;
+        let is_typed = |id: &str| source(id) == Some(ValueSource::CommandLine);
+        let typed = |option: &'static str| {
+            let id = option.replace('-', "_");
+            let values = is_typed(&id).then(|| leaf.get_raw(&id))??;
+            Some((option, values.map(|it| it.to_string_lossy()).collect::<Vec<_>>().join(",")))
+        };
+        // Every command that changes something has `--plan`.
+        let changes_nothing = source("plan").is_none() || is_typed("plan") || is_typed("dry_run");
+        let target = TARGET.into_iter().filter_map(typed).collect();
+        let it = Self { path: words.join(" "), target, changes_nothing, is_short: false };
+        let is_long = it.is_among(&BULK)
+            || (it.is_among(&FOLLOWING) && !changes_nothing)
+            || (WATCHING.into_iter().any(is_typed) && !is_typed("plan"));
+        Self { is_short: !is_long, ..it }
+    }
+
+    /// Makes it the invocation of this process.
+    pub fn install(self) {
+        CURRENT.set(self).expect("a process has one command line");
+    }
+
+    /// The invocation of this process. It is empty until the command line has been parsed.
+    pub fn current() -> &'static Self {
+        static EMPTY: OnceLock<Invocation> = OnceLock::new();
+        CURRENT.get().unwrap_or_else(|| EMPTY.get_or_init(Self::default))
+    }
+
+    /// Whether it is one of these commands, or a subcommand of one.
+    pub fn is_among(&self, commands: &[&str]) -> bool {
+        let rest = |command: &&str| self.path.strip_prefix(*command);
+        commands.iter().filter_map(rest).any(|rest| rest.is_empty() || rest.starts_with(' '))
+    }
+
+    /// What `--timeout` means for it, counted from now. A command that is not listed above is short.
+    pub fn deadline(&self, timeout: Option<Duration>) -> Deadline {
+        if self.is_short { Deadline::overall(timeout) } else { Deadline::per_step(timeout) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    fn typed(line: &str) -> Invocation {
+        Invocation::of(&Cli::command().get_matches_from(format!("dagctl {line}").split(' ')))
+    }
+
+    #[test]
+    fn the_listed_commands_exist() {
+        for path in BULK.iter().chain(&FOLLOWING) {
+            let root = Cli::command();
+            let found = path.split(' ').try_fold(&root, |at, name| at.find_subcommand(name));
+            assert!(found.is_some(), "{path}");
+        }
+    }
+
+    #[test]
+    fn only_bulk_watching_and_following_commands_may_outlast_their_timeout() {
+        for (line, is_short, changes_nothing) in [
+            ("status", true, true),
+            ("status --wait-healthy", true, true),
+            ("status --watch", false, true),
+            ("ops wait 3", true, true),
+            ("node drain n1", false, false),
+            ("node drain n1 --plan", true, true),
+            ("db move-path DB1 --to /x", true, false),
+            ("copy seed DB1@n1 --follow", false, false),
+            ("mail import x --to a@example.org --plan", false, true),
+            ("mailbox set-quota a@example.org --hold true", true, false),
+        ] {
+            let found = typed(line);
+            assert_eq!(
+                (found.is_short, found.changes_nothing),
+                (is_short, changes_nothing),
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_target_is_found_wherever_it_is_typed() {
+        let found = typed("--nodes a:1,b:2 db --tls-key k list --cluster=c").target;
+        let wanted = [("nodes", "a:1,b:2"), ("cluster", "c"), ("tls-key", "k")];
+        assert_eq!(found, wanted.map(|(option, value)| (option, value.to_owned())));
+    }
+}
