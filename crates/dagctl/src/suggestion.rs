@@ -113,7 +113,7 @@ mod tests {
             r"Next: dagctl node drain n1 --reason 'it'\''s old; really (yes)'+",
             "Next: dagctl --nodes HOST:PORT,... node reconnect",
             "Exit codes of dagctl status are stable; see `dagctl help exit-codes`",
-            "dagctl contacts the nodes",
+            &format!("{PROGRAM}contacts the nodes"),
         ] {
             let wanted = case.replace('+', " --nodes n:1 --cluster 'my dir'");
             assert_eq!(complete(&case.replace('+', ""), &options()), wanted);

@@ -267,8 +267,9 @@ async fn a_seed_is_followed_for_its_time_and_over_the_loss_of_every_node() -> an
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
     fill(&cluster, 10).await?;
     let target = ask::passive(&cluster, "DB1")?;
-    let seed = format!("copy reseed DB1@{target} --whole --limit 1MB/s --follow --timeout 1");
-    let early = cluster.try_dagctl(seed.split_whitespace())?;
+    let seed = format!("copy reseed DB1@{target} --whole --limit 1MB/s");
+    let wait = format!("ops wait {} --timeout 1", ask::json(&cluster, &seed)?["operation"]);
+    let early = cluster.try_dagctl(wait.split_whitespace())?;
     let words = String::from_utf8_lossy(&early.stderr).into_owned();
     ensure!(early.status.code() == Some(5) && words.contains("dagctl ops wait"), "{words}");
     let number = words.split_whitespace().last().context("its number")?;
