@@ -1,6 +1,7 @@
 //! What `dagctl` says of a cluster, as its JSON.
 
-use std::process::{Child, Stdio};
+use std::io::{Read as _, Seek as _};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -45,6 +46,34 @@ pub fn refused_by_check(
 pub fn begin(cluster: &ScratchCluster, command: &str) -> anyhow::Result<Child> {
     let mut command = cluster.command(command.split_whitespace());
     Ok(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
+}
+
+/// How a command ended.
+#[derive(Debug)]
+pub struct Ending {
+    /// Its exit code.
+    pub code: i32,
+    /// What it wrote to standard output and standard error.
+    pub words: String,
+    /// How long it ran.
+    pub took: Duration,
+}
+
+/// Runs a command, and fails if it has to be killed because it outlasts `limit`.
+pub fn within(mut command: Command, limit: Duration) -> anyhow::Result<Ending> {
+    let (mut file, begun) = (tempfile::tempfile()?, Instant::now());
+    command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?);
+    let mut child = command.spawn()?;
+    while child.try_wait()?.is_none() && begun.elapsed() < limit {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let took = begun.elapsed();
+    child.kill()?;
+    let (status, mut words) = (child.wait()?, String::new());
+    file.rewind()?;
+    file.read_to_string(&mut words)?;
+    let code = status.code().with_context(|| format!("still running after {limit:?}: {words}"))?;
+    Ok(Ending { code, words, took })
 }
 
 /// The node that leads the control group, once there is one.

@@ -231,23 +231,27 @@ pub async fn follow_all(
     (lines.into_values().collect(), late)
 }
 
-/// How far operations have got. A step that fails again and again is no progress, nor is a seed that starts over.
+/// How far operations have got. A step that fails again and again is no progress, and a seed makes progress
+/// while data arrives.
 #[derive(Default)]
 struct Advance {
     /// The most steps that each operation had completed, counting its end as one.
     steps: BTreeMap<u64, usize>,
     /// The most bytes of each operation's seed, in each phase.
     bytes: BTreeMap<(u64, i32), u64>,
+    /// The last rate of each seed. Its bytes grow only in large steps, but the rate changes whenever data arrives.
+    rates: BTreeMap<u64, u64>,
 }
 
 impl Advance {
-    /// Whether the operation is further than it has ever been.
+    /// Whether the operation has made progress since it was last noted.
     fn note(&mut self, known: &Operation) -> bool {
         let done = known.steps.iter().filter(|step| step.succeeded).count();
         let stepped = raise(&mut self.steps, known.operation, done + usize::from(known.end_ms > 0));
-        let seed = known.seed.as_ref();
-        seed.is_some_and(|seed| raise(&mut self.bytes, (known.operation, seed.phase), seed.bytes))
-            || stepped
+        let Some(seed) = &known.seed else { return stepped };
+        let rate = seed.bytes_per_second;
+        let flows = rate > 0 && self.rates.insert(known.operation, rate) != Some(rate);
+        raise(&mut self.bytes, (known.operation, seed.phase), seed.bytes) || flows || stepped
     }
 }
 
@@ -290,6 +294,9 @@ mod tests {
         assert!(!advance.note(&at(&[false, false], 9)), "failed steps");
         assert!(!advance.note(&at(&[], 0)) && !advance.note(&at(&[], 7)), "the seed started over");
         assert!(advance.note(&at(&[false, true], 7)));
+        let mut flowing = at(&[], 7);
+        flowing.seed.as_mut().unwrap().bytes_per_second = 100;
+        assert!(advance.note(&flowing) && !advance.note(&flowing), "the same rate is an old one");
     }
 
     #[test]

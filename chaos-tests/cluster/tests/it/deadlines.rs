@@ -1,0 +1,129 @@
+//! Whatever is wrong on the way to a node, `dagctl` answers within its deadline with the cause and the next step.
+
+use std::io::Write as _;
+use std::net::TcpListener;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::ensure;
+use cluster::ask::{self, Ending};
+use cluster::secured::{ANN, CALM, Secured};
+use testkit::scratch::{Scratch, ScratchCluster};
+
+/// Far above the timeouts in this file, and below the default of 30 seconds.
+const LIMIT: Duration = Duration::from_secs(12);
+/// The header of a TLS handshake record, and the first of the 90 bytes that it announces.
+const HALF_A_HANDSHAKE: &[u8] = &[0x16, 3, 3, 0, 90, 2];
+
+/// A port that sends these bytes to each connection, and then nothing.
+fn port_that_sends(bytes: &'static [u8]) -> anyhow::Result<String> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?.to_string();
+    std::thread::spawn(move || {
+        let mut held = Vec::new();
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.write_all(bytes);
+            held.push(stream);
+        }
+    });
+    Ok(address)
+}
+
+fn expect(command: Command, code: i32, parts: &[&str]) -> anyhow::Result<Ending> {
+    let line = format!("{:?}", command.get_args());
+    let ending = ask::within(command, LIMIT)?;
+    let says_all = parts.iter().all(|part| ending.words.contains(part));
+    ensure!(ending.code == code && says_all, "{line}: wanted {code} and {parts:?}: {ending:?}");
+    Ok(ending)
+}
+
+fn plain(cluster: &ScratchCluster, line: &str) -> Command {
+    cluster.command(line.split_whitespace())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_port_and_half_a_handshake_are_named_and_passed_over() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Secured::single("").await?;
+    let (mute, half) = (port_that_sends(b"")?, port_that_sends(HALF_A_HANDSHAKE)?);
+    let live = cluster.node("n1")?.admin;
+    for command in ["status", "events", "node block n1", "access whoami"] {
+        let at = |nodes: &str| format!("{command} --nodes {nodes} --timeout 1");
+        let nothing = ["accepts connections but sends nothing", "Next: "];
+        expect(plain(&cluster, &at(&mute)), 6, &nothing)?;
+        expect(cluster.command_as("operator", &at(&mute)), 6, &nothing)?;
+        let unfinished = ["began the TLS handshake but did not finish", "Next: "];
+        expect(cluster.command_as("operator", &at(&half)), 6, &unfinished)?;
+    }
+    for command in
+        ["db list", "events", "mailbox list", "access whoami", "node limit n1 --maximum-active 5"]
+    {
+        let line = format!("{command} --nodes {mute},{half},{live}");
+        expect(cluster.command_as("operator", &line), 0, &[])?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_name_is_waited_for_until_the_deadline_and_no_longer() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("single-node").formed().await?;
+    let source = cluster.folder().join("slow_name.c");
+    let library = source.with_extension("so");
+    std::fs::write(&source, include_str!("slow_name.c"))?;
+    let mut cc = Command::new("cc");
+    ensure!(cc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source).status()?.success());
+    let node = cluster.node("n1")?.admin;
+    let slow = |seconds: &str, options: &str| {
+        let mut command =
+            plain(&cluster, &format!("node list --nodes n1.test:{}{options}", node.port()));
+        command.env("LD_PRELOAD", &library).env("SLOW_NAME_SECONDS", seconds);
+        command.env("SLOW_NAME_ADDRESS", node.ip().to_string());
+        command
+    };
+    expect(slow("600", " --timeout 1"), 6, &["did not resolve in time", "IP address"])?;
+    expect(slow("600", &format!(",{node}")), 0, &["n1"])?;
+    expect(slow("3", ""), 0, &["n1"]).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nodes_certificate_is_told_to_use_an_operators() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Secured::single("").await?;
+    cluster.certify("operator", &["vera"])?;
+    cluster.grant("vera=viewer")?;
+    for command in ["events", "mailbox list", "db verify", "node drain n1"] {
+        let parts = ["a node's certificate", "Next: use an operator's", "HOLDFAST_TLS_CERTIFICATE"];
+        expect(cluster.command_as("n1", command), 1, &parts)?;
+    }
+    expect(cluster.command_as("vera", "node drain n1"), 1, &["Next: dagctl access whoami"])
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_command_ends_without_progress_and_goes_on_with_it() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    ask::wait_healthy(&cluster, CALM)?;
+    let folder = tempfile::tempdir()?;
+    for number in 0..100 {
+        let mut body = vec![0; 50_000];
+        blake3::Hasher::new().update(&[number]).finalize_xof().fill(&mut body);
+        let mail = [format!("Subject: {number}\r\n\r\n").as_bytes(), &body].concat();
+        std::fs::write(folder.path().join(format!("{number}.eml")), mail)?;
+    }
+    let import = format!("mail import {} --to {ANN}", folder.path().display());
+    ask::json(&cluster, &format!("{import} --create"))?;
+    let passive = ask::passive(&cluster, "DB1")?;
+    let seed = format!("copy reseed DB1@{passive} --whole --limit 400KB/s --follow --timeout 8");
+    let followed = ask::within(plain(&cluster, &seed), CALM)?;
+    ensure!(followed.code == 0 && followed.took > Duration::from_secs(9), "{followed:?}");
+
+    cluster.kill_all(&["n1".to_owned(), "n2".to_owned()])?;
+    for plan in ["", "--plan"] {
+        let ending = ask::within(plain(&cluster, &format!("{import} {plan} --timeout 2")), LIMIT)?;
+        ensure!(ending.code != 0 && ending.words.contains("gave up after 2 s"), "{ending:?}");
+    }
+    Ok(())
+}
