@@ -212,6 +212,20 @@ impl DagAdminService for AdminService {
         respond(self.propose_command(request.into_inner(), deadline).await)
     }
 
+    async fn try_commands(
+        &self,
+        _: Request<api::TryCommandsRequest>,
+    ) -> Result<Response<api::TryCommandsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn plan_changes(
+        &self,
+        _: Request<api::PlanChangesRequest>,
+    ) -> Result<Response<api::PlanChangesResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn compare_mailboxes(
         &self,
         request: Request<api::CompareMailboxesRequest>,

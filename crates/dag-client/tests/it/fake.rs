@@ -786,6 +786,13 @@ impl MailboxService for FakeNode {
         Err(unknown())
     }
 
+    async fn plan_mailbox_change(
+        &self,
+        _: Request<PlanMailboxChangeRequest>,
+    ) -> Answer<PlanMailboxChangeResponse> {
+        Err(unknown())
+    }
+
     async fn change_mailbox_addresses(
         &self,
         _: Request<ChangeMailboxAddressesRequest>,

@@ -369,6 +369,13 @@ impl MailboxService for MailboxServer {
         respond(self.move_mailbox(request.into_inner(), &caller, deadline).await)
     }
 
+    async fn plan_mailbox_change(
+        &self,
+        _: Request<api::PlanMailboxChangeRequest>,
+    ) -> Result<Response<api::PlanMailboxChangeResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn get_mailbox(
         &self,
         request: Request<api::GetMailboxRequest>,

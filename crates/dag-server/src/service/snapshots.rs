@@ -444,6 +444,13 @@ impl SnapshotService for SnapshotServer {
         respond(self.delete(request.into_inner(), caller).await)
     }
 
+    async fn plan_snapshot_change(
+        &self,
+        _: Request<api::PlanSnapshotChangeRequest>,
+    ) -> Result<Response<api::PlanSnapshotChangeResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn verify_snapshot(
         &self,
         request: Request<api::VerifySnapshotRequest>,
