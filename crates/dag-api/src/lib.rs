@@ -29,6 +29,9 @@ pub use method::{Method, REASON_HEADER};
 pub use problem::{Facts, Problem};
 pub use reason::{DOMAIN, Reason, Retry};
 
+/// The check with which a dry run fails if a node that it needs runs an earlier release.
+pub const DRY_RUN_UNSUPPORTED: &str = "dry-run-unsupported";
+
 /// What mail front ends call.
 pub mod mailbox {
     #[allow(missing_docs, clippy::all)]

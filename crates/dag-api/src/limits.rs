@@ -17,6 +17,8 @@ pub const RECIPIENTS_MAX: usize = 1_000;
 pub const MESSAGES_PER_CALL_MAX: u64 = 1_000;
 /// Entries of one page; more is taken for this.
 pub const PAGE_MAX: u32 = 1_000;
+/// Changes in one dry run.
+pub const PLANNED_CHANGES_MAX: usize = 1_000;
 /// Bytes of a request id.
 pub const REQUEST_ID_BYTES_MAX: usize = 128;
 /// Bytes of a delivery id.

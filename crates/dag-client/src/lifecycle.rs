@@ -2,18 +2,20 @@
 
 use std::future::Future;
 
+use dag_api::mailbox::v1::plan_mailbox_change_request::Request as Change;
 use dag_api::mailbox::v1::{
     ChangeMailboxAddressesRequest, ChangeMailboxAddressesResponse, DeleteMailboxRequest,
-    DeleteMailboxResponse, MoveMailboxRequest, MoveMailboxResponse, PurgeMailboxRequest,
-    PurgeMailboxResponse, UndeleteMailboxRequest, UndeleteMailboxResponse,
+    DeleteMailboxResponse, MoveMailboxRequest, MoveMailboxResponse, PlanMailboxChangeRequest,
+    PlanMailboxChangeResponse, PurgeMailboxRequest, PurgeMailboxResponse, UndeleteMailboxRequest,
+    UndeleteMailboxResponse,
 };
 use dag_types::{DatabaseId, MailboxId};
 
 use crate::ask::{Answer, Attempt};
-use crate::client::Client;
+use crate::client::{Client, new_id};
 use crate::error::{Error, Stop};
 use crate::nodes::Whom;
-use crate::places::MailboxName;
+use crate::places::{MailboxName, Place};
 use crate::trial::Trial;
 
 macro_rules! changes {
@@ -53,6 +55,39 @@ changes! {
 }
 
 impl Client {
+    /// Runs the checks of a change to the mailbox `name`, and changes nothing. Fails as the change would. A node of an
+    /// earlier release responds with the gRPC status `UNIMPLEMENTED`.
+    pub async fn plan_mailbox_change(
+        &self,
+        name: &str,
+        mut change: Change,
+    ) -> Result<PlanMailboxChangeResponse, Error> {
+        match &mut change {
+            Change::Create(create) => create.request_id = new_id(),
+            Change::Update(update) => update.request_id = new_id(),
+            _ => {}
+        }
+        let call = |attempt: Attempt, change: Change| {
+            let message = attempt.request(PlanMailboxChangeRequest { request: Some(change) });
+            let mut service = attempt.service;
+            async move {
+                let answer = service.plan_mailbox_change(message).await?.into_inner();
+                let token = answer.token.clone();
+                Ok((answer, token))
+            }
+        };
+        let Change::Update(update) = &change else {
+            let call = |attempt| call(attempt, change.clone());
+            return self.ask_directory(&name_of(name), call).await;
+        };
+        let call = |attempt, place: Place| {
+            let mut update = update.clone();
+            update.mailbox = self.reference(update.mailbox.as_ref(), place);
+            call(attempt, Change::Update(update))
+        };
+        self.ask_mailbox(&name.into(), call).await
+    }
+
     /// Asks the directory's active node until it answers. What was known of the mailbox is forgotten.
     pub(crate) async fn ask_directory<T, F, Fut>(
         &self,

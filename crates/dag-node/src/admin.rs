@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status};
 
 use crate::cluster::reports::STALE;
 use crate::leader::{Caller, Leader};
+use crate::mailboxes::dry_run;
 use crate::node::Node;
 use crate::request::admission::Kind;
 use crate::request::deadline;
@@ -214,16 +215,19 @@ impl DagAdminService for AdminService {
 
     async fn try_commands(
         &self,
-        _: Request<api::TryCommandsRequest>,
+        request: Request<api::TryCommandsRequest>,
     ) -> Result<Response<api::TryCommandsResponse>, Status> {
-        Err(Status::unimplemented(""))
+        let deadline = self.deadline(&request);
+        let reply = dry_run::try_commands(&self.node, request.into_inner(), deadline).await;
+        respond(reply.map(|reply| api::TryCommandsResponse { reply }))
     }
 
     async fn plan_changes(
         &self,
-        _: Request<api::PlanChangesRequest>,
+        request: Request<api::PlanChangesRequest>,
     ) -> Result<Response<api::PlanChangesResponse>, Status> {
-        Err(Status::unimplemented(""))
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.leader.plan_changes(request.into_inner(), caller, deadline).await)
     }
 
     async fn compare_mailboxes(

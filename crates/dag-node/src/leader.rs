@@ -24,6 +24,7 @@ pub(crate) mod notes;
 mod old_copy;
 pub(crate) mod operation;
 pub(crate) mod orders;
+mod plans;
 mod policies;
 mod raise_version;
 mod reform;
@@ -50,6 +51,7 @@ use tokio::time::Instant;
 pub use crate::access::Caller;
 use crate::cluster::reports::STALE;
 use crate::cluster::reports::copies::FOLLOWED;
+use crate::mailboxes::dry_run::DryRun;
 use crate::node::Node;
 
 /// Who moves a database in a failover.
@@ -65,12 +67,14 @@ const SOON: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct Leader {
     node: Arc<Node>,
+    /// Set for a plan, whose commands go here instead of into a log.
+    dry_run: Option<Arc<DryRun>>,
 }
 
 impl Leader {
     /// That of a node.
     pub fn of(node: &Arc<Node>) -> Self {
-        Self { node: node.clone() }
+        Self { node: node.clone(), dry_run: None }
     }
 
     /// The term in which this node leads the control group, by its own word.

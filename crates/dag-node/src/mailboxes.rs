@@ -9,9 +9,11 @@
 //! | `sweep` | removes what has expired |
 //! | `future_time` | corrects a database whose time is in the future |
 //! | [`anywhere`] | reaches a database on whichever node has its active copy |
+//! | [`dry_run`] | evaluates the commands of a plan without proposing them |
 
 pub mod anywhere;
 pub mod directory;
+pub mod dry_run;
 pub(crate) mod future_time;
 pub(crate) mod jump;
 pub mod merge;

@@ -105,6 +105,7 @@ pub use machine::{Effect, Machine, MachineFault};
 pub use offload::Offload;
 pub use openraft::AsyncRuntime;
 pub use options::{Options, Purge, Rounds};
+pub use overlay::Overlay;
 pub use registry::Registry;
 pub use replay::Replay;
 pub use rows::MEMBERSHIP_KEY;

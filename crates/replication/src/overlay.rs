@@ -29,7 +29,7 @@ const RESERVED_ROWS_MAX: usize = 16 << 10;
 const DELETIONS_MAX: usize = 16;
 
 /// A store, and changes that are not written yet.
-pub(crate) struct Overlay<'a> {
+pub struct Overlay<'a> {
     below: &'a dyn StateRead,
     changes: Changes,
     /// The same changes in key order. The first scan builds it, so deliveries do not pay for it.
@@ -46,6 +46,7 @@ impl<'a> Overlay<'a> {
         Self { below, changes, ordered: OnceLock::new(), deletions: 0 }
     }
 
+    /// Adds a change, which replaces an earlier one of the same key.
     pub fn write(&mut self, write: Write) {
         let (key, value) = match write {
             Write::Put { key, value } => (key, Some(value)),

@@ -231,6 +231,11 @@ impl Node {
 }
 
 impl BegunChange {
+    /// For a dry run, which gets no row.
+    pub fn unrecorded(node: &Arc<Node>) -> Self {
+        Self { node: node.clone(), number: None, in_steps: false }
+    }
+
     /// Says that it has several steps: where one is refused for now, those before it may have been carried out.
     pub fn in_steps(mut self) -> Self {
         self.in_steps = true;

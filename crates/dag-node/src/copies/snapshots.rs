@@ -235,9 +235,7 @@ impl Snapshots {
     ) -> Result<SnapshotManifest, Problem> {
         let database = wish.database;
         let _turn = self.turn.lock().await;
-        let copy = node.store.copy(database).ok_or_else(|| no_copy(database))?;
-        let folder = node.store.folder_of(database).ok_or_else(|| no_copy(database))?;
-        self.check_room(node, &folder)?;
+        let (copy, folder) = self.source(node, database)?;
         let group = node.member()?.registry.get(database).ok_or_else(|| no_copy(database))?;
         let spec = group.spec();
         let name = node.database(database).map(|record| record.name).unwrap_or_default();
@@ -278,13 +276,30 @@ impl Snapshots {
         Err(Problem::new(Reason::CheckFailed, text).check("snapshot-floor").limit(free, floor))
     }
 
-    /// Puts a snapshot into the trash.
-    pub fn delete(
+    /// Makes the checks of [`Self::take`].
+    pub fn check_take(&self, node: &Node, database: DatabaseId) -> Result<(), Problem> {
+        check_fit(node, database)?;
+        self.source(node, database).map(drop)
+    }
+
+    /// The open copy that a snapshot is taken of and its folder, if there is room for one.
+    fn source(
         &self,
-        node: &Arc<Node>,
+        node: &Node,
+        database: DatabaseId,
+    ) -> Result<(Arc<OpenCopy>, PathBuf), Problem> {
+        let copy = node.store.copy(database).ok_or_else(|| no_copy(database))?;
+        let folder = node.store.folder_of(database).ok_or_else(|| no_copy(database))?;
+        self.check_room(node, &folder)?;
+        Ok((copy, folder))
+    }
+
+    /// Makes the checks of [`Self::delete`].
+    pub fn check_delete(
+        &self,
+        node: &Node,
         id: SnapshotId,
         skip_protection: bool,
-        by: Caller,
     ) -> Result<Found, Problem> {
         let found = self.find(node, id)?;
         let protected = found.kept.manifest.as_ref().is_ok_and(|manifest| manifest.protected);
@@ -293,6 +308,18 @@ impl Snapshots {
                         anyway, add --skip snapshot-protected";
             return Err(Problem::new(Reason::CheckFailed, text).check("snapshot-protected"));
         }
+        Ok(found)
+    }
+
+    /// Puts a snapshot into the trash.
+    pub fn delete(
+        &self,
+        node: &Arc<Node>,
+        id: SnapshotId,
+        skip_protection: bool,
+        by: Caller,
+    ) -> Result<Found, Problem> {
+        let found = self.check_delete(node, id, skip_protection)?;
         self.mounts.close(id);
         match found.shelf.discard(id, node.retention_start()).map_err(|fault| failed(&fault))? {
             true => self.note(node, found.database, id, SnapshotNote::Deleted, by),

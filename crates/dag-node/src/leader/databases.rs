@@ -15,11 +15,9 @@ use tokio::time::Instant;
 
 use super::orders::unreadable;
 use super::witness::check_choice;
-use super::{CONTROL, Caller, Leader};
+use super::{Caller, Leader};
 use crate::cluster::reports::STALE;
-use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::directory::mailboxes_in;
-use crate::request::admission::Kind;
 use crate::request::named::named;
 use crate::request::status;
 
@@ -41,10 +39,8 @@ impl Leader {
             nodes: request.copy_nodes,
             site: String::new(),
         };
-        let command = self.command(Order::CreateDatabase(order), &caller).encode_to_vec();
-        let _permit = self.node.admit(CONTROL, Kind::Write, command.len() as u64)?;
-        let request_id = &request.request_id;
-        let answer = self.node.propose(CONTROL, request_id, command, deadline).await?;
+        let order = Order::CreateDatabase(order);
+        let answer = self.propose(&request.request_id, order, &caller, deadline).await?;
         let created = match Response::decode(answer.reply).map(|response| response.outcome) {
             Ok(Some(Outcome::DatabaseCreated(created))) => created,
             Ok(Some(Outcome::Rejected(rejected))) => return Err(refused(rejected.reason)),
@@ -67,7 +63,7 @@ impl Leader {
     ) -> Result<api::RemoveDatabaseResponse, Problem> {
         let lead = self.confirm(deadline).await?;
         let database = named(&lead.state, &request.database_name)?.id();
-        let anywhere = Anywhere::new(self.node.clone());
+        let anywhere = self.anywhere();
         anywhere.check_versions().await?;
         if !self.is_lost(database)? {
             let closed = anywhere.mailbox(database, CloseDatabase {}.into(), deadline).await?;

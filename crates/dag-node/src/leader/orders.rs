@@ -16,6 +16,8 @@ use replication::Role;
 use tokio::time::Instant;
 
 use super::{CONTROL, Caller, ELECTION, Leader};
+use crate::mailboxes::anywhere::Anywhere;
+use crate::node::Answer;
 use crate::request::admission::Kind;
 use crate::request::status;
 use crate::store::machine::View;
@@ -35,7 +37,11 @@ impl Leader {
     /// The control state as a quorum confirms it; refused elsewhere than at the control leader.
     pub(super) async fn confirm(&self, deadline: Instant) -> Result<Leadership, Problem> {
         let reading = self.node.read(CONTROL, deadline).await?;
-        let state = ControlState::read(&View(&*reading.view)).map_err(|fault| {
+        let state = match &self.dry_run {
+            Some(dry_run) => ControlState::read(&View(&dry_run.view(CONTROL, &*reading.view))),
+            None => ControlState::read(&View(&*reading.view)),
+        };
+        let state = state.map_err(|fault| {
             Problem::new(Reason::RecordCorrupt, fault.to_string()).database(CONTROL)
         })?;
         let state = state.ok_or_else(status::unprovisioned)?;
@@ -54,12 +60,31 @@ impl Leader {
         Command { at_ms: self.node.wall().0, who, from, reason, role, change, order: Some(order) }
     }
 
-    /// Has an order carried out by the control group, which must be led here.
-    pub async fn order(&self, order: Order, caller: &Caller) -> Result<Outcome, Problem> {
+    /// Appends an order to the control log, or evaluates it if this is a plan.
+    pub(super) async fn propose(
+        &self,
+        request_id: &str,
+        order: Order,
+        caller: &Caller,
+        deadline: Instant,
+    ) -> Result<Answer, Problem> {
         let command = self.command(order, caller).encode_to_vec();
         let _permit = self.node.admit(CONTROL, Kind::Write, command.len() as u64)?;
-        let by = Instant::now() + PATIENCE;
-        let answer = self.node.propose(CONTROL, "order", command, by).await?;
+        match &self.dry_run {
+            Some(dry_run) => dry_run.propose(&self.node, CONTROL, command.into(), deadline).await,
+            None => self.node.propose(CONTROL, request_id, command, deadline).await,
+        }
+    }
+
+    /// For commands to other databases, which a plan only evaluates.
+    pub(super) fn anywhere(&self) -> Anywhere {
+        let anywhere = Anywhere::new(self.node.clone());
+        if self.dry_run.is_some() { anywhere.with_dry_run() } else { anywhere }
+    }
+
+    /// Has an order carried out by the control group, which must be led here.
+    pub async fn order(&self, order: Order, caller: &Caller) -> Result<Outcome, Problem> {
+        let answer = self.propose("order", order, caller, Instant::now() + PATIENCE).await?;
         match Response::decode(answer.reply).map(|response| response.outcome) {
             Ok(Some(Outcome::Rejected(rejected))) => {
                 Err(rejected.reason.map_or_else(unreadable, |reason| status::control(&reason)))

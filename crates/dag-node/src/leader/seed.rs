@@ -63,7 +63,8 @@ impl Leader {
             let checks = seed::check_seed(&lead.state, &reports, &database, node, kind, from);
             refuse(&checks, &copy_name(&lead.state, &database, node))?;
             if !order.path.is_empty() {
-                self.check_path_at(node, &database, &order.path, true).await?;
+                let begins = self.dry_run.is_none();
+                self.check_path_at(node, &database, &order.path, begins).await?;
             }
         }
         match self.order(Order::SeedCopy(order), &caller).await? {

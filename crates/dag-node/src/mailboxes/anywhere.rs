@@ -12,6 +12,7 @@ use mailbox::{Operation, Outcome, Response};
 use prost::Message as _;
 use tokio::time::Instant;
 
+use crate::mailboxes::dry_run::DryRun;
 use crate::node::Node;
 use crate::request::admission::Kind;
 use crate::request::status;
@@ -27,6 +28,8 @@ const ATTEMPT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Anywhere {
     node: Arc<Node>,
+    /// Set for a plan, whose commands go here instead of into a log.
+    dry_run: Option<Arc<DryRun>>,
 }
 
 /// What a command answered, and its entry.
@@ -38,7 +41,17 @@ struct Answer {
 impl Anywhere {
     /// For commands of this node.
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node }
+        Self { node, dry_run: None }
+    }
+
+    /// For the commands of a new plan, which are evaluated and never proposed.
+    pub fn with_dry_run(&self) -> Self {
+        Self { node: self.node.clone(), dry_run: Some(Arc::default()) }
+    }
+
+    /// Where the commands go if this is a plan.
+    pub fn dry_run(&self) -> Option<&DryRun> {
+        self.dry_run.as_deref()
     }
 
     /// Changes a mailbox database. Gives the entry's index too. A refusal is an outcome like others.
@@ -152,9 +165,16 @@ impl Anywhere {
         let Some(active) = active else {
             let kind = Kind::of_encoded(database, &command);
             let _permit = node.admit(database, kind, command.len() as u64)?;
-            let answer = node.propose(database, "", command, by).await?;
+            let answer = match self.dry_run() {
+                Some(dry_run) => dry_run.propose(node, database, command, by).await?,
+                None => node.propose(database, "", command, by).await?,
+            };
             return Ok(Answer { reply: answer.reply, log_index: answer.token.log_index });
         };
+        if let Some(dry_run) = self.dry_run() {
+            let reply = dry_run.propose_at(node, (database, active), command, by).await?;
+            return Ok(Answer { reply, log_index: 0 });
+        }
         let database_id = database.0;
         let mut request = tonic::Request::new(ProposeCommandRequest { database_id, command });
         request.set_timeout(by.saturating_duration_since(Instant::now()));

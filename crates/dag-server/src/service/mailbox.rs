@@ -20,6 +20,7 @@ mod matching;
 mod meta;
 mod notify;
 mod parse;
+mod plan;
 mod recoverable;
 mod rights;
 mod search;
@@ -174,8 +175,17 @@ impl MailboxServer {
         let bytes = bytes.unwrap_or_else(|| command.encoded_len() as u64);
         let _permit = self.node.admit(database, Kind::of(&command), bytes)?;
         let command = command.by_rules_of(|| self.node.mailbox_commands()).traced();
-        let command = replication::Command::of(command);
-        let answer = self.node.propose(database, shown, command, deadline).await?;
+        let answer = match self.anywhere.dry_run() {
+            // Boxed, so that the future of every delivery does not grow by it.
+            Some(dry_run) => {
+                let command = command.encode_to_bytes();
+                Box::pin(dry_run.propose(&self.node, database, command, deadline)).await?
+            }
+            None => {
+                let command = replication::Command::of(command);
+                self.node.propose(database, shown, command, deadline).await?
+            }
+        };
         let response = mailbox::Response::decode_from(answer.reply)
             .map_err(|fault| status::fault(&ReadFault::Record(fault), database))?;
         let mut token = answer.token;
@@ -371,9 +381,10 @@ impl MailboxService for MailboxServer {
 
     async fn plan_mailbox_change(
         &self,
-        _: Request<api::PlanMailboxChangeRequest>,
+        request: Request<api::PlanMailboxChangeRequest>,
     ) -> Result<Response<api::PlanMailboxChangeResponse>, Status> {
-        Err(Status::unimplemented(""))
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.plan(request.into_inner(), &caller, deadline).await)
     }
 
     async fn get_mailbox(

@@ -121,11 +121,11 @@ impl SnapshotServer {
         })
     }
 
-    async fn create(
+    /// The new snapshot's id, and its database.
+    fn subject(
         &self,
-        request: api::CreateSnapshotRequest,
-        caller: Caller,
-    ) -> Result<api::CreateSnapshotResponse, Problem> {
+        request: &api::CreateSnapshotRequest,
+    ) -> Result<(SnapshotId, DatabaseId), Problem> {
         let id = parse(&request.snapshot_id)?;
         let state = self.node.control().ok_or_else(status::unprovisioned)?;
         let record = named(&state, &request.database_name)?;
@@ -133,9 +133,33 @@ impl SnapshotServer {
             let text = format!("{} is not a mailbox database", record.name);
             return Err(Problem::new(Reason::InvalidRequest, text).check("database_name"));
         }
+        Ok((id, record.id()))
+    }
+
+    /// Fails as the real call would.
+    async fn plan(&self, request: api::PlanSnapshotChangeRequest) -> Result<(), Problem> {
+        use api::plan_snapshot_change_request::Request;
+        match request.request.ok_or(BadMessage { field: "request", wanted: "present" })? {
+            Request::Create(request) => {
+                let (_, database) = self.subject(&request)?;
+                self.apart(move |node| node.snapshots.check_take(node, database)).await
+            }
+            Request::Delete(request) => {
+                let (id, skip) = (parse(&request.snapshot_id)?, request.skip_protection);
+                self.apart(move |node| node.snapshots.check_delete(node, id, skip).map(drop)).await
+            }
+        }
+    }
+
+    async fn create(
+        &self,
+        request: api::CreateSnapshotRequest,
+        caller: Caller,
+    ) -> Result<api::CreateSnapshotResponse, Problem> {
+        let (id, database) = self.subject(&request)?;
         let wish = Wish {
             id,
-            database: record.id(),
+            database,
             protected: request.protected,
             scheduled: false,
             by: caller.because(&request.reason),
@@ -446,9 +470,9 @@ impl SnapshotService for SnapshotServer {
 
     async fn plan_snapshot_change(
         &self,
-        _: Request<api::PlanSnapshotChangeRequest>,
+        request: Request<api::PlanSnapshotChangeRequest>,
     ) -> Result<Response<api::PlanSnapshotChangeResponse>, Status> {
-        Err(Status::unimplemented(""))
+        respond(self.plan(request.into_inner()).await.map(|()| api::PlanSnapshotChangeResponse {}))
     }
 
     async fn verify_snapshot(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
+use dag_node::access::audit_outbox::BegunChange;
 use dag_node::access::{Admitted, Caller};
 use dag_node::node::Node;
 use dag_types::{MailboxId, Role};
@@ -50,6 +51,22 @@ impl MailboxServer {
     ) -> MailCall<'_> {
         let audited = Some((Caller::of(request), request.get_ref().objects()));
         MailCall { audited, ..self.mail_call(request, action) }
+    }
+}
+
+impl MailboxServer {
+    /// Records a change of a mailbox as a whole before it is executed. A dry run gets no row.
+    pub(super) async fn audit_change(
+        &self,
+        caller: &Caller,
+        action: &str,
+        mailbox: MailboxId,
+        change: String,
+    ) -> BegunChange {
+        match self.anywhere.dry_run() {
+            Some(_) => BegunChange::unrecorded(&self.node),
+            None => self.node.audit_change(caller, action, object(mailbox), change).await,
+        }
     }
 }
 

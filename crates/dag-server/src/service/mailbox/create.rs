@@ -13,7 +13,7 @@ use active_manager::directory::{
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
-use dag_api::{Problem, Reason, Retry};
+use dag_api::{Problem, Reason, Retry, Token};
 use dag_node::access::Caller;
 use dag_node::request::admission::Kind;
 use dag_node::request::status;
@@ -58,9 +58,45 @@ impl MailboxServer {
     /// All three steps, at the directory's active node.
     async fn conduct(
         &self,
-        mut request: api::CreateMailboxRequest,
+        request: api::CreateMailboxRequest,
         deadline: Instant,
     ) -> Result<api::CreateMailboxResponse, Problem> {
+        let (mailbox, step) = self.first_step(request, deadline).await?;
+        let (request_id, database) = (step.request_id.clone(), DatabaseId(step.database_id));
+        let mut made = self.make_wherever(step, deadline).await?;
+        made.replayed = self.confirm(&request_id, mailbox, deadline).await?;
+        let database = self.node.database(database);
+        made.database_name = database.map(|record| record.name).unwrap_or_default();
+        Ok(made)
+    }
+
+    /// Evaluates the first two steps in a dry run; the third has no checks of its own. Returns the directory's token.
+    pub(super) async fn plan_creation(
+        &self,
+        request: api::CreateMailboxRequest,
+        deadline: Instant,
+    ) -> Result<Token, Problem> {
+        check_request_id(&request.request_id)?;
+        let (mailbox, step) = self.first_step(request, deadline).await?;
+        let database = DatabaseId(step.database_id);
+        let (outcome, _) =
+            self.anywhere.mailbox(database, creation(mailbox, &step), deadline).await?;
+        if let Outcome::Rejected(rejection) = outcome {
+            let problem = status::mailbox(&rejection, database);
+            // As in `make`: an earlier holder of the reservation has created it.
+            if problem.reason != Reason::MailboxExists {
+                return Err(problem);
+            }
+        }
+        Ok(self.node.read(DIRECTORY, deadline).await?.token)
+    }
+
+    /// Reserves the address. Returns the mailbox's id, and the request for the second step.
+    async fn first_step(
+        &self,
+        mut request: api::CreateMailboxRequest,
+        deadline: Instant,
+    ) -> Result<(MailboxId, api::CreateMailboxRequest), Problem> {
         // Without a DAG there is nobody to wait for.
         self.node.member()?;
         request.address = stored_form(&self.node, &request.address)?;
@@ -79,13 +115,9 @@ impl MailboxServer {
         let step = api::CreateMailboxRequest {
             database_id: reserved.database,
             reserved_mailbox_id: mailbox.to_string(),
-            ..request.clone()
+            ..request
         };
-        let mut made = self.make_wherever(step, deadline).await?;
-        made.replayed = self.confirm(&request.request_id, mailbox, deadline).await?;
-        let database = self.node.database(DatabaseId(reserved.database));
-        made.database_name = database.map(|record| record.name).unwrap_or_default();
-        Ok(made)
+        Ok((mailbox, step))
     }
 
     async fn reserve(
@@ -143,7 +175,12 @@ impl MailboxServer {
         let at_ms = self.node.directory_stamp().0;
         let command = Command { at_ms, order: Some(order) }.encode_to_vec();
         let _permit = self.node.admit(DIRECTORY, Kind::Write, command.len() as u64)?;
-        let answer = self.node.propose(DIRECTORY, request_id, command, deadline).await?;
+        let answer = match self.anywhere.dry_run() {
+            Some(dry_run) => {
+                dry_run.propose(&self.node, DIRECTORY, command.into(), deadline).await?
+            }
+            None => self.node.propose(DIRECTORY, request_id, command, deadline).await?,
+        };
         let response =
             DirectoryResponse::decode(answer.reply).map_err(|_| unexpected(DIRECTORY))?;
         match response.outcome {
@@ -215,9 +252,7 @@ impl MailboxServer {
         let database = DatabaseId(step.database_id);
         check_is_mailbox_database(database)?;
         let mailbox = dag_api::convert::mailbox_id(&step.reserved_mailbox_id)?;
-        let settings = step.settings.as_ref().map(super::settings::core_settings);
-        let create = CreateMailbox { settings, ..CreateMailbox::new(mailbox, vec![step.address]) };
-        let operation = create.into();
+        let operation = creation(mailbox, &step);
         let bytes = operation_bytes(&operation);
         let made = self.carry_out(database, &step.request_id, operation, bytes, deadline).await;
         let replayed = match made {
@@ -252,6 +287,12 @@ impl MailboxServer {
             inbox: Some(api_folder(inbox)),
         })
     }
+}
+
+/// The command of the second step.
+fn creation(mailbox: MailboxId, step: &api::CreateMailboxRequest) -> mailbox::Operation {
+    let settings = step.settings.as_ref().map(super::settings::core_settings);
+    CreateMailbox { settings, ..CreateMailbox::new(mailbox, vec![step.address.clone()]) }.into()
 }
 
 /// What was begun is finished by the same call: nobody may take it for refused.

@@ -18,7 +18,6 @@ use mailbox::command::{DeleteMailbox, PurgeMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
-use super::audit::object;
 use super::locate::{by_address, directory_fault, forms, stored_form};
 use super::{MailboxServer, unexpected};
 
@@ -151,7 +150,8 @@ impl MailboxServer {
             let Outcome::MailboxPurged(purged) = purged else {
                 return Err(unexpected(record.database()));
             };
-            if !purged.more {
+            // The first batch makes all the checks.
+            if !purged.more || self.anywhere.dry_run().is_some() {
                 break;
             }
         }
@@ -272,7 +272,7 @@ impl MailboxServer {
         record: &MailboxRecord,
         change: String,
     ) -> BegunChange {
-        self.node.audit_change(caller, action, object(record.id()), change).await.in_steps()
+        self.audit_change(caller, action, record.id(), change).await.in_steps()
     }
 
     /// By id or address, also a deleted one that can still be brought back.

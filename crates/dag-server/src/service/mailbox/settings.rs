@@ -9,7 +9,6 @@ use mailbox::records::MailboxSettings;
 use mailbox::{Outcome, query};
 use tokio::time::Instant;
 
-use super::audit::object;
 use super::{Carried, MailboxServer, Seen, live_mailbox, unexpected};
 
 impl MailboxServer {
@@ -33,8 +32,7 @@ impl MailboxServer {
         });
         let before = read.await?.value.unwrap_or_default();
         let change = differences(&before, &settings_change.of(&before));
-        let begun =
-            self.node.audit_change(caller, "update mailbox", object(place.mailbox), change).await;
+        let begun = self.audit_change(caller, "update mailbox", place.mailbox, change).await;
         let carried =
             self.carry_out_for(request.mailbox.as_ref(), request_id, update, deadline).await;
         begun.end(&carried, deadline).await;
