@@ -295,7 +295,8 @@ impl Story<'_> {
 
     async fn verify(&self, admin: &Admin, times: &mut Times) -> Result {
         for name in DATABASES {
-            let verdict = db::verify_one(name, Duration::from_secs(30), false, admin).await?;
+            let verdict =
+                db::verify::verify_one(name, Duration::from_secs(30), false, admin).await?;
             if !verdict.equal {
                 return Err(Failure::new(Exit::Unhealthy, format!("The copies of {name} differ."))
                     .next("dagctl db verify"));

@@ -8,7 +8,7 @@ use dag_api::admin::v1::{CompareMailboxesRequest, DifferingMailbox};
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::command::db::Verdict;
+use crate::command::db::verify::Verdict;
 use crate::command::mailbox::entries;
 use crate::failure::Result;
 use crate::output::{hex, table};
