@@ -113,6 +113,7 @@ impl MoveCourse<'_> {
         let transfer = Step::Transfer(self.to);
         match self.voters {
             [] => vec![transfer],
+            voters if self.from == self.to => vec![Step::Voters(voters.to_vec())],
             voters => vec![Step::Voters(voters.to_vec()), transfer],
         }
     }

@@ -9,7 +9,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::NodeId;
+use dag_types::{CopyStatus, NodeId};
 use prost::Message;
 use thiserror::Error;
 
@@ -186,6 +186,11 @@ pub fn decide_move(
     if let Some(to) = to {
         checks.extend(target_checks(state, reports, database, request, to));
     }
+    if reports.active(database.id()).is_none() {
+        let advice = "`dagctl status` shows why it is not mounted, and what helps";
+        let value = "not mounted on any node".into();
+        checks.push(Check::new("active", false, value, "an active copy to move").advice(advice));
+    }
     for check in checks.iter_mut().filter(|check| !check.passed && check.skippable) {
         check.skipped = request.skip.iter().any(|name| name == check.name);
     }
@@ -242,6 +247,10 @@ fn choose(
                 return (None, None);
             }
             let selection = select_in_site(state, reports, database, site);
+            // A failover has brought it to the site's only usable copy, so only the voters have to follow.
+            if selection.chosen.is_none() && active.is_some_and(|at| state.site_of(at) == site) {
+                return (active, None);
+            }
             push_selected(checks, &selection, &format!("a copy in {site}"));
             (selection.chosen, Some(selection))
         }
@@ -257,7 +266,9 @@ pub fn is_settled(
     active: NodeId,
     site: &str,
 ) -> bool {
-    state.site_of(active) == site && site_voters(state, database, site).is_none()
+    // Reports affect which voters are chosen, but not whether they change.
+    state.site_of(active) == site
+        && site_voters(state, &Reports::default(), database, site).is_none()
 }
 
 fn push_selected(checks: &mut Vec<Check>, selection: &BestCopy, limit: &str) {
@@ -297,15 +308,20 @@ fn select_in_site(
     database: &DatabaseRecord,
     site: &str,
 ) -> BestCopy {
-    let mut moved = active_in(state, database, site);
+    let mut moved = active_in(state, reports, database, site);
     moved.replicas.retain(|copy| state.site_of(copy.node()) == site);
     select_best_copy(state, reports, &moved)
 }
 
 /// The database with the voters that it has once it is active in a site.
-fn active_in(state: &ControlState, database: &DatabaseRecord, site: &str) -> DatabaseRecord {
+fn active_in(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    site: &str,
+) -> DatabaseRecord {
     let mut moved = database.clone();
-    if let Some(voters) = site_voters(state, database, site) {
+    if let Some(voters) = site_voters(state, reports, database, site) {
         for copy in &mut moved.replicas {
             copy.voter = voters.contains(&copy.node());
         }
@@ -321,16 +337,27 @@ pub(crate) fn handed_over(
     database: &DatabaseRecord,
 ) -> Option<DatabaseRecord> {
     let to = select_anywhere(state, reports, database).chosen?;
-    Some(active_in(state, database, state.site_of(to)))
+    Some(active_in(state, reports, database, state.site_of(to)))
 }
 
-/// The voters of the database once it is active in a site; none where they need not change.
-fn site_voters(state: &ControlState, database: &DatabaseRecord, site: &str) -> Option<Vec<NodeId>> {
+/// The voters of the database once it is active in a site; none where they need not change. Where there is a choice,
+/// a copy that cannot vote now is passed over for one that can.
+fn site_voters(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    site: &str,
+) -> Option<Vec<NodeId>> {
     if database.active_site.is_empty() || database.active_site == site {
         return None;
     }
     let fit = |node: &NodeId| database.replica_on(*node).is_some_and(|copy| copy.unfit.is_empty());
-    let nodes = state.preference(database).into_iter().filter(fit).collect();
+    let mut nodes: Vec<NodeId> = state.preference(database).into_iter().filter(fit).collect();
+    nodes.sort_by_key(|node| {
+        use CopyStatus::{Failed, FailedAndSuspended, Suspended};
+        let status = reports.copy(database.id(), *node).map(|copy| copy.status);
+        !reports.reaches(*node) || matches!(status, Some(Failed | FailedAndSuspended | Suspended))
+    });
     let wish = Wish { site: Some(site.to_string()), nodes, everywhere: false };
     placement::place(&state.placement(), &wish).ok().map(|placed| placed.voters())
 }
@@ -343,7 +370,11 @@ fn target_checks(
     to: NodeId,
 ) -> Vec<Check> {
     let mut found = objections(state, reports, database, to);
-    let crosses = site_voters(state, database, state.site_of(to)).is_some();
+    let crosses = site_voters(state, reports, database, state.site_of(to)).is_some();
+    if crosses && reports.active(database.id()) == Some(to) {
+        let block_time = block_time(state, reports, database);
+        return alloc::vec![control_majority(reports), none_joins(state, database), block_time];
+    }
     // A learner in the site that the database moves to becomes a voter by the plan's first step.
     found.retain(|objection| !(crosses && *objection == Objection::Learner));
     let mut checks: Vec<Check> = NEEDED
@@ -459,15 +490,17 @@ fn plan(
     to: NodeId,
 ) -> MovePlan {
     let mut steps = Vec::new();
-    if let Some(voters) = site_voters(state, database, state.site_of(to)) {
+    if let Some(voters) = site_voters(state, reports, database, state.site_of(to)) {
         steps.push(MoveStep::ChangeVoters(voters));
     }
-    steps.extend([
-        MoveStep::HoldWrites,
-        MoveStep::AwaitMatch(to),
-        MoveStep::Transfer(to),
-        MoveStep::AwaitMount(to),
-    ]);
+    if reports.active(database.id()) != Some(to) {
+        steps.extend([
+            MoveStep::HoldWrites,
+            MoveStep::AwaitMatch(to),
+            MoveStep::Transfer(to),
+            MoveStep::AwaitMount(to),
+        ]);
+    }
     let token = PlanToken::of(state, reports, database, to);
     MovePlan { from: reports.active(database.id()), to, steps, token }
 }

@@ -57,6 +57,16 @@ fn a_move_to_another_site_changes_the_voters_first() {
 }
 
 #[test]
+fn a_move_to_another_site_keeps_a_voter_that_responds() {
+    let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
+    scene.lose(1);
+    assert_eq!(refused(&scene, to(3), &[]), "active");
+    scene.mount("DB1", 2);
+    let plan = decide(&scene, to(3), &[]).plan.unwrap();
+    assert_eq!(plan.steps[0], MoveStep::ChangeVoters([3, 4, 2].map(NodeId).to_vec()));
+}
+
+#[test]
 fn what_is_active_in_a_site_is_not_moved_within_it_by_a_move_to_that_site() {
     let scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
     assert_eq!(refused(&scene, Target::Site("A".into()), &[]), "not-in-site-already");
@@ -68,6 +78,17 @@ fn what_a_failover_brought_to_a_site_gets_its_voters_there_by_a_move_to_that_sit
     scene.mount("DB1", 3);
     let plan = decide(&scene, Target::Site("B".into()), &[]).plan.unwrap();
     assert_eq!(plan.steps[0], MoveStep::ChangeVoters(alloc::vec![NodeId(3), NodeId(4), NodeId(1)]));
+}
+
+#[test]
+fn what_is_active_on_the_only_usable_copy_of_a_site_stays_there_and_gets_its_voters() {
+    let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
+    scene.mount("DB1", 3);
+    scene.lose(4);
+    for target in [Target::Site("B".into()), to(3)] {
+        let plan = decide(&scene, target, &[]).plan.unwrap();
+        assert_eq!(plan.steps, [MoveStep::ChangeVoters([3, 4, 1].map(NodeId).to_vec())]);
+    }
 }
 
 #[test]
