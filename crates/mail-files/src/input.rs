@@ -35,9 +35,17 @@ pub(crate) fn open(path: &Path) -> io::Result<Opened> {
 
 /// A list that a person wrote, whatever the editor saved it as.
 pub fn read_list(path: &Path) -> io::Result<String> {
-    let mut list = String::new();
-    open(path)?.text.take(LIST_MAX).read_to_string(&mut list)?;
-    Ok(list)
+    let mut list = Vec::new();
+    open(path)?.text.take(LIST_MAX + 1).read_to_end(&mut list)?;
+    let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
+    if list.len() as u64 > LIST_MAX {
+        return Err(invalid(format!("it is larger than {} MiB; split it", LIST_MAX >> 20)));
+    }
+    String::from_utf8(list).map_err(|error| {
+        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = memchr::memchr_iter(b'\n', valid).count() + 1;
+        invalid(format!("line {line} is not UTF-8; save the file as text or CSV in UTF-8"))
+    })
 }
 
 /// Opens a file whose bytes are a mail as they are, unless it is packed.
