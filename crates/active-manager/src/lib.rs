@@ -70,6 +70,7 @@ pub mod names;
 pub mod old_copy;
 pub mod pace;
 pub mod placement;
+pub mod quorum;
 pub mod raising;
 pub mod recovery;
 pub mod reform;

@@ -8,6 +8,7 @@
 //! | [`admin`] | calls of the admin service, to any node or to the one that leads |
 //! | [`deadline`] | how long a command may take |
 //! | [`identity`] | who the caller is to the nodes |
+//! | [`plan`], [`check`] | dry runs, and what they found |
 //! | [`operation`] | long operations, and following them |
 //! | [`obstacles`] | what a command waits for |
 //! | [`names`] | the names of nodes and databases, and suggestions for mistyped ones |
@@ -18,6 +19,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod admin;
+pub mod check;
 pub mod deadline;
 mod dial;
 pub mod exit;
@@ -26,6 +28,7 @@ pub mod identity;
 pub mod names;
 pub mod obstacles;
 pub mod operation;
+pub mod plan;
 mod round;
 pub mod target;
 pub mod text;

@@ -1,13 +1,13 @@
 //! One way for every command that changes something: plan it, or begin it, follow it to its end, and show
 //! what came of it.
 
+pub use dag_admin::plan::{Plan, plan_result, plan_results};
 use dag_api::admin::v1::MoveCheck;
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::checks::{CheckLine, check, refused, show_checks};
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::checks::{CheckLine, check, show_checks};
+use crate::failure::Result;
 use crate::operation::{OperationLine, follow};
 use crate::output::Form;
 use crate::suggestion::quoted;
@@ -70,7 +70,9 @@ impl<T: Object> Change<T> {
         self.operation = Some(whole);
         match &judged {
             Ok(()) => self.done(form)?,
-            Err(_) => form.print(&self, Self::page)?,
+            // The page says what was planned, which is not what happened.
+            Err(_) if form == Form::Json => form.print(&self, Self::page)?,
+            Err(_) => {}
         }
         judged.map_err(|failure| failure.next(&self.look))
     }
@@ -91,45 +93,17 @@ impl<T: Object> Change<T> {
     }
 }
 
-/// The exit code of a plan: refused, or it would change something.
-pub fn plan_result(checks: &[CheckLine], object: &str, verb: &str, apply: &str) -> Failure {
-    refused(checks, format!("{object} would not {verb}.")).unwrap_or_else(|| {
-        Failure::new(Exit::WouldChange, format!("{object} would {verb}.")).next(apply)
-    })
+/// Shows a plan that the typed command executes. Returns its exit code.
+pub fn show_plan(plan: &Plan, form: Form) -> Result {
+    show_plan_for(plan, &typed_command(), form)
 }
 
-/// The exit code of a plan for many databases, of each of which there are checks.
-pub fn plan_results<'a>(
-    databases: impl Iterator<Item = &'a [CheckLine]>,
-    verb: &str,
-    apply: &str,
-) -> Result {
-    let none = format!("No database would {verb}.");
-    let judged: Vec<Option<Failure>> = databases.map(|it| refused(it, none.clone())).collect();
-    let possible = judged.iter().filter(|refused| refused.is_none()).count();
-    let also = match judged.len() - possible {
-        0 => String::new(),
-        refused => format!(", {refused} would not"),
-    };
-    match judged.into_iter().flatten().next() {
-        Some(refused) if possible == 0 => Err(refused),
-        None if possible == 0 => Ok(()),
-        _ => {
-            let databases = if possible == 1 { "database" } else { "databases" };
-            let what = format!("{possible} {databases} would {verb}{also}.");
-            Err(Failure::new(Exit::WouldChange, what).next(apply))
-        }
+/// Shows a plan that the command `apply` executes. Returns its exit code.
+pub fn show_plan_for(plan: &Plan, apply: &str, form: Form) -> Result {
+    if form == Form::Json || plan.was_so {
+        form.print(plan, |plan| format!("{}: no change needed", plan.object))?;
     }
-}
-
-/// Ends a plan that this program made itself, with the checks that it could make. The nodes make all of them
-/// when the change is made.
-pub fn show_plan(object: &str, verb: &str, checks: &[CheckLine], form: Form) -> Result {
-    if form == Form::Json {
-        let plan = serde_json::json!({ "object": object, "would": verb, "checks": checks });
-        form.print(&plan, |_| String::new())?;
-    }
-    Err(plan_result(checks, object, verb, &typed_command()))
+    plan.outcome(apply)
 }
 
 /// The command that was typed, as it does what it planned.
@@ -145,6 +119,7 @@ fn without_plan(typed: impl Iterator<Item = String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::Exit;
 
     #[derive(Serialize)]
     struct Node {

@@ -1,5 +1,7 @@
 //! A mail client for the nodes that a command speaks to.
 
+use std::time::Duration;
+
 use dag_client::{Client, Options};
 
 use crate::admin::Admin;
@@ -19,7 +21,13 @@ pub async fn connect(admin: &Admin) -> Result<Client> {
         nodes.sort_by_key(|node| !node.reachable);
         nodes.iter().map(|node| way.url(&node.api_address)).collect()
     };
-    let options = Options { patience: admin.patience(), tls: way.tls(), ..Options::default() };
+    connect_to(endpoints, admin.patience(), admin)
+}
+
+/// A client that starts with these endpoints, and gives each call `patience`.
+pub fn connect_to(endpoints: Vec<String>, patience: Duration, admin: &Admin) -> Result<Client> {
+    let way = admin.way();
+    let options = Options { patience, tls: way.tls(), ..Options::default() };
     Client::connect(endpoints, options)
         .map(|client| client.because(&way.reason))
         .map_err(|error| Failure::new(Exit::Failed, "Cannot connect to the nodes.").why(error))

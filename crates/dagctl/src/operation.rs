@@ -68,7 +68,12 @@ impl Observer for Progress {
         for step in known.steps.iter().filter(|step| alone && step.end_ms > 0) {
             self.note(format!("{}: {}", readable(&step.what), readable(&step.outcome)));
         }
-        if !alone && !running {
+        if is_failed_attempt(known) {
+            self.note(format!(
+                "{}: this attempt did not complete, and is repeated if it is still needed",
+                readable(&known.plan)
+            ));
+        } else if !alone && !running {
             let took = span(known.end_ms.saturating_sub(known.begin_ms));
             self.note(format!("{}: {} in {took}", readable(&known.plan), known.state));
         }
@@ -102,6 +107,11 @@ impl Progress {
             self.form.say(format!("{:?}: {done} of {total}", seed.phase()));
         }
     }
+}
+
+/// An activation keeps reforming a database until it serves, so a reform that ends early is not its result.
+fn is_failed_attempt(known: &Operation) -> bool {
+    known.parent != 0 && known.kind == "ReformDatabase" && known.state == "Failed"
 }
 
 fn bar(seed: &SeedProgress) -> String {

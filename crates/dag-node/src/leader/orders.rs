@@ -8,6 +8,7 @@ use active_manager::control::describe::describe;
 use active_manager::control::{
     Command, ControlState, DatabaseRecord, MoveCause, Order, Outcome, Rejection, Response,
 };
+use active_manager::quorum::lost_majority;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, NodeId};
@@ -16,6 +17,7 @@ use replication::Role;
 use tokio::time::Instant;
 
 use super::{CONTROL, Caller, ELECTION, Leader};
+use crate::cluster::reports::STALE;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::node::Answer;
 use crate::request::admission::Kind;
@@ -49,6 +51,22 @@ impl Leader {
             (Role::Leader, term) => Ok(Leadership { state, term }),
             _ => Err(status::not_active(CONTROL, self.node.hint(CONTROL))),
         }
+    }
+
+    /// As [`Self::confirm`]. For a plan while the control group has no majority, returns this node's own state
+    /// instead, with the failed check that says so.
+    pub(super) async fn confirm_unless_lost(
+        &self,
+        is_plan: bool,
+        deadline: Instant,
+    ) -> Result<(Leadership, Option<Check>), Problem> {
+        let problem = match self.confirm(deadline).await {
+            Ok(lead) => return Ok((lead, None)),
+            Err(problem) => problem,
+        };
+        let Some(state) = self.node.control().filter(|_| is_plan) else { return Err(problem) };
+        let lost = lost_majority(&state, &self.node.cluster_reports(STALE)).ok_or(problem)?;
+        Ok((Leadership { state: ControlState::clone(&state), term: 0 }, Some(lost)))
     }
 
     /// An order with what the audit keeps of it, as far as all nodes can read that.

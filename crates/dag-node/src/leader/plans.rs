@@ -9,6 +9,7 @@ use dag_api::limits::PLANNED_CHANGES_MAX;
 use dag_api::{BadMessage, Problem};
 use tokio::time::Instant;
 
+use super::orders::refuse;
 use super::policies::no_change;
 use super::{Caller, Leader};
 use crate::mailboxes::dry_run::DryRun;
@@ -24,7 +25,8 @@ impl Leader {
         if request.changes.len() > PLANNED_CHANGES_MAX {
             return Err(BadMessage { field: "changes", wanted: "at most 1,000" }.into());
         }
-        self.confirm(deadline).await?;
+        let (_, lost) = self.confirm_unless_lost(true, deadline).await?;
+        refuse(lost.as_slice(), "the DAG")?;
         let planner = Self { node: self.node.clone(), dry_run: Some(Arc::new(DryRun::default())) };
         let mut changes = Vec::new();
         for change in request.changes {

@@ -39,9 +39,10 @@ impl Leader {
         caller: Caller,
         deadline: Instant,
     ) -> Result<api::RaiseDagVersionResponse, Problem> {
-        let lead = self.confirm(deadline).await?;
+        let (lead, lost) = self.confirm_unless_lost(plan_only, deadline).await?;
         let reports = self.node.ask_all(STALE).await;
-        let plan = plan_raising(&lead.state, &reports);
+        let mut plan = plan_raising(&lead.state, &reports);
+        plan.checks.splice(..0, lost);
         let response = show(&plan, &reports);
         if plan_only || plan.to == plan.from && refusal(&plan.checks, SUBJECT).is_none() {
             return Ok(response);

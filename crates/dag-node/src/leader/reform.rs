@@ -218,14 +218,14 @@ impl Leader {
         caller: Caller,
         deadline: Instant,
     ) -> Result<api::ReformDatabaseResponse, Problem> {
-        let lead = self.confirm(deadline).await?;
+        let (lead, lost) = self.confirm_unless_lost(request.plan_only, deadline).await?;
         if let Some(operation) = begun_by(&lead.state, &request.request_id) {
             return Ok(api::ReformDatabaseResponse { operation, ..Default::default() });
         }
         let database = named(&lead.state, &request.database_name)?.clone();
         let reports = self.node.ask_all(STALE).await;
         let last_resort = self.plan_last_resort(&lead, &reports, &database);
-        let (found, plan) = match (snapshot_of(&request)?, last_resort) {
+        let (mut found, plan) = match (snapshot_of(&request)?, last_resort) {
             (Some(from), _) => {
                 let found = self.plan_restore(&lead, &reports, &database, from).await?;
                 let plan = Reform::of(&lead.state, &database, &found, &request.request_id);
@@ -243,6 +243,7 @@ impl Leader {
                 (found, plan)
             }
         };
+        found.checks.splice(..0, lost);
         let response = show(&found, &plan);
         if request.plan_only {
             return Ok(response);

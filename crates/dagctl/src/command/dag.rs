@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use dag_admin::deadline::Deadline;
 use dag_api::Problem;
+use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
     ChangeSettingsRequest, DagDefinition, DagSettings, FormDagRequest, FoundingMember,
     GetNodeResponse, GetSettingsRequest, GetStatusRequest, Hook, NodeState, PrepareDagRequest,
@@ -22,7 +23,7 @@ use testkit::shape::{DagFile, NodeEntry};
 use tonic::{Response, Status};
 
 use crate::admin::{Admin, Client, attempt, get_node};
-use crate::change::{ChangeArgs, show_plan};
+use crate::change::{ChangeArgs, Plan, show_plan};
 use crate::command::dag::time::TimeArgs;
 use crate::command::dag::version::VersionArgs;
 use crate::command::local::node_state;
@@ -207,7 +208,9 @@ async fn change_settings(
     form: Form,
 ) -> Result {
     if how.plan {
-        return show_plan("The settings of the DAG", "be changed", &[], form);
+        let plan = Plan::new("The settings of the DAG", "be changed", Vec::new());
+        let plan = plan.ask_leader(vec![Request::ChangeSettings(request)], admin).await?;
+        return show_plan(&plan, form);
     }
     let request = ChangeSettingsRequest { reason: how.reason, ..request };
     let answer = admin
@@ -304,7 +307,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
     let fresh = answers.iter().any(|answer| answer.state() != NodeState::Member);
     if plan && fresh {
         let verb = format!("be created with {} nodes", creation.members.len());
-        return show_plan(&format!("DAG {}", dag.name), &verb, &[], form);
+        return show_plan(&Plan::new(format!("DAG {}", dag.name), verb, Vec::new()), form);
     }
     let founders = match answers.iter().find(|answer| answer.state() == NodeState::Member) {
         Some(member) => member.founding_members.clone(),

@@ -12,13 +12,15 @@ pub mod verify;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use dag_admin::plan::{dry_run, is_unsupported, unreachable_warning};
+use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
     CreateDatabaseRequest, Database, GetStatusResponse, RemoveDatabaseRequest,
 };
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::change::{ChangeArgs, show_plan};
+use crate::change::{ChangeArgs, Plan, show_plan};
 use crate::checks::CheckLine;
 use crate::command::db::moves::MoveArgs;
 use crate::command::db::paths::MovePathArgs;
@@ -130,6 +132,10 @@ pub struct DatabaseLine {
 const CREATE: Duration = Duration::from_secs(10);
 
 async fn remove(wanted: &[String], how: ChangeArgs, admin: &Admin, form: Form) -> Result {
+    let request = |name: &String| RemoveDatabaseRequest {
+        database_name: name.clone(),
+        reason: how.reason.clone(),
+    };
     if how.plan {
         let status = admin.get_status().await?;
         let known = wanted.iter().map(|name| names::database(&status, name));
@@ -138,13 +144,13 @@ async fn remove(wanted: &[String], how: ChangeArgs, admin: &Admin, form: Form) -
             CheckLine::new("mailboxes", value, "none", known.mailboxes == 0)
         };
         let checks: Vec<_> = known.map(|it| it.map(check)).collect::<Result<_, _>>()?;
-        return show_plan(&wanted.join(", "), "be removed", &checks, form);
+        let requests = wanted.iter().map(request).map(Request::RemoveDatabase).collect();
+        let plan = Plan::new(wanted.join(", "), "be removed", checks);
+        return show_plan(&plan.ask_leader(requests, admin).await?, form);
     }
     for name in wanted {
-        let (database_name, reason) = (name.clone(), how.reason.clone());
-        let request = RemoveDatabaseRequest { database_name, reason };
         let doing = format!("Cannot remove database {name}.");
-        admin.change(&doing, CREATE, &request, Client::remove_database).await?;
+        admin.change(&doing, CREATE, &request(name), Client::remove_database).await?;
     }
     form.print(&wanted, |names| format!("removed: {}", names.join(", ")))
 }
@@ -179,8 +185,14 @@ async fn create(
 ) -> Result {
     if plan {
         let status = admin.get_status().await?;
-        let mut verb = match Names::of(&status).list(&places(copies, &status)?).join(", ").as_str()
-        {
+        let nodes = places(copies, &status)?;
+        let requests = names.iter().map(|name| creation(name, &nodes, survive, admin));
+        let planned = dry_run(requests.map(Request::CreateDatabase).collect(), admin).await;
+        let nodes = match planned.as_deref() {
+            Ok([only]) => &only.copy_nodes,
+            _ => &nodes,
+        };
+        let mut verb = match Names::of(&status).list(nodes).join(", ").as_str() {
             "" => "be created, with copies placed automatically".to_owned(),
             nodes => format!("be created, with copies on {nodes}"),
         };
@@ -189,12 +201,16 @@ async fn create(
             CheckLine::new("name-free", name, "an unused name", is_free)
         };
         let mut checks: Vec<CheckLine> = names.iter().map(check).collect();
-        if survive == Some(Survive::Site) {
+        if survive == Some(Survive::Site) && planned.as_ref().err().is_none_or(is_unsupported) {
             let (more, cost) = survive::plan_new(admin).await?;
             checks.extend(more);
             verb.push_str(&format!("; a request would wait {cost} for the other site"));
         }
-        return show_plan(&names.join(", "), &verb, &checks, form);
+        let mut plan = Plan::new(names.join(", "), verb, checks);
+        let hosts: Vec<u64> =
+            planned.iter().flatten().flat_map(|it| it.copy_nodes.clone()).collect();
+        plan.warnings.extend(unreachable_warning(&status, |node| hosts.contains(&node.node_id)));
+        return show_plan(&plan.judged(planned.map(|_| false))?, form);
     }
     for name in names {
         // Each copy that is made counts for where the next one goes.
@@ -262,6 +278,21 @@ pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<V
     }
 }
 
+fn creation(
+    name: &str,
+    copies: &[u64],
+    survive: Option<Survive>,
+    admin: &Admin,
+) -> CreateDatabaseRequest {
+    CreateDatabaseRequest {
+        name: name.to_owned(),
+        copy_nodes: copies.to_vec(),
+        survive: survive.map_or(0, Into::into),
+        request_id: uuid::Uuid::new_v4().to_string(),
+        reason: admin.way().reason.clone(),
+    }
+}
+
 /// Makes one database; the default placement when no nodes are named.
 pub async fn create_one(
     name: &str,
@@ -269,13 +300,7 @@ pub async fn create_one(
     survive: Option<Survive>,
     admin: &Admin,
 ) -> Result<Database> {
-    let request = CreateDatabaseRequest {
-        name: name.to_owned(),
-        copy_nodes: copies.to_vec(),
-        survive: survive.map_or(0, Into::into),
-        request_id: uuid::Uuid::new_v4().to_string(),
-        reason: admin.way().reason.clone(),
-    };
+    let request = creation(name, copies, survive, admin);
     let what = format!("Cannot create database {name}.");
     let answer = admin.change(&what, CREATE, &request, Client::create_database).await?;
     answer.database.ok_or_else(|| {

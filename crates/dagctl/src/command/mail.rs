@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
+use crate::checks::CheckLine;
 use crate::command::mail::export::ExportArgs;
 use crate::command::mail::import::ImportArgs;
 use crate::command::mail::trace::TraceArgs;
@@ -115,10 +116,7 @@ pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {
             let client = connect(admin).await?;
             fetch(&client, &address, uid, folder).await
         }
-        MailCommand::Trace(args) => {
-            let client = connect(admin).await?;
-            trace::run(&args, admin, &client, form).await
-        }
+        MailCommand::Trace(args) => trace::run(&args, admin, form).await,
         MailCommand::Restore(args) => restore(args, admin, form).await,
         MailCommand::Export(args) => export::run(&args, admin, form).await,
     }
@@ -179,7 +177,9 @@ async fn restore(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
     let plan = restore::plan(&reader, &client, &wish).await?;
     if args.plan {
         form.print(&plan.folders, |folders| show_plan(folders))?;
-        let would = plan_result(&[], &format!("Mailbox {into}"), "be changed", &typed_command());
+        let checks = [quota_not_checked()];
+        let would =
+            plan_result(&checks, &format!("Mailbox {into}"), "be changed", &typed_command());
         return if plan.changes() { Err(would) } else { Ok(()) };
     }
     let total = plan.folders.iter().map(|folder| folder.bytes).sum();
@@ -207,6 +207,12 @@ async fn restore(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
             done.folders_made
         )
     })
+}
+
+/// The store judges each message as it arrives, so a plan that stores none cannot.
+fn quota_not_checked() -> CheckLine {
+    let why = "the store applies them as each message arrives";
+    CheckLine::not_checked("quota", why, "the mailbox's quotas and limits")
 }
 
 fn show_plan(folders: &[FolderPlan]) -> String {

@@ -1,17 +1,22 @@
 //! `dagctl mailbox`: addresses and the databases that hold their mail.
 
+mod address_list;
+pub mod create;
 mod lifecycle;
+pub mod plan;
 
-use dag_api::admin::v1::{ListMailboxesRequest, MailboxEntry};
+use dag_api::admin::v1::{GetStatusResponse, ListMailboxesRequest, MailboxEntry};
+use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::FieldMask;
 use dag_client::v1::{
-    Folder, GetQuotaRequest, MailboxSettings, Quota, QuotaResource, UpdateMailboxRequest,
+    ChangeMailboxAddressesRequest, Folder, GetQuotaRequest, MailboxSettings, Quota, QuotaResource,
+    UpdateMailboxRequest,
 };
 use dag_types::DatabaseId;
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::change::show_plan;
+use crate::command::mailbox::create::CreateArgs;
 use crate::command::mailbox::lifecycle::MoveArgs;
 use crate::connect::{cannot, connect};
 use crate::exit::Exit;
@@ -24,18 +29,8 @@ use crate::time::time;
 /// What can be done with mailboxes.
 #[derive(Debug, clap::Subcommand)]
 pub enum MailboxCommand {
-    /// Create mailboxes
-    Create {
-        /// Email addresses. One mailbox is created for each
-        #[arg(required = true)]
-        addresses: Vec<String>,
-        /// Database in which to create the mailboxes [default: chosen automatically]
-        #[arg(long, value_name = "DATABASE")]
-        db: Option<String>,
-        /// Show what would be done without changing anything
-        #[arg(long)]
-        plan: bool,
-    },
+    /// Create mailboxes, from the command line or from a file
+    Create(CreateArgs),
     /// Show a mailbox's settings, quota and folders
     Show {
         /// Address of the mailbox
@@ -142,52 +137,24 @@ pub struct SetQuotaArgs {
     plan: bool,
 }
 
-impl MailboxCommand {
-    /// Of a plan: which mailboxes, and what would become of them.
-    fn plan(&self) -> Option<(&[String], String)> {
-        let one = std::slice::from_ref;
-        Some(match self {
-            Self::Create { addresses, plan: true, .. } => (addresses, "be created".into()),
-            Self::SetQuota(args) if args.plan => (one(&args.address), "be changed".into()),
-            Self::Delete { mailboxes, plan: true } => (mailboxes, "be deleted".into()),
-            Self::Undelete { mailbox, plan: true } => (one(mailbox), "be undeleted".into()),
-            Self::AddAddress { mailbox, addresses, plan: true } => {
-                (one(mailbox), format!("receive mail for {}", addresses.join(", ")))
-            }
-            Self::RemoveAddress { mailbox, addresses, plan: true } => {
-                (one(mailbox), format!("no longer receive mail for {}", addresses.join(", ")))
-            }
-            Self::Move(args) if args.plan => (one(&args.mailbox), "be moved".into()),
-            _ => return None,
-        })
-    }
-}
-
 /// Carries a command out.
 pub async fn run(command: MailboxCommand, admin: &Admin, form: Form) -> Result {
     use MailboxCommand as M;
-    if let Some((mailboxes, verb)) = command.plan() {
-        let there = !matches!(command, M::Create { .. } | M::Undelete { .. });
-        let client = connect(admin).await?;
-        for mailbox in mailboxes.iter().filter(|_| there) {
-            let found = client.locate(mailbox.as_str()).await;
-            found.map_err(cannot(format!("find mailbox {mailbox}")))?;
-        }
-        return show_plan(&mailboxes.join(", "), &verb, &[], form);
-    }
     match command {
         M::List { db } => list(db, admin, form).await,
         M::Show { address } => show_one(&address, admin, form).await,
-        M::Create { addresses, db, .. } => create(&addresses, db, admin, form).await,
+        M::Create(args) => create::run(args, admin, form).await,
         M::SetQuota(args) => set_quota(&args, admin, form).await,
-        M::Delete { mailboxes, .. } => lifecycle::delete(&mailboxes, admin, form).await,
-        M::Undelete { mailbox, .. } => lifecycle::undelete(mailbox, admin, form).await,
+        M::Delete { mailboxes, plan } => lifecycle::delete(&mailboxes, plan, admin, form).await,
+        M::Undelete { mailbox, plan } => lifecycle::undelete(mailbox, plan, admin, form).await,
         M::Purge { mailbox, apply, .. } => lifecycle::purge(mailbox, apply, admin, form).await,
-        M::AddAddress { mailbox, addresses, .. } => {
-            lifecycle::change_addresses(mailbox, addresses, Vec::new(), admin, form).await
+        M::AddAddress { mailbox, addresses: add, plan } => {
+            let request = ChangeMailboxAddressesRequest { mailbox, add, remove: Vec::new() };
+            lifecycle::change_addresses(request, plan, admin, form).await
         }
-        M::RemoveAddress { mailbox, addresses, .. } => {
-            lifecycle::change_addresses(mailbox, Vec::new(), addresses, admin, form).await
+        M::RemoveAddress { mailbox, addresses: remove, plan } => {
+            let request = ChangeMailboxAddressesRequest { mailbox, add: Vec::new(), remove };
+            lifecycle::change_addresses(request, plan, admin, form).await
         }
         M::Move(args) => lifecycle::relocate(args, admin, form).await,
     }
@@ -209,43 +176,13 @@ pub struct MailboxLine {
     pub moving_to: Option<String>,
 }
 
-/// Makes mailboxes, one after the other.
-pub async fn create(addresses: &[String], db: Option<String>, admin: &Admin, form: Form) -> Result {
-    let database = match &db {
-        Some(name) => Some(database_id(name, admin).await?),
-        None => None,
-    };
-    if database.is_none() {
-        check_is_database(admin).await?;
-    }
-    let client = connect(admin).await?;
-    let mut lines = Vec::new();
-    for address in addresses {
-        let id = uuid::Uuid::new_v4().to_string();
-        let made = client.create_mailbox_in(address, database, id).await;
-        let made = made.map_err(cannot(format!("create mailbox {address}")))?;
-        lines.push(MailboxLine {
-            address: address.clone(),
-            mailbox_id: made.place.mailbox.to_string(),
-            database: database_name(made.place.database, admin).await?,
-            reserved_only: false,
-            alias_of: None,
-            undelete_until: None,
-            moving_to: None,
-        });
-    }
-    form.print(&lines, |lines| show(lines))?;
-    form.say(format!("\nNext: dagctl mail import FILE-OR-DIRECTORY --to {}", addresses[0]));
-    Ok(())
-}
-
 /// Without a database there is no place for a mailbox, and waiting brings none.
 pub async fn check_is_database(admin: &Admin) -> Result {
-    let status = admin.get_status().await?;
+    expect_database(&admin.get_status().await?)
+}
+
+fn expect_database(status: &GetStatusResponse) -> Result {
     let mut ids = status.databases.iter().map(|database| DatabaseId(database.database_id));
-    if status.dag_id.is_empty() {
-        return Err(Failure::without_dag("There is no DAG yet to hold a mailbox."));
-    }
     if ids.any(|id| id >= DatabaseId::FIRST_MAILBOX_DATABASE) {
         return Ok(());
     }
@@ -378,12 +315,16 @@ pub async fn set_quota(args: &SetQuotaArgs, admin: &Admin, form: Form) -> Result
         return Err(Failure::new(Exit::Usage, "No change was specified.")
             .next(format!("dagctl mailbox set-quota {} --storage 2GiB", args.address)));
     }
-    let client = connect(admin).await?;
     let request = UpdateMailboxRequest {
         settings: Some(settings),
         update_mask: Some(FieldMask { paths: mask }),
         ..UpdateMailboxRequest::default()
     };
+    if args.plan {
+        return plan::show((&args.address, Request::Update(request)), "be changed", admin, form)
+            .await;
+    }
+    let client = connect(admin).await?;
     let updated = client.update_mailbox(args.address.as_str(), request).await;
     updated.map_err(cannot(format!("change mailbox {}", args.address)))?;
     show_one(&args.address, admin, form).await
@@ -419,15 +360,21 @@ fn changed(args: &SetQuotaArgs) -> (MailboxSettings, Vec<String>) {
 
 /// The number of the database of this name.
 pub async fn database_id(name: &str, admin: &Admin) -> Result<DatabaseId> {
-    let status = admin.get_status().await?;
-    let found = names::database(&status, name).map(|database| DatabaseId(database.database_id));
+    database_in(&admin.get_status().await?, name)
+}
+
+pub fn database_in(status: &GetStatusResponse, name: &str) -> Result<DatabaseId> {
+    let found = names::database(status, name).map(|database| DatabaseId(database.database_id));
     found.map_err(|failure| failure.next(format!("dagctl db create {name}")))
 }
 
 pub async fn database_name(id: DatabaseId, admin: &Admin) -> Result<String> {
-    let status = admin.get_status().await?;
-    let found = status.databases.into_iter().find(|database| database.database_id == id.0);
-    Ok(found.map_or_else(|| id.to_string(), |database| database.name))
+    Ok(name_in(&admin.get_status().await?, id))
+}
+
+pub fn name_in(status: &GetStatusResponse, id: DatabaseId) -> String {
+    let found = status.databases.iter().find(|database| database.database_id == id.0);
+    found.map_or_else(|| id.to_string(), |database| database.name.clone())
 }
 
 /// What the directory knows of a database's mailboxes, or of all (empty).

@@ -4,6 +4,7 @@ pub mod members;
 mod reconnect;
 
 use dag_api::admin::v1::change_activation_request::Change;
+use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{
     ChangeActivationRequest, ChangeActivationResponse, CopyActivation, EvacuateNode,
@@ -12,7 +13,8 @@ use dag_api::admin::v1::{
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::change::{ChangeArgs, show_plan};
+use crate::change::{ChangeArgs, Plan, show_plan};
+use crate::checks::CheckLine;
 use crate::command::db::moves;
 use crate::command::ops::show_all;
 use crate::command::{seed, status};
@@ -164,7 +166,7 @@ pub async fn run(command: Node, admin: &Admin, form: Form) -> Result {
         Node::Allow(args) => (args.clone(), blocked(names.number(&args.node)?, false)),
     };
     if how.plan {
-        return plan(node, &change, &status, form);
+        return plan(node, change, &status, admin, form).await;
     }
     let was_so = change_activation(change, how.reason, admin).await?.was_so;
     form.print(&Changed { object: node, was_so, operations: Vec::new() }, words)
@@ -176,18 +178,32 @@ fn words(changed: &Changed) -> String {
 }
 
 /// Shows what a change of a node's policy would do.
-fn plan(node: String, change: &Change, status: &GetStatusResponse, form: Form) -> Result {
+async fn plan(
+    node: String,
+    change: Change,
+    status: &GetStatusResponse,
+    admin: &Admin,
+    form: Form,
+) -> Result {
     let now = maintenance(status, Names::of(status).number(&node)?);
-    let (verb, was_so) = match change {
+    let (verb, seems_so) = match change {
         Change::UndrainNode(_) => ("leave maintenance", now != "drained"),
         Change::Node(NodeActivation { blocked: true, .. }) => ("be blocked", now == "blocked"),
         Change::Node(_) => ("be allowed to serve again", now.is_empty()),
         _ => ("have these limits", false),
     };
-    match was_so {
-        true => form.print(&Changed { object: node, was_so, operations: Vec::new() }, words),
-        false => show_plan(&node, verb, &[], form),
+    let plan = Plan::new(&node, verb, Vec::new()).ask_leader(proposed(change), admin).await?;
+    let is_unjudged = plan.checks.iter().any(|check| check.not_checked);
+    match plan.was_so || (is_unjudged && seems_so) {
+        true => form.print(&Changed { object: node, was_so: true, operations: Vec::new() }, words),
+        false => show_plan(&plan, form),
     }
+}
+
+/// The dry run of [`change_activation`].
+fn proposed(change: Change) -> Vec<Request> {
+    let request = ChangeActivationRequest { reason: String::new(), change: Some(change) };
+    vec![Request::ChangeActivation(request)]
 }
 
 /// `drained`, `blocked`, or nothing.
@@ -205,12 +221,18 @@ async fn drain(
     (admin, form): (&Admin, Form),
 ) -> Result {
     if how.plan {
+        let plan = Plan::new(node, "be drained", Vec::new());
+        let mut plan = plan.ask_leader(proposed(Change::DrainNode(wish.node_id)), admin).await?;
+        if plan.checks.iter().any(CheckLine::fails) {
+            return show_plan(&plan, form);
+        }
         let order = MoveDatabaseRequest { draining: true, skip: wish.skip, ..Default::default() };
         let moves = moves::plan_all(Some(wish.node_id), &order, status, admin).await?;
-        return match moves.is_empty() && maintenance(status, wish.node_id) != "drained" {
-            true => show_plan(node, "be drained; nothing is active there", &[], form),
-            false => moves::show_plans(&moves, form),
-        };
+        if moves.is_empty() && maintenance(status, wish.node_id) != "drained" {
+            plan.would.push_str("; nothing is active there");
+            return show_plan(&plan, form);
+        }
+        return moves::show_plans(&moves, form);
     }
     let doing = format!("Cannot drain {node}.");
     let (was_so, operations) =
@@ -238,12 +260,13 @@ pub async fn run_copy(command: Copy, admin: &Admin, form: Form) -> Result {
     };
     let status = admin.get_status().await?;
     let CopyArgs { copy, activation_only, how } = args;
-    if how.plan {
-        let verb = if suspended { "be suspended" } else { "be resumed" };
-        return copy.plan(verb, true, &status, form);
-    }
     let (database_name, node_id) = (copy.database.clone(), Names::of(&status).number(&copy.node)?);
     let copied = CopyActivation { database_name, node_id, suspended, whole: !activation_only };
+    if how.plan {
+        let verb = if suspended { "be suspended" } else { "be resumed" };
+        let plan = copy.plan(verb, true, &status)?;
+        return show_plan(&plan.ask_leader(proposed(Change::Copy(copied)), admin).await?, form);
+    }
     let was_so = change_activation(Change::Copy(copied), how.reason, admin).await?.was_so;
     let shown = Changed { object: copy.to_string(), was_so, operations: Vec::new() };
     form.print(&shown, words)

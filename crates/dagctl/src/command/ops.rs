@@ -1,9 +1,10 @@
 //! `dagctl ops`: long operations.
 
+use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{CancelOperationRequest, Operation};
 
 use crate::admin::{Admin, Client};
-use crate::change::{ChangeArgs, show_plan};
+use crate::change::{ChangeArgs, Plan, show_plan};
 use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -55,14 +56,16 @@ pub async fn run(ops: Ops, admin: &Admin, form: Form) -> Result {
             lines[0].judge()
         }
         Ops::Cancel { operation, how } => {
+            let request = CancelOperationRequest { operation, reason: how.reason };
             if how.plan {
                 let known = one(operation, admin).await?;
                 let check =
                     CheckLine::new("operation-running", known.state, "Running", known.end_ms == 0);
                 let verb = format!("be cancelled: {}", known.plan);
-                return show_plan(&format!("Operation {operation}"), &verb, &[check], form);
+                let plan = Plan::new(format!("Operation {operation}"), verb, vec![check]);
+                let plan = plan.ask_leader(vec![Request::CancelOperation(request)], admin).await?;
+                return show_plan(&plan, form);
             }
-            let request = CancelOperationRequest { operation, reason: how.reason };
             let what = format!("Cannot cancel operation {operation}.");
             admin.change(&what, ATTEMPT, &request, Client::cancel_operation).await?;
             let lines = follow(operation, within, admin, form).await?;

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use dag_admin::plan::last_copy_warning;
+use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
     GetStatusResponse, RemoveCopyRequest, SeedCopyRequest, SeedKind, SeedProgress, SeedWay,
 };
@@ -12,7 +14,7 @@ use serde::Serialize;
 use units::Rate;
 
 use crate::admin::{Admin, Client};
-use crate::change::{ChangeArgs, show_plan};
+use crate::change::{ChangeArgs, Plan, show_plan};
 use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -93,8 +95,8 @@ impl std::str::FromStr for CopyName {
 }
 
 impl CopyName {
-    /// Plans what is done to a copy, which `exists` before or not. The active one is left alone.
-    pub fn plan(&self, verb: &str, exists: bool, status: &GetStatusResponse, form: Form) -> Result {
+    /// Starts the plan for a copy that `exists` beforehand or not, with the checks that need no dry run.
+    pub fn plan(&self, verb: &str, exists: bool, status: &GetStatusResponse) -> Result<Plan> {
         let node = Names::of(status).number(&self.node)?;
         let database = names::database(status, &self.database)?;
         let (has, is_active) = (database.copy_nodes.contains(&node), database.active_node == node);
@@ -106,7 +108,7 @@ impl CopyName {
         };
         let limit = "another copy is the active one";
         let active = CheckLine::new("not-active", place, limit, !is_active);
-        show_plan(&self.to_string(), verb, &[there, active], form)
+        Ok(Plan::new(self.to_string(), verb, vec![there, active]))
     }
 }
 
@@ -185,9 +187,6 @@ pub async fn run(build: Build, admin: &Admin, form: Form) -> Result {
         Build::Add(args) => (SeedKind::Add, args),
         Build::Remove { copy, how } => return remove(&copy, how, &status, admin, form).await,
     };
-    if args.how.plan {
-        return args.copy.plan("be seeded", kind != SeedKind::Add, &status, form);
-    }
     let names = Names::of(&status);
     let request = SeedCopyRequest {
         database_name: args.copy.database.clone(),
@@ -200,6 +199,10 @@ pub async fn run(build: Build, admin: &Admin, form: Form) -> Result {
         path: args.path.unwrap_or_default(),
         whole: args.whole,
     };
+    if args.how.plan {
+        let plan = args.copy.plan("be seeded", kind != SeedKind::Add, &status)?;
+        return show_plan(&plan.ask_leader(vec![Request::SeedCopy(request)], admin).await?, form);
+    }
     let (copy, doing) = (args.copy.to_string(), format!("Cannot seed {}.", args.copy));
     let begun = admin.change(&doing, ATTEMPT, &request, Client::seed_copy).await?;
     see(copy, begun.operation, args.follow, admin, form).await
@@ -244,14 +247,20 @@ async fn remove(
     admin: &Admin,
     form: Form,
 ) -> Result {
-    if how.plan {
-        return copy.plan("be removed", true, status, form);
-    }
     let (database_name, node_id) = (copy.database.clone(), Names::of(status).number(&copy.node)?);
+    let warnings = Vec::from_iter(last_copy_warning(status, &database_name, node_id));
     let request = RemoveCopyRequest { database_name, node_id, reason: how.reason };
+    if how.plan {
+        let mut plan = copy.plan("be removed", true, status)?;
+        plan.warnings = warnings;
+        return show_plan(&plan.ask_leader(vec![Request::RemoveCopy(request)], admin).await?, form);
+    }
     admin.change(&format!("Cannot remove {copy}."), ATTEMPT, &request, Client::remove_copy).await?;
-    let removed = serde_json::json!({ "copy": copy.to_string(), "removed": true });
-    form.print(&removed, |_| format!("{copy}: removed"))
+    let removed =
+        serde_json::json!({ "copy": copy.to_string(), "removed": true, "warnings": warnings });
+    form.print(&removed, |_| format!("{copy}: removed"))?;
+    warnings.iter().for_each(|warning| form.say(format!("warning: {warning}")));
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,24 +4,28 @@ pub mod recover;
 mod site_loss;
 mod site_status;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use dag_api::admin::v1::{
-    ActivateSiteRequest, ActivateSiteResponse, LossVerdict, SiteDatabase, SiteFate,
+    ActivateSiteRequest, ActivateSiteResponse, GetStatusResponse, LossVerdict, SiteDatabase,
+    SiteFate,
 };
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
+use crate::checks::CheckLine;
 use crate::command::site::site_status::Missing;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::operation::ATTEMPT;
 use crate::output::{Form, span, table};
 use crate::time::moment;
 
 /// Between two looks at sites that are not settled.
-const LOOK: std::time::Duration = std::time::Duration::from_millis(500);
+const LOOK: Duration = Duration::from_millis(500);
+/// Covers the two lease periods of silence and the reform of the databases, unless `--timeout` is given.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// What can be done with sites.
 #[derive(Debug, clap::Subcommand)]
@@ -159,6 +163,12 @@ impl Object for Activated {
     }
 }
 
+impl AsRef<Self> for Activated {
+    fn as_ref(&self) -> &Self {
+        self
+    }
+}
+
 impl Activated {
     fn of(site: String, answer: &ActivateSiteResponse, names: &Names) -> Self {
         Self {
@@ -171,6 +181,16 @@ impl Activated {
             wait_ms: answer.wait_ms,
             former: (answer.former_node != 0).then(|| names.name(answer.former_node)),
             forked: answer.forked_nodes.iter().map(|node| names.name(*node)).collect(),
+        }
+    }
+
+    /// What the last line of a plan adds if not every database would serve.
+    fn shortfall(&self) -> String {
+        let waiting = self.databases.iter().filter(|line| line.fate == "waits");
+        match waiting.map(|line| line.database.as_str()).collect::<Vec<_>>() {
+            none if none.is_empty() => String::new(),
+            all if all.len() == self.databases.len() => ", but no database would serve".into(),
+            some => format!(", but {} would not serve", some.join(", ")),
         }
     }
 
@@ -210,6 +230,7 @@ pub async fn run(command: Site, admin: &Admin, form: Form) -> Result {
 
 async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     let ActivateArgs { site, lost, apply, how } = args;
+    let admin = &if how.plan { admin.clone() } else { admin.at_least(PATIENCE) };
     let names = Names::of(&admin.get_status().await?);
     let request = ActivateSiteRequest {
         site: site.clone(),
@@ -221,7 +242,8 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     let mut answer = settled(&request, admin, form).await?;
     if !how.plan && !answer.was_so && answer.operation == 0 {
         let token = apply.unwrap_or_default();
-        answer = ask(ActivateSiteRequest { plan_only: false, token, ..request }, admin).await?;
+        let request = ActivateSiteRequest { plan_only: false, token, ..request.clone() };
+        answer = ask(request, admin).await?;
     }
     let mut change =
         Change::new(Activated::of(site, &answer, &names), answer.steps, &answer.checks);
@@ -230,7 +252,38 @@ async fn activate(args: ActivateArgs, admin: &Admin, form: Form) -> Result {
     }
     change.apply = format!("{} --apply {}", change.apply, answer.token);
     change.look = "dagctl site status".into();
-    change.end(answer.operation, "become the active site", admin, form).await
+    end(change, answer.operation, (&request.site, "become the active site"), admin, form).await
+}
+
+/// As [`Change::end`], with a headline that says what the site would serve, or what it serves after a failure.
+async fn end<T: Object + AsRef<Activated>>(
+    change: Change<T>,
+    operation: u64,
+    (site, verb): (&str, &str),
+    admin: &Admin,
+    form: Form,
+) -> Result {
+    if operation == 0 {
+        let qualified = format!("{verb}{}", change.object.as_ref().shortfall());
+        let verb = if change.checks.iter().any(CheckLine::fails) { verb } else { &qualified };
+        return change.end(0, verb, admin, form).await;
+    }
+    let Err(failure) = change.end(operation, verb, admin, form).await else { return Ok(()) };
+    let Ok(status) = admin.get_status().await else { return Err(failure) };
+    let why = std::iter::once(failure.what.clone()).chain(failure.why.iter().cloned()).collect();
+    Err(Failure { what: served(&status, site), why, ..failure })
+}
+
+/// What a site serves after an activation that did not complete.
+fn served(status: &GetStatusResponse, site: &str) -> String {
+    let nodes = status.nodes.iter().filter_map(|node| node.node.as_ref());
+    let here: Vec<u64> = nodes.filter(|node| node.site == site).map(|node| node.node_id).collect();
+    let all = status.databases.len();
+    match status.databases.iter().filter(|it| here.contains(&it.active_node)).count() {
+        0 => format!("{site} serves no database."),
+        served if served < all => format!("{site} serves only {served} of {all} databases."),
+        _ => format!("{site} serves every database, but its activation has not completed."),
+    }
 }
 
 /// The plan, once every node answers or is silent for good.
@@ -326,5 +379,28 @@ mod tests {
             assert!(page.contains(words), "{words}: {page}");
         }
         assert!(!page.contains("DB4"), "{page}");
+        assert_eq!(activated.shortfall(), ", but DB3 would not serve");
+        let databases = vec![line(&databases[2], &names)];
+        assert_eq!(
+            Activated { databases, ..activated }.shortfall(),
+            ", but no database would serve"
+        );
+    }
+
+    #[test]
+    fn after_a_failure_the_headline_counts_what_the_site_serves() {
+        use dag_api::admin::v1::{Database, NodeIdentity, NodeStatus};
+        let node = Some(NodeIdentity { node_id: 3, site: "beta".into(), ..Default::default() });
+        let headline = |active: [u64; 2]| {
+            let databases =
+                active.map(|active_node| Database { active_node, ..Default::default() });
+            let nodes = vec![NodeStatus { node: node.clone(), ..Default::default() }];
+            let status =
+                GetStatusResponse { nodes, databases: databases.into(), ..Default::default() };
+            served(&status, "beta")
+        };
+        assert_eq!(headline([0, 1]), "beta serves no database.");
+        assert_eq!(headline([3, 0]), "beta serves only 1 of 2 databases.");
+        assert!(headline([3, 3]).starts_with("beta serves every database, but"));
     }
 }

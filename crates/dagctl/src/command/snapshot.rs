@@ -2,12 +2,14 @@
 
 use std::time::Instant;
 
+use dag_admin::plan::explain_unsupported;
 use dag_api::admin::v1 as api;
+use dag_api::admin::v1::plan_snapshot_change_request::Request;
 use dag_api::mailbox::v1::{Mailbox, MessageMeta};
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::change::{ChangeArgs, show_plan};
+use crate::change::{ChangeArgs, Plan, show_plan};
 use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -282,7 +284,9 @@ async fn create(
     })?;
     if plan {
         let verb = format!("be saved as a snapshot on {}", holder.name);
-        return show_plan(&request.database_name, &verb, &[], form);
+        let plan = Plan::new(&request.database_name, verb, Vec::new());
+        let dry_run = dry_run(&holder, Request::Create(request), admin).await;
+        return show_plan(&plan.judged(dry_run)?, form);
     }
     form.say(format!("{} on {} ...", request.database_name, holder.name));
     loop {
@@ -302,16 +306,19 @@ async fn delete(
     form: Form,
 ) -> Result {
     let (holder, found) = find(admin, snapshot).await?;
-    if how.plan {
-        let passed = !found.protected || skip_protection;
-        let check = CheckLine::new("snapshot-protected", "protected", "not protected", passed);
-        return show_plan(&format!("Snapshot {}", found.snapshot_id), "be deleted", &[check], form);
-    }
     let request = api::DeleteSnapshotRequest {
         snapshot_id: found.snapshot_id.clone(),
         skip_protection,
         reason: how.reason,
     };
+    if how.plan {
+        let passed = !found.protected || skip_protection;
+        let value = if found.protected { "protected" } else { "not protected" };
+        let check = CheckLine::new("snapshot-protected", value, "not protected", passed);
+        let plan = Plan::new(format!("Snapshot {}", found.snapshot_id), "be deleted", vec![check]);
+        let dry_run = dry_run(&holder, Request::Delete(request), admin).await;
+        return show_plan(&plan.judged(dry_run)?, form);
+    }
     let what = format!("Cannot delete snapshot {}.", found.snapshot_id);
     let answer = holder.call(CALL, &request, Client::delete_snapshot).await;
     let answer = answer.map_err(|status| Failure::of_status(&what, &status))?;
@@ -323,6 +330,15 @@ async fn delete(
             gone.snapshot_id, holder.name
         )
     })
+}
+
+/// Has the snapshot's node run the checks of a change. No such change is ever in effect already.
+async fn dry_run(holder: &Holder, request: Request, admin: &Admin) -> Result<bool> {
+    let request = api::PlanSnapshotChangeRequest { request: Some(request) };
+    let call = async |client: &mut Client, request: api::PlanSnapshotChangeRequest| {
+        client.plan_snapshot_change(request).await.map_err(explain_unsupported)
+    };
+    holder.insist("Cannot make a plan.", admin.patience(), &request, call).await.map(|_| false)
 }
 
 async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {

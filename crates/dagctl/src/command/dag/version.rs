@@ -56,7 +56,8 @@ pub async fn run(args: VersionArgs, admin: &Admin, form: Form) -> Result {
     let shown = shown(&answer, &names);
     let can_rise = shown.newest_dag_version > shown.dag_version;
     form.print(&shown, |shown| page(shown, args.how.plan))?;
-    if args.how.plan && can_rise {
+    let is_rejected = args.raise && shown.checks.iter().any(CheckLine::fails);
+    if args.how.plan && (can_rise || is_rejected) {
         let apply = "dagctl dag version --raise";
         return Err(plan_result(&shown.checks, "The DAG's version", "be raised", apply));
     }

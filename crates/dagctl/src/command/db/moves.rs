@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use dag_admin::plan::expect_leader;
 use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{
     CopyStatus, EvacuateNode, GetStatusResponse, MoveDatabaseRequest, MoveDatabaseResponse,
@@ -86,19 +87,23 @@ pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         ..MoveDatabaseRequest::default()
     };
     let Some(database) = args.database else {
+        if let Some(names) = unmounted(&status).reduce(|all, name| format!("{all}, {name}")) {
+            form.say(format!("Not mounted on any node, and therefore not moved: {names}"));
+        }
         let from = args.from_node.map(|node| names.number(&node)).transpose()?;
         return all(from, order, &status, admin, form).await;
     };
-    let known = status.databases.iter().find(|known| known.name.eq_ignore_ascii_case(&database));
-    let is_order = !order.plan_only && order.token.is_empty() && order.to_node != 0;
-    if let Some(known) = known.filter(|known| is_order && known.active_node == order.to_node) {
-        let (name, active) = (&known.name, names.name(order.to_node));
+    if order.plan_only {
+        expect_leader(&format!("{database} would not be moved."), admin).await?;
+    }
+    let order = MoveDatabaseRequest { database_name: database, ..order };
+    if let Some(name) = already_there(&order, admin).await? {
+        let active = names.name(order.to_node);
         let at = Some(active.clone());
         let there =
             MoveLine { database: name.clone(), from: at.clone(), to: at, ..MoveLine::default() };
         return form.print(&there, |_| format!("{name} is already active on {active}"));
     }
-    let order = MoveDatabaseRequest { database_name: database, ..order };
     let line = line(&move_when_ready(&order, admin, form).await?, &names);
     form.print(&line, show)?;
     if !order.plan_only {
@@ -106,8 +111,26 @@ pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
     }
     // A plan names the node, also where a site was asked for.
     let (to, token) = (line.to.unwrap_or_default(), line.token.unwrap_or_default());
-    let apply = format!("dagctl db move {} --to {to} --apply {token}", line.database);
+    let skips: String = order.skip.iter().map(|check| format!(" --skip {check}")).collect();
+    let apply = format!("dagctl db move {} --to {to}{skips} --apply {token}", line.database);
     Err(plan_result(&line.checks, &line.database, "be moved", &apply))
+}
+
+/// The database's name if it is active on the requested node. The control leader is asked, because a status can be a
+/// second old.
+async fn already_there(order: &MoveDatabaseRequest, admin: &Admin) -> Result<Option<String>> {
+    if order.to_node == 0 || !order.token.is_empty() {
+        return Ok(None);
+    }
+    let plan = ask(&MoveDatabaseRequest { plan_only: true, ..order.clone() }, admin).await?;
+    let is_active = plan.checks.iter().any(|it| it.name == "not-active-already" && !it.passed);
+    Ok((is_active || plan.from_node == order.to_node).then_some(plan.database_name))
+}
+
+/// The databases that are active nowhere, by name.
+fn unmounted(status: &GetStatusResponse) -> impl Iterator<Item = String> {
+    let idle = status.databases.iter().filter(|database| database.active_node == 0);
+    idle.map(|database| database.name.clone())
 }
 
 /// Moves everything that is active on a node, or in another site than the wanted one.
@@ -119,6 +142,7 @@ async fn all(
     form: Form,
 ) -> Result {
     if order.plan_only {
+        expect_leader("No database would be moved.", admin).await?;
         let lines = plan_all(from, &order, status, admin).await?;
         return show_plans(&lines, form);
     }
@@ -203,14 +227,14 @@ async fn move_when_ready(
     let end = Instant::now() + admin.patience();
     let mut told = false;
     loop {
-        let refused = match ask(order, admin).await {
-            Err(refused) if Instant::now() < end => refused,
-            answer => return answer,
+        let answer = ask(order, admin).await;
+        let check = match &answer {
+            Ok(plan) => plan.checks.iter().find(|it| !it.passed && !it.skipped).map(|it| &it.name),
+            Err(refused) => refused.check.as_ref(),
         };
+        let Some(check) = check.filter(|_| Instant::now() < end) else { return answer };
         let status = admin.get_status().await?;
-        let Some(node) = copy_catching_up(order, refused.check.as_deref(), &status) else {
-            return Err(refused);
-        };
+        let Some(node) = copy_catching_up(order, Some(check), &status) else { return answer };
         if !std::mem::replace(&mut told, true) {
             let node = Names::of(&status).name(node);
             form.say(format!("waiting for the copy on {node} to catch up"));
@@ -290,6 +314,7 @@ struct BalanceLine {
 /// Moves databases back to their preferred copies.
 pub async fn rebalance(how: &ChangeArgs, admin: &Admin, form: Form) -> Result {
     if how.plan {
+        expect_leader("No database would be moved.", admin).await?;
         let moves = plan_balance(admin, form).await?;
         return plan_results((0..moves).map(|_| &[][..]), "be moved", &typed_command());
     }
@@ -299,7 +324,8 @@ pub async fn rebalance(how: &ChangeArgs, admin: &Admin, form: Form) -> Result {
 
 /// Shows what balancing would do. Gives how many databases it would move.
 pub async fn plan_balance(admin: &Admin, form: Form) -> Result<usize> {
-    let names = Names::of(&admin.get_status().await?);
+    let status = admin.get_status().await?;
+    let names = Names::of(&status);
     let plan = admin
         .ask("Cannot plan the rebalance.", &PlanBalanceRequest {}, Client::plan_balance)
         .await?;
@@ -315,7 +341,13 @@ pub async fn plan_balance(admin: &Admin, form: Form) -> Result<usize> {
         to: None,
         stays_because: Some(stays.why.clone()),
     });
-    let lines: Vec<BalanceLine> = moves.chain(stays).collect();
+    let mut lines: Vec<BalanceLine> = moves.chain(stays).collect();
+    for database in unmounted(&status) {
+        if lines.iter().all(|line| line.database != database) {
+            let stays_because = Some("it is not mounted on any node".into());
+            lines.push(BalanceLine { database, from: None, to: None, stays_because });
+        }
+    }
     form.print(&lines, |lines| {
         let row = |line: &BalanceLine| {
             let BalanceLine { database, from, to, stays_because } = line;

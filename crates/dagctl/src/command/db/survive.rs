@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use dag_admin::plan::{unreachable_warning, warned};
 use dag_api::admin::v1::{self as api, SetSurviveRequest};
 use serde::Serialize;
 
@@ -85,8 +86,12 @@ pub async fn run(args: SetArgs, admin: &Admin, form: Form) -> Result {
         return Ok(());
     }
     if how.plan {
+        let votes =
+            |node: &api::NodeIdentity| lines.iter().any(|it| it.voters.contains(&node.name));
+        let warning = unreachable_warning(&admin.get_status().await?, votes);
         let checks: Vec<CheckLine> = lines.into_iter().rev().flat_map(|line| line.checks).collect();
-        return Err(plan_result(&checks, "The databases", "change", &typed_command()));
+        let result = plan_result(&checks, "The databases", "change", &typed_command());
+        return Err(warned(result, warning.as_slice()));
     }
     Err(Failure::new(Exit::Unknown, "The setting was saved, but not all voters have changed yet.")
         .why(

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dag_admin::plan::is_unsupported;
 use dag_api::Reason;
 use dag_client::Client;
 use mail_files::{Kind, Survey};
@@ -14,7 +15,7 @@ use serde::Serialize;
 use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
 use crate::command::mail::accounts::{Account, ServerArgs};
-use crate::command::mailbox::{check_is_database, database_id};
+use crate::command::mailbox::{check_is_database, create, database_id, plan};
 use crate::connect::{connect, failure};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -221,7 +222,9 @@ fn check(path: &Path, form: SourceForm) -> Result {
 
 fn end(args: &ImportArgs, stored: u64, subject: &str) -> Result {
     match args.plan && stored > 0 {
-        true => Err(plan_result(&[], subject, "be changed", &typed_command())),
+        true => {
+            Err(plan_result(&[super::quota_not_checked()], subject, "be changed", &typed_command()))
+        }
         false => Ok(()),
     }
 }
@@ -280,7 +283,7 @@ async fn mailbox(
     admin: &Admin,
     client: &Client,
 ) -> Result<Option<String>> {
-    if args.create && !args.plan {
+    if args.create {
         if args.db.is_none() {
             check_is_database(admin).await?;
         }
@@ -316,6 +319,13 @@ async fn create_if_missing(
         Some(name) => Some(database_id(name, admin).await?),
         None => None,
     };
+    if args.plan {
+        let exists = Some(Reason::MailboxExists.as_str());
+        return match plan::dry_run(client, address, create::request(address, database)).await {
+            Err(failure) if failure.reason != exists && !is_unsupported(&failure) => Err(failure),
+            _ => Ok(()),
+        };
+    }
     let id = uuid::Uuid::new_v4().to_string();
     match client.create_mailbox_in(address, database, id).await {
         Ok(_) => Ok(()),

@@ -1,5 +1,7 @@
 //! `dagctl mailbox delete`, `undelete`, `purge`, `add-address`, `remove-address` and `move`.
 
+use dag_admin::plan::unmounted_warning;
+use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::Client;
 use dag_client::v1::{
     ChangeMailboxAddressesRequest, DeleteMailboxRequest, MoveMailboxRequest, MoveMailboxResponse,
@@ -9,10 +11,10 @@ use dag_types::DatabaseId;
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::change::plan_result;
-use crate::command::mailbox::{database_id, database_name};
-use crate::connect::{cannot, connect, failure};
-use crate::failure::Result;
+use crate::change::{show_plan, show_plan_for, typed_command};
+use crate::command::mailbox::{database_id, database_name, plan};
+use crate::connect::{cannot, connect};
+use crate::failure::{Failure, Result};
 use crate::output::Form;
 use crate::time::time;
 use crate::waiting::wait_until_over;
@@ -21,7 +23,7 @@ use crate::waiting::wait_until_over;
 #[derive(Debug, clap::Args)]
 pub struct MoveArgs {
     /// Address or ID of the mailbox
-    pub(super) mailbox: String,
+    mailbox: String,
     /// Destination database
     #[arg(long, value_name = "DATABASE", required_unless_present = "cancel")]
     to: Option<String>,
@@ -34,7 +36,7 @@ pub struct MoveArgs {
     no_wait: bool,
     /// Show what would be done without changing anything
     #[arg(long)]
-    pub(super) plan: bool,
+    plan: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -62,12 +64,16 @@ struct Moved {
 }
 
 /// Deletes mailboxes, one after the other.
-pub async fn delete(mailboxes: &[String], admin: &Admin, form: Form) -> Result {
+pub async fn delete(mailboxes: &[String], is_plan: bool, admin: &Admin, form: Form) -> Result {
+    let request = |mailbox: &String| DeleteMailboxRequest { mailbox: mailbox.clone() };
+    if is_plan {
+        let changes = mailboxes.iter().map(|it| (it.as_str(), Request::Delete(request(it))));
+        return show_plan(&plan::judge(changes.collect(), "be deleted", admin).await?, form);
+    }
     let client = connect(admin).await?;
     let mut lines = Vec::new();
     for mailbox in mailboxes {
-        let request = DeleteMailboxRequest { mailbox: mailbox.clone() };
-        let deleted = client.delete_mailbox(request).await;
+        let deleted = client.delete_mailbox(request(mailbox)).await;
         let deleted = deleted.map_err(cannot(format!("delete mailbox {mailbox}")))?;
         lines.push(Deleted {
             mailbox: mailbox.clone(),
@@ -89,9 +95,13 @@ pub async fn delete(mailboxes: &[String], admin: &Admin, form: Form) -> Result {
 }
 
 /// Brings a mailbox back.
-pub async fn undelete(mailbox: String, admin: &Admin, form: Form) -> Result {
-    let client = connect(admin).await?;
+pub async fn undelete(mailbox: String, is_plan: bool, admin: &Admin, form: Form) -> Result {
     let request = UndeleteMailboxRequest { mailbox: mailbox.clone() };
+    if is_plan {
+        return plan::show((&mailbox, Request::Undelete(request)), "be undeleted", admin, form)
+            .await;
+    }
+    let client = connect(admin).await?;
     let back = client.undelete_mailbox(request).await;
     let back = back.map_err(cannot(format!("undelete mailbox {mailbox}")))?;
     let line = Deleted { mailbox, mailbox_id: back.mailbox_id, undelete_until: None };
@@ -100,20 +110,19 @@ pub async fn undelete(mailbox: String, admin: &Admin, form: Form) -> Result {
 
 /// Removes a deleted mailbox for good, or says what that would do.
 pub async fn purge(mailbox: String, apply: bool, admin: &Admin, form: Form) -> Result {
-    if !apply {
-        let next = format!("dagctl mailbox purge {mailbox} --apply");
-        return Err(plan_result(&[], &mailbox, "be permanently deleted, with all its mail", &next));
-    }
-    let client = connect(admin).await?;
     let request = PurgeMailboxRequest { mailbox: mailbox.clone() };
-    let purged = client.purge_mailbox(request).await;
-    let purged = purged.map_err(|error| {
-        let failed = failure(format!("Cannot purge mailbox {mailbox}."), &error);
-        match error.problem().and_then(|problem| problem.facts.check.as_deref()) {
-            Some("versions") | None => failed,
-            Some(_) => failed.next(format!("dagctl mailbox delete {mailbox}")),
-        }
-    })?;
+    let advised = |failure: Failure| match failure.check.as_deref() {
+        Some("versions") | None => failure,
+        Some(_) => failure.next(format!("dagctl mailbox delete {mailbox}")),
+    };
+    if !apply {
+        let verb = "be permanently deleted, with all its mail";
+        let plan = plan::judge(vec![(&mailbox, Request::Purge(request))], verb, admin).await?;
+        return show_plan_for(&plan, &format!("{} --apply", typed_command()), form)
+            .map_err(advised);
+    }
+    let purged = connect(admin).await?.purge_mailbox(request).await;
+    let purged = purged.map_err(cannot(format!("purge mailbox {mailbox}"))).map_err(advised)?;
     let line = Deleted { mailbox, mailbox_id: purged.mailbox_id, undelete_until: None };
     form.print(&line, |line| {
         format!("{} was permanently deleted; its addresses can be reused", line.mailbox)
@@ -122,14 +131,20 @@ pub async fn purge(mailbox: String, apply: bool, admin: &Admin, form: Form) -> R
 
 /// Gives a mailbox addresses and takes some from it.
 pub async fn change_addresses(
-    mailbox: String,
-    add: Vec<String>,
-    remove: Vec<String>,
+    request: ChangeMailboxAddressesRequest,
+    is_plan: bool,
     admin: &Admin,
     form: Form,
 ) -> Result {
+    let mailbox = request.mailbox.clone();
+    if is_plan {
+        let verb = match request.add.is_empty() {
+            true => format!("no longer receive mail for {}", request.remove.join(", ")),
+            false => format!("receive mail for {}", request.add.join(", ")),
+        };
+        return plan::show((&mailbox, Request::ChangeAddresses(request)), &verb, admin, form).await;
+    }
     let client = connect(admin).await?;
-    let request = ChangeMailboxAddressesRequest { mailbox: mailbox.clone(), add, remove };
     let changed = client.change_mailbox_addresses(request).await;
     let changed = changed.map_err(cannot(format!("change the addresses of {mailbox}")))?;
     let shown = Addresses { mailbox_id: changed.mailbox_id, addresses: changed.addresses };
@@ -144,6 +159,19 @@ pub async fn relocate(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         Some(name) => database_id(name, admin).await?,
         None => DatabaseId(0),
     };
+    if args.plan {
+        let (mailbox, database_id) = (args.mailbox.clone(), target.0);
+        let request = Request::Move(MoveMailboxRequest { mailbox, database_id, only_look: false });
+        let verb = if args.cancel { "stay in its database" } else { "be moved" };
+        let mut plan = plan::judge(vec![(&args.mailbox, request)], verb, admin).await?;
+        if !args.cancel
+            && let Ok(source) = connect(admin).await?.locate(args.mailbox.as_str()).await
+        {
+            let status = admin.get_status().await?;
+            plan.warnings.extend(unmounted_warning(&status, &[source.database, target]));
+        }
+        return show_plan(&plan, form);
+    }
     let client = connect(admin).await?;
     let state = ask(&client, &args.mailbox, target, false).await?;
     let left = |state: &MoveMailboxResponse| {

@@ -12,7 +12,8 @@ use host_port::HostPort;
 use serde::Serialize;
 
 use crate::admin::{Admin, Client, attempt, get_node};
-use crate::change::show_plan;
+use crate::change::{Plan, show_plan};
+use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};
@@ -59,7 +60,13 @@ pub async fn reconnect(plan: bool, admin: &Admin, form: Form) -> Result {
         known.values().map(|(at, said)| addresses(at, said)).collect();
     if plan {
         let named: Vec<String> = known.values().map(|(at, _)| at.to_string()).collect();
-        return show_plan(&named.join(", "), "receive the addresses of the other nodes", &[], form);
+        let verb = "receive the addresses of the other nodes";
+        let unanswered = (!silent.is_empty()).then(|| CheckLine {
+            advice: "the command would reconnect only the others, and then fail".into(),
+            ..CheckLine::new("nodes-answer", silent.join("; "), "a response from every node", false)
+        });
+        let object = if silent.is_empty() { named.join(", ") } else { "Some nodes".into() };
+        return show_plan(&Plan::new(object, verb, Vec::from_iter(unanswered)), form);
     }
     for (at, said) in known.values() {
         let request = ListCopiesRequest {

@@ -1,12 +1,10 @@
 //! `dagctl dag recover`: resumes service on the nodes that are left. It is an activation of the primary site, for
 //! operators who have lost nodes and not a site.
 
-use std::time::Duration;
-
 use dag_api::admin::v1::{ActivateSiteRequest, ActivateSiteResponse, SiteFate};
 use serde::Serialize;
 
-use super::{Activated, ask, settled};
+use super::{Activated, PATIENCE, ask, end, settled};
 use crate::admin::Admin;
 use crate::change::{Change, ChangeArgs, Object, typed_command};
 use crate::exit::Exit;
@@ -15,8 +13,6 @@ use crate::names::Names;
 use crate::output::Form;
 
 const WHAT: &str = "Cannot recover the DAG.";
-/// Covers the two lease periods of silence and the reform of the databases, unless `--timeout` is given.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Which nodes are lost, and which loss of mail is accepted.
 #[derive(Debug, clap::Args)]
@@ -38,6 +34,12 @@ pub struct RecoverArgs {
 struct Recovery {
     #[serde(flatten)]
     activation: Activated,
+}
+
+impl AsRef<Activated> for Recovery {
+    fn as_ref(&self) -> &Activated {
+        &self.activation
+    }
 }
 
 impl Object for Recovery {
@@ -105,7 +107,7 @@ pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
     let mut change = Change::new(recovery, answer.steps, &answer.checks);
     change.apply = format!("{} --apply {}", typed_command(), answer.token);
     change.look = "dagctl status".into();
-    change.end(answer.operation, "be recovered", admin, form).await
+    end(change, answer.operation, (&request.site, "be recovered"), admin, form).await
 }
 
 /// Where the control group has quorum, single databases are recovered with `db reform`.

@@ -1,0 +1,293 @@
+//! Plans: what a change would do, as judged by the nodes that would execute it.
+//!
+//! A dry run has a method of its own, which a node of an earlier release does not know. The plan then keeps the few
+//! checks that the client can make, and reports the others as not checked.
+
+use std::time::Duration;
+
+use dag_api::admin::v1::proposed_change::Request;
+use dag_api::admin::v1::{
+    CopyStatus, GetStatusResponse, NodeIdentity, PlanChangesRequest, PlannedChange, ProposedChange,
+};
+use dag_api::{DRY_RUN_UNSUPPORTED, Problem, Reason};
+use dag_types::DatabaseId;
+use serde::Serialize;
+use tonic::{Code, Status};
+
+use crate::admin::{Admin, Client};
+use crate::check::{CheckLine, refused};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::names::Names;
+
+/// How long the control leader may take for one dry run.
+const ATTEMPT: Duration = Duration::from_secs(10);
+
+/// The plan of a change that has no steps of its own to show.
+#[derive(Debug, Serialize)]
+pub struct Plan {
+    /// What is changed, such as `DB1`.
+    pub object: String,
+    /// What would happen to it, such as `be removed`. Details follow after `, with`.
+    pub would: String,
+    /// The client's own checks, and the one that a node rejected or could not make.
+    pub checks: Vec<CheckLine>,
+    /// The requested state is already in effect.
+    pub was_so: bool,
+    /// Risks that do not prevent the change.
+    pub warnings: Vec<String>,
+    /// The error that the real call would get.
+    #[serde(skip)]
+    rejection: Option<Failure>,
+}
+
+impl Plan {
+    /// A plan with the checks that the client can make.
+    pub fn new(
+        object: impl Into<String>,
+        would: impl Into<String>,
+        checks: Vec<CheckLine>,
+    ) -> Self {
+        let (object, would) = (object.into(), would.into());
+        Self { object, would, checks, was_so: false, warnings: Vec::new(), rejection: None }
+    }
+
+    /// Adds the result of a dry run: whether the requested state is already in effect, or the error. The nodes
+    /// overrule the client's checks. Fails if no node could judge the change.
+    pub fn judged(mut self, dry_run: Result<bool>) -> Result<Self> {
+        match dry_run {
+            Ok(was_so) => {
+                self.was_so = was_so;
+                self.checks.retain(|check| !check.fails());
+            }
+            Err(failure) if is_unsupported(&failure) => {
+                let why = failure.why.join("; ");
+                self.checks.push(CheckLine::not_checked("dry-run", why, "the nodes' own checks"));
+            }
+            Err(failure) if is_unanswered(&failure) => {
+                let what = format!("Cannot check whether {} would {}.", self.object, self.would);
+                return Err(unanswered(what, failure));
+            }
+            Err(mut failure) => {
+                if self.checks.iter().any(CheckLine::fails) {
+                    failure.exit = Exit::Refused;
+                } else {
+                    let name = failure.check.as_deref().unwrap_or("dry-run");
+                    let found = failure.why.join("; ");
+                    self.checks.push(CheckLine::new(name, found, "the nodes' consent", false));
+                }
+                self.rejection = Some(failure);
+            }
+        }
+        Ok(self)
+    }
+
+    /// Has the control leader judge these requests, each after those before it.
+    pub async fn ask_leader(self, requests: Vec<Request>, admin: &Admin) -> Result<Self> {
+        let planned = dry_run(requests, admin).await;
+        self.judged(planned.map(|all| !all.is_empty() && all.iter().all(|change| change.was_so)))
+    }
+
+    /// Succeeds only if nothing would change. `apply` is the command that executes the plan.
+    pub fn outcome(&self, apply: &str) -> Result {
+        if let Some(rejection) = &self.rejection {
+            let verb = self.would.split_once(", with ").map_or(&*self.would, |(verb, _)| verb);
+            let what = format!("{} would not {verb}.", self.object);
+            return Err(Failure { what, ..rejection.clone() });
+        }
+        if self.was_so {
+            return Ok(());
+        }
+        Err(warned(plan_result(&self.checks, &self.object, &self.would, apply), &self.warnings))
+    }
+}
+
+/// Runs changes on the control leader without executing them. Fails as the first rejected one would.
+pub async fn dry_run(requests: Vec<Request>, admin: &Admin) -> Result<Vec<PlannedChange>> {
+    let changes = requests.into_iter().map(|request| ProposedChange { request: Some(request) });
+    let request = PlanChangesRequest { changes: changes.collect() };
+    let call = async |client: &mut Client, request: PlanChangesRequest| {
+        client.plan_changes(request).await.map_err(explain_unsupported)
+    };
+    Ok(admin.change("Cannot make a plan.", ATTEMPT, &request, call).await?.changes)
+}
+
+/// Fails as `what` if the control group cannot execute any change. Nodes of an earlier release cannot tell.
+pub async fn expect_leader(what: &str, admin: &Admin) -> Result {
+    match dry_run(Vec::new(), admin).await {
+        Err(failure) if is_unanswered(&failure) => Err(unanswered(what.into(), failure)),
+        Err(failure) if !is_unsupported(&failure) => Err(Failure { what: what.into(), ..failure }),
+        _ => Ok(()),
+    }
+}
+
+/// Turns the response of a node that has no dry runs into the error that [`Plan::judged`] recognises.
+pub fn explain_unsupported(status: Status) -> Status {
+    if status.code() != Code::Unimplemented {
+        return status;
+    }
+    let text = "a node runs an earlier release, which has no dry runs";
+    Problem::new(Reason::CheckFailed, text).check(DRY_RUN_UNSUPPORTED).to_status()
+}
+
+/// Whether a dry run failed only because a node runs an earlier release.
+pub fn is_unsupported(failure: &Failure) -> bool {
+    failure.check.as_deref() == Some(DRY_RUN_UNSUPPORTED)
+}
+
+fn is_unanswered(failure: &Failure) -> bool {
+    failure.gave_up || matches!(failure.exit, Exit::Unknown | Exit::Unreachable)
+}
+
+/// A dry run executes nothing, so its outcome is never in doubt.
+fn unanswered(what: String, failure: Failure) -> Failure {
+    let exit = if failure.exit == Exit::Unknown { Exit::Failed } else { failure.exit };
+    let why = failure.why.iter().map(|why| why.replace("; the request may have been executed", ""));
+    Failure { what, exit, why: why.collect(), gave_up: true, ..failure }
+}
+
+/// The exit code of a plan: a check fails, or something would change.
+pub fn plan_result(checks: &[CheckLine], object: &str, verb: &str, apply: &str) -> Failure {
+    refused(checks, format!("{object} would not {verb}.")).unwrap_or_else(|| {
+        let open = checks.iter().filter(|check| check.not_checked);
+        let why: Vec<String> =
+            open.map(|check| format!("not checked: {}: {}", check.limit, check.value)).collect();
+        let unless = if why.is_empty() { "" } else { ", unless a check fails that was not made" };
+        let what = format!("{object} would {verb}{unless}.");
+        Failure { why, ..Failure::new(Exit::WouldChange, what).next(apply) }
+    })
+}
+
+/// The exit code of a plan for many databases, each with its own checks.
+pub fn plan_results<'a>(
+    databases: impl Iterator<Item = &'a [CheckLine]>,
+    verb: &str,
+    apply: &str,
+) -> Result {
+    let none = format!("No database would {verb}.");
+    let judged: Vec<Option<Failure>> = databases.map(|it| refused(it, none.clone())).collect();
+    let possible = judged.iter().filter(|refused| refused.is_none()).count();
+    let also = match judged.len() - possible {
+        0 => String::new(),
+        refused => format!(", {refused} would not"),
+    };
+    match judged.into_iter().flatten().next() {
+        Some(refused) if possible == 0 => Err(refused),
+        None if possible == 0 => Ok(()),
+        _ => {
+            let databases = if possible == 1 { "database" } else { "databases" };
+            let what = format!("{possible} {databases} would {verb}{also}.");
+            Err(Failure::new(Exit::WouldChange, what).next(apply))
+        }
+    }
+}
+
+/// Adds warnings to the result of a plan.
+pub fn warned(mut result: Failure, warnings: &[String]) -> Failure {
+    result.why.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+    result
+}
+
+/// The warning for a change that is accepted now, but may have to wait for these nodes.
+pub fn unreachable_warning(
+    status: &GetStatusResponse,
+    is_needed: impl Fn(&NodeIdentity) -> bool,
+) -> Option<String> {
+    let silent = status.nodes.iter().filter(|node| !node.reachable);
+    let silent = silent.filter_map(|node| node.node.as_ref()).filter(|node| is_needed(node));
+    let names = silent.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
+    (!names.is_empty())
+        .then(|| format!("the change may not finish while these nodes are unreachable: {names}"))
+}
+
+/// The warning for a change that is accepted now, but has to wait until these databases serve.
+pub fn unmounted_warning(status: &GetStatusResponse, databases: &[DatabaseId]) -> Option<String> {
+    let idle = status.databases.iter().filter(|database| database.active_node == 0);
+    let idle = idle.filter(|database| databases.contains(&DatabaseId(database.database_id)));
+    let names = idle.map(|database| database.name.as_str()).collect::<Vec<_>>().join(", ");
+    (!names.is_empty())
+        .then(|| format!("the change does not finish until these databases are mounted: {names}"))
+}
+
+/// The warning for removing a database's copy from a node, if only one healthy copy remains afterwards.
+pub fn last_copy_warning(status: &GetStatusResponse, database: &str, node: u64) -> Option<String> {
+    let copies = status.copies.iter().filter(|it| it.database_name.eq_ignore_ascii_case(database));
+    let (removed, others): (Vec<_>, Vec<_>) = copies.partition(|copy| copy.node_id == node);
+    use CopyStatus::{Healthy, Mounted, Resynchronizing, SeedingSource};
+    let healthy: Vec<_> = others
+        .iter()
+        .filter(|copy| matches!(copy.status(), Mounted | Healthy | Resynchronizing | SeedingSource))
+        .collect();
+    let ([last], [removed]) = (&healthy[..], &removed[..]) else { return None };
+    let (database, names) = (&removed.database_name, Names::of(status));
+    let kind = if others.len() == 1 { "copy" } else { "healthy copy" };
+    Some(format!(
+        "this leaves {database} with a single {kind}, on {}. If that node stops, {database} is \
+         offline, and if its disk is lost, so is the mail. `dagctl copy add {database}@{}` adds \
+         the copy again",
+        names.name(last.node_id),
+        names.name(node)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use dag_api::admin::v1::DatabaseCopy;
+
+    use super::*;
+
+    fn judged(passed: bool, dry_run: Result<bool>) -> Result {
+        let checks = vec![CheckLine::new("name-free", "DB1", "an unused name", passed)];
+        Plan::new("DB1", "be created", checks).judged(dry_run)?.outcome("again")
+    }
+
+    fn error(status: Status) -> Result<bool> {
+        Err(Failure::of_status("no", &explain_unsupported(status)))
+    }
+
+    #[test]
+    fn the_nodes_overrule_the_client() {
+        assert_eq!(judged(false, Ok(false)).unwrap_err().exit, Exit::WouldChange);
+        assert_eq!(judged(true, Ok(true)), Ok(()));
+        let exists = || error(Problem::new(Reason::DatabaseExists, "it exists").to_status());
+        let rejected = judged(true, exists()).unwrap_err();
+        assert_eq!(rejected.to_string(), "DB1 would not be created.\n  it exists");
+        assert_eq!((rejected.exit, rejected.reason), (Exit::Failed, Some("DATABASE_EXISTS")));
+        assert_eq!(judged(false, exists()).unwrap_err().exit, Exit::Refused);
+    }
+
+    #[test]
+    fn what_an_earlier_release_cannot_check_is_reported_as_not_checked() {
+        let open = judged(true, error(Status::unimplemented(""))).unwrap_err();
+        assert_eq!(open.exit, Exit::WouldChange);
+        assert!(open.what.contains("unless") && open.why[0].starts_with("not checked"), "{open}");
+        let refused = judged(false, error(Status::unimplemented(""))).unwrap_err();
+        assert_eq!(refused.exit, Exit::Refused);
+    }
+
+    #[test]
+    fn a_dry_run_without_a_response_is_no_approval_and_leaves_no_doubt() {
+        let failure = judged(true, error(Status::deadline_exceeded("late"))).unwrap_err();
+        assert_eq!(failure.exit, Exit::Failed);
+        assert_eq!(failure.what, "Cannot check whether DB1 would be created.");
+    }
+
+    #[test]
+    fn removing_the_last_healthy_copy_but_one_gets_a_warning() {
+        use CopyStatus::{Failed, Healthy, Mounted};
+        let warning = |states: &[CopyStatus]| {
+            let copy = |(node_id, status): (u64, &CopyStatus)| DatabaseCopy {
+                database_name: "DB1".into(),
+                node_id,
+                status: (*status).into(),
+                ..DatabaseCopy::default()
+            };
+            let copies = (1..).zip(states).map(copy).collect();
+            last_copy_warning(&GetStatusResponse { copies, ..Default::default() }, "db1", 2)
+        };
+        assert!(warning(&[Mounted, Healthy]).unwrap().contains("DB1 with a single copy"));
+        assert!(warning(&[Mounted, Healthy, Failed]).unwrap().contains("a single healthy copy"));
+        assert_eq!(warning(&[Mounted, Healthy, Healthy]), None);
+        assert_eq!(warning(&[Mounted]), None, "there is no such copy");
+    }
+}

@@ -1,0 +1,56 @@
+//! `--plan` for the commands that change mailboxes: a dry run of the requests that the command would send.
+
+use dag_admin::plan::{Plan, explain_unsupported, is_unsupported};
+use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
+use dag_client::Client;
+
+use crate::admin::Admin;
+use crate::change::show_plan;
+use crate::connect::{cannot, connect, failure};
+use crate::failure::{Failure, Result};
+use crate::output::Form;
+
+/// Runs the checks of a change to one mailbox. Returns whether the requested state is already in effect.
+pub async fn dry_run(client: &Client, mailbox: &str, request: Request) -> Result<bool> {
+    let what = || format!("Mailbox {mailbox} would not be changed.");
+    match client.plan_mailbox_change(mailbox, request).await {
+        Ok(planned) => Ok(planned.was_so),
+        Err(dag_client::Error::Foreign { status, .. }) => {
+            Err(Failure::of_status(what(), &explain_unsupported(*status)))
+        }
+        Err(error) => Err(failure(what(), &error)),
+    }
+}
+
+/// Plans a change for each mailbox, and stops at the first that would be rejected, as the command does.
+pub async fn judge(changes: Vec<(&str, Request)>, verb: &str, admin: &Admin) -> Result<Plan> {
+    let client = connect(admin).await?;
+    let all = changes.iter().map(|(mailbox, _)| *mailbox).collect::<Vec<_>>().join(", ");
+    let mut so_far = Ok(true);
+    for (mailbox, request) in changes {
+        let is_live =
+            !matches!(request, Request::Create(_) | Request::Undelete(_) | Request::Purge(_));
+        match dry_run(&client, mailbox, request).await {
+            Ok(was_so) => so_far = so_far.map(|all_were_so| all_were_so && was_so),
+            Err(failure) if is_unsupported(&failure) => {
+                if is_live {
+                    let found = client.locate(mailbox).await;
+                    found.map_err(cannot(format!("find mailbox {mailbox}")))?;
+                }
+                so_far = Err(failure);
+            }
+            Err(failure) => return Plan::new(mailbox, verb, Vec::new()).judged(Err(failure)),
+        }
+    }
+    Plan::new(all, verb, Vec::new()).judged(so_far)
+}
+
+/// Shows the plan of a change to one mailbox.
+pub async fn show(
+    (mailbox, request): (&str, Request),
+    verb: &str,
+    admin: &Admin,
+    form: Form,
+) -> Result {
+    show_plan(&judge(vec![(mailbox, request)], verb, admin).await?, form)
+}
