@@ -40,6 +40,7 @@ mod operations;
 mod outages;
 mod overload;
 mod paths;
+mod plans;
 mod reforming;
 mod released;
 mod replay;

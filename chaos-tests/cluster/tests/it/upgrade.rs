@@ -21,7 +21,7 @@ use crate::snapshots;
 /// The release that writes version 1.
 pub const FIRST_RELEASE: &str = "5eecefc";
 /// The release that writes version 2.
-const LAST_RELEASE: &str = "6445618";
+pub const LAST_RELEASE: &str = "6445618";
 const CALM: Duration = Duration::from_secs(120);
 const DATABASES: [&str; 3] = ["DB1", "DB2", "DB3"];
 const CATHY: &str = "cathy@example.org";
