@@ -365,7 +365,7 @@ async fn without_a_majority_recovery_plans_and_the_trace_still_answer() -> anyho
     ensure!(!trace(&stage, &format!("--mailbox {ANN}"))?);
     ask::expect_equal(&stage.cluster, "DB1", 4)?;
     stage.enter(State::NoMajority).await?;
-    for filter in [&format!("--mailbox {ANN}"), "--message-id 1@example.org", "--db DB1"] {
+    for filter in [&format!("--mailbox {ANN}"), "--hours 1", "--db DB1"] {
         ensure!(trace(&stage, filter)?, "{filter}");
     }
     for plan in ["db reform DB1", "db reform --all", "db create DB9", "db rebalance"] {
