@@ -14,6 +14,7 @@ use dag_client::{Client, Place};
 use dag_types::DatabaseId;
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
+use tokio::sync::OnceCell;
 
 use super::{MailboxLine, address_list, database_in, expect_database, name_in, plan, show};
 use crate::admin::Admin;
@@ -25,7 +26,10 @@ use crate::names;
 use crate::output::Form;
 
 /// Creations in flight. They share the writes to the directory's log and to the audit file.
-const CONCURRENT: usize = 64;
+const CONCURRENT: usize = 128;
+/// The most consecutive mailboxes that follow the directory's choice for the first of them. Creations in one database
+/// share its log entries and read barriers, which more than halves their cost.
+const GROUP_MAX: usize = 32;
 /// Outlasts the reservations that an interrupted run has left, unless `--timeout` is given.
 const PATIENCE: Duration = Duration::from_millis(active_manager::directory::RESERVED_MS + 15_000);
 /// Problems that an error lists.
@@ -52,6 +56,8 @@ pub struct CreateArgs {
 
 /// A mailbox of a file.
 struct Wanted {
+    /// Its position in the list, from 0.
+    number: usize,
     line: usize,
     address: String,
     database: Option<DatabaseId>,
@@ -168,7 +174,7 @@ fn resolve(
         match database.map(|name| names::database(status, &name)).transpose() {
             Ok(found) => {
                 let database = found.map(|found| DatabaseId(found.database_id)).or(default);
-                wanted.push(Wanted { line, address, database });
+                wanted.push(Wanted { number: wanted.len(), line, address, database });
             }
             Err(failure) => problems.push(format!("line {line}: {}", failure.what)),
         }
@@ -265,14 +271,40 @@ async fn existing(client: &Client, address: &str, rejection: Failure) -> Result<
     })
 }
 
+/// The first of a group lets the directory choose the database, and the others wait for that choice.
+async fn create_in_group(
+    client: &Client,
+    address: &str,
+    chosen: &OnceCell<Option<DatabaseId>>,
+) -> Result<Place> {
+    let mut first = None;
+    let choose = async {
+        let created = first.insert(create(client, address, None).await);
+        created.as_ref().ok().map(|place| place.database)
+    };
+    let database = *chosen.get_or_init(|| choose).await;
+    match first {
+        Some(created) => created,
+        None => create(client, address, database).await,
+    }
+}
+
 async fn create_all(
     wanted: &[Wanted],
     client: &Client,
     status: &GetStatusResponse,
     form: Form,
 ) -> Result {
-    let tally = for_all(wanted, form, async |Wanted { address, database, .. }: &Wanted| {
-        let (place, existed) = match create(client, address, *database).await {
+    // A group is at most a quarter of what each database gets, so that they stay level.
+    let size = (wanted.len() / (4 * status.databases.len())).clamp(1, GROUP_MAX);
+    let groups: Vec<OnceCell<Option<DatabaseId>>> =
+        wanted.chunks(size).map(|_| OnceCell::new()).collect();
+    let tally = for_all(wanted, form, async |Wanted { number, address, database, .. }: &Wanted| {
+        let created = match database {
+            Some(_) => create(client, address, *database).await,
+            None => create_in_group(client, address, &groups[number / size]).await,
+        };
+        let (place, existed) = match created {
             Ok(place) => (place, false),
             Err(rejection) => (existing(client, address, rejection).await?, true),
         };
