@@ -5,9 +5,10 @@
 
 pub mod batch;
 pub mod brought;
+pub mod exclusions;
 pub mod known;
 pub mod mailbox;
-mod report;
+pub mod report;
 
 use std::collections::BTreeMap;
 use std::path::Path;

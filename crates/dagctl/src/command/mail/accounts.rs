@@ -1,84 +1,25 @@
 //! Accounts of an IMAP server, as somebody lists them or types one.
 
-use std::io::{self, IsTerminal as _};
-use std::path::PathBuf;
-
-use mail_imap::{Fingerprint, Login, Server};
+use std::path::Path;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
-/// How mail is read from a server.
-#[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Options for imaps://SERVER")]
-pub struct ServerArgs {
-    /// File that lists one account per line as LOGIN,PASSWORD[,ADDRESS], or as LOGIN[,ADDRESS] with
-    /// --master
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["to", "users"])]
-    pub accounts: Option<PathBuf>,
-    /// Login name on the source server [default: the address in --to]
-    #[arg(long, value_name = "NAME", requires = "to")]
-    login: Option<String>,
-    /// Master user on the source server, which can log in on behalf of other users
-    #[arg(long, value_name = "NAME")]
-    master: Option<String>,
-    /// Read the password from the first line of this file [default: prompt for it]
-    #[arg(long, value_name = "FILE")]
-    password_file: Option<PathBuf>,
-    /// Trust the server certificate with this SHA-256 fingerprint, for example a self-signed one
-    #[arg(long, value_name = "SHA256")]
-    pub fingerprint: Option<Fingerprint>,
-}
-
-/// An account, and the mailbox that gets its mail.
-pub struct Account {
-    /// Who reads there.
-    pub login: Login,
+/// One line of an account list.
+pub struct Entry {
+    /// The login name on the source server.
+    pub login: String,
+    /// Present exactly if the list was read with passwords.
+    pub password: Option<String>,
     /// The mailbox.
     pub address: String,
 }
 
-fn refused(why: impl ToString) -> Failure {
-    Failure::new(Exit::Failed, "Cannot log in to the IMAP server.").why(why)
-}
-
-impl ServerArgs {
-    /// The accounts to be read: one, or those of the list.
-    pub fn read(&self, server: &Server, to: Option<&str>) -> Result<Vec<Account>> {
-        if let Some(list) = &self.accounts {
-            let what = || format!("Cannot use {}.", list.display());
-            let text = mail_files::read_list(list)
-                .map_err(|error| Failure::new(Exit::Failed, what()).why(error))?;
-            let master = match &self.master {
-                Some(master) => Some((master.clone(), self.password(master)?)),
-                None => None,
-            };
-            return accounts(&text, master.as_ref())
-                .map_err(|why| Failure::new(Exit::Failed, what()).why(why));
-        }
-        let address = to.unwrap_or_default().to_owned();
-        let user = self.login.clone().or_else(|| server.login.clone());
-        let user = user.unwrap_or_else(|| address.clone());
-        let password = self.password(self.master.as_ref().unwrap_or(&user))?;
-        let login = Login { user, master: self.master.clone(), password };
-        Ok(vec![Account { login, address }])
-    }
-
-    fn password(&self, of: &str) -> Result<String> {
-        let Some(file) = &self.password_file else {
-            if !io::stdin().is_terminal() {
-                return Err(refused("there is no terminal to prompt for the password")
-                    .next("run the same command with --password-file FILE"));
-            }
-            return rpassword::prompt_password(format!("Password for {of}: ")).map_err(refused);
-        };
-        let text = mail_files::read_list(file)
-            .map_err(|error| refused(format!("{}: {error}", file.display())))?;
-        match text.lines().next() {
-            Some(line) if !line.is_empty() => Ok(line.to_owned()),
-            _ => Err(refused(format!("the first line of {} is empty", file.display()))),
-        }
-    }
+/// Reads a list. It has no passwords if a master user or a token logs in.
+pub fn read(list: &Path, with_passwords: bool) -> Result<Vec<Entry>> {
+    let refused = || Failure::new(Exit::Failed, format!("Cannot use {}.", list.display()));
+    let text = mail_files::read_list(list).map_err(|error| refused().why(error))?;
+    accounts(&text, with_passwords).map_err(|why| refused().why(why))
 }
 
 /// What stands between the columns: what comes first in the first line that has any of them.
@@ -94,7 +35,7 @@ fn separator(text: &str) -> u8 {
         .unwrap_or(b',')
 }
 
-fn accounts(text: &str, master: Option<&(String, String)>) -> Result<Vec<Account>, String> {
+fn accounts(text: &str, with_passwords: bool) -> Result<Vec<Entry>, String> {
     let mut rows = csv::ReaderBuilder::new()
         .has_headers(false)
         .flexible(true)
@@ -112,12 +53,8 @@ fn accounts(text: &str, master: Option<&(String, String)>) -> Result<Vec<Account
         if accounts.is_empty() && titles.iter().any(|title| user.eq_ignore_ascii_case(title)) {
             continue;
         }
-        let password = match master {
-            Some((_, password)) => password.as_str(),
-            None => columns.next().ok_or_else(|| {
-                format!("line {line}: {user} has no password; expected LOGIN,PASSWORD")
-            })?,
-        };
+        let missing = || format!("line {line}: {user} has no password; expected LOGIN,PASSWORD");
+        let password = with_passwords.then(|| columns.next().ok_or_else(missing)).transpose()?;
         let address = columns.next().unwrap_or(user);
         if !address.contains('@') {
             return Err(format!(
@@ -125,9 +62,8 @@ fn accounts(text: &str, master: Option<&(String, String)>) -> Result<Vec<Account
                  column"
             ));
         }
-        let master = master.map(|(name, _)| name.clone());
-        let login = Login { user: user.to_owned(), master, password: password.to_owned() };
-        accounts.push(Account { login, address: address.to_owned() });
+        let (login, password) = (user.to_owned(), password.map(str::to_owned));
+        accounts.push(Entry { login, password, address: address.to_owned() });
     }
     if accounts.is_empty() {
         return Err("it contains no accounts".to_owned());
@@ -140,9 +76,8 @@ mod tests {
     use super::*;
 
     fn read(text: &str, master: bool) -> Result<Vec<[String; 3]>, String> {
-        let master = master.then(|| ("root".to_owned(), "secret".to_owned()));
-        let row = |it: Account| [it.login.user, it.login.password, it.address];
-        Ok(accounts(text, master.as_ref())?.into_iter().map(row).collect())
+        let row = |it: Entry| [it.login, it.password.unwrap_or("secret".to_owned()), it.address];
+        Ok(accounts(text, !master)?.into_iter().map(row).collect())
     }
 
     #[test]

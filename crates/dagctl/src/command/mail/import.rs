@@ -1,6 +1,9 @@
 //! `dagctl mail import`: files or an account of a server into one mailbox, or the mails of many users each into
 //! their own.
 
+mod outcome;
+mod server;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,20 +12,19 @@ use dag_admin::plan::is_unsupported;
 use dag_api::Reason;
 use dag_client::Client;
 use mail_files::{Kind, Survey};
-use mail_imap::{Login, Server};
-use serde::Serialize;
 
+use self::outcome::OfUser;
+use self::server::ServerArgs;
 use crate::admin::Admin;
-use crate::change::{plan_result, typed_command};
-use crate::command::mail::accounts::{Account, ServerArgs};
 use crate::command::mailbox::{check_is_database, create, database_id, plan};
 use crate::connect::{connect, failure};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::mail::import::exclusions::Exclusions;
+use crate::mail::import::report::Mode;
 use crate::mail::import::{Import, Report};
 use crate::mail::progress::Progress;
-use crate::mail::sync::Sync;
-use crate::output::{Form, table};
+use crate::output::Form;
 
 /// How an import goes.
 #[derive(Debug, clap::Args)]
@@ -56,6 +58,12 @@ pub struct ImportArgs {
     /// Show what would be imported and skipped without changing anything
     #[arg(long)]
     plan: bool,
+    /// Compare the source with the mailbox, message by message, without changing anything
+    #[arg(long, conflicts_with_all = ["plan", "again"])]
+    verify: bool,
+    /// Leave out this folder and the folders below it; `*` matches any text (can be repeated)
+    #[arg(long, value_name = "FOLDER")]
+    exclude: Vec<String>,
     /// Directory that records what was imported, for later runs [default:
     /// ~/.local/state/holdfast/imports]
     #[arg(long, value_name = "DIR", env = "HOLDFAST_IMPORTS")]
@@ -94,69 +102,44 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// One mailbox and what goes there.
 struct Goal {
     address: String,
-    source: Source,
-}
-
-/// Where mails come from.
-enum Source {
-    Files(Vec<PathBuf>),
-    Account(Server, Login),
-}
-
-/// What became of one user's mails.
-#[derive(Debug, Serialize)]
-struct OfUser {
-    address: String,
-    #[serde(flatten)]
-    report: Report,
-    /// Why nothing was imported.
-    error: Option<String>,
+    paths: Vec<PathBuf>,
 }
 
 /// Carries the command out.
 pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
+    if let Some(source) = server::source(args)? {
+        return server::run(args, &source, admin, form).await;
+    }
     let goals = args.goals()?;
     let client = connect(&admin.at_least(PATIENCE)).await?;
     if let (Some(address), [goal]) = (&args.to, goals.as_slice()) {
         let report = one(args, goal, admin, &client, form).await?;
-        form.print(&report, |report| report.text(address, args.plan))?;
-        report.check()?;
-        return end(
-            args,
-            report.stored + report.changed + report.removed,
-            &format!("Mailbox {address}"),
-        );
+        return outcome::of_one(address, &report, args.mode(), form);
     }
     let mut all = Vec::new();
     for goal in goals {
         form.say(format!("{} ...", goal.address));
-        let (report, error) = match one(args, &goal, admin, &client, form).await {
-            Ok(report) => (report, None),
+        match one(args, &goal, admin, &client, form).await {
             Err(failure) if failure.gave_up => return Err(failure),
-            Err(failure) => {
-                (Report::default(), Some([vec![failure.what], failure.why].concat().join(" ")))
-            }
-        };
-        all.push(OfUser { address: goal.address, report, error });
+            result => all.push(OfUser::new(goal.address, result)),
+        }
     }
-    form.print(&all, |all| show(all, args.plan))?;
-    let failed = all.iter().filter(|user| user.error.is_some() || user.report.failed > 0);
-    let mut failure: Option<Failure> = None;
-    for user in failed {
-        let so_far =
-            failure.unwrap_or_else(|| Failure::new(Exit::Failed, "Some messages were skipped."));
-        let first = user.report.failures.first().map(|(origin, why)| format!("{origin}: {why}"));
-        let why = user.error.clone().or(first).unwrap_or_default();
-        failure = Some(so_far.why(format!("{}: {why}", user.address)));
-    }
-    if let Some(failure) = failure {
-        return Err(failure
-            .next("dagctl mail import PATH --to ADDRESS    (lists all failures for one user)"));
-    }
-    end(args, all.iter().map(|user| user.report.stored).sum(), "Some mailboxes")
+    outcome::of_many(&all, &Report::default(), args.mode(), form)
 }
 
 impl ImportArgs {
+    fn mode(&self) -> Mode {
+        match (self.verify, self.plan) {
+            (true, _) => Mode::Verify,
+            (false, true) => Mode::Plan,
+            (false, false) => Mode::Import,
+        }
+    }
+
+    fn exclusions(&self) -> Exclusions {
+        Exclusions::new(&self.exclude)
+    }
+
     /// Records of a local cluster go with it.
     fn records(&self, admin: &Admin) -> PathBuf {
         let state = || std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
@@ -168,38 +151,13 @@ impl ImportArgs {
 
     /// What goes where. Nothing is changed before all of it makes sense.
     fn goals(&self) -> Result<Vec<Goal>> {
-        let word = |path: &PathBuf| path.to_string_lossy().into_owned();
-        let Some(server) = self.paths.iter().map(word).find(|word| Server::is_meant(word)) else {
-            if self.server.accounts.is_some() {
-                let what = "--accounts requires an IMAP server as the source.";
-                return Err(Failure::new(Exit::Usage, what)
-                    .next("dagctl mail import imaps://SERVER --accounts FILE"));
-            }
-            for path in &self.paths {
-                check(path, self.format)?;
-            }
-            return match &self.to {
-                Some(address) => {
-                    let source = Source::Files(self.paths.clone());
-                    Ok(vec![Goal { address: address.clone(), source }])
-                }
-                None => users(&self.paths),
-            };
-        };
-        let refused = |why: String| Failure::new(Exit::Usage, "Cannot import.").why(why);
-        if self.paths.len() > 1 || self.users {
-            let why = "an import from a server cannot be combined with other paths; use a \
-                       separate command";
-            return Err(refused(why.to_owned())
-                .next("dagctl mail import imaps://SERVER --to ADDRESS    (or --accounts FILE)"));
+        for path in &self.paths {
+            check(path, self.format)?;
         }
-        let server: Server = server.parse().map_err(refused)?;
-        let accounts = self.server.read(&server, self.to.as_deref())?;
-        let goal = |account: Account| {
-            let source = Source::Account(server.clone(), account.login);
-            Goal { address: account.address, source }
-        };
-        Ok(accounts.into_iter().map(goal).collect())
+        match &self.to {
+            Some(address) => Ok(vec![Goal { address: address.clone(), paths: self.paths.clone() }]),
+            None => users(&self.paths),
+        }
     }
 }
 
@@ -220,15 +178,6 @@ fn check(path: &Path, form: SourceForm) -> Result {
     Ok(())
 }
 
-fn end(args: &ImportArgs, stored: u64, subject: &str) -> Result {
-    match args.plan && stored > 0 {
-        true => {
-            Err(plan_result(&[super::quota_not_checked()], subject, "be changed", &typed_command()))
-        }
-        false => Ok(()),
-    }
-}
-
 async fn one(
     args: &ImportArgs,
     goal: &Goal,
@@ -237,43 +186,21 @@ async fn one(
     form: Form,
 ) -> Result<Report> {
     let address = goal.address.as_str();
-    match &goal.source {
-        Source::Files(paths) => {
-            let found = survey(paths).await?;
-            let mailbox = mailbox(args, address, admin, client).await?;
-            let size = found.files.iter().map(|file| file.size).sum();
-            let progress = Progress::new(size, form.is_lively());
-            let import = Import {
-                client,
-                address,
-                kind: args.format.into(),
-                together: args.in_flight,
-                again: args.again,
-                plan: args.plan,
-                mailbox,
-                records: &args.records(admin),
-            };
-            import.run(found, &progress).await
-        }
-        Source::Account(server, login) => {
-            let mut sync = Sync {
-                client,
-                address,
-                mailbox: None,
-                server,
-                known: args.server.fingerprint,
-                login,
-                records: &args.records(admin),
-                together: args.in_flight,
-                again: args.again,
-                plan: args.plan,
-            };
-            // Nothing is made for an account that cannot be read.
-            sync.check().await?;
-            sync.mailbox = mailbox(args, address, admin, client).await?;
-            sync.run(form.is_lively()).await
-        }
-    }
+    let found = survey(&goal.paths).await?;
+    let mailbox = mailbox(args, address, admin, client).await?;
+    let size = found.files.iter().map(|file| file.size).sum();
+    let progress = Progress::new(size, form.is_lively());
+    let import = Import {
+        client,
+        address,
+        kind: args.format.into(),
+        together: args.in_flight,
+        again: args.again,
+        plan: args.mode() != Mode::Import,
+        mailbox,
+        records: &args.records(admin),
+    };
+    import.run(found, &progress).await
 }
 
 /// The id of the mailbox, which is made if that is wanted; none where it would be.
@@ -283,7 +210,7 @@ async fn mailbox(
     admin: &Admin,
     client: &Client,
 ) -> Result<Option<String>> {
-    if args.create {
+    if args.create && !args.verify {
         if args.db.is_none() {
             check_is_database(admin).await?;
         }
@@ -344,7 +271,7 @@ fn users(trees: &[PathBuf]) -> Result<Vec<Goal>> {
             }
             for (user, home) in folders(&path)? {
                 let address = if user.contains('@') { user } else { format!("{user}@{domain}") };
-                goals.push(Goal { address, source: Source::Files(vec![home]) });
+                goals.push(Goal { address, paths: vec![home] });
             }
         }
     }
@@ -371,17 +298,6 @@ fn folders(of: &Path) -> Result<Vec<(String, PathBuf)>> {
     }
     found.sort();
     Ok(found)
-}
-
-fn show(users: &[OfUser], is_plan: bool) -> String {
-    let rows = users.iter().map(|user| {
-        let OfUser { address, report, error } = user;
-        let counts = [report.in_source, report.stored, report.already_there, report.failed];
-        let [source, stored, there, failed] = counts.map(|count| count.to_string());
-        [address.clone(), source, stored, there, failed, error.clone().unwrap_or_default()]
-    });
-    let stored = if is_plan { "TO IMPORT" } else { "STORED" };
-    table(["ADDRESS", "IN SOURCE", stored, "ALREADY PRESENT", "SKIPPED", "ERROR"], rows)
 }
 
 #[cfg(test)]
