@@ -28,8 +28,10 @@ pub enum Unread {
     Dbox,
     /// Files in one file.
     Archive,
-    /// Packed in a way that is not unpacked here.
+    /// Compressed, and not decompressed by whoever read it.
     Packed,
+    /// Encrypted by Dovecot's `mail_crypt`.
+    Encrypted,
 }
 
 impl Unread {
@@ -46,14 +48,21 @@ impl Unread {
             }
             Self::Archive => "it is an archive; extract it and import the directory",
             Self::Packed => {
-                "it is compressed with xz, zstd or lz4; decompress it first (gzip and bzip2 are \
-                 read directly)"
+                "it is still compressed; decompress it, or if a server sent it, enable the \
+                 server's compression plugin"
+            }
+            Self::Encrypted => {
+                "it is encrypted by Dovecot's mail_crypt plugin; import over IMAP from a Dovecot \
+                 that has the key, or write a decrypted copy there with `doveadm -o \
+                 plugin/mail_crypt_save_version=0 backup -u USER maildir:DIRECTORY` and import \
+                 that"
             }
         }
     }
 }
 
-const PACKED: [&[u8]; 3] = [b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd", b"\x04\x22\x4d\x18"];
+const PACKED: [&[u8]; 6] =
+    [b"\x1f\x8b", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd", b"\x04\x22\x4d\x18", b"Dovecot-LZ4"];
 const ARCHIVES: [&[u8]; 3] = [b"PK\x03\x04", b"7z\xbc\xaf\x27\x1c", b"Rar!\x1a\x07"];
 
 /// Fields that mails have and settings, cards and calendars have not.
@@ -89,7 +98,11 @@ impl Form {
         if head.starts_with(b"!BDN") {
             return Self::Unread(Unread::Pst);
         }
-        if ARCHIVES.iter().any(begins) || head.get(257..262) == Some(b"ustar") {
+        if head.starts_with(b"CRYPTED\x03\x07") {
+            return Self::Unread(Unread::Encrypted);
+        }
+        let is_tar = head.get(257..262) == Some(b"ustar") && !is_header(head);
+        if ARCHIVES.iter().any(begins) || is_tar {
             return Self::Unread(Unread::Archive);
         }
         if PACKED.iter().any(begins) {

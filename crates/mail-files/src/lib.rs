@@ -16,6 +16,7 @@
 //! | `read.rs` | from a file to its mails |
 #![forbid(unsafe_code)]
 
+mod check;
 mod form;
 mod from_line;
 mod gmail;
@@ -30,6 +31,8 @@ mod names;
 mod read;
 mod tree;
 
+pub use check::{Defect, check_message};
+pub use form::Unread;
 pub use index::{FolderFacts, INDEX_ENDING};
 pub use input::read_list;
 pub use maildir::Numbers;
