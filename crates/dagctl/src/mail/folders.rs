@@ -38,14 +38,15 @@ impl<'a> Folders<'a> {
 
     /// The folder with these names from the top; the INBOX in any case.
     pub fn find(&self, wanted: &[String]) -> Option<&Folder> {
-        self.all.iter().find(|folder| {
-            let levels = levels(folder, &self.all);
-            let (Some(first), Some(top)) = (levels.first(), wanted.first()) else { return false };
-            let inbox = first.eq_ignore_ascii_case("INBOX") && top.eq_ignore_ascii_case("INBOX");
-            let rest = levels[1..].iter().zip(&wanted[1..]);
-            let fits = levels.len() == wanted.len() && (inbox || is_same(first, top));
-            fits && rest.into_iter().all(|(one, next)| is_same(one, next))
-        })
+        let mut found: Option<&Folder> = None;
+        for name in wanted {
+            let parent = found.map_or("", |folder| folder.folder_id.as_str());
+            let is_inbox = |name: &str| parent.is_empty() && name.eq_ignore_ascii_case("INBOX");
+            let fits = |it: &str| is_same(it, name) || (is_inbox(it) && is_inbox(name));
+            found =
+                Some(self.all.iter().find(|it| it.parent_id == parent && fits(&it.display_name))?);
+        }
+        found
     }
 
     /// The same, made with those above it where it is not there. A special use that another folder has is left
@@ -90,22 +91,50 @@ impl<'a> Folders<'a> {
 
 /// Whether two names look alike: some systems take letters apart that others write as one.
 pub fn is_same(one: &str, next: &str) -> bool {
-    one == next || one.nfc().eq(next.nfc())
+    one == next || (!(one.is_ascii() && next.is_ascii()) && one.nfc().eq(next.nfc()))
 }
+
+/// The names that mail programs give to special folders, in lower case and separated by `|`.
+const USUAL_NAMES: [(SpecialUse, &str); 5] = [
+    (
+        SpecialUse::Sent,
+        "sent|sent items|sent messages|sent mail|sent-mail|gesendet|gesendete objekte|\
+         gesendete elemente|gesendete nachrichten|envoyés|éléments envoyés|messages envoyés|\
+         verzonden|verzonden items|verzonden berichten|enviados|elementos enviados|itens enviados|\
+         inviata|inviati|posta inviata|wysłane|elementy wysłane|skickat|skickade objekt|sendt|\
+         sendt post|sendte elementer|lähetetyt|odeslané|odeslaná pošta|отправленные|送信済み|\
+         送信済みアイテム|已发送|已发送邮件",
+    ),
+    (
+        SpecialUse::Drafts,
+        "drafts|draft|entwürfe|brouillons|concepten|borradores|rascunhos|bozze|robocze|\
+         kopie robocze|wersje robocze|utkast|kladder|luonnokset|koncepty|черновики|下書き|草稿|草稿箱",
+    ),
+    (
+        SpecialUse::Trash,
+        "trash|deleted items|deleted messages|papierkorb|gelöschte elemente|gelöschte objekte|\
+         gelöscht|corbeille|éléments supprimés|prullenbak|prullenmand|verwijderde items|papelera|\
+         elementos eliminados|lixeira|itens excluídos|itens eliminados|cestino|posta eliminata|\
+         kosz|elementy usunięte|papperskorg|papperskorgen|borttaget|papirkurv|slettet post|\
+         slettede elementer|roskakori|poistetut|koš|odstraněná pošta|корзина|удаленные|удалённые|\
+         ゴミ箱|ごみ箱|削除済みアイテム|已删除|已删除邮件",
+    ),
+    (
+        SpecialUse::Junk,
+        "junk|spam|junk email|junk e-mail|junk mail|junk-e-mail|bulk mail|spamverdacht|\
+         indésirables|courrier indésirable|pourriel|ongewenst|ongewenste e-mail|\
+         correo no deseado|lixo eletrônico|posta indesiderata|indesiderata|wiadomości-śmieci|\
+         skräppost|uønsket mail|uønsket post|søppelpost|roskaposti|nevyžádaná pošta|спам|\
+         нежелательная почта|迷惑メール|垃圾邮件",
+    ),
+    (SpecialUse::Archive, "archive|archives|archiv|archief|archivio|archiwum|arkiv|архив"),
+];
 
 /// What a folder of this name is for, in most programs.
 pub fn usual_use(name: &str) -> SpecialUse {
-    match name.to_lowercase().as_str() {
-        "sent" | "sent items" | "sent messages" | "sent mail" | "gesendet"
-        | "gesendete objekte" => SpecialUse::Sent,
-        "drafts" | "draft" | "entwürfe" => SpecialUse::Drafts,
-        "trash" | "deleted items" | "deleted messages" | "papierkorb" | "gelöschte elemente" => {
-            SpecialUse::Trash
-        }
-        "junk" | "spam" | "junk email" | "junk e-mail" => SpecialUse::Junk,
-        "archive" | "archives" | "archiv" => SpecialUse::Archive,
-        _ => SpecialUse::Unspecified,
-    }
+    let name = name.nfc().collect::<String>().to_lowercase();
+    let found = USUAL_NAMES.iter().find(|(_, names)| names.split('|').any(|usual| usual == name));
+    found.map_or(SpecialUse::Unspecified, |(special_use, _)| *special_use)
 }
 
 fn is_there(error: &dag_client::Error) -> bool {

@@ -6,9 +6,12 @@
 pub mod batch;
 pub mod brought;
 pub mod exclusions;
+pub mod keywords;
 pub mod known;
 pub mod mailbox;
+mod names;
 pub mod report;
+mod roles;
 
 use std::collections::BTreeMap;
 use std::path::Path;

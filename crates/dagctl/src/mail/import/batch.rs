@@ -11,6 +11,7 @@ use dag_client::v1::{AppendBatchItem, AppendBatchRequest, Folder, SystemFlag, Ui
 use dag_client::{Append, Client, Error, Reason, Timestamp};
 use mail_files::{Mail, Marks, Numbers};
 
+use super::keywords;
 use super::known::Content;
 use crate::output::hex;
 
@@ -39,13 +40,20 @@ pub struct Wanted {
     content: Content,
     /// The numbers of its folder where it comes from, and its UID there.
     numbers: Option<(Numbers, u32)>,
+    /// Its place among the identical messages of its folder, from 1.
+    nth: u32,
 }
 
 impl Wanted {
     /// A mail of the source.
     pub fn new(mail: Mail, content: Content) -> Self {
         let Mail { origin, marks, numbers, content: bytes, .. } = mail;
-        Self { origin, marks, bytes: bytes.into(), content, numbers }
+        Self { origin, marks, bytes: bytes.into(), content, numbers, nth: 1 }
+    }
+
+    /// Marks it as a repetition of an identical message, so that it gets a request of its own.
+    pub fn nth(self, nth: u32) -> Self {
+        Self { nth, ..self }
     }
 
     fn date(&self) -> Option<Timestamp> {
@@ -141,10 +149,16 @@ pub struct Sent {
     pub there: u64,
     /// Which did not, and why.
     pub failed: Vec<(String, String)>,
+    /// Origin and description of each message that came in without some of its keywords.
+    pub adapted: Vec<(String, String)>,
+    /// The keywords that those messages lost, by their UIDs here.
+    pub dropped: Vec<(u32, Vec<String>)>,
     /// The mailbox takes no more.
     pub full: Option<String>,
     /// Nobody could say what became of it.
     pub stopped: Option<Error>,
+    /// The UIDs that the latest request reported.
+    latest: UidSet,
 }
 
 /// Where batches go.
@@ -189,14 +203,15 @@ impl Batch {
                 sent.failed.push((mail.origin.clone(), full.clone()));
                 continue;
             }
-            let stored = match goal.store_one(mail, &mut sent).await {
-                // A refusal is remembered for a day, whatever was mended since.
-                Err(error) if error.problem().is_some() => {
-                    let turn = uuid::Uuid::new_v4().to_string();
-                    Goal { turn, ..goal.clone() }.store_one(mail, &mut sent).await
+            let stored = match goal.store_afresh(mail, &mut sent).await {
+                Err(error) if keywords::may_be_the_cause(&error) => {
+                    goal.store_with_some_keywords(mail, &mut sent).await
                 }
                 stored => stored,
             };
+            if sent.stopped.is_some() {
+                return sent;
+            }
             let Err(error) = stored else { continue };
             let Some(problem) = error.problem() else {
                 sent.stopped = Some(error);
@@ -246,11 +261,45 @@ impl Goal<'_> {
             hasher.update(&self.uid(mail).to_be_bytes());
             // Equal mails of one folder are several.
             hasher.update(&mail.numbers.map_or(0, |(_, uid)| uid).to_be_bytes());
+            if mail.nth > 1 {
+                hasher.update(b"#").update(&mail.nth.to_be_bytes());
+            }
             mail.marks.keywords.iter().for_each(|name| {
                 hasher.update(name.as_bytes()).update(b" ");
             });
         });
         format!("import-{}", hex(&hasher.finalize().as_bytes()[..16]))
+    }
+
+    async fn store_afresh(&self, mail: &Wanted, sent: &mut Sent) -> Result<(), Error> {
+        match self.store_one(mail, sent).await {
+            // A refusal is remembered for a day, whatever was mended since.
+            Err(error) if error.problem().is_some() => {
+                let turn = uuid::Uuid::new_v4().to_string();
+                Goal { turn, ..self.clone() }.store_one(mail, sent).await
+            }
+            stored => stored,
+        }
+    }
+
+    /// Stores a message without keywords, and then adds those that its folder accepts.
+    async fn store_with_some_keywords(&self, mail: &Wanted, sent: &mut Sent) -> Result<(), Error> {
+        let mut bare = mail.clone();
+        let wanted = std::mem::take(&mut bare.marks.keywords);
+        // Messages that differ only in their keywords need different requests.
+        let goal = Goal { turn: format!("{} {}", self.turn, wanted.join(" ")), ..self.clone() };
+        goal.store_afresh(&bare, sent).await?;
+        let (folder, uids) = (&self.folder.folder_id, &sent.latest);
+        match keywords::add_each(self.client, self.address, folder, uids, &wanted).await {
+            Ok(dropped) if dropped.is_empty() => {}
+            Ok(dropped) => {
+                sent.adapted.push((mail.origin.clone(), keywords::describe(&dropped)));
+                sent.dropped.extend(uids.iter().map(|uid| (uid, dropped.clone())));
+            }
+            // The message itself is stored and counted.
+            Err(error) => sent.stopped = Some(error),
+        }
+        Ok(())
     }
 
     async fn store_one(&self, mail: &Wanted, sent: &mut Sent) -> Result<(), Error> {
@@ -305,6 +354,7 @@ impl Goal<'_> {
         sent: &mut Sent,
     ) -> Result<(), Error> {
         let mut placed = self.placed(mails, &uids);
+        sent.latest = uids.clone();
         if !replayed {
             sent.stored.extend(mails.iter().map(|mail| (mail.content, mail.bytes.len())));
             sent.placed.append(&mut placed);

@@ -1,15 +1,18 @@
 //! The mailbox that an import goes to: its folders, and what is in them.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use dag_client::v1::{
     CopyMessagesRequest, Folder, ListRecoverableItemsRequest, MessageMeta, SpecialUse, UidSet,
     UpdateFolderRequest,
 };
-use dag_client::{Client, Error, FieldMask};
+use dag_client::{Client, Error, FieldMask, Reason};
 use mail_files::Numbers;
 
 use super::known::{Content, Known};
+use super::names::adapt;
+use super::report::Report;
+use super::roles::{Candidate, handovers};
 use crate::connect::failure;
 use crate::failure::Result;
 use crate::mail::folders::levels;
@@ -31,6 +34,10 @@ pub struct Target<'a> {
     hidden: HashSet<u32>,
     /// Whether a folder took over the numbers that it has in the source.
     numbered: HashMap<u32, bool>,
+    /// The folders that this import has asked for.
+    imported: HashSet<u32>,
+    /// The numbers of folders whose names had to change, by their names in the source.
+    adapted: BTreeMap<String, u32>,
 }
 
 /// How a mail is known, by the digest that the mailbox tells.
@@ -51,6 +58,8 @@ impl<'a> Target<'a> {
             uses: HashMap::new(),
             hidden: HashSet::new(),
             numbered: HashMap::new(),
+            imported: HashSet::new(),
+            adapted: BTreeMap::new(),
         }
     }
 
@@ -98,10 +107,17 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// The number of a folder with these names from the top.
+    /// The number of a folder with these names from the top, which are adapted if necessary.
     pub fn number(&mut self, path: &[String]) -> u32 {
         if let Some(number) = self.numbers.get(path) {
             return *number;
+        }
+        let adapted = adapt(path);
+        if adapted != path {
+            let number = self.number(&adapted);
+            self.adapted.insert(path.join("/"), number);
+            self.numbers.insert(path.to_vec(), number);
+            return number;
         }
         let number = self.paths.len() as u32;
         self.paths.push(path.to_vec());
@@ -121,7 +137,9 @@ impl<'a> Target<'a> {
 
     /// The source says what a folder is for.
     pub fn is_for(&mut self, number: u32, special_use: SpecialUse) {
-        self.uses.insert(number, special_use);
+        if special_use != SpecialUse::Unspecified {
+            self.uses.insert(number, special_use);
+        }
     }
 
     /// The source has a folder that mail programs do not show.
@@ -153,7 +171,11 @@ impl<'a> Target<'a> {
             [name] => usual_use(name),
             _ => SpecialUse::Unspecified,
         };
+        // A name is only a guess, which must not take a role that the source gives to another folder.
+        let is_claimed = self.uses.values().any(|stated| *stated == usual);
+        let usual = if is_claimed { SpecialUse::Unspecified } else { usual };
         let special_use = self.uses.get(&number).copied().unwrap_or(usual);
+        self.imported.insert(number);
         let made = self.folders.made;
         let folder = self.folders.make(path, special_use).await?;
         if self.folders.made > made && !self.hidden.contains(&number) {
@@ -201,6 +223,51 @@ impl<'a> Target<'a> {
         }
         self.numbered.insert(number, keeps);
         Ok((folder, keeps))
+    }
+
+    /// Ends an import: gives the imported folders their roles, and reports adapted names and new
+    /// UIDs. It changes nothing if no folder was asked for, as in a plan.
+    pub async fn finish(&mut self, report: &mut Report) -> Result<(), Error> {
+        report.renumbered = self.renumbered();
+        for (name, number) in &self.adapted {
+            let why = format!("its name in Holdfast is {}", self.path(*number));
+            report.adapted.push((format!("folder {name}"), why));
+        }
+        if self.imported.is_empty() {
+            return Ok(());
+        }
+        let id = |number: &u32| Some((self.find(*number)?.folder_id.as_str(), *number));
+        let numbers: HashMap<&str, u32> = self.imported.iter().filter_map(id).collect();
+        let folders = self.client.folders(self.address).await?;
+        let candidates = folders.iter().map(|folder| {
+            let number = numbers.get(folder.folder_id.as_str());
+            let stated = number.and_then(|number| self.uses.get(number)).copied();
+            Candidate { folder, is_imported: number.is_some(), stated }
+        });
+        for handover in handovers(&candidates.collect::<Vec<_>>()) {
+            if let Some(from) = handover.from {
+                self.set_role(from, SpecialUse::Unspecified).await?;
+            }
+            self.set_role(handover.to, handover.role).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_role(&self, folder: &Folder, role: SpecialUse) -> Result<(), Error> {
+        let update = UpdateFolderRequest {
+            folder: Some(Folder { special_use: role.into(), ..folder.clone() }),
+            update_mask: Some(FieldMask { paths: vec!["special_use".into()] }),
+            ..UpdateFolderRequest::default()
+        };
+        match self.client.update_folder(self.address, update).await {
+            // Another import or the user has assigned the role in the meantime.
+            Err(error)
+                if error.problem().is_some_and(|it| it.reason == Reason::SpecialUseTaken) =>
+            {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
     }
 
     /// Folders that had numbers of their own, so that the mails have other UIDs than where they come from.

@@ -42,8 +42,8 @@ pub enum Ignored {
     OtherNamespace,
     /// A folder that `--exclude` names.
     Excluded,
-    /// A folder that only shows messages of other folders.
-    VirtualFolder,
+    /// A message of a view, such as Gmail's All Mail, that is imported from another folder.
+    InAnotherFolder,
 }
 
 /// How many items were ignored for one reason.
@@ -75,7 +75,7 @@ pub struct Report {
     pub stored: u64,
     /// Mails that the mailbox had.
     pub already_there: u64,
-    /// The number of `failures`: messages, and files or folders that may contain some.
+    /// What `failures` names: messages, and files or folders that may contain some.
     pub failed: u64,
     /// Bytes of the mails stored.
     pub bytes: u64,
@@ -117,6 +117,8 @@ pub struct Report {
     pub deletions_refused: u64,
     /// Deletions that wait for a run in which nothing fails.
     pub deletions_postponed: u64,
+    /// The reasons that the server gave for making the import pause.
+    pub pauses: Vec<String>,
 }
 
 fn mails(count: u64) -> String {
@@ -134,6 +136,37 @@ impl Report {
     pub fn skip(&mut self, origin: String, why: String) {
         self.skipped += 1;
         self.fail(origin, why);
+    }
+
+    /// Records several messages of `in_source` that are skipped for one reason.
+    pub fn skip_many(&mut self, count: u64, origin: &str, why: String) {
+        if count > 0 {
+            self.skipped += count;
+            self.failed += count;
+            self.failures.push((format!("{origin} ({})", mails(count)), why));
+        }
+    }
+
+    /// Adds the books of one folder of a server.
+    pub fn add_folder(&mut self, folder: Self) {
+        self.in_source += folder.in_source;
+        self.stored += folder.stored;
+        self.bytes += folder.bytes;
+        self.already_there += folder.already_there;
+        self.deleted += folder.deleted;
+        self.skipped += folder.skipped;
+        self.failed += folder.failed;
+        self.changed += folder.changed;
+        self.kept += folder.kept;
+        self.longest_gap_ms = self.longest_gap_ms.max(folder.longest_gap_ms);
+        self.failures.extend(folder.failures);
+        self.adapted.extend(folder.adapted);
+        for (name, count) in folder.folders {
+            *self.folders.entry(name).or_default() += count;
+        }
+        for (why, items) in folder.ignored {
+            self.ignore(why, items.count);
+        }
     }
 
     /// A mail came in, or would.
@@ -227,8 +260,9 @@ impl Report {
             ),
             Mode::Plan => format!("{source}, {stored} would be stored ({size}), {rest}"),
             Mode::Verify => format!(
-                "{source}, {already_there} identical in the mailbox, {failed} missing, different \
-                 or unreadable"
+                "{source}, {already_there} identical in the mailbox, {} missing, different or \
+                 unreadable",
+                failed + self.deleted
             ),
         }
     }
@@ -278,7 +312,7 @@ impl Report {
                 Ignored::Metadata | Ignored::DeletedAtSource => continue,
                 Ignored::OtherNamespace => "Ignored as shared or as another user's",
                 Ignored::Excluded => "Excluded",
-                Ignored::VirtualFolder => "Ignored as a view of other folders",
+                Ignored::InAnotherFolder => "Ignored in views because another folder has them",
             };
             let mut names: Vec<String> = items.names.iter().take(SHOWN_MAX).cloned().collect();
             match items.count - names.len() as u64 {
@@ -303,7 +337,13 @@ impl Report {
     pub fn check(&self, mode: Mode) -> Result {
         let mut why = by_cause(&self.failures);
         let imbalances = self.imbalances();
-        let (exit, what, next) = if self.failed > 0 && mode == Mode::Verify {
+        let (exit, what, next) = if mode == Mode::Verify && self.failed + self.deleted > 0 {
+            if self.deleted > 0 {
+                why.push(format!(
+                    "imported and then deleted in Holdfast: {}; --again imports them again",
+                    mails(self.deleted)
+                ));
+            }
             let next = "run the same command without --verify, and then verify again";
             let what = "The mailbox does not match the source. Do not switch the old server off.";
             (Exit::Unhealthy, what.to_owned(), next.to_owned())
@@ -319,8 +359,8 @@ impl Report {
         } else if self.deletions_refused > 0 {
             let count = self.deletions_refused;
             why.push(format!(
-                "{} that earlier runs imported are no longer on the server, which is more than a \
-                 tenth of the mailbox; the account may have been emptied or closed",
+                "no longer on the server: {}, a large part of what was imported; the account may \
+                 have been emptied or closed",
                 mails(count)
             ));
             let next = format!(
@@ -368,6 +408,7 @@ mod tests {
         assert_eq!(failure.why, ["the source has 10 messages, but 3 are accounted for"]);
         (report.already_there, report.deleted) = (6, 1);
         assert_eq!(exit(&report, Mode::Import), Exit::Done);
+        assert_eq!(exit(&report, Mode::Verify), Exit::Unhealthy, "one was deleted here");
         report.store("INBOX", 1);
         assert_eq!(exit(&report, Mode::Import), Exit::Failed, "one was counted twice");
     }

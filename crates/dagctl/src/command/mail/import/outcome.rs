@@ -99,16 +99,11 @@ fn verdict(mode: Mode, is_complete: bool, reports: &[&Report]) -> String {
         return String::new();
     }
     let equal: u64 = reports.iter().map(|report| report.already_there).sum();
-    let deleted: u64 = reports.iter().map(|report| report.deleted).sum();
-    let mut text = match equal + deleted {
-        0 => return "\n\nVerified: the source has no messages.".to_owned(),
-        all if deleted == 0 => format!(
-            "\n\nVerified: every message of the source ({all}) is in Holdfast with identical \
-             content."
-        ),
+    let mut text = match equal {
+        0 => "\n\nVerified: the source has no messages.".to_owned(),
         all => format!(
             "\n\nVerified: every message of the source ({all}) is in Holdfast with identical \
-             content, except {deleted} that were imported and then deleted in Holdfast."
+             content."
         ),
     };
     if reports.iter().flat_map(|report| report.ignored.values()).any(|it| !it.names.is_empty()) {
@@ -127,7 +122,8 @@ fn end(mode: Mode, has_changes: bool, subject: &str) -> Result {
 fn show(users: &[OfUser], outside: &Report, mode: Mode) -> String {
     let rows = users.iter().map(|user| {
         let OfUser { address, report, error } = user;
-        let counts = [report.in_source, report.stored, report.already_there, report.failed];
+        let failed = report.failed + if mode == Mode::Verify { report.deleted } else { 0 };
+        let counts = [report.in_source, report.stored, report.already_there, failed];
         let [source, stored, there, failed] = counts.map(|count| count.to_string());
         [address.clone(), source, stored, there, failed, error.clone().unwrap_or_default()]
     });
