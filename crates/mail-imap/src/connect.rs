@@ -24,6 +24,7 @@ use tokio_rustls::rustls::{
 
 use crate::error::Error;
 use crate::server::Server;
+use crate::silence::WatchedStream;
 
 /// A server that does not answer within this time is not there.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(20);
@@ -136,11 +137,15 @@ impl ServerCertVerifier for Verifier {
 pub(crate) async fn connect(
     server: &Server,
     known: Option<Fingerprint>,
+    silence: Duration,
 ) -> Result<Box<dyn Wire>, Error> {
-    let unreachable = |source| Error::Unreachable { server: server.to_string(), source };
+    let unreachable =
+        |why: io::Error| Error::Unreachable { server: server.to_string(), why: why.to_string() };
     let late = || unreachable(io::ErrorKind::TimedOut.into());
     let stream = timeout(CONNECT_MAX, TcpStream::connect((server.host.as_str(), server.port)));
     let stream = stream.await.map_err(|_| late())?.map_err(unreachable)?;
+    stream.set_nodelay(true).map_err(unreachable)?;
+    let stream = WatchedStream::new(stream, silence);
     if !server.tls {
         return Ok(Box::new(stream));
     }
@@ -151,14 +156,32 @@ pub(crate) async fn connect(
     match secured.await.map_err(|_| late())? {
         Ok(stream) => Ok(Box::new(stream)),
         Err(error) => match error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) {
+            Some(TlsError::InvalidCertificate(why)) if is_version_1(why) => {
+                Err(Error::Certificate {
+                    server: server.to_string(),
+                    why: "it has the obsolete X.509 version 1, which cannot be used even with \
+                      --fingerprint; give the server a new certificate, for example from `openssl \
+                      req -x509`"
+                        .to_owned(),
+                    shown: None,
+                })
+            }
             Some(TlsError::InvalidCertificate(why)) => Err(Error::Certificate {
                 server: server.to_string(),
                 why: in_words(why),
                 shown: *verifier.shown.lock().expect("nobody panics with it"),
             }),
-            _ => Err(unreachable(error)),
+            // The server accepted the connection, so another attempt may succeed.
+            None => Err(error.into()),
+            Some(_) => Err(unreachable(error)),
         },
     }
+}
+
+/// The TLS library reports this only as an opaque error of its certificate parser.
+fn is_version_1(why: &CertificateError) -> bool {
+    matches!(why, CertificateError::Other(_))
+        && format!("{why:?}").contains("UnsupportedCertVersion")
 }
 
 fn in_words(why: &CertificateError) -> String {

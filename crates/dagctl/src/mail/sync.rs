@@ -1,34 +1,44 @@
 //! Brings an account of an IMAP server into a mailbox, and what changed there since with each further run.
 //!
-//! First all folders are listed and compared (`merge.rs`), so that it is known what there is to do. Then the new
-//! mails come in. What was deleted or moved there is deleted here at the very end, and only if all new mails came
-//! in: a mail that was moved must be in its new place first.
+//! A run works in rounds. Each round asks for the state of every folder and visits those that differ
+//! from their last visit. A round that finds no difference proves that the books describe the
+//! account as it was at one moment, so no message has slipped from one folder into another unseen.
+//! Only then, and only if nothing was skipped, is anything deleted here.
 
+mod body;
 mod folder;
+mod holdings;
+mod listing;
 mod merge;
 mod record;
+mod removal;
+mod spill;
+mod transfer;
+mod verify;
+mod visit;
 
-use std::collections::HashSet;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, HashSet};
+use std::path::Path;
+use std::time::Instant;
 
 use dag_client::Client;
 use dag_client::v1::SpecialUse;
-use mail_imap::{Error, Fingerprint, Folder, Listing, Login, Role, Server, Session};
+use mail_imap::{Account, Error, Folder, Role, State};
 
-use self::folder::Task;
+use self::listing::Sightings;
 use self::record::Record;
+use self::verify::MovedMessages;
 use crate::connect::failure;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::import::Report;
 use crate::mail::import::brought::record as record_of;
+use crate::mail::import::exclusions::Exclusions;
 use crate::mail::import::mailbox::Target;
-use crate::mail::progress::Progress;
+use crate::mail::import::report::{Ignored, Mode, Report};
+use crate::mail::progress::AccountProgress;
 
-/// How often a run goes on after the connection to the server was lost, unless it gets further each time.
-const ATTEMPTS: u32 = 5;
-const PAUSE: Duration = Duration::from_secs(2);
+/// The most rounds in which folders are visited.
+const ROUNDS_MAX: u32 = 4;
 
 /// An account, and the mailbox that gets its mail.
 pub struct Sync<'a> {
@@ -38,174 +48,236 @@ pub struct Sync<'a> {
     pub address: &'a str,
     /// Its id; none where it would be made.
     pub mailbox: Option<String>,
-    /// Where the mail is.
-    pub server: &'a Server,
-    /// The one certificate to be trusted.
-    pub known: Option<Fingerprint>,
-    /// Who reads there.
-    pub login: &'a Login,
+    /// The login and the server, which identify the record.
+    pub source: String,
     /// Where it is noted what was brought.
     pub records: &'a Path,
     /// Mails of one request.
     pub together: usize,
     /// What was deleted in the mailbox comes back.
     pub again: bool,
-    /// Nothing is changed.
-    pub plan: bool,
+    /// The kind of run.
+    pub mode: Mode,
+    /// The folders that are left out.
+    pub exclusions: &'a Exclusions,
+    /// The operator has confirmed so many deletions.
+    pub allowed_deletions: u64,
+    /// The server's sizes are only estimates.
+    pub ignores_sizes: bool,
+    /// Counts the messages.
+    pub progress: &'a AccountProgress,
 }
 
-/// Why a run does not go on.
-enum Stop {
-    /// The other server, or the way there.
-    Server(Error),
-    /// The DAG, or the record.
-    Here(Failure),
-}
-
-impl From<Error> for Stop {
-    fn from(error: Error) -> Self {
-        Self::Server(error)
-    }
-}
-
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Self {
-        Self::Here(failure)
-    }
-}
+/// A failure of the DAG or of the record. Failures of the other server go into the report instead.
+struct Stop(Failure);
 
 impl From<std::io::Error> for Stop {
     fn from(error: std::io::Error) -> Self {
         let what = "Cannot update the record of imported messages.";
-        Self::Here(Failure::new(Exit::Failed, what).why(error))
+        Self(Failure::new(Exit::Failed, what).why(error))
     }
 }
 
 impl From<dag_client::Error> for Stop {
     fn from(error: dag_client::Error) -> Self {
         let failure = failure("The import did not finish.", &error);
-        Self::Here(
-            failure.next("run the same command again: messages already stored are not duplicated"),
-        )
+        Self(failure.next("run the same command again: messages already stored are not duplicated"))
     }
+}
+
+/// What the server says about a folder.
+#[derive(Debug, Clone)]
+enum Condition {
+    Present(State),
+    /// A complete list lacks it, and the server denies it when asked by name.
+    Absent,
+    Unreadable(Error),
+}
+
+impl Condition {
+    fn is_like(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Present(one), Self::Present(other)) => one == other,
+            _ => std::mem::discriminant(self) == std::mem::discriminant(other),
+        }
+    }
+}
+
+/// The result of the latest visit to a folder.
+struct Visit {
+    folder: Folder,
+    condition: Condition,
+    /// The number of its listing.
+    number: u32,
+    books: Report,
+    /// The UIDs there of the messages to be deleted here.
+    removals: Vec<u32>,
+}
+
+/// A run in progress.
+struct Run<'a> {
+    sync: &'a Sync<'a>,
+    target: Target<'a>,
+    record: Record,
+    /// By the names of the folders there.
+    visits: BTreeMap<String, Visit>,
+    listings: u32,
+    /// Present if the account has views.
+    sightings: Option<Sightings>,
+    moved: MovedMessages,
+    /// What concerns no visited folder.
+    report: Report,
 }
 
 impl Sync<'_> {
     /// Makes the mailbox as the account is, as far as nobody changed it here.
-    pub async fn run(&self, lively: bool) -> Result<Report> {
+    pub async fn run(&self, account: &mut Account<'_>) -> Result<Report> {
+        self.try_run(account).await.map_err(|Stop(failure)| failure)
+    }
+
+    async fn try_run(&self, account: &mut Account<'_>) -> Result<Report, Stop> {
         let begun = Instant::now();
-        let (mut report, mut left) = (Report::default(), ATTEMPTS);
-        loop {
-            let before = report.stored;
-            match self.pass(&mut report, lively).await {
-                Ok(folders_made) => {
-                    report.end(begun.elapsed(), folders_made);
-                    return Ok(report);
-                }
-                Err(Stop::Here(failure)) => return Err(failure),
-                Err(Stop::Server(error)) => {
-                    left = if report.stored > before { ATTEMPTS } else { left - 1 };
-                    if !error.is_passing() || left == 0 {
-                        return Err(self.cannot_read(&error));
-                    }
-                    tokio::time::sleep(PAUSE).await;
-                }
-            }
-        }
-    }
-
-    /// Logs in, and nothing else.
-    pub async fn check(&self) -> Result {
-        let session = Session::open(self.server, self.known, self.login).await;
-        session.map_err(|error| self.cannot_read(&error))?.close().await;
-        Ok(())
-    }
-
-    fn cannot_read(&self, error: &Error) -> Failure {
-        let what = format!("Cannot read the mail of {}.", self.login.user);
-        let failure = Failure::new(Exit::Failed, what).why(error);
-        match error {
-            Error::Certificate { shown: Some(shown), .. } => failure
-                .why(
-                    "if this is the server's own certificate, trust it by its fingerprint; to \
-                     check it, run `openssl x509 -noout -fingerprint -sha256 -in FILE` on the \
-                     server",
-                )
-                .next(format!("run the same command with --fingerprint {shown}")),
-            Error::Login { .. } => {
-                failure.next("run the same command with the correct password, or with --login NAME")
-            }
-            error if error.is_passing() => failure
-                .next("run the same command again: messages already stored are not duplicated"),
-            _ => failure,
-        }
-    }
-
-    /// One file for each account and mailbox.
-    fn record(&self) -> PathBuf {
-        let account = format!("{} at {}", self.login.user, self.server);
-        record_of(self.records, self.address, &account).with_extension("jsonl")
-    }
-
-    async fn pass(&self, report: &mut Report, lively: bool) -> Result<u64, Stop> {
-        let mut session = Session::open(self.server, self.known, self.login).await?;
-        let mut target = match self.mailbox {
-            Some(_) => Target::open(self.client, self.address).await?,
-            None => Target::empty(self.client, self.address),
+        let path = record_of(self.records, self.address, &self.source).with_extension("jsonl");
+        let mailbox = self.mailbox.as_deref().unwrap_or_default();
+        let mut run = Run {
+            sync: self,
+            target: match self.mailbox {
+                Some(_) => Target::open(self.client, self.address).await?,
+                None => Target::empty(self.client, self.address),
+            },
+            record: match self.mode {
+                Mode::Import => Record::open(&path, mailbox, &self.source)?,
+                Mode::Plan | Mode::Verify => Record::look(&path, mailbox)?,
+            },
+            visits: BTreeMap::new(),
+            listings: 0,
+            sightings: None,
+            moved: MovedMessages::default(),
+            report: Report::default(),
         };
-        let mailbox = self.mailbox.clone().unwrap_or_default();
-        let source = format!("{} at {}", self.login.user, self.server);
-        let mut record = match self.plan {
-            true => Record::look(&self.record(), &mailbox)?,
-            false => Record::open(&self.record(), &mailbox, &source)?,
-        };
-
-        let earlier = report.stored;
-        *report = Report {
-            stored: report.stored,
-            bytes: report.bytes,
-            folders: std::mem::take(&mut report.folders),
-            changed: report.changed,
-            removed: report.removed,
-            longest_gap_ms: report.longest_gap_ms,
-            ..Report::default()
-        };
-        let mut tasks = Vec::new();
-        for (folder, listing) in listed(&mut session).await? {
-            report.in_source += listing.mails.len() as u64;
-            let number = target.number(&path(&folder, &record));
-            if let Some(role) = folder.role {
-                target.is_for(number, special_use(role));
-            }
-            if !folder.subscribed {
-                target.hide(number);
-            }
-            tasks.push(self.compare(folder, listing, number, &mut target, &mut record).await?);
+        run.rounds(account).await?;
+        let Run { mut target, mut record, visits, mut report, .. } = run;
+        let mut removals = Vec::new();
+        for (name, visit) in visits {
+            report.add_folder(visit.books);
+            removals.push((name, visit.removals));
         }
-        tasks.extend(self.vanished(&tasks, &mut session, &mut target, &mut record).await?);
-        let progress = Progress::new(tasks.iter().map(Task::bytes).sum(), lively);
-        for task in &mut tasks {
-            self.bring(task, &mut session, &mut record, report, &progress).await?;
-            self.mark(task, &mut record, report).await?;
-        }
-        progress.end();
-        report.already_there = report.already_there.saturating_sub(earlier);
-        for task in &tasks {
-            self.remove(task, &mut record, report).await?;
-        }
-        session.close().await;
-        report.renumbered = target.renumbered();
-        Ok(target.made())
+        self.remove(&removals, &mut record, &mut report).await?;
+        record.flush()?;
+        target.finish(&mut report).await?;
+        report.end(begun.elapsed(), target.made());
+        Ok(report)
     }
 }
 
-/// The folder of the mailbox that a folder of the server has, or gets.
-fn path(folder: &Folder, record: &Record) -> Vec<String> {
-    match record.folder(&folder.name) {
-        Some(known) => known.path.clone(),
-        // A mail that is in no other folder was put away.
-        None if folder.role == Some(Role::All) => vec!["Archive".to_owned()],
-        None => folder.path.clone(),
+impl Run<'_> {
+    async fn rounds(&mut self, account: &mut Account<'_>) -> Result<(), Stop> {
+        for round in 0..=ROUNDS_MAX {
+            let (changed, error) = self.changed_folders(account).await?;
+            if changed.is_empty() || round == ROUNDS_MAX {
+                if let Some(error) = error {
+                    self.report.fail("the list of folders".to_owned(), error.to_string());
+                }
+                for (folder, _) in changed {
+                    let why = "it kept changing on the server during the run".to_owned();
+                    self.report.fail(format!("folder {}", folder.path.join("/")), why);
+                }
+                break;
+            }
+            for (_, condition) in &changed {
+                if let Condition::Present(state) = condition {
+                    self.sync.progress.expect(state.exists.into());
+                }
+            }
+            for (folder, condition) in changed {
+                self.visit(account, folder, condition).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The folders that need a visit, views last, and the reason if the list may lack some.
+    async fn changed_folders(
+        &mut self,
+        account: &mut Account<'_>,
+    ) -> Result<(Vec<(Folder, Condition)>, Option<Error>), Stop> {
+        let list = account.folders().await;
+        let listed: HashSet<String> =
+            list.personal.iter().chain(&list.other).map(|folder| folder.name.clone()).collect();
+        for folder in list.other {
+            self.report.ignore_folder(Ignored::OtherNamespace, folder.path.join("/"));
+        }
+        let mut folders = list.personal;
+        folders.extend(self.unlisted(&listed, list.error.is_none())?);
+        folders.retain(|folder| self.admit(folder));
+        folders.sort_by_key(|folder| (folder.is_view(), folder.role == Some(Role::Flagged)));
+        if folders.iter().any(Folder::is_view) {
+            self.sightings.get_or_insert_default();
+        }
+        let states = account.survey(&folders).await;
+        let mut changed = Vec::new();
+        for (folder, state) in folders.into_iter().zip(states) {
+            let may_be_gone = list.error.is_none() && !listed.contains(&folder.name);
+            let condition = match state {
+                Ok(state) => Condition::Present(state),
+                Err(error) if may_be_gone && error.may_mean_absence() => Condition::Absent,
+                Err(error) => Condition::Unreadable(error),
+            };
+            let last = self.visits.get(&folder.name);
+            // What a view adds depends on all other folders.
+            let is_outdated = folder.is_view() && !changed.is_empty();
+            if is_outdated || !last.is_some_and(|visit| visit.condition.is_like(&condition)) {
+                changed.push((folder, condition));
+            }
+        }
+        Ok((changed, list.error))
+    }
+
+    /// The folders that the list lacks, although this run or an earlier one has seen them.
+    fn unlisted(
+        &mut self,
+        listed: &HashSet<String>,
+        is_complete: bool,
+    ) -> Result<Vec<Folder>, Stop> {
+        let visited = self.visits.values().filter(|visit| !listed.contains(&visit.folder.name));
+        let mut folders: Vec<Folder> = visited.map(|visit| visit.folder.clone()).collect();
+        let is_new = |name: &String| !listed.contains(name) && !self.visits.contains_key(name);
+        let recorded = self.record.folders().iter().filter(|(name, _)| is_complete && is_new(name));
+        let recorded: Vec<Folder> =
+            recorded.map(|(name, known)| Folder::remembered(name, known.path.clone())).collect();
+        for folder in recorded {
+            if self.record.next(&mut self.record.cursor(&folder.name))?.is_some() {
+                folders.push(folder);
+            }
+        }
+        Ok(folders)
+    }
+
+    /// Tells the target about a folder. Returns false if the folder is excluded.
+    fn admit(&mut self, folder: &Folder) -> bool {
+        let names = [folder.path.as_slice(), std::slice::from_ref(&folder.name)];
+        if names.iter().any(|path| self.sync.exclusions.contains(path)) {
+            self.report.ignore_folder(Ignored::Excluded, folder.path.join("/"));
+            return false;
+        }
+        let number = self.number(folder);
+        if let Some(role) = folder.role {
+            self.target.is_for(number, special_use(role));
+        }
+        if !folder.subscribed {
+            self.target.hide(number);
+        }
+        true
+    }
+
+    /// The folder of the mailbox that a folder of the server has, or gets.
+    fn number(&mut self, folder: &Folder) -> u32 {
+        match self.record.folders().get(&folder.name) {
+            Some(known) => self.target.number(&known.path),
+            // A mail that is in no other folder was put away.
+            None if folder.role == Some(Role::All) => self.target.number(&["Archive".to_owned()]),
+            None => self.target.number(&folder.path),
+        }
     }
 }
 
@@ -218,25 +290,4 @@ fn special_use(role: Role) -> SpecialUse {
         Role::Archive | Role::All => SpecialUse::Archive,
         Role::Flagged => SpecialUse::Unspecified,
     }
-}
-
-/// Lists all folders. Of one that shows every mail of the account, what no other folder has.
-async fn listed(session: &mut Session) -> Result<Vec<(Folder, Listing)>, Error> {
-    let mut folders = session.folders().await?;
-    folders.retain(|folder| folder.role != Some(Role::Flagged));
-    folders.sort_by_key(|folder| folder.role == Some(Role::All));
-    let shows_all = folders.iter().any(|folder| folder.role == Some(Role::All));
-    let (mut seen, mut all) = (HashSet::new(), Vec::new());
-    for folder in folders {
-        let mut listing = session.open_folder(&folder, shows_all).await?;
-        if folder.role == Some(Role::All) {
-            listing.mails.retain(|_, mail| {
-                mail.message_id.is_none() || !seen.contains(&(mail.message_id.clone(), mail.size))
-            });
-        } else if shows_all {
-            seen.extend(listing.mails.values().map(|mail| (mail.message_id.clone(), mail.size)));
-        }
-        all.push((folder, listing));
-    }
-    Ok(all)
 }

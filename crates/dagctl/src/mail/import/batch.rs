@@ -56,6 +56,11 @@ impl Wanted {
         Self { nth, ..self }
     }
 
+    /// Where it came from.
+    pub fn origin(&self) -> &str {
+        &self.origin
+    }
+
     fn date(&self) -> Option<Timestamp> {
         let at = self.marks.received?;
         Some(Timestamp { seconds: at.as_second(), nanos: at.subsec_nanosecond() })

@@ -137,9 +137,7 @@ impl<'a> Target<'a> {
 
     /// The source says what a folder is for.
     pub fn is_for(&mut self, number: u32, special_use: SpecialUse) {
-        if special_use != SpecialUse::Unspecified {
-            self.uses.insert(number, special_use);
-        }
+        self.uses.insert(number, special_use);
     }
 
     /// The source has a folder that mail programs do not show.

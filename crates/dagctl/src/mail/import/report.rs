@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dag_admin::text;
 use serde::Serialize;
 
 use crate::exit::Exit;
@@ -330,7 +331,7 @@ impl Report {
                 self.renumbered.join(", ")
             ));
         }
-        lines
+        lines.iter().map(|line| text::line(line)).collect()
     }
 
     /// Succeeds only if every message and file is accounted for and nothing was skipped.

@@ -1,20 +1,19 @@
-//! What a run changes in one folder: three lists are compared, that of the other server, that of the mailbox,
-//! and what both had in common when the last run ended.
+//! What a run does with a message that an earlier run has seen. Three states are compared: that of the other
+//! server, that of the mailbox, and what both had in common when the last run ended.
 //!
 //! | the other server | the mailbox, since the last run | what happens |
 //! | --- | --- | --- |
-//! | has a mail that no run brought | | it comes in |
 //! | other flags | as it was | it gets the flags |
 //! | deleted | as it was | it is deleted |
 //! | other flags, or deleted | somebody changed it | it stays as it is |
 //! | has it | somebody deleted or moved it | it stays away |
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
 /// Flags and keywords, in one order and letter case.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Flags {
     /// Sum of `SystemFlag` values.
     #[serde(rename = "s", default)]
@@ -32,110 +31,122 @@ impl Flags {
         keywords.dedup();
         Self { system, keywords }
     }
+
+    /// The same without these keywords.
+    pub fn without(mut self, keywords: &[String]) -> Self {
+        self.keywords.retain(|own| !keywords.iter().any(|it| it.to_lowercase() == *own));
+        self
+    }
+}
+
+/// The number of a combination of flags in [`FlagSets`].
+pub type FlagsId = u32;
+
+/// The combinations of flags in an account. There are few, however many messages it has.
+#[derive(Debug, Default)]
+pub struct FlagSets {
+    all: Vec<Flags>,
+    ids: HashMap<Flags, FlagsId>,
+}
+
+impl FlagSets {
+    /// Equal flags have equal numbers.
+    pub fn id(&mut self, flags: Flags) -> FlagsId {
+        *self.ids.entry(flags).or_insert_with_key(|flags| {
+            self.all.push(flags.clone());
+            self.all.len() as FlagsId - 1
+        })
+    }
+
+    /// The flags that have this number.
+    pub fn get(&self, id: FlagsId) -> &Flags {
+        &self.all[id as usize]
+    }
 }
 
 /// A mail of the other server that the mailbox has, or had.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pair {
     /// Its UID in the mailbox.
     pub here: u32,
     /// What both had when a run looked last; none where the mailbox's flags are its own.
-    pub flags: Option<Flags>,
+    pub flags: Option<FlagsId>,
     /// A run brought it, so that a later one may delete it.
     pub brought: bool,
+    /// This run stored it.
+    pub is_fresh: bool,
 }
 
-/// What is to be done in a folder.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Changes {
-    /// UIDs there of mails that come in.
-    pub bring: Vec<u32>,
-    /// Flags that mails get, by their UIDs there.
-    pub mark: Vec<(u32, Flags)>,
-    /// Mails that are deleted here, by the UIDs that they had there.
-    pub remove: Vec<u32>,
-    /// Pairs that are none any more.
-    pub forget: Vec<u32>,
-    /// Mails of the other server that somebody deleted or moved here.
-    pub gone_here: Vec<u32>,
-    /// Mails that are changed or deleted there and stay as they are, because somebody changed them here.
-    pub kept: u64,
+/// What is to be done with a message that both sides have.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Marking {
+    /// Its flags did not change there, or nobody knows.
+    Unchanged,
+    /// It gets the flags of the other server.
+    Follow,
+    /// Its flags changed on both sides, and those here stay.
+    Keep,
 }
 
-/// Compares the other server, what is known, and the mailbox.
-pub fn merge(
-    there: &BTreeMap<u32, Flags>,
-    known: &BTreeMap<u32, Pair>,
-    here: &BTreeMap<u32, Flags>,
-) -> Changes {
-    let mut changes = Changes {
-        bring: there.keys().filter(|uid| !known.contains_key(uid)).copied().collect(),
-        ..Changes::default()
-    };
-    for (uid, pair) in known {
-        let now = here.get(&pair.here);
-        let is_untouched = pair.flags.is_some() && now == pair.flags.as_ref();
-        match (there.get(uid), now) {
-            (None, None) => changes.forget.push(*uid),
-            (None, Some(_)) if is_untouched && pair.brought => changes.remove.push(*uid),
-            (None, Some(_)) => {
-                changes.forget.push(*uid);
-                changes.kept += 1;
-            }
-            (Some(_), None) => changes.gone_here.push(*uid),
-            (Some(flags), Some(now)) => {
-                if pair.flags.as_ref() == Some(flags) || pair.flags.is_none() {
-                    // Nothing changed there, or nobody knows.
-                } else if is_untouched || now == flags {
-                    changes.mark.push((*uid, flags.clone()));
-                } else {
-                    changes.kept += 1;
-                }
-            }
+/// What is to be done with a message that the other server no longer has.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Parting {
+    /// Neither side has it.
+    Forget,
+    /// It is deleted here.
+    Remove,
+    /// It stays, because somebody changed it here or no run brought it.
+    Keep,
+}
+
+impl Pair {
+    /// Compares the flags of both sides with those of the last run.
+    pub fn marking(&self, there: FlagsId, here: FlagsId) -> Marking {
+        match self.flags {
+            Some(agreed) if agreed != there && (agreed == here || there == here) => Marking::Follow,
+            Some(agreed) if agreed != there => Marking::Keep,
+            _ => Marking::Unchanged,
         }
     }
-    changes
+
+    /// `here`: its flags, if the mailbox still has it.
+    pub fn parting(&self, here: Option<FlagsId>) -> Parting {
+        match here {
+            None => Parting::Forget,
+            Some(_) if self.brought && here == self.flags => Parting::Remove,
+            Some(_) => Parting::Keep,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn flags(system: u32) -> Flags {
-        Flags::new(system, &[])
-    }
-
-    fn one(there: Option<u32>, agreed: u32, here: Option<u32>) -> Changes {
-        let side = |flag: Option<u32>, uid| flag.map(|it| (uid, flags(it))).into_iter().collect();
-        let pair = Pair { here: 70, flags: Some(flags(agreed)), brought: true };
-        merge(&side(there, 7), &BTreeMap::from([(7, pair)]), &side(here, 70))
-    }
+    const PAIR: Pair = Pair { here: 70, flags: Some(1), brought: true, is_fresh: false };
 
     #[test]
     fn what_changed_there_changes_here_unless_somebody_touched_it() {
-        let none = Changes::default;
-        assert_eq!(one(Some(1), 1, Some(1)), none());
-        assert_eq!(one(Some(1), 1, Some(2)), none(), "its flags changed here alone");
-        assert_eq!(one(Some(3), 1, Some(1)), Changes { mark: vec![(7, flags(3))], ..none() });
-        assert_eq!(one(Some(3), 1, Some(2)), Changes { kept: 1, ..none() });
-        assert_eq!(one(None, 1, Some(1)), Changes { remove: vec![7], ..none() });
-        assert_eq!(one(None, 1, Some(2)), Changes { forget: vec![7], kept: 1, ..none() });
-        assert_eq!(one(Some(1), 1, None), Changes { gone_here: vec![7], ..none() });
-        assert_eq!(one(None, 1, None), Changes { forget: vec![7], ..none() });
+        assert_eq!(PAIR.marking(1, 1), Marking::Unchanged);
+        assert_eq!(PAIR.marking(1, 2), Marking::Unchanged, "its flags changed here alone");
+        assert_eq!(PAIR.marking(3, 1), Marking::Follow);
+        assert_eq!(PAIR.marking(3, 2), Marking::Keep);
+        assert_eq!(PAIR.parting(Some(1)), Parting::Remove);
+        assert_eq!(PAIR.parting(Some(2)), Parting::Keep);
+        assert_eq!(PAIR.parting(None), Parting::Forget);
     }
 
     #[test]
     fn what_no_run_brought_is_never_deleted() {
-        let here = BTreeMap::from([(70, flags(1))]);
-        let pair = Pair { here: 70, flags: Some(flags(1)), brought: false };
-        let changes = merge(&BTreeMap::new(), &BTreeMap::from([(7, pair)]), &here);
-        assert_eq!(changes, Changes { forget: vec![7], kept: 1, ..Changes::default() });
+        assert_eq!(Pair { brought: false, ..PAIR }.parting(Some(1)), Parting::Keep);
+        assert_eq!(Pair { flags: None, ..PAIR }.parting(Some(1)), Parting::Keep);
     }
 
     #[test]
     fn keywords_count_in_any_case_and_order() {
         let [one, next] = [["$Forwarded", "Work"], ["work", "$forwarded"]];
-        let flags = |words: [&str; 2]| Flags::new(0, &words.map(str::to_owned));
-        assert_eq!(flags(one), flags(next));
+        let mut sets = FlagSets::default();
+        let mut id = |words: [&str; 2]| sets.id(Flags::new(0, &words.map(str::to_owned)));
+        assert_eq!(id(one), id(next));
     }
 }

@@ -4,14 +4,15 @@
 //! nothing is brought twice, and nothing that is there is changed or deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write as _};
+use std::fs::{self, File, TryLockError};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::merge::{Flags, Pair};
+use super::merge::{FlagSets, Flags, Pair};
+use super::spill::{Cursor, SpillMap};
 
 /// The form of the file that this program writes.
 const FORM: u32 = 1;
@@ -42,30 +43,72 @@ pub struct Folder {
     pub uid_validity: u32,
     /// The id of the mailbox's folder.
     pub here: String,
-    /// By the UIDs there.
-    pub pairs: BTreeMap<u32, Pair>,
     /// A run was about to store these, and nobody knows whether it did.
     pub wanted: BTreeSet<u32>,
+    /// The first half of the keys of its pairs.
+    table: u32,
 }
 
 /// The file, open for one run at a time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Record {
     path: PathBuf,
     /// None: nothing is written.
-    file: Option<File>,
+    file: Option<BufWriter<File>>,
     /// Held while the run lasts.
     _lock: Option<File>,
     /// By their names there.
     folders: BTreeMap<String, Folder>,
+    /// The folder that the last line is about.
     current: String,
+    /// By table and UID there.
+    pairs: SpillMap<2, 4>,
+    tables: u32,
+    /// The flags that pairs refer to.
+    pub flags: FlagSets,
+}
+
+fn pack(pair: Pair) -> [u32; 4] {
+    [pair.here, pair.flags.map_or(0, |id| id + 1), pair.brought.into(), pair.is_fresh.into()]
+}
+
+fn unpack([here, flags, brought, is_fresh]: [u32; 4]) -> Pair {
+    Pair { here, flags: flags.checked_sub(1), brought: brought == 1, is_fresh: is_fresh == 1 }
 }
 
 impl Record {
     /// Reads what is known, for a plan. Nothing is written.
     pub fn look(path: &Path, mailbox: &str) -> io::Result<Self> {
-        let (folders, current) = (load(path, mailbox)?, String::new());
-        Ok(Self { path: path.to_owned(), file: None, _lock: None, folders, current })
+        let mut record = Self { path: path.to_owned(), ..Self::default() };
+        let mut file = match File::open(path) {
+            Ok(file) => BufReader::new(file),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(record),
+            Err(error) => return Err(record.located(&error)),
+        };
+        let damaged = |why: String| {
+            let help =
+                "move the file elsewhere; messages already in the mailbox are then left unchanged";
+            io::Error::other(format!("{}: {why}; {help}", path.display()))
+        };
+        let mut text = Vec::new();
+        for number in 1_u64.. {
+            text.clear();
+            file.read_until(b'\n', &mut text)?;
+            // A line without an end was being written when the run was killed.
+            if !text.ends_with(b"\n") {
+                break;
+            }
+            match serde_json::from_slice(&text) {
+                Ok(Line::Import { form, .. }) if form > FORM => {
+                    return Err(damaged("it was written by a newer version of dagctl".to_owned()));
+                }
+                // The mailbox was made anew since, and has nothing of all this.
+                Ok(Line::Import { mailbox: other, .. }) if other != mailbox => break,
+                Ok(line) => record.apply(line)?,
+                Err(error) => return Err(damaged(format!("line {number}: {error}"))),
+            }
+        }
+        Ok(record)
     }
 
     /// Opens the record of what goes from a source into a mailbox, or begins it.
@@ -81,39 +124,35 @@ impl Record {
             }
             TryLockError::Error(error) => error,
         })?;
-        let folders = load(path, mailbox)?;
+        let mut record = Self::look(path, mailbox)?;
+        record._lock = Some(lock);
         // Written anew, so that it does not grow with each run.
         let fresh = path.with_extension("new");
-        let mut text = Vec::new();
-        let first =
-            Line::Import { form: FORM, mailbox: mailbox.to_owned(), source: source.to_owned() };
-        write(&mut text, &first)?;
-        for (name, folder) in &folders {
-            write(&mut text, &folder.line(name))?;
+        record.file = Some(BufWriter::new(File::create(&fresh)?));
+        let (mailbox, source) = (mailbox.to_owned(), source.to_owned());
+        record.write(&Line::Import { form: FORM, mailbox, source })?;
+        for (name, folder) in record.folders.clone() {
+            record.write(&folder.line(&name))?;
             if !folder.wanted.is_empty() {
-                write(&mut text, &Line::Wanted(folder.wanted.iter().copied().collect()))?;
+                record.write(&Line::Wanted(folder.wanted.into_iter().collect()))?;
             }
-            for (uid, pair) in &folder.pairs {
-                write(&mut text, &Line::Pair(*uid, pair.here, pair.flags.clone(), pair.brought))?;
+            let mut cursor = record.cursor(&name);
+            while let Some((uid, pair)) = record.next(&mut cursor)? {
+                record.write(&record.line(uid, pair))?;
             }
+            record.current = name;
         }
-        let mut file = File::create(&fresh)?;
-        file.write_all(&text)?;
-        file.sync_all()?;
+        record.flush()?;
+        if let Some(file) = record.file.as_ref().filter(|_| path.exists()) {
+            file.get_ref().sync_all()?;
+        }
         fs::rename(&fresh, path)?;
-        let file = OpenOptions::new().append(true).open(path)?;
-        let (file, lock, current) = (Some(file), Some(lock), String::new());
-        Ok(Self { path: path.to_owned(), file, _lock: lock, folders, current })
+        Ok(record)
     }
 
-    /// The names of folders that are known.
-    pub fn names(&self) -> Vec<String> {
-        self.folders.keys().cloned().collect()
-    }
-
-    /// What is known of a folder.
-    pub fn folder(&self, name: &str) -> Option<&Folder> {
-        self.folders.get(name)
+    /// The folders that are known, by their names there.
+    pub fn folders(&self) -> &BTreeMap<String, Folder> {
+        &self.folders
     }
 
     /// A folder is there, and this is what it is now. What is known of it before it was replaced does not count.
@@ -123,129 +162,134 @@ impl Record {
         path: &[String],
         uid_validity: u32,
         here: &str,
-    ) -> io::Result<&Folder> {
-        let is_same =
-            |it: &&Folder| it.path == path && it.uid_validity == uid_validity && it.here == here;
-        if self.folders.get(name).filter(is_same).is_none() {
-            let (path, here) = (path.to_vec(), here.to_owned());
-            self.note(Line::Folder { name: name.to_owned(), path, uid_validity, here })?;
-        }
-        Ok(&self.folders[name])
+    ) -> io::Result<()> {
+        let (name, path, here) = (name.to_owned(), path.to_vec(), here.to_owned());
+        self.note(Line::Folder { name, path, uid_validity, here })
     }
 
     /// These are about to be stored.
     pub fn want(&mut self, folder: &str, uids: Vec<u32>) -> io::Result<()> {
-        self.note_in(folder, Line::Wanted(uids))
+        self.turn_to(folder)?;
+        self.note(Line::Wanted(uids))?;
+        self.flush()
     }
 
     /// The mailbox has a mail of the server.
     pub fn pair(&mut self, folder: &str, uid: u32, pair: Pair) -> io::Result<()> {
-        self.note_in(folder, Line::Pair(uid, pair.here, pair.flags, pair.brought))
+        self.turn_to(folder)?;
+        self.write(&self.line(uid, pair))?;
+        self.keep(uid, pair)
     }
 
     /// Nothing is known of it any more.
     pub fn forget(&mut self, folder: &str, uid: u32) -> io::Result<()> {
-        self.note_in(folder, Line::Forget(uid))
+        self.turn_to(folder)?;
+        self.note(Line::Forget(uid))
     }
 
-    /// Notes something about a folder that was entered before.
-    fn note_in(&mut self, folder: &str, line: Line) -> io::Result<()> {
-        if self.current != folder
-            && let Some(known) = self.folders.get(folder)
-        {
-            self.note(known.line(folder))?;
+    /// The pair of a message, by its UID there.
+    pub fn get(&mut self, folder: &str, uid: u32) -> io::Result<Option<Pair>> {
+        Ok(self.pairs.get([self.table(folder), uid])?.map(unpack))
+    }
+
+    /// The position before the first pair of a folder.
+    pub fn cursor(&self, folder: &str) -> Cursor<2> {
+        Cursor::new(&[self.table(folder)])
+    }
+
+    /// The next pair, with its UID there.
+    pub fn next(&mut self, cursor: &mut Cursor<2>) -> io::Result<Option<(u32, Pair)>> {
+        Ok(self.pairs.next(cursor)?.map(|([_, uid], pair)| (uid, unpack(pair))))
+    }
+
+    /// Hands what was noted to the operating system.
+    pub fn flush(&mut self) -> io::Result<()> {
+        let flushed = self.file.as_mut().map_or(Ok(()), BufWriter::flush);
+        flushed.map_err(|error| self.located(&error))
+    }
+
+    /// No pair is in table 0.
+    fn table(&self, folder: &str) -> u32 {
+        self.folders.get(folder).map_or(0, |folder| folder.table)
+    }
+
+    fn line(&self, uid: u32, pair: Pair) -> Line {
+        Line::Pair(uid, pair.here, pair.flags.map(|id| self.flags.get(id).clone()), pair.brought)
+    }
+
+    /// Makes the following lines refer to a folder that was entered before.
+    fn turn_to(&mut self, folder: &str) -> io::Result<()> {
+        match self.current == folder {
+            true => Ok(()),
+            false => self.note(self.folders[folder].line(folder)),
         }
-        self.note(line)
     }
 
     fn note(&mut self, line: Line) -> io::Result<()> {
-        let mut text = Vec::new();
-        write(&mut text, &line)?;
-        if let Some(file) = &mut self.file {
-            file.write_all(&text).map_err(|error| {
-                io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
-            })?;
+        self.write(&line)?;
+        self.apply(line)
+    }
+
+    fn write(&mut self, line: &Line) -> io::Result<()> {
+        let Some(file) = &mut self.file else { return Ok(()) };
+        let mut text = serde_json::to_vec(line)?;
+        text.push(b'\n');
+        file.write_all(&text).map_err(|error| self.located(&error))
+    }
+
+    fn located(&self, error: &io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
+    }
+
+    fn apply(&mut self, line: Line) -> io::Result<()> {
+        match line {
+            Line::Import { .. } => {}
+            Line::Folder { name, path, uid_validity, here } => {
+                let folder = self.folders.entry(name.clone()).or_default();
+                if folder.table == 0 || (folder.uid_validity, &folder.here) != (uid_validity, &here)
+                {
+                    self.tables += 1;
+                    *folder =
+                        Folder { uid_validity, here, table: self.tables, ..Folder::default() };
+                }
+                folder.path = path;
+                self.current = name;
+            }
+            Line::Wanted(uids) => {
+                self.folders.get_mut(&self.current).ok_or_else(no_folder)?.wanted.extend(uids);
+            }
+            Line::Pair(uid, here, flags, brought) => {
+                let flags = flags.map(|flags| self.flags.id(flags));
+                self.keep(uid, Pair { here, flags, brought, is_fresh: false })?;
+            }
+            Line::Forget(uid) => {
+                self.pairs.remove([self.table(&self.current), uid])?;
+            }
         }
-        apply(&mut self.folders, &mut self.current, line);
         Ok(())
     }
+
+    fn keep(&mut self, uid: u32, pair: Pair) -> io::Result<()> {
+        let folder = self.folders.get_mut(&self.current).ok_or_else(no_folder)?;
+        folder.wanted.remove(&uid);
+        self.pairs.insert([folder.table, uid], pack(pair)).map(drop)
+    }
+}
+
+fn no_folder() -> io::Error {
+    io::Error::other("the record names a message before any folder; move the file elsewhere")
 }
 
 impl Folder {
     fn line(&self, name: &str) -> Line {
-        let Self { path, uid_validity, here, .. } = self.clone();
-        Line::Folder { name: name.to_owned(), path, uid_validity, here }
-    }
-}
-
-fn load(path: &Path, mailbox: &str) -> io::Result<BTreeMap<String, Folder>> {
-    match fs::read_to_string(path) {
-        Ok(text) => read(&text, mailbox).map_err(|why| {
-            let help =
-                "move the file elsewhere; messages already in the mailbox are then left unchanged";
-            io::Error::other(format!("{}: {why}; {help}", path.display()))
-        }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
-        Err(error) => Err(error),
-    }
-}
-
-fn write(into: &mut Vec<u8>, line: &Line) -> io::Result<()> {
-    serde_json::to_writer(&mut *into, line)?;
-    into.push(b'\n');
-    Ok(())
-}
-
-fn read(text: &str, of: &str) -> Result<BTreeMap<String, Folder>, String> {
-    let (mut folders, mut current) = (BTreeMap::new(), String::new());
-    // A line without an end was being written when the run was killed.
-    let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-    for (place, line) in whole.lines().enumerate() {
-        match serde_json::from_str(line) {
-            Ok(Line::Import { form, .. }) if form > FORM => {
-                return Err("it was written by a newer version of dagctl".to_owned());
-            }
-            // The mailbox was made anew since, and has nothing of all this.
-            Ok(Line::Import { mailbox, .. }) if mailbox != of => return Ok(BTreeMap::new()),
-            Ok(Line::Import { .. }) => {}
-            Ok(line) => apply(&mut folders, &mut current, line),
-            Err(error) => return Err(format!("line {}: {error}", place + 1)),
-        }
-    }
-    Ok(folders)
-}
-
-fn apply(folders: &mut BTreeMap<String, Folder>, current: &mut String, line: Line) {
-    if let Line::Folder { name, path, uid_validity, here } = line {
-        let folder = folders.entry(name.clone()).or_default();
-        if (folder.uid_validity, &folder.here) != (uid_validity, &here) {
-            *folder = Folder { uid_validity, here, ..Folder::default() };
-        }
-        folder.path = path;
-        *current = name;
-        return;
-    }
-    let folder = folders.entry(current.clone()).or_default();
-    match line {
-        Line::Wanted(uids) => folder.wanted.extend(uids),
-        Line::Pair(uid, here, flags, brought) => {
-            folder.wanted.remove(&uid);
-            folder.pairs.insert(uid, Pair { here, flags, brought });
-        }
-        Line::Forget(uid) => {
-            folder.pairs.remove(&uid);
-        }
-        Line::Import { .. } | Line::Folder { .. } => {}
+        let (name, path, here) = (name.to_owned(), self.path.clone(), self.here.clone());
+        Line::Folder { name, path, uid_validity: self.uid_validity, here }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn pair(here: u32) -> Pair {
-        Pair { here, flags: Some(Flags::new(1, &["$Forwarded".to_owned()])), brought: true }
-    }
 
     #[test]
     fn a_record_goes_on_where_a_killed_run_stopped() {
@@ -254,20 +298,26 @@ mod tests {
         let mut record = Record::open(&path, "m1", "ann at mail.example.org").expect("new");
         let second = Record::open(&path, "m1", "ann at mail.example.org").expect_err("two at once");
         assert!(second.to_string().contains("another import"), "{second}");
+        let flags = Flags::new(1, &["$Forwarded".to_owned()]);
+        let id = Some(record.flags.id(flags.clone()));
+        let pair = Pair { here: 5, flags: id, brought: true, is_fresh: true };
         record.enter("INBOX", &["INBOX".to_owned()], 9, "f1").expect("written");
+        record.enter("Sent", &["Sent".to_owned()], 9, "f2").expect("written");
         record.want("INBOX", vec![5, 6]).expect("written");
-        record.pair("INBOX", 5, pair(5)).expect("written");
-        let was = record.folder("INBOX").cloned().expect("known");
+        record.pair("INBOX", 5, pair).expect("written");
         drop(record);
         fs::write(&path, fs::read_to_string(&path).expect("text") + "{\"pair\":[6,").expect("cut");
+        drop(Record::open(&path, "m1", "").expect("rewritten"));
         let mut record = Record::open(&path, "m1", "").expect("opened again");
-        assert_eq!(record.folder("INBOX"), Some(&was));
-        assert_eq!(was.wanted, BTreeSet::from([6]));
+        assert_eq!(record.get("INBOX", 5).expect("io"), Some(Pair { is_fresh: false, ..pair }));
+        assert_eq!(record.flags.get(0), &flags);
+        assert_eq!(record.get("Sent", 5).expect("io"), None);
+        assert_eq!(record.folders()["INBOX"].wanted, BTreeSet::from([6]));
         // Another UIDVALIDITY: the numbers mean nothing any more.
-        let now = record.enter("INBOX", &["INBOX".to_owned()], 10, "f1").expect("written");
-        assert_eq!(now.pairs, BTreeMap::new());
+        record.enter("INBOX", &["INBOX".to_owned()], 10, "f1").expect("written");
+        assert_eq!(record.get("INBOX", 5).expect("io"), None);
         drop(record);
-        assert_eq!(Record::open(&path, "m2", "").expect("of another mailbox").names(), [""; 0]);
+        assert!(Record::open(&path, "m2", "").expect("of another mailbox").folders().is_empty());
     }
 
     #[test]

@@ -1,0 +1,88 @@
+//! `--verify`: looks for the content of each message of the server in the mailbox.
+
+use super::Stop;
+use super::folder::Task;
+use super::holdings::{Digest, Held, Holdings};
+use super::listing::Entry;
+use super::merge::{Marking, Pair};
+use super::spill::{Cursor, SpillMap};
+
+/// The messages of the mailbox that belong to no message of the server, in any folder. A message
+/// that its user has moved is among them. They are read when they are first needed.
+#[derive(Default)]
+pub struct MovedMessages {
+    /// By content, folder and UID.
+    contents: Option<SpillMap<6, 0>>,
+}
+
+impl Task<'_> {
+    /// Counts a message as identical, or names the difference.
+    pub async fn verify(
+        &mut self,
+        entry: Entry,
+        digest: Digest,
+        moved: &mut MovedMessages,
+    ) -> Result<(), Stop> {
+        let pair = self.record.get(&self.folder.name, entry.uid)?;
+        let paired = pair.map(|pair| self.holdings.get(pair.here)).transpose()?.flatten();
+        let found = match (pair, paired) {
+            (Some(pair), Some(held)) if held.digest == digest => Some((pair, held)),
+            _ => self.holdings.take_by_content(digest, entry.uid)?.map(|it| (it.pair(false), it)),
+        };
+        let difference = match (found, pair, paired) {
+            (Some((pair, held)), ..) => self.compare_flags(entry, pair, held),
+            (None, _, Some(_)) => Some("its content differs from that in the mailbox"),
+            (None, None, None) => Some("it is missing in the mailbox"),
+            (None, Some(_), None) if self.was_moved(digest, moved).await? => None,
+            (None, Some(_), None) => {
+                Some("it was imported and then deleted in Holdfast; --again imports it again")
+            }
+        };
+        match difference {
+            Some(why) => self.books.skip(self.origin(entry.uid), why.to_owned()),
+            None => self.books.already_there += 1,
+        }
+        Ok(())
+    }
+
+    /// Flags that were changed in the mailbox are no difference. Keywords are only reported, since a
+    /// folder may have no room for them.
+    fn compare_flags(&mut self, entry: Entry, pair: Pair, held: Held) -> Option<&'static str> {
+        let system = |id| self.record.flags.get(id).system;
+        match pair.marking(entry.flags, held.flags) {
+            Marking::Follow if system(entry.flags) != system(held.flags) => {
+                return Some("its flags differ from those in the mailbox");
+            }
+            Marking::Follow if entry.flags != held.flags => {
+                let why = "its keywords differ from those in the mailbox".to_owned();
+                self.books.adapted.push((self.origin(entry.uid), why));
+            }
+            Marking::Keep => self.books.kept += 1,
+            Marking::Follow | Marking::Unchanged => {}
+        }
+        None
+    }
+
+    async fn was_moved(&mut self, digest: Digest, moved: &mut MovedMessages) -> Result<bool, Stop> {
+        let contents = match &mut moved.contents {
+            Some(contents) => contents,
+            none => none.insert(self.read_moved().await?),
+        };
+        let Some((key, _)) = contents.next(&mut Cursor::new(&digest))? else { return Ok(false) };
+        Ok(contents.remove(key)?)
+    }
+
+    async fn read_moved(&mut self) -> Result<SpillMap<6, 0>, Stop> {
+        let (client, address) = (self.sync.client, self.sync.address);
+        let mut contents = SpillMap::default();
+        for (number, folder) in (0..).zip(client.folders(address).await?) {
+            let mut holdings =
+                Holdings::read(client, address, &folder.folder_id, self.record).await?;
+            let (free, mut cursor) = (holdings.free()?, Cursor::new(&[]));
+            while let Some(([a, b, c, d, uid], _)) = free.next(&mut cursor)? {
+                contents.insert([a, b, c, d, number, uid], [])?;
+            }
+        }
+        Ok(contents)
+    }
+}
