@@ -13,6 +13,7 @@
 //! | [`damage`] | flips bits and cuts files of a node that is down |
 //! | [`dovecot`] | another mail server, whose mail comes here |
 //! | [`front`] | `holdfast-front`, and clients of its protocols |
+//! | [`imap_proxy`], [`scripted_imap`] | an IMAP server that misbehaves as a test says |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
 //! | [`secured`] | a cluster with TLS, and callers with names |
 //! | [`sickness`] | slow disks, and links that drop large packets |
@@ -25,7 +26,9 @@ pub mod cuts;
 pub mod damage;
 pub mod dovecot;
 pub mod front;
+pub mod imap_proxy;
 pub mod prometheus;
+pub mod scripted_imap;
 pub mod secured;
 pub mod sickness;
 pub mod sites;

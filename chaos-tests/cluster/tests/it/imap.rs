@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -11,6 +12,8 @@ use cluster::{ask, trial};
 use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
 use dag_client::{Client, Delivery, Expunge, FlagChange};
 use testkit::scratch::Scratch;
+
+use crate::imap_source::Destination;
 
 const ANN: &str = "ann@example.org";
 const FOLDERS: u32 = 20;
@@ -209,4 +212,27 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
     let all = ask::json(&cluster, &all)?;
     ensure!(all[0]["failed"] == 0 && all[0]["stored"] == all[0]["in_source"], "{all}");
     Ok(())
+}
+
+/// Dovecot closes the connection when it cannot open a message, even in a listing of sizes.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreadable_message_is_named_and_keeps_no_other_out() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let scratch = tempfile::tempdir()?;
+    let root = scratch.path().join("dovecot");
+    let cur = root.join("home").join(ANN).join("Maildir/.Project \"X\"/cur");
+    fs::create_dir_all(&cur)?;
+    let file = |number: u32| cur.join(format!("{}.M{number}.here:2,", 1_700_000_000 + number));
+    for number in 1..=10 {
+        fs::write(file(number), mail(&number.to_string()))?;
+    }
+    fs::set_permissions(file(4), fs::Permissions::from_mode(0o000))?;
+    let dovecot = Dovecot::start(&root, &[ANN]).await?;
+    let to = Destination::start().await?;
+    let first = to.import(dovecot.port, ANN, "--retry-for 0", Some(1))?;
+    ensure!(first.report["in_source"] == 10 && first.report["stored"] == 9, "{first:?}");
+    ensure!(first.report["failures"][0][0] == "Project \"X\" UID 4", "{first:?}");
+    fs::set_permissions(file(4), fs::Permissions::from_mode(0o600))?;
+    ensure!(to.import(dovecot.port, ANN, "", Some(0))?.report["stored"] == 1);
+    to.import(dovecot.port, ANN, "--verify", Some(0)).map(drop)
 }
