@@ -1,7 +1,9 @@
 //! Everything that is wrong, with stable codes. The first eighteen cover the checks that an
 //! Exchange administrator knows; the others are about what Exchange does not have.
 
+pub mod advice;
 pub mod clocks;
+mod restrictions;
 
 use alloc::format;
 use alloc::string::String;
@@ -60,6 +62,9 @@ pub enum Code {
     DiskSlow,
     ClocksJumped,
     DatabaseTimeAhead,
+    ActivationBlocked,
+    NoFailoverTarget,
+    NodeBlocked,
 }
 
 impl Code {
@@ -93,12 +98,14 @@ impl Code {
                 | Self::SiteGivenUp
                 | Self::WitnessFilling
                 | Self::DiskSlow
+                | Self::NoFailoverTarget
+                | Self::NodeBlocked
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 37] = [
+pub const CODES: [(Code, &str, &str); 40] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -174,9 +181,7 @@ pub const CODES: [(Code, &str, &str); 37] = [
         Code::DatabaseMajorityLost,
         "DATABASE_MAJORITY_LOST",
         "restore the nodes that hold its other copies; if they are permanently lost, run `dagctl \
-         db reform DB --plan`, or `dagctl site activate SITE --plan` for a whole site; if every \
-         copy has failed, run `dagctl snapshot list DB`, then `dagctl db restore DB \
-         --from-snapshot ID`",
+         db reform DB --plan`",
     ),
     (
         Code::DatabaseOneFromStopping,
@@ -280,6 +285,21 @@ pub const CODES: [(Code, &str, &str); 37] = [
         "correct the clocks; Holdfast then corrects the database, once `dagctl dag version` shows \
          version 3 or newer",
     ),
+    (
+        Code::ActivationBlocked,
+        "ACTIVATION_BLOCKED",
+        "lift the block, drain, suspension or limit that keeps the copy on NODE from serving",
+    ),
+    (
+        Code::NoFailoverTarget,
+        "NO_FAILOVER_TARGET",
+        "lift the block, drain, suspension or limit that keeps the copy on NODE from taking over",
+    ),
+    (
+        Code::NodeBlocked,
+        "NODE_BLOCKED",
+        "if the block is no longer needed, run `dagctl node allow NODE`",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -349,6 +369,7 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
         of_database(state, reports, database, &mut found);
         found.extend(of_witness_log(state, reports, database));
     }
+    found.extend(restrictions::blocked_nodes(state));
     found.extend(of_witness_disk(state, reports));
     found.extend(clocks::findings(state, reports));
     for forgotten in maintenance::forgotten(state, reports.at_ms) {
@@ -450,14 +471,22 @@ fn of_database(
 ) {
     let id = Some(database.id());
     let name = &database.name;
-    let mut say = |code, message| found.push(Finding { code, node: None, database: id, message });
     let active = reports.active(database.id());
+    let tolerance = tolerance::of_database(state, reports, database);
+    let restricted = restrictions::of_database(state, reports, database, &tolerance);
+    let is_blocked = restricted.as_ref().is_some_and(|it| it.code == Code::ActivationBlocked);
+    found.extend(restricted);
+    let mut say = |code, message| found.push(Finding { code, node: None, database: id, message });
     if active.is_none() {
         let code = match database.id() {
             DatabaseId::DIRECTORY => Code::DirectoryNotMounted,
             _ => Code::DatabaseNotMounted,
         };
-        say(code, format!("{name} is not mounted on any node"));
+        let is_awaited = tolerance.can_lose.is_none() && !tolerance.is_majority_lost();
+        match is_awaited && !is_blocked {
+            true => say(code, tolerance.words()),
+            false => say(code, format!("{name} is not mounted on any node")),
+        }
     }
     let others = state.nodes.iter().filter(|node| !node.witness).count() > 1;
     if database.is_mailbox_database() && database.replicas.len() == 1 && others {
@@ -466,14 +495,11 @@ fn of_database(
             format!("{name} has only one copy and would be lost with its node"),
         );
     }
-    let tolerance = tolerance::of_database(state, reports, database);
     if database.replicas.len() > 1 && tolerance.sound_copies.len() < 2 {
-        let sound = tolerance.sound_copies.len();
-        let copies = if sound == 1 { "copy" } else { "copies" };
-        let message = format!("{name} has {sound} healthy {copies} of {}", database.replicas.len());
-        say(Code::DatabaseRedundancy, message);
+        say(Code::DatabaseRedundancy, redundancy(reports, database, tolerance.sound_copies.len()));
     }
     match tolerance.can_lose {
+        None if is_blocked || !tolerance.is_majority_lost() => {}
         None => say(Code::DatabaseMajorityLost, tolerance.words()),
         Some(0) if tolerance.voters > 2 => say(Code::DatabaseOneFromStopping, tolerance.words()),
         Some(_) => {}
@@ -485,6 +511,20 @@ fn of_database(
         if let Some(report) = reports.copy(database.id(), copy.node()) {
             of_copy(state, report, name, found);
         }
+    }
+}
+
+/// A copy that has lost contact with the others is no redundancy, but its mail is intact.
+fn redundancy(reports: &Reports, database: &DatabaseRecord, sound: usize) -> String {
+    let copies = database.replicas.iter().filter_map(|it| reports.copy(database.id(), it.node()));
+    let intact = copies.filter(|it| reports.reaches(it.node) && it.is_disconnected()).count();
+    let (name, all) = (&database.name, database.replicas.len());
+    match intact {
+        0 if sound == 1 => format!("{name} has 1 healthy copy of {all}"),
+        0 => format!("{name} has {sound} healthy copies of {all}"),
+        _ => format!(
+            "{name} has {sound} of {all} copies in service, and {intact} intact but disconnected"
+        ),
     }
 }
 

@@ -219,6 +219,14 @@ pub struct Finding {
     pub advice: String,
 }
 
+impl Finding {
+    /// Whether it only restates the choice of two servers and a witness, which is a recommended layout.
+    pub fn is_informational(&self, state: &ControlState) -> bool {
+        let servers = state.nodes.iter().filter(|node| !node.witness).count();
+        self.code == Code::SingleSite && servers == 2 && state.nodes.len() == 3
+    }
+}
+
 /// Everything that was found, the weightiest first. The same state and reports give the same list.
 pub fn lint(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     let mut lint = Lint { state, reports, found: Vec::new() };

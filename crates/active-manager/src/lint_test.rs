@@ -70,6 +70,22 @@ fn a_sound_layout_has_no_findings() {
 }
 
 #[test]
+fn two_servers_and_a_witness_pass_as_they_are_created_unless_the_witness_is_far() {
+    let to_fix = |round_trip_us: Option<u64>| {
+        let mut scene = Scene::of_version(3, "A1 A2 B3w", &["DB1"]);
+        for node in [1, 2] {
+            scene.node(node).round_trips_us.extend(round_trip_us.map(|us| (NodeId(3), us)));
+        }
+        let mut found = lint(&scene.control, &scene.reports);
+        found.retain(|finding| !finding.is_informational(&scene.control));
+        found.iter().map(|finding| finding.code).collect::<Vec<_>>()
+    };
+    assert_eq!(to_fix(Some(30_000)), []);
+    assert_eq!(to_fix(Some(30_001)), [Code::ShortTimeouts]);
+    assert_eq!(to_fix(None), [Code::ShortTimeouts]);
+}
+
+#[test]
 fn every_layout_that_a_loss_would_punish_is_named() {
     for (shape, code) in [
         ("A1 B2", Code::FewControlVoters),

@@ -8,9 +8,7 @@ use alloc::vec::Vec;
 use dag_types::{DatabaseId, NodeId};
 
 use crate::control::{ActivationPolicy, ControlState, voters};
-use crate::health::{Code, Finding};
 use crate::placement::{self, Dag};
-use crate::reform::names;
 use crate::report::{GateReport, Reports};
 use crate::site::{Activation, Fate};
 use crate::takeover::{has_half, lost_argument, to_be_named};
@@ -33,33 +31,8 @@ pub fn command(state: &ControlState, reports: &Reports) -> Option<String> {
     })
 }
 
-/// What helps with a finding. The usual advice assumes a working control group, so it is replaced where only a
-/// recovery can help.
-pub fn advice(finding: &Finding, state: &ControlState, reports: &Reports) -> String {
-    let special = match finding.code {
-        Code::Forked => fork_advice(state, reports),
-        Code::ControlMajorityLost
-        | Code::DatabaseMajorityLost
-        | Code::NodeUnreachable
-        | Code::WitnessUnreachable
-            if is_needed(state, reports) =>
-        {
-            Some(outage_advice(state, reports))
-        }
-        Code::NodeUnreachable => finding.node.filter(|node| state.is_lost(*node)).map(|node| {
-            let name = state.name_of(node);
-            format!(
-                "it was declared lost; start an empty machine in its place and run `dagctl node \
-                 replace {name}`, or start it with its old disk to merge its mail"
-            )
-        }),
-        _ => None,
-    };
-    special.unwrap_or_else(|| finding.advice(state))
-}
-
 /// Whether the nodes that answer cannot serve by themselves. Nodes of a newer lineage have gone on already.
-fn is_needed(state: &ControlState, reports: &Reports) -> bool {
+pub(crate) fn is_needed(state: &ControlState, reports: &Reports) -> bool {
     let has_majority = tolerance::of_control(state, reports).is_none_or(|it| it.can_lose.is_some());
     let mut answering = reports.nodes.iter().filter(|node| node.reachable);
     let serves = answering.any(|node| matches!(node.gate, GateReport::Open(_)));
@@ -68,32 +41,36 @@ fn is_needed(state: &ControlState, reports: &Reports) -> bool {
     !(is_behind || (has_majority && opens_gates))
 }
 
-fn outage_advice(state: &ControlState, reports: &Reports) -> String {
-    let wait = "start the unreachable nodes or repair their network, which loses no mail";
-    match command(state, reports) {
-        Some(command) => {
-            format!("{wait}; if they or their data are permanently lost, run `{command}`")
-        }
-        None => format!(
-            "{wait}; if only the data directory of one is left, see \
-             docs/runbooks/data-directory-recovered.md"
-        ),
-    }
+/// Something that an operator has imposed on a copy.
+pub(crate) struct Restriction {
+    /// For people.
+    pub what: String,
+    /// The command that lifts it.
+    pub command: String,
 }
 
-/// With one site, the sides of a fork are told apart by their nodes.
-fn fork_advice(state: &ControlState, reports: &Reports) -> Option<String> {
-    let site = &state.dag.primary_site;
-    if state.nodes.iter().any(|node| !node.witness && node.site != *site) {
-        return None;
+/// The drain or block of a copy's node, and the suspension of the copy.
+pub(crate) fn restrictions_on(
+    state: &ControlState,
+    database: DatabaseId,
+    node: NodeId,
+) -> Vec<Restriction> {
+    let mut found = Vec::new();
+    let mut add = |what, command| found.push(Restriction { what, command });
+    let (name, policy) = (state.name_of(node), state.node_policy(node));
+    if policy.maintenance.is_some() {
+        add(format!("{name} is drained"), format!("dagctl node undrain {name}"));
+    } else if policy.policy == ActivationPolicy::Blocked as i32 {
+        add(format!("{name} is blocked"), format!("dagctl node allow {name}"));
     }
-    let here: Vec<NodeId> = state.data_nodes(site).filter(|it| reports.reaches(*it)).collect();
-    let (keep_here, list) = (command(state, reports)?, names(state, &here));
-    Some(format!(
-        "to continue with {list}, run `{keep_here}`; to continue with the other side, run `dagctl \
-         dag recover --lost {} --plan`; the mail of the side that stops is merged",
-        lost_argument(state, &here)
-    ))
+    let copy = state.copy_policy(database, node);
+    if let Some(record) = state.database(database)
+        && (copy.suspended || copy.activation_suspended)
+    {
+        let command = format!("dagctl copy resume {}@{name}", record.name);
+        add(format!("the copy on {name} is suspended"), command);
+    }
+    found
 }
 
 /// The commands that lift what an operator has imposed on the copies that a recovery needs. They cannot run earlier
@@ -108,16 +85,8 @@ pub fn restrictions(state: &ControlState, reports: &Reports, plan: &Activation) 
             _ => false,
         };
         for node in copies.map(|copy| copy.node()).filter(is_needed) {
-            let (name, policy) = (state.name_of(node), state.node_policy(node));
-            if policy.maintenance.is_some() {
-                commands.push(format!("dagctl node undrain {name}"));
-            } else if policy.policy == ActivationPolicy::Blocked as i32 {
-                commands.push(format!("dagctl node allow {name}"));
-            }
-            let copy = state.copy_policy(planned.database, node);
-            if copy.suspended || copy.activation_suspended {
-                commands.push(format!("dagctl copy resume {}@{name}", planned.name));
-            }
+            let found = restrictions_on(state, planned.database, node);
+            commands.extend(found.into_iter().map(|restriction| restriction.command));
         }
     }
     commands.sort();

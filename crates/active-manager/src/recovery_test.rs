@@ -8,7 +8,8 @@ use crate::control::command::{ActivateSite, ConfirmLink};
 use crate::control::{
     Command, CopyPolicy, FormControl, LineageLink, NodePolicy, OpeningRecord, Order, form_control,
 };
-use crate::health::findings;
+use crate::health::advice::Adviser;
+use crate::health::{Code, findings};
 use crate::removal::plan_removal;
 use crate::scene::{Scene, TERM};
 use crate::takeover::{declares_most_lost, link_id, lost_nodes, plan};
@@ -114,8 +115,10 @@ fn status_advises_the_command_that_works_and_no_other() {
         let (state, reports) = (&scene.control, &scene.reports);
         let command = command(state, reports).unwrap();
         assert!(command.starts_with(wanted), "{command}");
-        for finding in findings(state, reports) {
-            let advice = advice(&finding, state, reports);
+        let found = findings(state, reports);
+        let adviser = Adviser::new(state, reports, &found);
+        for finding in &found {
+            let advice = adviser.advice(finding).text;
             assert!(!advice.contains("db reform") && !advice.contains("node replace"), "{advice}");
             assert!(finding.code != Code::NodeUnreachable || advice.contains(&command), "{advice}");
         }

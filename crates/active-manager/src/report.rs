@@ -94,6 +94,12 @@ pub enum SeedProgress {
 }
 
 impl CopyReport {
+    /// Whether it runs and cannot reach an active copy.
+    pub fn is_disconnected(&self) -> bool {
+        use CopyStatus::{DisconnectedAndHealthy, DisconnectedAndResynchronizing};
+        matches!(self.status, DisconnectedAndHealthy | DisconnectedAndResynchronizing)
+    }
+
     /// Whether it takes part in its group as a copy should: it counts in majorities.
     pub fn is_sound(&self) -> bool {
         use CopyStatus as S;

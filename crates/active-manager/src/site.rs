@@ -179,7 +179,7 @@ pub(crate) fn copy_being_opened(state: &ControlState, reports: &Reports) -> Opti
 }
 
 /// The other started sites of which no data node answers.
-fn silent_sites(state: &ControlState, reports: &Reports, site: &str) -> Vec<String> {
+pub(crate) fn silent_sites(state: &ControlState, reports: &Reports, site: &str) -> Vec<String> {
     let others = state.sites.iter().filter(|other| other.started && other.name != site);
     let silent = others.filter(|other| {
         let mut nodes = state.data_nodes(&other.name).peekable();
@@ -441,7 +441,7 @@ pub fn failover(state: &ControlState, reports: &Reports) -> Option<Failover> {
     outlasted.or_else(|| failover_after(state, reports, after?, false))
 }
 
-fn failover_after(
+pub(crate) fn failover_after(
     state: &ControlState,
     reports: &Reports,
     after: Millis,

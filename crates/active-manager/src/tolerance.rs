@@ -42,6 +42,16 @@ impl Tolerance {
         self.sound_copies.iter().filter(|copy| Some(**copy) != node).count()
     }
 
+    /// Whether too few voters run or are starting for a majority, so that waiting does not help.
+    pub fn is_majority_lost(&self) -> bool {
+        self.lacks_majority_with(0)
+    }
+
+    /// The same if `more` voters were running as well.
+    pub(crate) fn lacks_majority_with(&self, more: usize) -> bool {
+        2 * (self.running + self.starting + more) <= self.voters
+    }
+
     /// For people.
     pub fn words(&self) -> String {
         let name = &self.name;
@@ -85,10 +95,8 @@ pub fn of_database(
         reports.reaches(node) && !suspended && copy.is_some_and(|copy| copy.is_sound())
     };
     let hears_nobody = |node: NodeId| {
-        use CopyStatus::{DisconnectedAndHealthy, DisconnectedAndResynchronizing};
         let copy = reports.copy(database.id(), node);
-        let disconnected = [DisconnectedAndHealthy, DisconnectedAndResynchronizing];
-        reports.reaches(node) && copy.is_some_and(|copy| disconnected.contains(&copy.status))
+        reports.reaches(node) && copy.is_some_and(|copy| copy.is_disconnected())
     };
     let voters = database.replicas.iter().filter(|copy| copy.voter);
     let more = voters.clone().filter(|copy| hears_nobody(copy.node())).count();

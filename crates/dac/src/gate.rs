@@ -473,6 +473,7 @@ impl DacGate {
             State::Open { grant: open, until: end, .. } if *open == grant.grant => {
                 if until > *end {
                     *end = until;
+                    self.refused = None;
                     actions.push(Action::Extended { until });
                 }
             }

@@ -10,6 +10,7 @@ mod listing;
 
 use std::sync::Arc;
 
+use active_manager::control::ControlState;
 use active_manager::control::audit::NoteEvents;
 use active_manager::lint::{CODES, Finding, lint, lint_callers};
 use dag_api::admin::v1 as api;
@@ -73,12 +74,15 @@ impl AdminService {
 
     /// What is wrong with layout and settings. The rules are `active_manager::lint`'s.
     async fn lint(&self) -> Result<api::LintDagResponse, Problem> {
-        let state = self.node.control().ok_or_else(status::unprovisioned)?;
+        let state = self.node.control_state()?;
+        if self.node.is_starting() {
+            return Err(status::starting());
+        }
         let mut findings = lint(&state, &self.node.cluster_reports(STALE));
         let (callers, _) = self.node.caller_reports().await;
         findings.extend(lint_callers(&self.node.access.policy().grants, &callers));
         Ok(api::LintDagResponse {
-            findings: findings.into_iter().map(shown).collect(),
+            findings: findings.into_iter().map(|finding| shown(&state, finding)).collect(),
             age: Some(self.node.age()),
             node_id: self.node.id().0,
             codes: CODES.iter().map(|(_, name, _)| (*name).into()).collect(),
@@ -98,8 +102,9 @@ fn caller<T>(request: &Request<T>, reason: impl FnOnce(&T) -> &String) -> Caller
     Caller::of(request).because(reason(request.get_ref()))
 }
 
-fn shown(finding: Finding) -> api::LintFinding {
+fn shown(state: &ControlState, finding: Finding) -> api::LintFinding {
     api::LintFinding {
+        informational: finding.is_informational(state),
         code: finding.code.name().into(),
         subject: finding.subject,
         node_id: finding.node.map_or(0, |node| node.0),
@@ -107,7 +112,6 @@ fn shown(finding: Finding) -> api::LintFinding {
         found: finding.found,
         why: finding.code.why().into(),
         advice: finding.advice,
-        informational: false,
     }
 }
 

@@ -5,6 +5,7 @@
 //! | [`peers`], [`peer_calls`] | knows the other nodes and calls them |
 //! | [`duplicates`] | keeps a clone from taking the place of a running node |
 //! | [`reports`] | collects what every node reports, and derives the DAG's health |
+//! | [`startup`] | knows whether this node can judge the DAG yet |
 //! | [`outages`] | logs when another node is lost, and when it returns |
 //! | [`gate`] | holds the lease without which no database serves |
 //! | [`time`] | compares the nodes' clocks, and supplies the time for dates and for expiry |
@@ -19,5 +20,6 @@ pub mod outages;
 pub mod peer_calls;
 pub mod peers;
 pub mod reports;
+pub mod startup;
 pub mod steps;
 pub mod time;

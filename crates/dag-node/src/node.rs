@@ -32,6 +32,7 @@ use crate::cluster::gate::{self, NodeGate};
 use crate::cluster::notes::Notes;
 use crate::cluster::peers::Peers;
 use crate::cluster::reports::PeerReports;
+use crate::cluster::startup::Startup;
 use crate::cluster::steps::Steps;
 use crate::cluster::time::Timekeeper;
 use crate::copies::compare::Differing;
@@ -74,6 +75,8 @@ pub struct Node {
     pub journal: Arc<dyn Journal>,
     /// What the others say.
     pub reports: PeerReports,
+    /// How far this start has come.
+    pub startup: Startup,
     /// What it knows of the time.
     pub time: Timekeeper,
     /// Who waits for changes of mailboxes.
@@ -189,6 +192,7 @@ impl Node {
             settings,
             journal,
             reports: PeerReports::default(),
+            startup: Startup::default(),
             time: Timekeeper::open(&store, &*host),
             watchers: Arc::default(),
             started_at: host.wall(),
@@ -268,6 +272,7 @@ impl Node {
 
     /// Publishes the applied control log.
     pub fn publish(&self, state: ControlState) {
+        self.startup.note_state();
         self.control.send_replace(Some(Arc::new(state)));
     }
 
@@ -426,10 +431,15 @@ impl Node {
         };
         let led = led.map(|leader| leader.node).filter(|node| *node != self.id() && serves(*node));
         let node = led.or_else(|| self.reports.active(database).filter(|n| *n != self.id()))?;
-        self.endpoint(node, database).map(|endpoint| Hint { node, endpoint })
+        let silence = match self.reports.of(node) {
+            Some(report) => (!report.is_fresh()).then(|| Millis(report.age_ms())),
+            None => Some(self.running()),
+        };
+        self.endpoint(node, database).map(|endpoint| Hint { node, endpoint, silence })
     }
 
-    /// The node where a database is active, this one included.
+    /// The node to send requests for a database to, this one included. It may only be the last one known; see
+    /// [`Self::current_active`].
     pub fn active_node(&self, database: DatabaseId) -> Option<NodeId> {
         let member = self.member.get()?;
         let group = member.registry.get(database);

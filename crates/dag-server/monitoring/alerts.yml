@@ -19,7 +19,7 @@ groups:
           runbook: docs/runbooks/whole-dag-powered-off.md
 
       - alert: HoldfastDatabaseDown
-        expr: max by (code) (holdfast_health{code=~"DATABASE_NOT_MOUNTED|DATABASE_MAJORITY_LOST|DIRECTORY_NOT_MOUNTED|WRITES_STALLED"}) > 0
+        expr: max by (code) (holdfast_health{code=~"ACTIVATION_BLOCKED|DATABASE_NOT_MOUNTED|DATABASE_MAJORITY_LOST|DIRECTORY_NOT_MOUNTED|WRITES_STALLED"}) > 0
         for: 1m
         labels:
           severity: critical
@@ -131,7 +131,7 @@ groups:
 
       # These conditions do not stop mail and may be intentional, so the alert waits for a day.
       - alert: HoldfastNeedsCare
-        expr: max by (code) (holdfast_health{code=~"CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
+        expr: max by (code) (holdfast_health{code=~"CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
         for: 1d
         labels:
           severity: info

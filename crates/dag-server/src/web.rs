@@ -127,7 +127,7 @@ fn activity(node: &Node, state: Option<&ControlState>, name: &str) -> Result<Str
     let mut databases = state.databases.iter().filter(|known| known.is_mailbox_database());
     let database = databases.find(|known| known.name.eq_ignore_ascii_case(name));
     let database = database.ok_or_else(|| "there is no such database".to_owned())?.id();
-    match node.active_node(database) {
+    match node.current_active(database) {
         Some(active) if active == node.id() => Ok("active here".into()),
         Some(active) => Err(format!("active on {}", state.name_of(active))),
         None => Err("no active copy is known to this node".into()),

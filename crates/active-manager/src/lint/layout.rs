@@ -10,6 +10,9 @@ use dag_types::{DatabaseId, NodeId};
 use super::{Code, Lint};
 use crate::control::{ControlState, DatabaseRecord, NodeRecord, Timeouts};
 
+/// A round trip of up to a fifth of the default heartbeat interval does not cause elections.
+const NEAR_US: u64 = 30_000;
+
 impl Lint<'_> {
     pub(super) fn layout(&mut self) {
         self.control_voters();
@@ -111,8 +114,24 @@ impl Lint<'_> {
         }
     }
 
+    /// Whether all data nodes are in one site, and each has measured a short round trip to the witness.
+    fn is_witness_near(&self) -> bool {
+        let state = self.state;
+        let Some(witness) = state.nodes.iter().find(|node| node.witness) else { return false };
+        let is_near = |node: &NodeId| {
+            let measured =
+                self.reports.node(*node).and_then(|it| it.round_trips_us.get(&witness.id()));
+            measured.is_some_and(|round_trip| *round_trip <= NEAR_US)
+        };
+        let sites = data_sites(state);
+        sites.len() == 1 && sites.values().flatten().all(is_near)
+    }
+
     /// Voters in several sites want the timeouts of a wide area network.
     fn timeouts(&mut self) {
+        if self.is_witness_near() {
+            return;
+        }
         let state = self.state;
         let spread = |database: &&DatabaseRecord| sites_of(state, &voters(Some(database))) > 1;
         let control = state.database(DatabaseId::CONTROL).filter(spread);

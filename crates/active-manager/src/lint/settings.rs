@@ -29,7 +29,8 @@ impl Lint<'_> {
         let state = self.state;
         let maximum = |node: &NodeRecord| state.node_policy(node.id()).maximum_active;
         let limited: Vec<u32> = self.data_nodes().map(maximum).collect();
-        if limited.len() < 2 {
+        // Of two servers, either one has to be able to serve every database.
+        if limited.len() < 2 || limited == [0, 0] {
             return;
         }
         let unlimited: Vec<&str> = self

@@ -1,6 +1,7 @@
 //! Who has connected to this node with TLS since its start, and what they called. A call costs one addition.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
@@ -20,6 +21,9 @@ use crate::node::Node;
 const CALLERS_MAX: usize = 20_000;
 /// How long another node may take to say whom it has seen.
 const PATIENCE: Duration = Duration::from_millis(900);
+
+/// A front end that has had no connection for this long is assumed to be gone.
+const RETIRED: Duration = Duration::from_secs(86_400);
 
 /// All callers.
 #[derive(Default)]
@@ -77,6 +81,20 @@ impl Seen {
 }
 
 impl Callers {
+    /// When the newest certificate of each front end expires, by its name and address. A front end whose certificate
+    /// has expired cannot connect any more, so it counts for a while after its last connection.
+    pub fn front_end_expiries(&self) -> BTreeMap<(String, IpAddr), Millis> {
+        let mut expiries = BTreeMap::new();
+        for seen in self.0.lock().expect(UNPOISONED).values() {
+            let is_front_end = seen.is_front_end.load(Relaxed) && seen.idle() < RETIRED;
+            let Some(expiry) = seen.identity.ends.filter(|_| is_front_end) else { continue };
+            let newest = expiries.entry((seen.identity.shown(), seen.identity.address));
+            let newest = newest.or_insert(expiry);
+            *newest = expiry.max(*newest);
+        }
+        expiries
+    }
+
     /// Notes a new connection; [`Seen::disconnect`] its end.
     pub fn connect(&self, identity: Identity) -> Arc<Seen> {
         let mut all = self.0.lock().expect(UNPOISONED);

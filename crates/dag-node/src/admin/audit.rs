@@ -3,7 +3,7 @@
 use active_manager::access::Name;
 use active_manager::control::audit::ROWS_MAX;
 use active_manager::control::state::audit;
-use active_manager::control::{AuditRow, ControlState, Operation};
+use active_manager::control::{AuditRow, ControlState, Operation, OperationState, move_object};
 use active_manager::directory::query;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
@@ -35,14 +35,15 @@ impl Node {
         request: &api::ListEventsRequest,
     ) -> Result<api::ListEventsResponse, Problem> {
         let last = if request.last == 0 { SHOWN } else { request.last as usize };
-        let (mut rows, control) = (self.audit()?, self.control());
+        let control = self.control_state()?;
+        let mut rows = self.audit()?;
         let incomplete = rows.len() as u64 == ROWS_MAX && rows[0].index > request.after_index;
         let who =
             Name::parse(&request.who).map_or_else(|_| request.who.clone(), |name| name.to_string());
         rows.retain(|row| row.index > request.after_index && (who.is_empty() || row.who == who));
         let skipped = rows.len().saturating_sub(last);
         let events = rows.into_iter().skip(skipped).map(|row| {
-            let mut event = event(control.as_deref(), row);
+            let mut event = event(&control, row);
             event.object_named =
                 self.with_address(&event.object_named).unwrap_or(event.object_named);
             event
@@ -60,19 +61,50 @@ impl Node {
 
     /// Running operations and the last that are over.
     pub fn operations(&self) -> Result<api::ListOperationsResponse, Problem> {
-        self.member()?;
-        let (copies, state) = (self.explained_copies(), self.control());
-        let operations = state.iter().flat_map(|state| &state.operations);
-        let operations = operations.map(|known| operation(known, &copies)).collect();
+        let (state, copies) = (self.control_state()?, self.explained_copies());
+        let operations = state.operations.iter().map(|known| operation(known, &copies)).collect();
         Ok(api::ListOperationsResponse { operations, age: Some(self.age()) })
     }
 }
 
-fn event(control: Option<&ControlState>, row: AuditRow) -> api::DagEvent {
-    let named = |text: &str| match control {
-        Some(state) => with_names(state, text),
-        None => text.to_owned(),
+/// The state of the operation or step that a row starts or ends. The row itself only says that its order was accepted,
+/// and a move is recorded before its first step is sent.
+fn operation_state(operations: &[Operation], row: &AuditRow) -> Option<String> {
+    let number = |place: usize| row.object.split(' ').nth(place)?.parse::<u64>().ok();
+    let numbered = || operations.iter().find(|it| Some(it.operation) == number(1));
+    let begun_at = |known: &Operation| known.begun.as_ref().map_or(0, |begun| begun.at_ms);
+    let found = match row.action.as_str() {
+        _ if !row.accepted || row.who == ELECTION => return None,
+        "begin step" | "end step" => {
+            let mut steps = numbered().into_iter().flat_map(|known| &known.steps);
+            let step = steps.rfind(|step| Some(u64::from(step.step)) == number(3));
+            step.map(|step| match (step.ended(), step.succeeded) {
+                (false, _) => OperationState::Running,
+                (true, true) => OperationState::Done,
+                (true, false) => OperationState::Failed,
+            })
+        }
+        "end operation" => numbered().map(Operation::state),
+        "begin operation" => {
+            let is_it = |it: &&Operation| it.object == row.object && begun_at(it) == row.at_ms;
+            operations.iter().find(is_it).map(Operation::state)
+        }
+        "move" => {
+            let object = move_object(number(1)?);
+            let was_running = |it: &&Operation| {
+                let ended_at = if it.is_over() { it.ended_ms } else { u64::MAX };
+                it.object == object && (begun_at(it)..=ended_at).contains(&row.at_ms)
+            };
+            operations.iter().rfind(was_running).map(Operation::state)
+        }
+        _ => return None,
     };
+    Some(found.map_or_else(|| "Unknown".to_owned(), |state| format!("{state:?}")))
+}
+
+fn event(control: &ControlState, row: AuditRow) -> api::DagEvent {
+    let named = |text: &str| with_names(control, text);
+    let operation_state = operation_state(&control.operations, &row).unwrap_or_default();
     let (action, from) = match row.who == ELECTION {
         true => ("failover".to_owned(), String::new()),
         false => (row.action, row.from),
@@ -91,7 +123,7 @@ fn event(control: Option<&ControlState>, row: AuditRow) -> api::DagEvent {
         role: row.role,
         change: row.change,
         outcome_unknown: row.outcome_unknown,
-        operation_state: String::new(),
+        operation_state,
     }
 }
 
@@ -127,5 +159,40 @@ fn operation(known: &Operation, copies: &[api::DatabaseCopy]) -> api::Operation 
         outcome: live.unwrap_or_else(|| known.outcome.clone()),
         steps: steps.collect(),
         seed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use active_manager::control::Decided;
+
+    use super::*;
+
+    #[test]
+    fn a_row_gets_the_state_of_the_operation_that_wrote_it() {
+        let moved = |operation, at_ms, state: OperationState| Operation {
+            operation,
+            object: move_object(16),
+            state: state.into(),
+            begun: Some(Decided { at_ms, ..Decided::default() }),
+            ended_ms: at_ms + 50,
+            ..Operation::default()
+        };
+        let operations =
+            [moved(7, 100, OperationState::Failed), moved(8, 200, OperationState::Done)];
+        let of_move = "database 16 from node 1 to node 2";
+        for (action, object, at_ms, state) in [
+            ("move", of_move, 110, Some("Failed")),
+            ("move", of_move, 210, Some("Done")),
+            ("move", of_move, 10, Some("Unknown")),
+            ("begin operation", "database 16", 100, Some("Failed")),
+            ("end operation", "operation 7", 150, Some("Failed")),
+            ("end step", "operation 1 step 1", 10, Some("Unknown")),
+            ("drain", "node 1", 110, None),
+        ] {
+            let (action, object) = (action.into(), object.into());
+            let row = AuditRow { action, object, at_ms, accepted: true, ..AuditRow::default() };
+            assert_eq!(operation_state(&operations, &row).as_deref(), state, "{row:?}");
+        }
     }
 }

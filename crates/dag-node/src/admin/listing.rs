@@ -19,10 +19,10 @@ impl AdminService {
         request: api::ListMailboxesRequest,
         deadline: Instant,
     ) -> Result<api::ListMailboxesResponse, Problem> {
-        let control = self.node.control();
+        let control = self.node.control_state()?;
         let wanted = match request.database_name.as_str() {
             "" => None,
-            name => match control.as_ref().and_then(|state| state.database_named(name)) {
+            name => match control.database_named(name) {
                 Some(record) => Some(record.id()),
                 None => return Err(self.node.without_name(name, deadline).await),
             },
@@ -46,7 +46,7 @@ impl AdminService {
         };
         let next = (found.len() == size).then(|| found.last().map(|(address, _)| address.clone()));
         let name_of = |id: DatabaseId| {
-            let record = control.as_ref().and_then(|state| state.database(id));
+            let record = control.database(id);
             record.map(|record| record.name.clone()).unwrap_or_default()
         };
         // Pages are cut before they are filtered, so one may be short and not be the last.

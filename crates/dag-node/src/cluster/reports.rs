@@ -9,6 +9,8 @@
 //! | [`cluster`] | how everything stands, for decisions |
 //! | [`copies`], [`seeds`], `queues` | each copy, for people |
 //! | `access` | warnings on who may call |
+//! | `active` | which copy is active now, and which one is only remembered |
+//! | [`certificates`] | warnings on the certificates of nodes and front ends |
 //! | `duplicates` | warnings about clones |
 //! | `witness` | the witness's logs |
 //! | [`gates`] | each node's gate |
@@ -16,6 +18,8 @@
 //! | [`show`] | a whole status |
 
 mod access;
+mod active;
+pub mod certificates;
 pub mod cluster;
 pub mod copies;
 mod duplicates;
@@ -31,7 +35,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use active_manager::control::command::EndMerge;
-use dag_api::admin::v1::{CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, WitnessLog};
+use dag_api::admin::v1::{
+    CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, Warning, WitnessLog,
+};
 use dag_types::{DagVersion, DatabaseId, LineageChain, Millis, NodeId, ReadableVersions};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -53,6 +59,8 @@ pub struct PeerReports {
     by_node: Mutex<BTreeMap<NodeId, Arc<Report>>>,
     /// How long the last calls to each took.
     calls: Mutex<BTreeMap<NodeId, VecDeque<Duration>>>,
+    /// Where and when each database was last seen active; no node if it has not been since then.
+    last_active: Mutex<BTreeMap<DatabaseId, (Option<NodeId>, Instant)>>,
 }
 
 /// What a node said of its own copies.
@@ -72,6 +80,8 @@ pub struct Report {
     pub merged: Option<EndMerge>,
     /// What it keeps as a witness.
     pub witness_logs: Vec<WitnessLog>,
+    /// What is wrong with its certificates, and with those of its front ends.
+    pub certificate_warnings: Vec<Warning>,
 }
 
 /// What a node said of itself.
@@ -171,8 +181,10 @@ impl PeerReports {
         let merged = word.answer.facts.as_ref().map(|facts| facts.merged.clone());
         let merged = merged.and_then(|order| EndMerge::decode(order).ok());
         let merged = merged.filter(|order| order.node == node.0);
-        let ListCopiesResponse { mut copies, gate, witness_logs, .. } = word.answer;
+        let ListCopiesResponse { mut copies, gate, witness_logs, facts: said, .. } = word.answer;
         copies.retain(|copy| copy.node_id == node.0);
+        let mounted = copies.iter().filter(|copy| copy.status() == CopyStatus::Mounted);
+        self.saw_active(node, mounted.map(|copy| DatabaseId(copy.database_id)));
         let gate = gate.filter(|gate| gate.node_id == node.0);
         let report = Report {
             at: Instant::now(),
@@ -182,8 +194,21 @@ impl PeerReports {
             chain: word.chain,
             merged,
             witness_logs,
+            certificate_warnings: said.map(|it| it.certificate_warnings).unwrap_or_default(),
         };
         self.by_node.lock().expect(UNPOISONED).insert(node, Arc::new(report));
+    }
+
+    fn saw_active(&self, node: NodeId, databases: impl Iterator<Item = DatabaseId>) {
+        let seen = (Some(node), Instant::now());
+        self.last_active.lock().expect(UNPOISONED).extend(databases.map(|id| (id, seen)));
+    }
+
+    /// Where a database was last seen active and how long ago, or else for how long it has been looked for.
+    fn last_active(&self, database: DatabaseId) -> (Option<NodeId>, Duration) {
+        let mut all = self.last_active.lock().expect(UNPOISONED);
+        let (node, at) = all.entry(database).or_insert_with(|| (None, Instant::now()));
+        (*node, at.elapsed())
     }
 
     /// Notes how long a call to a node took.

@@ -25,7 +25,7 @@ use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaI
 use futures::{StreamExt, stream};
 use prost::Message as _;
 use replication::peer::PeerRegistry as _;
-use replication::{Group, GroupSpec, Replay, Role};
+use replication::{Group, GroupSpec, GroupStatus, Replay, Role};
 use seeding::SeedFault;
 use tokio::time::Instant;
 
@@ -98,7 +98,9 @@ pub async fn collect_reports(node: Arc<Node>) {
             });
             futures::future::join_all(asking.collect::<Vec<_>>()).await;
             outages.update(&node, member);
-            for group in member.registry.status() {
+            let groups = member.registry.status();
+            node.note_active_copies(&groups);
+            for group in groups {
                 node.store.acknowledged.note(&group);
                 turned_back::keep_mail(&node, &group);
                 turned_back::follow(&node, member, &group).await;
@@ -212,7 +214,7 @@ impl Driver {
     /// Reads the applied control log where it went on.
     fn look(&mut self, member: &Member) {
         let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
-        let applied = group.status().applied;
+        let GroupStatus { applied, last, .. } = group.status();
         let Some(at) = applied.filter(|_| applied != self.applied) else { return };
         let view = group.view();
         let with_access = |state: ControlState| {
@@ -220,7 +222,12 @@ impl Driver {
         };
         match ControlState::read(&View(&*view)).and_then(|state| state.map(with_access).transpose())
         {
-            Ok(Some(state)) => self.learn(member, state, at),
+            Ok(Some(state)) => {
+                self.learn(member, state, at);
+                if last.is_none_or(|last| at.index >= last.index) {
+                    self.node.startup.note_replayed();
+                }
+            }
             Ok(None) => {}
             Err(fault) => {
                 tracing::error!(%fault, "the control group's state cannot be read");

@@ -30,7 +30,6 @@ use super::policies::no_change;
 use super::{CONTROL, Caller, Leader, Look};
 use crate::cluster::reports::STALE;
 use crate::request::named::{site_named, with_names};
-use crate::request::status;
 
 /// How long one move may take to begin.
 const STEP: Duration = Duration::from_secs(10);
@@ -156,7 +155,7 @@ impl Leader {
 
     /// What balancing would do now. Nothing is moved.
     pub fn planned_balance(&self) -> Result<api::PlanBalanceResponse, Problem> {
-        let state = self.node.control().ok_or_else(status::unprovisioned)?;
+        let state = self.node.control_state()?;
         let plan = plan_balance(&state, &self.node.cluster_reports(STALE));
         let moves = plan.moves.into_iter().map(|planned| api::BalanceMove {
             database_name: planned.name,

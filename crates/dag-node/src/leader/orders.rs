@@ -46,7 +46,7 @@ impl Leader {
         let state = state.map_err(|fault| {
             Problem::new(Reason::RecordCorrupt, fault.to_string()).database(CONTROL)
         })?;
-        let state = state.ok_or_else(status::unprovisioned)?;
+        let state = state.ok_or_else(status::starting)?;
         match self.node.group(CONTROL)?.role() {
             (Role::Leader, term) => Ok(Leadership { state, term }),
             _ => Err(status::not_active(CONTROL, self.node.hint(CONTROL))),

@@ -90,7 +90,7 @@ impl Leader {
 impl Node {
     /// Settings of the whole DAG, as this node knows them.
     pub fn dag_settings(&self) -> Result<api::GetSettingsResponse, Problem> {
-        let state = self.control().ok_or_else(status::unprovisioned)?;
+        let state = self.control_state()?;
         let settings = Some(shown(&state.settings));
         Ok(api::GetSettingsResponse { settings, age: Some(self.age()) })
     }

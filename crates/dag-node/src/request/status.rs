@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use active_manager::{control, directory};
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId, MailboxId, NodeId};
+use dag_types::{DagVersion, DatabaseId, MailboxId, Millis, NodeId};
 use replication::{NotActive, ProposeError, ReadError};
 use storage::state::StateError;
 
@@ -28,6 +28,8 @@ pub struct Hint {
     pub node: NodeId,
     /// Its listener, as an URI.
     pub endpoint: String,
+    /// For how long it has not responded, if it is only remembered as the active node.
+    pub silence: Option<Millis>,
 }
 
 /// The node has no leave to serve now.
@@ -40,7 +42,14 @@ pub fn gate_closed(database: DatabaseId, why: &dac::Closed) -> Problem {
 pub fn not_active(database: DatabaseId, hint: Option<Hint>) -> Problem {
     match hint {
         Some(hint) => {
-            let text = format!("database {database} is active on node {}", hint.node);
+            let text = match hint.silence {
+                None => format!("database {database} is active on node {}", hint.node),
+                Some(silence) => format!(
+                    "database {database} was last active on node {}, which has not responded for \
+                     {silence}",
+                    hint.node
+                ),
+            };
             Problem::new(Reason::NotActiveCopy, text)
                 .database(database)
                 .active(hint.node, hint.endpoint)
@@ -167,7 +176,8 @@ pub fn control(rejection: &control::Rejection) -> Problem {
     let problem = |reason| Problem::new(reason, rejection.to_string());
     match rejection {
         Control::DagExists(_) => problem(Reason::AlreadyProvisioned),
-        Control::NoDag(_) => problem(Reason::Unprovisioned).next(CREATE),
+        // Only a member has a control group, and the DAG's first entry is on its way.
+        Control::NoDag(_) => starting(),
         Control::InvalidDefinition(_) => problem(Reason::InvalidRequest).check("definition"),
         Control::UnknownNode(_) => problem(Reason::NodeNotFound),
         Control::UnknownStore(_) => problem(Reason::AlreadyProvisioned).check("store"),
@@ -249,9 +259,17 @@ pub fn fault(fault: &ReadFault, database: DatabaseId) -> Problem {
 
 /// The node belongs to no DAG.
 pub fn unprovisioned() -> Problem {
-    let text =
-        "this node belongs to no DAG yet; create one, or find out why its data directory is empty";
-    Problem::new(Reason::Unprovisioned, text).next(CREATE)
+    let text = "this node belongs to no DAG: it is new, or its data directory was lost";
+    let next = format!(
+        "if a DAG exists, run `dagctl status` against its other nodes; otherwise run `{CREATE}`"
+    );
+    Problem::new(Reason::Unprovisioned, text).next(next)
+}
+
+/// The node is a member, and cannot tell yet what exists.
+pub fn starting() -> Problem {
+    let text = "this node is starting and does not know the state of the DAG yet; try again";
+    Problem::new(Reason::Starting, text).retry_after(SOON)
 }
 
 /// A change that a node of an older version could not read.

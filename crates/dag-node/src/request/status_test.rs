@@ -8,7 +8,7 @@ use replication::LeaderHint;
 const DB: DatabaseId = DatabaseId(16);
 
 fn hint() -> Option<Hint> {
-    Some(Hint { node: NodeId(2), endpoint: "http://127.0.0.2:1".into() })
+    Some(Hint { node: NodeId(2), endpoint: "http://127.0.0.2:1".into(), silence: None })
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn every_rejection_of_the_control_group_has_a_reason() {
     use control::response as r;
     for (rejection, reason) in [
         (R::DagExists(r::DagExists::default()), Reason::AlreadyProvisioned),
-        (R::NoDag(r::NoDag {}), Reason::Unprovisioned),
+        (R::NoDag(r::NoDag {}), Reason::Starting),
         (R::InvalidDefinition(r::Problems::default()), Reason::InvalidRequest),
         (R::UnknownNode(r::UnknownNode::default()), Reason::NodeNotFound),
         (R::UnknownStore(r::UnknownStore::default()), Reason::AlreadyProvisioned),
@@ -147,4 +147,11 @@ fn damage_is_told_from_an_engine_that_failed() {
     }
     let record = mailbox::Fault::UnknownCommand { detail: text() };
     assert_eq!(fault(&ReadFault::Record(record), DB).reason, Reason::RecordCorrupt);
+}
+
+#[test]
+fn a_remembered_active_node_is_not_called_active() {
+    let remembered = hint().map(|hint| Hint { silence: Some(Millis(15_000)), ..hint });
+    let text = not_active(DB, remembered).message;
+    assert!(text.contains("was last active on node 2") && text.contains("15000 ms"), "{text}");
 }

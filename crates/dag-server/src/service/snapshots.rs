@@ -21,7 +21,6 @@ use dag_node::mailboxes::anywhere::Anywhere;
 use dag_node::mailboxes::directory::mailboxes_in;
 use dag_node::node::Node;
 use dag_node::request::named::named;
-use dag_node::request::status;
 use dag_node::request::text::{PageToken, need_folder_id, page_size};
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId, Millis, NodeId, Role};
@@ -104,6 +103,12 @@ impl SnapshotServer {
         request: api::ListSnapshotsRequest,
     ) -> Result<api::ListSnapshotsResponse, Problem> {
         let name = request.database_name;
+        // Snapshots are matched by their database's name, which the control state supplies.
+        if let Err(problem) = self.node.control_state()
+            && problem.reason == Reason::Starting
+        {
+            return Err(problem);
+        }
         let listed = self.apart(move |node| {
             let mut all = Vec::new();
             for (database, shelf) in node.snapshots.shelves(node) {
@@ -127,7 +132,7 @@ impl SnapshotServer {
         request: &api::CreateSnapshotRequest,
     ) -> Result<(SnapshotId, DatabaseId), Problem> {
         let id = parse(&request.snapshot_id)?;
-        let state = self.node.control().ok_or_else(status::unprovisioned)?;
+        let state = self.node.control_state()?;
         let record = named(&state, &request.database_name)?;
         if !record.is_mailbox_database() {
             let text = format!("{} is not a mailbox database", record.name);
@@ -209,7 +214,7 @@ impl SnapshotServer {
     ) -> Result<api::RestoreDatabaseResponse, Problem> {
         let id = parse(&request.snapshot_id)?;
         let (lost, _) = self.apart(move |node| node.snapshots.open(node, id)).await?;
-        let state = self.node.control().ok_or_else(status::unprovisioned)?;
+        let state = self.node.control_state()?;
         let to = named(&state, &request.to_database_name)?.id();
         if to == lost || self.node.active_node(to).is_none() {
             let text = format!("the target database {} is not mounted", request.to_database_name);

@@ -64,7 +64,7 @@ impl TlsSettings {
 }
 
 /// A certificate that ends within this time is warned of.
-const SOON: Duration = Duration::from_secs(14 * 24 * 3600);
+const SOON: Duration = dag_node::cluster::reports::certificates::EXPIRY_NOTICE;
 
 /// Something to do about the files that does not keep them from being used.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -132,6 +132,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         last_log_term: status.last.map_or(0, |at| at.term),
         group_voters: status.members.iter().filter(|m| m.voter).map(|m| m.replica.0).collect(),
         ailment: status.ailment.map_or(0, dag_api::ailment::to_number),
+        leading_ms: if status.role == Role::Leader { status.leads_for.0 } else { 0 },
         group_joint: status.joint,
         group_settled: status.settled,
         folder: node
@@ -185,7 +186,7 @@ fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStatus, &'stati
         status.last.map_or(0, |at| at.index) > status.applied.map_or(0, |at| at.index) + 100;
     match status.role {
         _ if status.failed.is_some() => (CopyStatus::Failed, "it was stopped by a fault"),
-        Role::Leader if !leading_is_mounted && !status.is_followed(FOLLOWED) => {
+        Role::Leader if !status.is_followed(FOLLOWED) => {
             (CopyStatus::Mounting, "it is the leader but cannot reach a majority of the voters")
         }
         Role::Leader if status.serving || leading_is_mounted => (CopyStatus::Mounted, ""),
@@ -219,6 +220,7 @@ pub(super) fn others_copy(
     let blank = blank_copy(record, replica);
     let Some(report) = node.reports.of(replica.node()) else {
         let message = "its node has not been reachable since this node started";
+        let blank = api::DatabaseCopy { age_ms: node.running().0, ..blank };
         return with_status(blank, CopyStatus::ServiceDown, message.into());
     };
     let said = report.copies.iter().find(|copy| copy.replica_id == replica.replica).cloned();
@@ -326,6 +328,7 @@ mod tests {
         assert_eq!(word(&leads), CopyStatus::Mounted);
         leads.followers[1].silent_ms = Some(6_000);
         assert_eq!(word(&leads), CopyStatus::Mounting, "nobody follows it");
+        assert_eq!(judge(&leads, true).0, CopyStatus::Mounting, "nor in the control group");
         leads.followers[1].silent_ms = None;
         assert_eq!(word(&leads), CopyStatus::Mounted, "it was elected a moment ago");
         leads.leads_for = Millis(6_000);

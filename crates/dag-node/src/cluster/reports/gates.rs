@@ -1,7 +1,7 @@
 //! Every node's gate, from what this node knows by itself: its own, and the others' last words.
 
 use dag_api::admin::v1 as api;
-use dag_types::NodeId;
+use dag_types::{DatabaseId, NodeId};
 
 use crate::cluster::gate::show::complaint;
 use crate::cluster::peers;
@@ -13,7 +13,10 @@ impl Node {
         let member = self.member().ok()?;
         let own = self.id();
         let witness = member.peers.member(own).is_some_and(|peer| peer.witness);
-        Some(member.gate.show(own, witness))
+        let gate = member.gate.show(own, witness);
+        let leader = self.current_active(DatabaseId::CONTROL);
+        let confirmation = gate.confirmation.clone().filter(|_| leader == Some(own));
+        Some(api::GateStatus { control_leader: leader.map_or(0, |it| it.0), confirmation, ..gate })
     }
 
     /// The gate of each member, by what was heard; none while this node belongs to no DAG.
@@ -24,7 +27,9 @@ impl Node {
     /// The gate of each member.
     pub fn gates(&self, member: &Member) -> Vec<api::GateStatus> {
         let members = member.peers.members();
-        members.iter().filter_map(|(id, peer)| self.gate_of(*id, peer)).collect()
+        let leader = self.current_active(DatabaseId::CONTROL);
+        let gates = members.iter().filter_map(|(id, peer)| self.gate_of(*id, peer));
+        gates.map(|gate| without_outdated_claims(gate, leader)).collect()
     }
 
     fn gate_of(&self, id: NodeId, peer: &peers::Member) -> Option<api::GateStatus> {
@@ -46,6 +51,17 @@ impl Node {
     }
 }
 
+/// A node's last report may say that it leads or has just started long after that has ceased to be true.
+fn without_outdated_claims(mut gate: api::GateStatus, leader: Option<NodeId>) -> api::GateStatus {
+    if leader != Some(NodeId(gate.node_id)) {
+        gate.confirmation = None;
+    }
+    if gate.age_ms >= super::STALE.as_millis() as u64 {
+        (gate.control_leader, gate.starting) = (0, false);
+    }
+    gate
+}
+
 /// Gates that are closed, with what helps. What a node said long ago is no news of it.
 pub fn warnings(gates: &[api::GateStatus], name: impl Fn(NodeId) -> String) -> Vec<api::Warning> {
     let fresh = |gate: &&api::GateStatus| gate.age_ms < super::STALE.as_millis() as u64;
@@ -65,6 +81,20 @@ pub fn warnings(gates: &[api::GateStatus], name: impl Fn(NodeId) -> String) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_silent_former_leader_is_not_shown_as_a_second_one() {
+        let reported = |age_ms| api::GateStatus {
+            node_id: 1,
+            control_leader: 1,
+            confirmation: Some(api::GateConfirmation::default()),
+            age_ms,
+            ..api::GateStatus::default()
+        };
+        assert_eq!(without_outdated_claims(reported(500), Some(NodeId(1))), reported(500));
+        let silent = without_outdated_claims(reported(9_000), Some(NodeId(2)));
+        assert_eq!((silent.control_leader, silent.confirmation), (0, None));
+    }
 
     #[test]
     fn a_closed_gate_is_named_with_every_reason_and_an_open_or_old_one_is_not() {

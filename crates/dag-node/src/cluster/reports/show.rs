@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 
-use active_manager::control::{ActivationPolicy, ControlState, DatabaseRecord};
+use active_manager::control::{ActivationPolicy, DatabaseRecord};
+use active_manager::health::advice::{Adviser, site_failover_in};
 use active_manager::health::{self, Code};
-use active_manager::recovery;
-use active_manager::report::Reports;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
 use dag_format::links;
@@ -13,7 +12,7 @@ use dag_types::{DatabaseId, Millis, NodeId, ReadableVersions};
 use prost::Message as _;
 use replication::peer::PeerRegistry as _;
 
-use super::copies::{FOLLOWED, known_copies};
+use super::copies::known_copies;
 use super::{STALE, gates, seeds};
 use crate::cluster::peers;
 use crate::formation::Stage;
@@ -135,8 +134,11 @@ impl Node {
                  directory."
                     .into()
             }
-            Stage::Member(_) if self.control().is_none() => {
+            Stage::Member(_) if self.control_state().is_err() => {
                 "This node is a member and is waiting for the control group's state.".into()
+            }
+            Stage::Member(_) if self.is_starting() => {
+                "This node has just started and is waiting for the other nodes to respond.".into()
             }
             Stage::Member(_) => "Member.".into(),
         }
@@ -156,37 +158,22 @@ impl Node {
     pub fn age(&self) -> api::StateAge {
         let Ok(member) = self.member() else { return api::StateAge::default() };
         let control = member.registry.get(DatabaseId::CONTROL).map(|group| group.status());
-        let leader = control.as_ref().and_then(|status| status.leader);
-        let heard = leader.and_then(|leader| match leader.node {
-            id if id == self.id() => Some(0),
-            id => self.reports.of(id).map(|report| report.age_ms()),
-        });
-        let age_ms = heard.unwrap_or_else(|| self.started.elapsed().as_millis() as u64);
+        let age_ms = self.control_age_ms();
         let applied = control.and_then(|status| status.applied);
         api::StateAge { age_ms, control_log_index: applied.map_or(0, |at| at.index) }
     }
 
     /// All databases, by this node's control log.
     pub fn databases(&self) -> Result<api::ListDatabasesResponse, Problem> {
-        self.member()?;
-        let control = self.control();
-        let records = control.iter().flat_map(|state| &state.databases);
-        let records = records.filter(|record| record.is_mailbox_database());
+        let control = self.control_state()?;
+        let records = control.databases.iter().filter(|record| record.is_mailbox_database());
         let databases = records.map(|record| self.api_database(record)).collect();
         Ok(api::ListDatabasesResponse { databases, age: Some(self.age()) })
     }
 
     /// A database, as operators see it.
     pub fn api_database(&self, record: &DatabaseRecord) -> api::Database {
-        // Its copies go by their last leader for as long as they elect no other, over restarts too.
-        let group = self.member().ok().and_then(|member| member.registry.get(record.id()));
-        let is_led = group.is_some_and(|group| group.status().leader_silent < FOLLOWED);
-        let lives = |active: &NodeId| {
-            let fresh = self.reports.of(*active).is_none_or(|report| report.is_fresh());
-            let says_so = self.reports.active(record.id()) == Some(*active);
-            *active == self.id() || (fresh && (is_led || says_so))
-        };
-        let active = self.active_node(record.id()).filter(lives);
+        let active = self.current_active(record.id());
         let endpoint = active.and_then(|active| self.endpoint(active, record.id()));
         api::Database {
             survive: record.survive,
@@ -251,7 +238,7 @@ impl Node {
             commit: self.settings.commit.to_owned(),
             access_revision: self.access.revision(),
             settings_operator: self.settings_operator(),
-            certificate_warnings: Vec::new(),
+            certificate_warnings: self.own_certificate_warnings(),
         };
         let acknowledged = self.store.acknowledged.of(asking);
         let (age, gate) = (Some(self.age()), self.own_gate());
@@ -284,6 +271,7 @@ impl Node {
             answered_by: Some(self.identity()),
             state: self.state().into(),
             message: self.message(&stage),
+            starting: self.is_starting(),
             ..api::GetStatusResponse::default()
         };
         if let Some(formation) = stage.formation() {
@@ -294,7 +282,8 @@ impl Node {
             response.warnings = self.own_warnings();
             return response;
         };
-        response.age = Some(self.age());
+        // Older clients prefer the youngest response, and a node that has just started has nothing older.
+        response.age = Some(self.age()).filter(|_| !response.starting);
         response.lineage = Some(self.lineage().into());
         response.control = self.control_status();
         response.copies = self.explained_copies();
@@ -302,6 +291,11 @@ impl Node {
             response.dag_version = state.dag.version().0;
             let databases = state.databases.iter().filter(|record| record.is_mailbox_database());
             response.databases = databases.map(|record| self.api_database(record)).collect();
+            response.interruptions = self.interruptions(&state, &response.databases);
+            if state.settings.site_failover_ms > 0 && !response.interruptions.is_empty() {
+                let left = site_failover_in(&state, &self.cluster_reports(STALE));
+                response.site_failover_in_ms = left.map(|left| left.0);
+            }
             self.show_sites(member, &state, &mut response);
         }
         let members = member.peers.members();
@@ -337,6 +331,7 @@ impl Node {
             known.map_or_else(|| format!("node {id}"), |(_, peer)| peer.name.clone())
         };
         let mut warnings = self.own_warnings();
+        warnings.extend(self.reported_certificate_warnings(&members, &warnings));
         warnings.extend(gates::warnings(gates, name));
         warnings.extend(self.access_warnings(&members));
         warnings.extend(self.duplicate_warnings(member));
@@ -350,7 +345,7 @@ impl Node {
         let status = group.status();
         let voters = status.members.iter().filter(|member| member.voter);
         Some(api::ControlGroupStatus {
-            leader_node: status.leader.map_or(0, |leader| leader.node.0),
+            leader_node: self.current_active(DatabaseId::CONTROL).map_or(0, |leader| leader.0),
             term: status.term,
             applied_index: status.applied.map_or(0, |at| at.index),
             voters: voters.map(|member| member.node.0).collect(),
@@ -398,7 +393,7 @@ impl Node {
             maintenance: self.maintenance(id).to_owned(),
             version,
             commit,
-            maximum_active: 0,
+            maximum_active: self.control().map_or(0, |it| it.node_policy(id).maximum_active),
         }
     }
 
@@ -426,9 +421,7 @@ impl Node {
                         path can read mail (insecure = true)";
             warnings.push(warning("INSECURE_LISTENER", api::Severity::Warning, text, own, 0));
         }
-        for (code, text) in self.host.protection().warnings {
-            warnings.push(warning(code, api::Severity::Warning, &text, own, 0));
-        }
+        warnings.extend(self.own_certificate_warnings());
         if let [volume, others @ ..] = &self.admission.low_volumes()[..] {
             let text = format!(
                 "the volume of {}{} has {} MiB free, which is less than the reserve of {} MiB; {}",
@@ -454,11 +447,15 @@ impl Node {
         let control = self.control();
         let name = |id| control.as_ref().map_or_else(|| format!("node {id}"), |it| it.name_of(id));
         let failed = copies.iter().filter_map(|copy| failure(copy, name));
-        let Some(state) = &control else { return failed.collect() };
-        let reports = self.reports_of(member, STALE, copies, gates);
-        let found = health::findings(state, &reports).into_iter();
-        let found = found.filter(|found| !is_told_better(found, gates, told));
-        failed.chain(found.map(|found| shown(state, &reports, found))).collect()
+        let Some(state) = control.as_ref().filter(|_| !self.is_starting()) else {
+            return failed.collect();
+        };
+        let mut reports = self.reports_of(member, STALE, copies, gates);
+        reports.control.leader = self.current_active(DatabaseId::CONTROL);
+        let mut found = health::findings(state, &reports);
+        found.retain(|found| !is_told_better(found, gates, told));
+        let adviser = Adviser::new(state, &reports, &found);
+        failed.chain(found.iter().map(|found| shown(&adviser, found))).collect()
     }
 }
 
@@ -502,15 +499,20 @@ fn is_told_better(
     }
 }
 
-fn shown(state: &ControlState, reports: &Reports, found: health::Finding) -> api::Warning {
+fn shown(adviser: &Adviser<'_>, found: &health::Finding) -> api::Warning {
     let severity = match found.code.is_error() {
         true => api::Severity::Error,
         false => api::Severity::Warning,
     };
-    let text = format!("{}; {}", found.message, recovery::advice(&found, state, reports));
+    let advice = adviser.advice(found);
+    let text = format!("{}; {}", found.message, advice.text);
     let (node, database) =
         (found.node.map_or(0, |node| node.0), found.database.map_or(0, |id| id.0));
-    warning(found.code.name(), severity, &text, node, database)
+    api::Warning {
+        advice: advice.text,
+        command: advice.command.unwrap_or_default(),
+        ..warning(found.code.name(), severity, &text, node, database)
+    }
 }
 
 pub(super) fn warning(

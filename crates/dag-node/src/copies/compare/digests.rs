@@ -54,7 +54,8 @@ impl Node {
         let index = marked.at.index;
         let meant = |node: &NodeId| request.nodes.is_empty() || request.nodes.contains(&node.0);
         let nodes = record.replicas.iter().map(|replica| replica.node()).filter(meant);
-        let asking = nodes.map(|node| self.digest_on(node, database, index, end));
+        let asking = nodes
+            .map(|node| self.digest_on(node, (database, index), end, request.skip_unreachable));
         let copies: Vec<api::CopyDigest> = futures::future::join_all(asking).await;
         let equal = copies.iter().all(|copy| {
             copy.state() == api::DigestState::Known && copy.digest[..] == marked.digest
@@ -90,9 +91,9 @@ impl Node {
     async fn digest_on(
         &self,
         node: NodeId,
-        database: DatabaseId,
-        mark_index: u64,
+        (database, mark_index): (DatabaseId, u64),
         end: Instant,
+        skip_unreachable: bool,
     ) -> api::CopyDigest {
         let request = api::GetCopyDigestRequest { database_id: database.0, mark_index };
         loop {
@@ -101,6 +102,10 @@ impl Node {
             } else {
                 self.ask_digest(node, request).await
             };
+            let is_lost = answer.is_none()
+                && node != self.id()
+                && !self.is_starting()
+                && self.reports.of(node).is_none_or(|report| !report.is_fresh());
             let digest = answer.unwrap_or_else(|| api::CopyDigest {
                 node_id: node.0,
                 state: api::DigestState::Unreachable.into(),
@@ -108,7 +113,8 @@ impl Node {
                 ..api::CopyDigest::default()
             });
             let passing = [api::DigestState::Pending, api::DigestState::Unreachable];
-            if !passing.contains(&digest.state()) || Instant::now() + LOOK >= end {
+            let is_final = !passing.contains(&digest.state()) || (is_lost && skip_unreachable);
+            if is_final || Instant::now() + LOOK >= end {
                 return digest;
             }
             tokio::time::sleep(LOOK).await;
@@ -122,7 +128,16 @@ impl Node {
     ) -> Option<api::CopyDigest> {
         let mut client = self.admin_client(node).ok()?;
         let asking = tokio::time::timeout(PATIENCE, client.get_copy_digest(request));
-        asking.await.ok()?.ok()?.into_inner().digest
+        match asking.await.ok()? {
+            Ok(response) => response.into_inner().digest,
+            // The node responds, so its copy may still be opened in time.
+            Err(refusal) => Problem::from_status(&refusal).map(|problem| api::CopyDigest {
+                node_id: node.0,
+                state: api::DigestState::Unreachable.into(),
+                message: format!("its copy is not running: {}", problem.reason),
+                ..api::CopyDigest::default()
+            }),
+        }
     }
 
     /// What this node's copy held at a mark.

@@ -1,0 +1,192 @@
+//! What helps with a finding in the present situation.
+//!
+//! The advice of a [`Code`] assumes that the finding stands alone and that the control group works. It is replaced
+//! where a site or the majority is gone, because only a recovery helps then.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dag_types::{Millis, NodeId};
+
+use super::{Code, Finding, restrictions};
+use crate::control::ControlState;
+use crate::recovery;
+use crate::reform::names;
+use crate::report::{GateReport, Reports};
+use crate::site;
+use crate::takeover::lost_argument;
+
+/// The silence after which a node counts as unreachable.
+const UNREACHABLE: Millis = Millis(4_000);
+/// An automatic site failover that is this late has been withheld.
+const OVERDUE: Millis = Millis(30_000);
+
+/// What to do about a finding.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Advice {
+    /// For people.
+    pub text: String,
+    /// The command in the text that resolves the finding or plans its resolution, ready to run.
+    pub command: Option<String>,
+}
+
+impl Advice {
+    fn words(text: String) -> Self {
+        Self { text, command: None }
+    }
+
+    fn run(condition: &str, command: String) -> Self {
+        Self { text: format!("{condition}run `{command}`"), command: Some(command) }
+    }
+}
+
+/// Gives the advice for the findings of one moment.
+pub struct Adviser<'a> {
+    state: &'a ControlState,
+    reports: &'a Reports,
+    /// Set if the reachable nodes cannot serve by themselves.
+    outage: Option<Advice>,
+    lost_majorities: usize,
+}
+
+impl<'a> Adviser<'a> {
+    /// `findings` are all findings for this state and these reports.
+    pub fn new(state: &'a ControlState, reports: &'a Reports, findings: &[Finding]) -> Self {
+        let lost = findings.iter().filter(|it| it.code == Code::DatabaseMajorityLost);
+        let lost_majorities = lost.count();
+        let outage = outage_advice(state, reports, lost_majorities > 0);
+        Self { state, reports, outage, lost_majorities }
+    }
+
+    /// What helps with one of the findings.
+    pub fn advice(&self, finding: &Finding) -> Advice {
+        let Self { state, reports, .. } = *self;
+        let special = match finding.code {
+            Code::Forked => fork_advice(state, reports).map(Advice::words),
+            Code::ControlMajorityLost
+            | Code::DatabaseMajorityLost
+            | Code::NodeUnreachable
+            | Code::WitnessUnreachable
+                if self.outage.is_some() =>
+            {
+                self.outage.clone()
+            }
+            Code::DatabaseMajorityLost => self.for_lost_majority(finding),
+            Code::NodeUnreachable => finding.node.filter(|node| state.is_lost(*node)).map(|node| {
+                let name = state.name_of(node);
+                Advice::words(format!(
+                    "it was declared lost; start an empty machine in its place and run `dagctl \
+                     node replace {name}`, or start it with its old disk to merge its mail"
+                ))
+            }),
+            Code::ActivationBlocked | Code::NoFailoverTarget => self.for_restriction(finding),
+            Code::NotInPreferredSite => self.with_preferred_site(finding),
+            _ => None,
+        };
+        special.unwrap_or_else(|| Advice::words(finding.advice(state)))
+    }
+
+    fn for_lost_majority(&self, finding: &Finding) -> Option<Advice> {
+        let database = self.state.database(finding.database?)?;
+        let has_failed = |node| {
+            use dag_types::CopyStatus::{Failed, FailedAndSuspended};
+            let copy = self.reports.copy(database.id(), node);
+            copy.is_some_and(|copy| matches!(copy.status, Failed | FailedAndSuspended))
+        };
+        let name = &database.name;
+        if database.replicas.iter().all(|copy| has_failed(copy.node())) {
+            let condition = "every copy has failed; to find a snapshot for `dagctl db restore`, ";
+            return Some(Advice::run(condition, format!("dagctl snapshot list {name}")));
+        }
+        let which = if self.lost_majorities > 1 { "--all" } else { name };
+        let condition = "restore the nodes that hold the other copies, which loses no mail; if \
+                         they are permanently lost, ";
+        Some(Advice::run(condition, format!("dagctl db reform {which} --plan")))
+    }
+
+    fn for_restriction(&self, finding: &Finding) -> Option<Advice> {
+        let found =
+            restrictions::on_copy(self.state, self.reports, finding.database?, finding.node?);
+        let condition = match finding.code {
+            Code::NoFailoverTarget => "to allow a failover, ",
+            _ => "",
+        };
+        Some(Advice::run(condition, found.into_iter().next()?.command))
+    }
+
+    fn with_preferred_site(&self, finding: &Finding) -> Option<Advice> {
+        let preferred = *self.state.preference(self.state.database(finding.database?)?).first()?;
+        Some(Advice::words(finding.code.advice().replace("SITE", self.state.site_of(preferred))))
+    }
+}
+
+fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) -> Option<Advice> {
+    let wait = "start the unreachable nodes or repair their network, which loses no mail";
+    let command = match recovery::is_needed(state, reports) {
+        true => recovery::command(state, reports),
+        false => Some(site_activation(state, reports, lacks_majority)?),
+    };
+    Some(match command {
+        Some(command) => {
+            Advice::run(&format!("{wait}; if they or their data are permanently lost, "), command)
+        }
+        None => Advice::words(format!(
+            "{wait}; if only the data directory of one is left, see \
+             docs/runbooks/data-directory-recovered.md"
+        )),
+    })
+}
+
+/// The control group works, but databases or gates wait for a site of which no node responds.
+fn site_activation(
+    state: &ControlState,
+    reports: &Reports,
+    lacks_majority: bool,
+) -> Option<String> {
+    let sites = [&state.dag.primary_site].into_iter().chain(state.sites.iter().map(|it| &it.name));
+    let mut started = sites.filter(|site| state.is_started(site));
+    let site = started.find(|site| site::site_answers(state, reports, site).passed)?;
+    let lost = site::silent_sites(state, reports, site);
+    let mut reachable = reports.nodes.iter().filter(|node| node.reachable);
+    match reachable.any(|node| matches!(node.gate, GateReport::Open(_))) {
+        _ if lost.is_empty() || reports.nodes.iter().any(|node| node.apart.is_some()) => None,
+        true => lacks_majority.then(|| format!("dagctl site activate {site} --plan")),
+        false => Some(format!("dagctl site activate {site} --lost {} --plan", lost.join(","))),
+    }
+}
+
+/// The sides of a fork are told apart by their sites or, with one site, by their nodes.
+fn fork_advice(state: &ControlState, reports: &Reports) -> Option<String> {
+    let site = &state.dag.primary_site;
+    if state.nodes.iter().any(|node| !node.witness && node.site != *site) {
+        let apart = |node: &NodeId| reports.node(*node).is_some_and(|it| it.apart.is_some());
+        let mut others = state.sites.iter().map(|it| &it.name).filter(|other| *other != site);
+        let other = others.find(|other| state.data_nodes(other).any(|node| apart(&node)))?;
+        return Some(format!(
+            "to continue with {site}, run `dagctl site activate {site} --plan`; to continue with \
+             {other}, run `dagctl site activate {other} --plan`; the mail of the site that stops \
+             is merged"
+        ));
+    }
+    let here: Vec<NodeId> = state.data_nodes(site).filter(|it| reports.reaches(*it)).collect();
+    let (keep_here, list) = (recovery::command(state, reports)?, names(state, &here));
+    Some(format!(
+        "to continue with {list}, run `{keep_here}`; to continue with the other side, run `dagctl \
+         dag recover --lost {} --plan`; the mail of the side that stops is merged",
+        lost_argument(state, &here)
+    ))
+}
+
+/// The time until `--site-failover` activates another site; none if it is not expected to.
+pub fn site_failover_in(state: &ControlState, reports: &Reports) -> Option<Millis> {
+    let after = Some(Millis(state.settings.site_failover_ms)).filter(|after| after.0 > 0)?;
+    let expected = site::failover_after(state, reports, UNREACHABLE, false)?;
+    let silent = expected.silent.iter().filter_map(|node| reports.node(*node));
+    let silence = silent.map(|node| node.last_heard).min()?;
+    (silence < after + OVERDUE).then(|| after.saturating_sub(silence))
+}
+
+#[cfg(test)]
+#[path = "advice_test.rs"]
+mod tests;

@@ -1,0 +1,115 @@
+use alloc::vec;
+
+use dag_types::{CopyStatus, LogId};
+
+use super::*;
+use crate::control::command::{CopySuspension, NodeOrder, SetNodePolicy};
+use crate::control::{ActivationPolicy, Order};
+use crate::health::findings;
+use crate::scene::Scene;
+
+/// The nodes are gone, and the remaining copies have noticed.
+fn lose(scene: &mut Scene, nodes: &[u64]) {
+    for node in nodes {
+        scene.lose(*node);
+        scene.node(*node).last_heard = Millis(10_000);
+    }
+    for copy in scene.reports.copies.iter_mut().filter(|it| it.status == CopyStatus::Healthy) {
+        copy.status = CopyStatus::DisconnectedAndHealthy;
+    }
+}
+
+fn restrict(scene: &mut Scene, node: u64, policy: Option<ActivationPolicy>, maximum: Option<u32>) {
+    let (policy, maximum_active) = (policy.map(Into::into), maximum);
+    let order = SetNodePolicy { node, policy, maximum_active, ..Default::default() };
+    scene.done(Order::SetNodePolicy(order));
+}
+
+fn block(scene: &mut Scene, node: u64) {
+    restrict(scene, node, Some(ActivationPolicy::Blocked), None);
+}
+
+/// The distinct commands that are advised for a code; none if the code is not found.
+fn commands(scene: &Scene, code: Code) -> Option<Vec<String>> {
+    let found = findings(&scene.control, &scene.reports);
+    let adviser = Adviser::new(&scene.control, &scene.reports, &found);
+    let with_code: Vec<_> = found.iter().filter(|it| it.code == code).collect();
+    let mut all: Vec<_> = with_code.iter().filter_map(|it| adviser.advice(it).command).collect();
+    all.dedup();
+    (!with_code.is_empty()).then_some(all)
+}
+
+#[test]
+fn the_advised_command_fits_what_is_lost() {
+    for (shape, lost, command) in [
+        ("A1 A2 B3 B4 C5w", &[1, 2][..], "dagctl site activate B --plan"),
+        ("A1 A2 B3 B4 C5w", &[1, 2, 5], "dagctl site activate B --lost A,n5 --plan"),
+        ("A1 A2 B3 B4 C5w", &[1, 3], "dagctl db reform --all --plan"),
+        ("A1 A2 A3", &[1, 2], "dagctl dag recover --lost n1,n2 --plan"),
+    ] {
+        let mut scene = Scene::new(shape, &["DB1"]);
+        lose(&mut scene, lost);
+        assert_eq!(commands(&scene, Code::DatabaseMajorityLost).unwrap(), [command], "{lost:?}");
+    }
+}
+
+#[test]
+fn nothing_is_to_be_recovered_while_a_majority_runs() {
+    let mut scene = Scene::new("A1 A2 A3", &["DB1"]);
+    lose(&mut scene, &[1]);
+    for status in [CopyStatus::DisconnectedAndHealthy, CopyStatus::Initializing] {
+        scene.copy("DB1", 2).status = status;
+        assert_eq!(commands(&scene, Code::DatabaseMajorityLost), None);
+        assert_eq!(commands(&scene, Code::DatabaseNotMounted), Some(vec![]));
+        assert_eq!(commands(&scene, Code::NodeUnreachable), Some(vec![]));
+    }
+}
+
+#[test]
+fn a_restriction_is_reported_before_and_after_it_matters_with_the_command_that_lifts_it() {
+    let worlds: [(fn(&mut Scene), &str); 4] = [
+        (|scene| block(scene, 2), "dagctl node allow n2"),
+        (|scene| scene.done(Order::DrainNode(NodeOrder { node: 2 })), "dagctl node undrain n2"),
+        (
+            |scene| {
+                let order = CopySuspension { database: 16, node: 2, ..Default::default() };
+                scene.done(Order::SuspendCopy(order));
+                scene.copy("DB1", 2).status = CopyStatus::Suspended;
+            },
+            "dagctl copy resume DB1@n2",
+        ),
+        (|scene| restrict(scene, 2, None, Some(1)), "dagctl node limit n2 --maximum-active 3"),
+    ];
+    for (impose, command) in worlds {
+        let mut scene = Scene::new("A1 A2 A3", &["DB1", "DB2"]);
+        scene.mount("DB1", 1);
+        scene.mount("DB2", 2);
+        block(&mut scene, 3);
+        assert_eq!(commands(&scene, Code::NoFailoverTarget), None, "{command}");
+        assert!(commands(&scene, Code::NodeBlocked).is_some());
+        impose(&mut scene);
+        assert_eq!(commands(&scene, Code::NoFailoverTarget).unwrap(), [command]);
+        lose(&mut scene, &[1]);
+        assert_eq!(commands(&scene, Code::ActivationBlocked).unwrap(), [command]);
+        assert_eq!(commands(&scene, Code::DatabaseMajorityLost), None, "{command}");
+    }
+}
+
+#[test]
+fn the_countdown_of_a_site_failover_ends_when_it_is_overdue() {
+    let mut scene = Scene::new("A1 A2 B3 B4 C5w", &["DB1"]);
+    lose(&mut scene, &[1, 2]);
+    for copy in &mut scene.reports.copies {
+        let record = scene.control.database(copy.database).unwrap();
+        copy.replica = record.replica_on(copy.node).unwrap().id();
+        copy.last = LogId { term: 1, index: 9 };
+        copy.whole = Some((Millis(scene.now), copy.last));
+    }
+    let left = |scene: &Scene| site_failover_in(&scene.control, &scene.reports);
+    assert_eq!(left(&scene), None, "it is switched off");
+    scene.control.settings.site_failover_ms = 60_000;
+    for (silence, wanted) in [(10_000, Some(50_000)), (70_000, Some(0)), (90_000, None)] {
+        [1, 2].into_iter().for_each(|node| scene.node(node).last_heard = Millis(silence));
+        assert_eq!(left(&scene), wanted.map(Millis));
+    }
+}
