@@ -124,7 +124,7 @@ impl Story<'_> {
         self.verify(&admin, times).await?;
         status::wait_healthy(&admin).await?;
         // Programs get the summary alone.
-        let shown = status::shown(&admin.get_status().await?);
+        let shown = dag_admin::view::status::shown(&admin.get_status().await?);
         self.form.say(format!("\n{}", status::show(&shown)));
         Ok(())
     }

@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use dag_admin::plan::{dry_run, is_unsupported, unreachable_warning};
+use dag_admin::view::databases::{DatabaseLine, line};
 use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
     CreateDatabaseRequest, Database, GetStatusResponse, RemoveDatabaseRequest,
 };
-use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan};
@@ -30,7 +30,7 @@ use crate::command::db::survive::{SetArgs, Survive};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{self, Names};
-use crate::output::{Form, state_name, table};
+use crate::output::{Form, table};
 
 /// What can be done with databases.
 #[derive(Debug, clap::Subcommand)]
@@ -109,23 +109,6 @@ pub enum Db {
         #[arg(long)]
         deep: bool,
     },
-}
-
-/// A database's line.
-#[derive(Debug, Serialize)]
-pub struct DatabaseLine {
-    pub database_id: u64,
-    pub name: String,
-    /// The node where it is mounted; null: nowhere, or not known.
-    pub active: Option<String>,
-    /// Nodes with a copy, by preference.
-    pub copies: Vec<String>,
-    /// Those whose copy votes, and the witness where it does.
-    pub voters: Vec<String>,
-    /// Which incarnation of its group.
-    pub generation: u32,
-    /// The loss that it shall outlast: node or site; null: it is older than this choice.
-    pub survive: Option<String>,
 }
 
 /// How long one attempt to create a database may take: it makes files on several nodes.
@@ -317,20 +300,6 @@ async fn list(admin: &Admin, form: Form) -> Result {
         form.say("There is no database yet.\nNext: dagctl db create DB1");
     }
     Ok(())
-}
-
-/// A database as people see it.
-pub fn line(database: &Database, names: &Names) -> DatabaseLine {
-    DatabaseLine {
-        database_id: database.database_id,
-        name: database.name.clone(),
-        active: (database.active_node != 0).then(|| names.name(database.active_node)),
-        copies: names.list(&database.copy_nodes),
-        voters: names.list(&database.voters),
-        generation: database.generation,
-        survive: (database.survive != 0)
-            .then(|| state_name(database.survive().as_str_name(), "SURVIVE_").to_lowercase()),
-    }
 }
 
 /// Databases as a table.

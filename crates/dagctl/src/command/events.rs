@@ -5,14 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use dag_api::admin::v1::{DagEvent, ListEventsRequest};
-use serde::Serialize;
+use dag_admin::view::events::{self, EventLine};
+use dag_api::admin::v1::ListEventsRequest;
 
 use crate::admin::{Admin, Client};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table, warn};
-use crate::time::time;
 use crate::wording::readable;
 
 /// How often it is looked for new events.
@@ -36,23 +35,6 @@ pub struct EventsArgs {
     /// collectors
     #[arg(long, value_name = "FILE", conflicts_with = "last")]
     cursor: Option<PathBuf>,
-}
-
-#[derive(Debug, Serialize)]
-struct EventLine {
-    index: u64,
-    time: Option<String>,
-    who: String,
-    from: String,
-    action: String,
-    object: String,
-    accepted: bool,
-    reason: String,
-    who_named: String,
-    object_named: String,
-    role: String,
-    change: String,
-    outcome_unknown: bool,
 }
 
 /// Shows the audit, the newest last.
@@ -109,7 +91,7 @@ async fn read(request: &ListEventsRequest, admin: &Admin) -> Result<(Vec<EventLi
         ));
     }
     let log_end = answer.age.map_or(u64::MAX, |age| age.control_log_index);
-    Ok((answer.events.iter().map(event).collect(), log_end))
+    Ok((answer.events.iter().map(events::line).collect(), log_end))
 }
 
 /// The index of the last event that was shown; 0 where there is no such file yet.
@@ -160,22 +142,4 @@ fn one(line: &EventLine) -> [String; 7] {
 /// An older node names nothing.
 fn named(named: &str, plain: &str) -> String {
     if named.is_empty() { plain } else { named }.to_owned()
-}
-
-fn event(event: &DagEvent) -> EventLine {
-    EventLine {
-        index: event.index,
-        time: time(event.time_ms),
-        who: event.who.clone(),
-        from: event.from.clone(),
-        action: event.action.clone(),
-        object: event.object.clone(),
-        accepted: event.accepted,
-        reason: event.reason.clone(),
-        who_named: event.who_named.clone(),
-        object_named: event.object_named.clone(),
-        role: event.role.clone(),
-        change: event.change.clone(),
-        outcome_unknown: event.outcome_unknown,
-    }
 }

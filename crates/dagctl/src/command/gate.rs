@@ -1,6 +1,7 @@
 //! `dagctl gate explain`: why a node may or may not serve, from any single node, without a quorum.
 
-use dag_api::admin::v1::{GateConfirmation, GateState, GateStatus, GetStatusResponse};
+use dag_admin::view::gates::{ConfirmationLine, GateLine, line, stranded_site};
+use dag_api::admin::v1::GateStatus;
 use serde::Serialize;
 
 use crate::admin::Admin;
@@ -17,42 +18,6 @@ pub enum Gate {
         /// Explain only this node's gate
         node: Option<String>,
     },
-}
-
-/// A gate as its node last said.
-#[derive(Debug, Serialize)]
-struct GateLine {
-    node: String,
-    node_id: u64,
-    state: &'static str,
-    since_ms: u64,
-    opening: Option<String>,
-    left_ms: Option<u64>,
-    closed_because: Option<String>,
-    silent_because: Option<String>,
-    refused_because: Option<String>,
-    control_leader: Option<String>,
-    lineage_epoch: Option<u64>,
-    age_ms: u64,
-    confirmation: Option<ConfirmationLine>,
-}
-
-/// Whether the control leader may grant.
-#[derive(Debug, Serialize)]
-struct ConfirmationLine {
-    holds: bool,
-    holder: Option<String>,
-    sites: Vec<SiteLine>,
-    message: String,
-}
-
-/// How a started site is heard by the control leader.
-#[derive(Debug, Serialize)]
-struct SiteLine {
-    site: String,
-    heard: Vec<String>,
-    silent: Vec<String>,
-    enough: bool,
 }
 
 /// The whole answer.
@@ -90,72 +55,6 @@ pub async fn run(gate: Gate, admin: &Admin, form: Form) -> Result {
             .next(format!("dagctl site activate {site} --lost {lost} --plan")),
         None => failure,
     })
-}
-
-/// A reachable site without an open gate, and the unreachable sites that it waits for, as `--lost` takes them.
-fn stranded_site(status: &GetStatusResponse) -> Option<(&str, String)> {
-    if status.gates.iter().any(|gate| known_state(gate) == GateState::Open) {
-        return None;
-    }
-    let responds = |site: &str| {
-        let reachable = status.nodes.iter().filter(|known| known.reachable && !known.witness);
-        let mut nodes = reachable.filter_map(|known| known.node.as_ref());
-        nodes.any(|node| node.site == site)
-    };
-    let lost = status.sites.iter().filter(|site| site.started && !responds(&site.name));
-    let lost: Vec<&str> = lost.map(|site| site.name.as_str()).collect();
-    let left = status.sites.iter().find(|site| responds(&site.name))?;
-    (!lost.is_empty()).then(|| (left.name.as_str(), lost.join(",")))
-}
-
-/// A lease that was over before it could be heard of again is not known to be open.
-pub fn known_state(gate: &GateStatus) -> GateState {
-    let over = gate.state() == GateState::Open && gate.age_ms >= gate.left_ms;
-    if over { GateState::Unspecified } else { gate.state() }
-}
-
-/// What `status` calls the state of a gate.
-pub fn state_name(state: GateState) -> &'static str {
-    match state {
-        GateState::Unspecified => "unknown",
-        GateState::Open => "open",
-        GateState::Closed => "closed",
-        GateState::None => "none",
-    }
-}
-
-fn line(gate: &GateStatus, names: &Names) -> GateLine {
-    let text = |text: &String| (!text.is_empty()).then(|| text.clone());
-    GateLine {
-        node: names.name(gate.node_id),
-        node_id: gate.node_id,
-        state: state_name(known_state(gate)),
-        since_ms: gate.since_ms,
-        opening: text(&gate.opening),
-        left_ms: (gate.state() == GateState::Open).then_some(gate.left_ms),
-        closed_because: text(&gate.closed_because),
-        silent_because: text(&gate.silent_because),
-        refused_because: text(&gate.refused_because),
-        control_leader: (gate.control_leader > 0).then(|| names.name(gate.control_leader)),
-        lineage_epoch: gate.lineage.as_ref().map(|lineage| lineage.epoch),
-        age_ms: gate.age_ms,
-        confirmation: gate.confirmation.as_ref().map(|known| confirmation(known, names)),
-    }
-}
-
-fn confirmation(known: &GateConfirmation, names: &Names) -> ConfirmationLine {
-    let sites = known.sites.iter().map(|site| SiteLine {
-        site: site.site.clone(),
-        heard: names.list(&site.heard),
-        silent: names.list(&site.silent),
-        enough: site.enough,
-    });
-    ConfirmationLine {
-        holds: known.holds,
-        holder: (known.holder > 0).then(|| names.name(known.holder)),
-        sites: sites.collect(),
-        message: known.message.clone(),
-    }
 }
 
 fn show(shown: &Shown) -> String {
@@ -220,6 +119,9 @@ fn confirmed(known: &ConfirmationLine) -> String {
 
 #[cfg(test)]
 mod tests {
+    use dag_admin::view::gates::confirmation;
+    use dag_api::admin::v1::{GateConfirmation, GateState};
+
     use super::*;
 
     #[test]
@@ -236,18 +138,6 @@ mod tests {
         for part in ["closed for 12.0 s", "why: the lease ended", "a grant: it knows"] {
             assert!(text.contains(part), "{text}");
         }
-    }
-
-    #[test]
-    fn a_gate_whose_lease_is_over_since_it_was_heard_is_not_called_open() {
-        let heard = |age_ms| GateStatus {
-            state: GateState::Open.into(),
-            left_ms: 7_000,
-            age_ms,
-            ..GateStatus::default()
-        };
-        assert_eq!(known_state(&heard(6_999)), GateState::Open);
-        assert_eq!(known_state(&heard(7_000)), GateState::Unspecified);
     }
 
     #[test]

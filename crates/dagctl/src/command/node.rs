@@ -147,7 +147,9 @@ pub async fn run(command: Node, admin: &Admin, form: Form) -> Result {
             return drain(&node, wish, &how, &status, (admin, form)).await;
         }
         Node::List => {
-            return form.print(&status::node_lines(&status), |lines| status::show_nodes(lines));
+            return form.print(&dag_admin::view::status::node_lines(&status), |lines| {
+                status::show_nodes(lines)
+            });
         }
         Node::Reconnect { plan } => return reconnect::reconnect(plan, admin, form).await,
         Node::Remove(args) => return members::remove(args, admin, form).await,

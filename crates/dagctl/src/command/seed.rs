@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use dag_admin::plan::last_copy_warning;
 use dag_api::admin::v1::proposed_change::Request;
-use dag_api::admin::v1::{
-    GetStatusResponse, RemoveCopyRequest, SeedCopyRequest, SeedKind, SeedProgress, SeedWay,
-};
+use dag_api::admin::v1::{GetStatusResponse, RemoveCopyRequest, SeedCopyRequest, SeedKind};
 use serde::Serialize;
 use units::Rate;
 
@@ -115,55 +113,6 @@ impl CopyName {
 impl std::fmt::Display for CopyName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}@{}", self.database, self.node)
-    }
-}
-
-/// A copy that is being built.
-#[derive(Debug, Serialize)]
-pub struct SeedLine {
-    /// Its Raft id.
-    pub replica_id: u64,
-    /// What `dagctl ops show` takes.
-    pub operation: u64,
-    /// Waiting, Opening, Copying, Verifying, Built, Joining.
-    pub phase: String,
-    /// Durable ones.
-    pub bytes: u64,
-    /// In all.
-    pub total_bytes: u64,
-    /// Null: not known.
-    pub bytes_per_second: Option<u64>,
-    /// Null: not known.
-    pub left_ms: Option<u64>,
-    /// Whom it is built from now.
-    pub source: Option<String>,
-    /// Why it does not go on.
-    pub message: String,
-    /// Whole, Delta; null: not settled yet.
-    pub way: Option<String>,
-    /// Bytes that were sent.
-    pub received_bytes: u64,
-    /// Bytes that were taken from the old copy instead.
-    pub spared_bytes: u64,
-}
-
-impl SeedLine {
-    /// As a node tells it.
-    pub fn of(seed: &SeedProgress, names: &Names) -> Self {
-        Self {
-            replica_id: seed.replica_id,
-            operation: seed.operation,
-            phase: format!("{:?}", seed.phase()),
-            bytes: seed.bytes,
-            total_bytes: seed.total_bytes,
-            bytes_per_second: (seed.bytes_per_second > 0).then_some(seed.bytes_per_second),
-            left_ms: seed.left_ms,
-            source: (seed.source_node > 0).then(|| names.name(seed.source_node)),
-            message: seed.message.clone(),
-            way: (seed.way() != SeedWay::Unspecified).then(|| format!("{:?}", seed.way())),
-            received_bytes: seed.received_bytes,
-            spared_bytes: seed.spared_bytes,
-        }
     }
 }
 

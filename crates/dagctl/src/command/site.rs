@@ -1,11 +1,11 @@
 //! `dagctl site activate`: a site becomes the one that serves.
 
 pub mod recover;
-mod site_loss;
 mod site_status;
 
 use std::time::{Duration, Instant};
 
+use dag_admin::view::sites::Missing;
 use dag_api::admin::v1::{
     ActivateSiteRequest, ActivateSiteResponse, GetStatusResponse, LossVerdict, SiteDatabase,
     SiteFate,
@@ -15,7 +15,6 @@ use serde::Serialize;
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
 use crate::checks::CheckLine;
-use crate::command::site::site_status::Missing;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::operation::ATTEMPT;

@@ -1,154 +1,18 @@
 //! `dagctl site status`: which site serves, what its loss would take, and what came back from a lost one.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use dag_api::admin::v1::{
-    CopyStatus, DatabaseCopy, GetStatusResponse, MergeStatus, OpenLoss, SiteStatus,
-};
-use serde::Serialize;
+use dag_admin::view::sites::{Merged, SiteLine, line};
 
 use crate::admin::Admin;
-use crate::command::site::site_loss::Loss;
-use crate::failure::{Failure, Result};
-use crate::names::Names;
+use crate::failure::Result;
 use crate::output::{Form, table};
-use crate::time::moment;
 
 /// Of a list, so many lines are shown to people.
 const SHOWN: usize = 10;
 
-/// How a site stands.
-#[derive(Debug, Serialize)]
-struct SiteLine {
-    site: String,
-    /// `serves`, `ready`, `not ready`, `silent`, `given up`, `coming back` or `FORKED`.
-    state: &'static str,
-    active_databases: usize,
-    copies: usize,
-    whole_copies: usize,
-    /// Databases that have copies in the site, none of which is healthy.
-    without_whole_copy: BTreeSet<String>,
-    nodes: usize,
-    silent_nodes: Vec<String>,
-    /// What its loss would take now; null: nothing is active there, or no other site could serve.
-    if_lost: Option<Loss>,
-    /// Of the primary site: what it lacks until lost nodes are back.
-    missing: Vec<Missing>,
-    /// What came back from its old copies, since the last loss of a site.
-    merged: Merged,
-}
-
-/// Mail of a database that may be missing.
-#[derive(Debug, Serialize)]
-pub struct Missing {
-    database: String,
-    /// Null: not known.
-    after: Option<String>,
-    /// When the database went on.
-    went_on: Option<String>,
-}
-
-impl Missing {
-    pub fn of(loss: &OpenLoss) -> Self {
-        let database = loss.database_name.clone();
-        Self { database, after: moment(loss.after_ms), went_on: moment(loss.until_ms) }
-    }
-
-    pub fn words(&self) -> String {
-        self.after.as_ref().map_or_else(|| "UNKNOWN".into(), |after| format!("AFTER {after}"))
-    }
-}
-
-#[derive(Debug, Default, Serialize)]
-struct Merged {
-    /// Nodes whose old copies are not merged yet.
-    pending: Vec<String>,
-    messages: u64,
-    changes: u64,
-    /// Changes that were not taken over, by mailbox.
-    conflicts: BTreeMap<String, u64>,
-    unlisted_mailboxes: u64,
-    unreadable: Vec<String>,
-}
-
-impl Merged {
-    /// Two nodes find the same conflicts, and only the first brings a message.
-    fn add(&mut self, merge: &MergeStatus, node: String) {
-        self.messages += merge.messages;
-        self.changes += merge.changes;
-        self.unlisted_mailboxes = self.unlisted_mailboxes.max(merge.unlisted_mailboxes);
-        for found in &merge.conflicts {
-            let name = if found.address.is_empty() { &found.mailbox_id } else { &found.address };
-            let known = self.conflicts.entry(name.clone()).or_default();
-            *known = found.changes.max(*known);
-        }
-        self.unreadable.extend(merge.unreadable.iter().map(|why| format!("{node}: {why}")));
-        self.pending.extend(merge.pending.then_some(node));
-    }
-}
-
 pub async fn run(admin: &Admin, form: Form) -> Result {
     let status = admin.get_status().await?;
-    if status.dag_id.is_empty() {
-        return Err(Failure::without_dag("There is no DAG yet, so no site is active."));
-    }
     let sites: Vec<SiteLine> = status.sites.iter().map(|site| line(&status, site)).collect();
     form.print(&sites, |sites| show(sites))
-}
-
-fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
-    let names = Names::of(status);
-    let nodes = status.nodes.iter().filter_map(|it| Some((it.node.as_ref()?, it.reachable)));
-    let nodes: BTreeMap<u64, bool> =
-        nodes.filter(|(it, _)| it.site == site.name).map(|(it, up)| (it.node_id, up)).collect();
-    let silent_nodes: Vec<String> =
-        nodes.iter().filter(|(_, up)| !**up).map(|(id, _)| names.name(*id)).collect();
-    let copies =
-        status.copies.iter().filter(|it| nodes.contains_key(&it.node_id) && it.database_id != 0);
-    let active_databases = copies.clone().filter(|it| it.status() == CopyStatus::Mounted).count();
-    let whole: Vec<&DatabaseCopy> = copies.clone().filter(|it| is_whole(it)).collect();
-    let covered: BTreeSet<u64> = whole.iter().map(|it| it.database_id).collect();
-    let lacking = copies.clone().filter(|it| !covered.contains(&it.database_id));
-    let without_whole_copy: BTreeSet<String> = lacking.map(|it| it.database_name.clone()).collect();
-    let is_ready = !whole.is_empty() && without_whole_copy.is_empty();
-    let mut gates = status.gates.iter().filter(|gate| nodes.get(&gate.node_id) == Some(&true));
-    let is_forked = status.warnings.iter().any(|warning| warning.code == "FORKED")
-        && gates.any(|gate| gate.lineage != status.lineage);
-    let mut merged = Merged::default();
-    for merge in status.merges.iter().filter(|merge| nodes.contains_key(&merge.node_id)) {
-        merged.add(merge, names.name(merge.node_id));
-    }
-    let mut others = status.sites.iter().filter(|it| it.started && it.name != site.name);
-    SiteLine {
-        site: site.name.clone(),
-        state: match (site.started, silent_nodes.len() == nodes.len()) {
-            _ if is_forked => "FORKED",
-            (false, true) => "given up",
-            (false, false) => "coming back",
-            (true, true) => "silent",
-            (true, false) if active_databases > 0 => "serves",
-            (true, false) if is_ready => "ready",
-            (true, false) => "not ready",
-        },
-        active_databases,
-        whole_copies: whole.len(),
-        without_whole_copy,
-        copies: copies.count(),
-        nodes: nodes.len(),
-        silent_nodes,
-        if_lost: others.find_map(|other| Loss::of(status, &site.name, &other.name)),
-        missing: status.open_losses.iter().filter(|_| site.primary).map(Missing::of).collect(),
-        merged,
-    }
-}
-
-/// A copy stays whole when it loses contact with the others: that is when the site has to take over.
-fn is_whole(copy: &DatabaseCopy) -> bool {
-    use CopyStatus as S;
-    matches!(
-        copy.status(),
-        S::Mounted | S::Mounting | S::Healthy | S::SeedingSource | S::DisconnectedAndHealthy
-    )
 }
 
 fn show(sites: &[SiteLine]) -> String {

@@ -3,25 +3,25 @@
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, GetStatusResponse};
 use serde::Serialize;
 
-use crate::output::span;
+use crate::words::span;
 
 /// What would be missing if a site were lost now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Loss {
     /// The site that could serve then.
-    to: String,
+    pub to: String,
     /// Databases that it would take over.
-    databases: usize,
+    pub databases: usize,
     /// The last so many milliseconds of mail, in the worst of them.
-    missing_ms: u64,
+    pub missing_ms: u64,
     /// That one.
-    worst: String,
+    pub worst: String,
     /// Databases of which it has no copy whose state is known.
-    unknown: Vec<String>,
+    pub unknown: Vec<String>,
     /// From the loss until it could serve, about.
-    takeover_ms: u64,
+    pub takeover_ms: u64,
     /// The command for that.
-    command: String,
+    pub command: String,
 }
 
 impl Loss {

@@ -1,0 +1,13 @@
+//! What the overviews show, as values. Their field names are the JSON of `dagctl`, and never change.
+
+// A field that has no comment means what its name says.
+#![allow(missing_docs)]
+
+pub mod copies;
+pub mod databases;
+pub mod events;
+pub mod gates;
+pub mod site_loss;
+pub mod sites;
+pub mod status;
+pub mod witness_logs;
