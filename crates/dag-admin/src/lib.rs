@@ -10,6 +10,7 @@
 //! | [`identity`] | who the caller is to the nodes |
 //! | [`plan`], [`check`] | dry runs, and what they found |
 //! | [`operation`] | long operations, and following them |
+//! | [`verdict`] | the conclusion from a status: how the DAG is, why, and what to do |
 //! | [`view`] | the status of nodes, databases, copies, gates and sites, and the events |
 //! | [`obstacles`] | what a command waits for |
 //! | [`names`] | the names of nodes and databases, and suggestions for mistyped ones |
@@ -34,6 +35,7 @@ mod round;
 pub mod target;
 pub mod text;
 pub mod time;
+pub mod verdict;
 pub mod view;
 pub mod way;
 pub mod wording;

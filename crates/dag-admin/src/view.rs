@@ -10,4 +10,5 @@ pub mod gates;
 pub mod site_loss;
 pub mod sites;
 pub mod status;
+pub mod verification;
 pub mod witness_logs;

@@ -124,7 +124,7 @@ impl Story<'_> {
         self.verify(&admin, times).await?;
         status::wait_healthy(&admin).await?;
         // Programs get the summary alone.
-        let shown = dag_admin::view::status::shown(&admin.get_status().await?);
+        let shown = dag_admin::view::status::shown(&admin.get_statuses().await?);
         self.form.say(format!("\n{}", status::show(&shown)));
         Ok(())
     }
@@ -295,11 +295,13 @@ impl Story<'_> {
 
     async fn verify(&self, admin: &Admin, times: &mut Times) -> Result {
         for name in DATABASES {
-            let verdict =
-                db::verify::verify_one(name, Duration::from_secs(30), false, admin).await?;
+            let verdict = db::verify::verify_one(name, Duration::from_secs(30), admin).await?;
             if !verdict.equal {
-                return Err(Failure::new(Exit::Unhealthy, format!("The copies of {name} differ."))
-                    .next("dagctl db verify"));
+                return Err(Failure::new(
+                    Exit::Unhealthy,
+                    format!("The copies of {name} are not all equal: {}.", verdict.counts()),
+                )
+                .next("dagctl db verify"));
             }
             let copies = verdict.copies.len();
             self.form.say(format!(

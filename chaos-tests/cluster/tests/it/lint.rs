@@ -122,3 +122,20 @@ async fn lint_judges_two_sites_with_and_without_a_witness() -> anyhow::Result<()
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_servers_and_a_witness_pass_as_they_are_created() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("two-servers").formed().await?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    // On a busy machine, the first calls to the witness are slow.
+    let end = std::time::Instant::now() + Duration::from_secs(60);
+    loop {
+        let found = codes(&cluster, &[])?;
+        if found == (vec!["SINGLE_SITE".to_owned()], Some(0)) {
+            return Ok(());
+        }
+        ensure!(std::time::Instant::now() < end, "{found:?}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}

@@ -6,6 +6,7 @@ mod access_nodes;
 mod access_runbooks;
 mod access_table;
 mod addresses;
+mod advice;
 mod bad_input;
 mod body_files;
 mod clocks;

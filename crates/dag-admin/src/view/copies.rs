@@ -12,6 +12,9 @@ pub struct CopyLine {
     pub node: String,
     /// One of Exchange's words: Mounted, Healthy, ...
     pub status: String,
+    /// That status needs no attention.
+    #[serde(skip)]
+    pub is_well: bool,
     /// Whether it votes.
     pub voter: bool,
     /// 1 is preferred.
@@ -64,6 +67,7 @@ pub fn line(copy: &DatabaseCopy, names: &Names) -> CopyLine {
         database: copy.database_name.clone(),
         node: names.name(copy.node_id),
         status: status_name(copy.status()),
+        is_well: is_well(copy.status()),
         voter: copy.voter,
         activation_preference: copy.activation_preference,
         copy_queue_length: queue(copy.copy_queue_length),
@@ -85,6 +89,11 @@ pub fn line(copy: &DatabaseCopy, names: &Names) -> CopyLine {
         }),
         folder: Some(copy.folder.clone()).filter(|folder| !folder.is_empty()),
     }
+}
+
+/// Whether a copy with this status needs no attention.
+pub fn is_well(status: CopyStatus) -> bool {
+    matches!(status, CopyStatus::Mounted | CopyStatus::Healthy | CopyStatus::SeedingSource)
 }
 
 /// Exchange's word for a copy's state, which the API has too.

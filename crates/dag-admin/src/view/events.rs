@@ -21,6 +21,29 @@ pub struct EventLine {
     pub role: String,
     pub change: String,
     pub outcome_unknown: bool,
+    /// Of the operation or step that the event starts or ends: Running, Cancelling, Done, Failed, Cancelled or
+    /// Unknown. Null: it belongs to none, or the node does not say.
+    pub operation_state: Option<String>,
+}
+
+impl EventLine {
+    /// What became of it. That a move or an operation was accepted does not mean that it succeeded.
+    pub fn outcome(&self) -> &'static str {
+        let begins =
+            matches!(&*self.action, "move" | "begin operation" | "begin step" | "seed copy");
+        let ends = matches!(&*self.action, "end operation" | "end step");
+        match self.operation_state.as_deref() {
+            _ if self.outcome_unknown => "UNKNOWN",
+            _ if !self.accepted => "REFUSED",
+            Some("Done") => "done",
+            Some("Failed") => "FAILED",
+            Some("Cancelled") => "cancelled",
+            Some("Running" | "Cancelling") => "running",
+            _ if begins => "started",
+            _ if ends => "ended",
+            _ => "done",
+        }
+    }
 }
 
 /// An event as people see it.
@@ -39,5 +62,29 @@ pub fn line(event: &DagEvent) -> EventLine {
         role: event.role.clone(),
         change: event.change.clone(),
         outcome_unknown: event.outcome_unknown,
+        operation_state: Some(event.operation_state.clone()).filter(|state| !state.is_empty()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_is_done_only_if_its_operation_is() {
+        for (action, state, outcome) in [
+            ("move", "Done", "done"),
+            ("move", "Failed", "FAILED"),
+            ("move", "Running", "running"),
+            ("move", "Unknown", "started"),
+            ("move", "", "started"),
+            ("end operation", "Cancelled", "cancelled"),
+            ("end operation", "Unknown", "ended"),
+            ("create database", "", "done"),
+        ] {
+            let (action, operation_state) = (action.into(), state.into());
+            let event = DagEvent { action, operation_state, accepted: true, ..Default::default() };
+            assert_eq!(line(&event).outcome(), outcome, "{event:?}");
+        }
     }
 }

@@ -1,8 +1,12 @@
 //! What the loss of a site would take at this moment, by what the copies elsewhere say of themselves.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, GetStatusResponse};
 use serde::Serialize;
 
+use super::sites;
+use crate::time::moment;
 use crate::words::span;
 
 /// What would be missing if a site were lost now.
@@ -14,7 +18,9 @@ pub struct Loss {
     pub databases: usize,
     /// The last so many milliseconds of mail, in the worst of them.
     pub missing_ms: u64,
-    /// That one.
+    /// That one has everything that was acknowledged before this time.
+    pub missing_after: Option<String>,
+    /// Its name.
     pub worst: String,
     /// Databases of which it has no copy whose state is known.
     pub unknown: Vec<String>,
@@ -22,64 +28,80 @@ pub struct Loss {
     pub takeover_ms: u64,
     /// The command for that.
     pub command: String,
+    /// The site is unreachable already.
+    pub has_happened: bool,
 }
 
 impl Loss {
-    /// None: nothing is active in the site, or all of it goes on elsewhere by itself.
+    /// None: nothing is active in the site or waits for it, or all of it goes on elsewhere by itself.
     pub fn of(status: &GetStatusResponse, site: &str, to: &str) -> Option<Self> {
         let is_in = |copy: &DatabaseCopy, wanted: &str| {
             let mut known = status.nodes.iter().filter_map(|node| node.node.as_ref());
             known.any(|node| node.node_id == copy.node_id && node.site == wanted)
         };
-        let survives =
-            |database: u64| {
-                let mut voters =
-                    status.copies.iter().filter(|copy| copy.database_id == database && copy.voter);
-                let is_elsewhere = |id| {
-                    status
-                        .nodes
-                        .iter()
-                        .flat_map(|it| &it.node)
-                        .any(|it| it.node_id == id && it.site != site)
-                };
-                status.witness_logs.iter().any(|log| {
-                    log.database_id == database && log.voter && is_elsewhere(log.node_id)
-                }) && voters.any(|copy| is_in(copy, to))
+        let survives = |database: u64| {
+            let mut voters =
+                status.copies.iter().filter(|copy| copy.database_id == database && copy.voter);
+            let is_elsewhere = |id| {
+                status
+                    .nodes
+                    .iter()
+                    .flat_map(|it| &it.node)
+                    .any(|it| it.node_id == id && it.site != site)
             };
-        let active = |copy: &&DatabaseCopy| {
-            copy.status() == CopyStatus::Mounted
+            status.witness_logs.iter().any(|log| {
+                log.database_id == database && log.running && log.voter && is_elsewhere(log.node_id)
+            }) && voters.any(|copy| is_in(copy, to))
+        };
+        let has_happened = sites::data_nodes(status, site).all(|node| !node.reachable);
+        let mounted = status.copies.iter().filter(|copy| copy.status() == CopyStatus::Mounted);
+        let served: BTreeSet<u64> = mounted.map(|copy| copy.database_id).collect();
+        let depends = |copy: &&DatabaseCopy| {
+            let waits = has_happened && copy.voter && !served.contains(&copy.database_id);
+            (waits || copy.status() == CopyStatus::Mounted)
                 && copy.database_id != 0
                 && is_in(copy, site)
                 && !survives(copy.database_id)
         };
+        let dependent = status.copies.iter().filter(depends);
+        let dependent: BTreeMap<u64, &String> =
+            dependent.map(|copy| (copy.database_id, &copy.database_name)).collect();
         let (mut missing, mut unknown) = (Vec::new(), Vec::new());
-        for active in status.copies.iter().filter(active) {
-            let others = status.copies.iter().filter(|copy| copy.database_id == active.database_id);
-            let known = others.filter(|copy| is_in(copy, to)).filter_map(|copy| {
+        for (database, name) in dependent {
+            let others = status.copies.iter().filter(|copy| copy.database_id == database);
+            let usable = |copy: &&DatabaseCopy| copy.status() != CopyStatus::ServiceDown;
+            let known = others.filter(|copy| is_in(copy, to)).filter(usable).filter_map(|copy| {
                 let whole = copy.whole_until.as_ref()?;
-                Some(whole.ago_ms + copy.age_ms)
+                Some((whole.ago_ms + copy.age_ms, whole.time_ms))
             });
-            let name = active.database_name.clone();
             match known.min() {
-                None => unknown.push(name),
-                Some(last) => missing.push((last, name)),
+                None => unknown.push(name.clone()),
+                Some((ago, time)) => missing.push((ago, name.clone(), time)),
             }
         }
         let databases = missing.len();
-        let (missing_ms, worst) = missing.into_iter().max().unwrap_or_default();
+        let (missing_ms, worst, whole_until) = missing.into_iter().max().unwrap_or_default();
         let lost =
             status.sites.iter().find(|known| known.name == site).cloned().unwrap_or_default();
         let named =
             if lost.holds_control_majority { format!(" --lost {site}") } else { String::new() };
-        let (to, command) = (to.to_owned(), format!("dagctl site activate {to}{named}"));
+        // During an outage, the node knows which nodes have to be declared lost.
+        let start = format!("dagctl site activate {to} ");
+        let advised = status.warnings.iter().find(|warning| warning.command.starts_with(&start));
+        let command = match advised {
+            Some(warning) => warning.command.clone(),
+            None => format!("dagctl site activate {to}{named}"),
+        };
         (databases > 0 || !unknown.is_empty()).then_some(Self {
-            to,
+            to: to.to_owned(),
             databases,
             missing_ms,
+            missing_after: moment(whole_until),
             worst,
             unknown,
             takeover_ms: lost.takeover_ms,
             command,
+            has_happened,
         })
     }
 
@@ -87,11 +109,14 @@ impl Loss {
     pub fn words(&self, site: &str) -> String {
         let Self { databases, missing_ms, worst, unknown, command, .. } = self;
         let seconds = self.takeover_ms.div_ceil(1000);
+        let condition = if self.has_happened { "stays unreachable" } else { "were lost now" };
         let mut text = format!(
-            "If {site} were lost now: `{command}` takes over {databases} databases in about \
+            "If {site} {condition}: `{command}` takes over {databases} databases in about \
              {seconds} s"
         );
-        if *databases > 0 {
+        if let Some(after) = self.missing_after.as_ref().filter(|_| self.has_happened) {
+            text.push_str(&format!(", missing at most the mail after {after} ({worst})"));
+        } else if *databases > 0 {
             text.push_str(&format!(", missing at most the last {} ({worst})", span(*missing_ms)));
         }
         if !unknown.is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dag_api::admin::v1::{
-    CopyStatus, DatabaseCopy, GetStatusResponse, MergeStatus, OpenLoss, SiteStatus,
+    CopyStatus, DatabaseCopy, GetStatusResponse, MergeStatus, NodeStatus, OpenLoss, SiteStatus,
 };
 use serde::Serialize;
 
@@ -129,10 +129,19 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
 }
 
 /// A copy stays whole when it loses contact with the others: that is when the site has to take over.
-fn is_whole(copy: &DatabaseCopy) -> bool {
+pub(crate) fn is_whole(copy: &DatabaseCopy) -> bool {
     use CopyStatus as S;
     matches!(
         copy.status(),
         S::Mounted | S::Mounting | S::Healthy | S::SeedingSource | S::DisconnectedAndHealthy
     )
+}
+
+/// The nodes of a site that hold databases.
+pub(crate) fn data_nodes<'a>(
+    status: &'a GetStatusResponse,
+    site: &'a str,
+) -> impl Iterator<Item = &'a NodeStatus> + Clone {
+    let is_there = move |it: &&NodeStatus| it.node.as_ref().is_some_and(|node| node.site == site);
+    status.nodes.iter().filter(|node| !node.witness).filter(is_there)
 }

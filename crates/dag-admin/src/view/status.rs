@@ -1,6 +1,6 @@
 //! How the DAG is, from any single node, and how many nodes it can still lose.
 
-use dag_api::admin::v1::{CopyStatus, GetStatusResponse, NodeState, Severity};
+use dag_api::admin::v1::{CopyStatus, GetStatusResponse, Interruption, Severity};
 use dag_types::DatabaseId;
 use serde::Serialize;
 
@@ -9,6 +9,7 @@ use super::databases::{self, DatabaseLine};
 use super::gates;
 use super::witness_logs::{self, WitnessLine};
 use crate::names::Names;
+use crate::verdict::Verdict;
 use crate::words::{hex, state_name};
 
 /// Errors that pass by themselves when all nodes have started.
@@ -82,15 +83,22 @@ pub struct Shown {
     pub witness_logs: Vec<WitnessLine>,
     pub warnings: Vec<WarningLine>,
     pub message: String,
+    /// The groups without an active copy, and since when.
+    pub interruptions: Vec<InterruptionLine>,
+    pub verdict: Verdict,
 }
 
-/// Whether a copy with this status needs no attention.
-pub fn is_well(status: &str) -> bool {
-    ["Mounted", "Healthy", "SeedingSource"].contains(&status)
+/// A database, the directory or the control group that has no active copy.
+#[derive(Debug, Serialize)]
+pub struct InterruptionLine {
+    pub name: String,
+    /// Null: the responding node has not seen it active since it started.
+    pub last_active: Option<String>,
+    pub since_ms: u64,
 }
 
-/// The leader of the control group. A node remembers the last one, over a restart too: one that it hears neither as
-/// a node nor in that group is none.
+/// The leader of the control group. A node of an older release reports the last one that it knew, so one that it
+/// hears neither as a node nor in that group is none.
 fn control_leader(status: &GetStatusResponse) -> Option<u64> {
     use CopyStatus::{DisconnectedAndHealthy, DisconnectedAndResynchronizing};
     let leader = status.control.as_ref().map(|it| it.leader_node).filter(|node| *node != 0)?;
@@ -104,13 +112,49 @@ fn control_leader(status: &GetStatusResponse) -> Option<u64> {
     (!is_lost).then_some(leader)
 }
 
-/// A status as people see it.
-pub fn shown(status: &GetStatusResponse) -> Shown {
+/// Whether the responding node knows which databases exist. The directory always does.
+pub fn knows_databases(status: &GetStatusResponse) -> bool {
+    !status.is_starting() && status.copies.iter().any(|it| it.database_id != DatabaseId::CONTROL.0)
+}
+
+fn errors(status: &GetStatusResponse) -> impl Iterator<Item = &str> {
+    let errors = status.warnings.iter().filter(|warning| warning.severity() == Severity::Error);
+    errors.map(|error| error.code.as_str())
+}
+
+/// Whether every node, copy and database is as it should be.
+pub fn is_healthy(status: &GetStatusResponse) -> bool {
+    knows_databases(status)
+        && control_leader(status).is_some()
+        && status.nodes.iter().all(|node| node.reachable)
+        && status.databases.iter().all(|database| database.active_node != 0)
+        && status.copies.iter().all(|copy| copies::is_well(copy.status()))
+        && status.witness_logs.iter().all(|log| log.running && log.voter)
+        && errors(status).next().is_none()
+}
+
+/// Whether the DAG is not healthy only because a node has just started.
+pub fn is_only_starting(status: &GetStatusResponse) -> bool {
+    let others_start = status.gates.iter().any(|gate| gate.starting)
+        && status.nodes.iter().all(|node| node.reachable);
+    !is_healthy(status)
+        && (status.is_starting() || others_start)
+        && errors(status).all(|code| OF_A_START.contains(&code))
+}
+
+/// A status as people see it, from the responses of all nodes that answered, the best first. There must be one.
+pub fn shown(responses: &[GetStatusResponse]) -> Shown {
+    let status = &responses[0];
     let names = Names::of(status);
     let control = status.control.clone().unwrap_or_default();
-    let mut shown = Shown {
-        healthy: false,
-        starting: false,
+    let interruption = |known: &Interruption| InterruptionLine {
+        name: known.database_name.clone(),
+        last_active: (known.last_active_node != 0).then(|| names.name(known.last_active_node)),
+        since_ms: known.since_ms,
+    };
+    Shown {
+        healthy: is_healthy(status),
+        starting: is_only_starting(status),
         answered_by: status.answered_by.as_ref().map_or(String::new(), |node| node.name.clone()),
         state: state_name(status.state().as_str_name(), "NODE_STATE_"),
         age_ms: status.age.as_ref().map(|age| age.age_ms),
@@ -134,20 +178,9 @@ pub fn shown(status: &GetStatusResponse) -> Shown {
             .collect(),
         warnings: warning_lines(status, &names),
         message: status.message.clone(),
-    };
-    shown.healthy = status.state() == NodeState::Member
-        && shown.control_leader.is_some()
-        && shown.nodes.iter().all(|node| node.reachable)
-        && shown.databases.iter().all(|database| database.active.is_some())
-        && shown.copies.iter().all(|copy| is_well(&copy.status))
-        && status.witness_logs.iter().all(|log| log.running && log.voter)
-        && shown.warnings.iter().all(|warning| warning.severity != "ERROR");
-    let errors = shown.warnings.iter().filter(|warning| warning.severity == "ERROR");
-    shown.starting = !shown.healthy
-        && shown.nodes.iter().any(|node| node.starting)
-        && shown.nodes.iter().all(|node| node.reachable)
-        && errors.map(|error| error.code.as_str()).all(|code| OF_A_START.contains(&code));
-    shown
+        interruptions: status.interruptions.iter().map(interruption).collect(),
+        verdict: Verdict::of(responses),
+    }
 }
 
 /// The smallest number, over all databases, of voting copies that may still be lost.
@@ -164,7 +197,9 @@ fn failure_tolerance(status: &GetStatusResponse) -> Option<u64> {
             .filter(|log| log.database_id == database.database_id && log.running && log.voter);
         (well.count() + witness.count()).saturating_sub(needed) as u64
     };
-    status.databases.iter().map(spare).min()
+    let spare = status.databases.iter().map(spare).min();
+    let cannot_fail_over = status.warnings.iter().any(|it| it.code == "NO_FAILOVER_TARGET");
+    spare.map(|spare| if cannot_fail_over { 0 } else { spare })
 }
 
 /// The nodes as a status has them.
@@ -213,7 +248,7 @@ fn warning_lines(status: &GetStatusResponse, names: &Names) -> Vec<WarningLine> 
 
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::{Database, DatabaseCopy};
+    use dag_api::admin::v1::{Database, DatabaseCopy, NodeState};
 
     use super::*;
 
@@ -282,11 +317,12 @@ mod tests {
             state: NodeState::Member.into(),
             nodes: vec![NodeStatus { node: Some(node), reachable: true, ..NodeStatus::default() }],
             gates: vec![GateStatus { node_id: 1, starting: true, ..GateStatus::default() }],
+            copies: vec![copy(1, CopyStatus::Initializing)],
             warnings: vec![error("GATE_CLOSED")],
             ..GetStatusResponse::default()
         };
-        assert!(shown(&status).starting);
+        assert!(is_only_starting(&status));
         status.warnings.push(error("COPY_FAILED"));
-        assert!(!shown(&status).starting);
+        assert!(!is_only_starting(&status));
     }
 }

@@ -11,12 +11,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use dag_admin::deadline::Deadline;
+use dag_admin::view::status::knows_databases;
 use dag_api::Problem;
 use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
-    ChangeSettingsRequest, DagDefinition, DagSettings, FormDagRequest, FoundingMember,
-    GetNodeResponse, GetSettingsRequest, GetStatusRequest, Hook, NodeState, PrepareDagRequest,
+    ChangeSettingsRequest, CopyStatus, DagDefinition, DagSettings, FormDagRequest, FoundingMember,
+    GetNodeResponse, GetSettingsRequest, GetStatusRequest, GetStatusResponse, Hook, NodeState,
+    PrepareDagRequest,
 };
+use dag_types::DatabaseId;
 use futures::future::join_all;
 use serde::Serialize;
 use testkit::shape::{DagFile, NodeEntry};
@@ -291,7 +294,7 @@ pub async fn run(dag: Dag, target: &TargetArgs, deadline: &Deadline, form: Form)
     create(&file, &way, plan, deadline.left(), form).await
 }
 
-/// Makes the DAG that a file defines, and waits until its control group has a leader.
+/// Makes the DAG that a file defines, and waits until it can take the next command.
 pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form: Form) -> Result {
     if !file.exists() {
         return Err(Failure::new(Exit::Failed, "Cannot create a DAG without its definition.")
@@ -315,7 +318,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
     };
     creation.check_stores(&answers, &founders)?;
     let changed = creation.form(&digest, &dag_id, &founders, readable_by_all(&answers)).await?;
-    let control_leader = creation.await_leader(patience).await?;
+    let control_leader = creation.await_leader(patience, fresh).await?;
     let created = Created {
         name: dag.name.clone(),
         dag_id: hex(&dag_id),
@@ -502,44 +505,43 @@ impl Creation<'_> {
         if failure.why.is_empty() { Ok(done) } else { Err(failure.next(self.again())) }
     }
 
-    /// Waits until the control leader has applied the DAG's first entry, and gives its number. The other nodes get
-    /// a moment to do the same, because the next command may be sent to any of them.
-    async fn await_leader(&self, patience: Duration) -> Result<u64> {
+    /// Waits until the control leader knows the DAG and, for a new one, until the directory is mounted. Gives the
+    /// leader's number. The other nodes get a moment to see the same, because the next command may go to any of them.
+    async fn await_leader(&self, patience: Duration, is_new: bool) -> Result<u64> {
         const FOLLOWERS: Duration = Duration::from_secs(3);
+        let is_ready = |status: &GetStatusResponse| {
+            let mut directory =
+                status.copies.iter().filter(|it| it.database_id == DatabaseId::DIRECTORY.0);
+            let serves = directory.any(|copy| copy.status() == CopyStatus::Mounted)
+                && status.gates.iter().all(|gate| !gate.starting);
+            knows_databases(status) && (serves || !is_new)
+        };
+        let ask = async |node: &&NodeEntry| {
+            let (limit, request) = (Duration::from_millis(500), GetStatusRequest {});
+            attempt(self.way, &node.admin, limit, &request, Client::get_status).await.ok()
+        };
         let (mut end, mut leader) = (Instant::now() + patience, None);
         while Instant::now() < end {
-            let mut all_applied = true;
-            for node in &self.members {
-                let answer = attempt(
-                    self.way,
-                    &node.admin,
-                    Duration::from_millis(500),
-                    &GetStatusRequest {},
-                    Client::get_status,
-                )
-                .await;
-                let Ok(status) = answer else { continue };
-                let own = status.answered_by.as_ref().map(|node| node.node_id);
-                let leads = own == status.control.as_ref().map(|control| control.leader_node);
-                let has_applied = !status.sites.is_empty();
-                all_applied &= has_applied;
-                if leads && has_applied && leader.is_none() {
-                    (leader, end) = (own, Instant::now() + FOLLOWERS);
-                }
+            let responses = join_all(self.members.iter().map(ask)).await;
+            let mut ready = responses.iter().flatten().filter(|status| is_ready(status));
+            let all_ready = ready.clone().count() == responses.len();
+            let leads = ready.find_map(|status| {
+                let own = status.answered_by.as_ref()?.node_id;
+                (status.control.as_ref()?.leader_node == own).then_some(own)
+            });
+            if leader.is_none() && leads.is_some() {
+                (leader, end) = (leads, end.min(Instant::now() + FOLLOWERS));
             }
-            if all_applied && leader.is_some() {
+            if all_ready && leader.is_some() {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        if let Some(leader) = leader {
-            return Ok(leader);
-        }
-        Err(Failure::new(
-            Exit::Unknown,
-            "The DAG was created, but its control group has no leader yet.",
-        )
-        .next("dagctl status --watch"))
+        leader.ok_or_else(|| {
+            Failure::new(Exit::Unknown, "The DAG was created, but it is not ready yet.")
+                .why("its control group has no leader, or its directory is not mounted")
+                .next("dagctl status --watch")
+        })
     }
 }
 

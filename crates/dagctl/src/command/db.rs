@@ -102,9 +102,9 @@ pub enum Db {
         #[arg(value_name = "DATABASE")]
         name: Option<String>,
         /// Total time to wait for lagging copies, for example 90s or 5m. A number without a unit
-        /// means seconds
-        #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::duration::seconds)]
-        wait: Duration,
+        /// means seconds [default: 10s, without waiting for unreachable nodes]
+        #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
+        wait: Option<Duration>,
         /// Also read every mailbox of every copy, and list the mailboxes that differ
         #[arg(long)]
         deep: bool,

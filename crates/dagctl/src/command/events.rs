@@ -123,18 +123,13 @@ fn one(line: &EventLine) -> [String; 7] {
         true => text,
         false => format!("{text}{before}{more}"),
     };
-    let outcome = match (line.outcome_unknown, line.accepted) {
-        (true, _) => "UNKNOWN",
-        (false, true) => "done",
-        (false, false) => "REFUSED",
-    };
     [
         line.time.clone().unwrap_or_default(),
         with(named(&line.who_named, &line.who), " as ", &line.role),
         line.from.clone(),
         readable(&line.action),
         with(named(&line.object_named, &line.object), ": ", &readable(&line.change)),
-        outcome.to_owned(),
+        line.outcome().to_owned(),
         line.reason.clone(),
     ]
 }

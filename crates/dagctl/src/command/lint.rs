@@ -72,8 +72,8 @@ fn check_code(allowed: &str, known: &[String]) -> Result {
 }
 
 fn line(found: LintFinding, allow: &[String]) -> FindingLine {
-    let LintFinding { code, subject, found, why, advice, .. } = found;
-    let allowed = allow.iter().any(|allowed| allowed.eq_ignore_ascii_case(&code));
+    let LintFinding { code, subject, found, why, advice, informational, .. } = found;
+    let allowed = informational || allow.iter().any(|allowed| allowed.eq_ignore_ascii_case(&code));
     FindingLine { code, subject, found, why, advice, allowed }
 }
 

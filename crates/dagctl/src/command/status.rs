@@ -3,13 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dag_admin::view::status::{NodeLine, Shown, WarningLine, is_well, shown};
+use dag_admin::verdict::causes::Cause;
+use dag_admin::verdict::{State, Verdict};
+use dag_admin::view::status::{NodeLine, Shown, shown};
 
 use crate::admin::Admin;
 use crate::command::{copies, db, witness_logs};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, span, table};
+
+/// How long a node that is starting is waited for, before the status says only that.
+const START: Duration = Duration::from_secs(5);
 
 /// How the status is shown.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -33,25 +38,35 @@ pub struct StatusArgs {
 /// Shows the status once, again and again, or until all is well.
 pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
     let end = std::time::Instant::now() + admin.patience();
+    let started = std::time::Instant::now() + START.min(admin.patience() / 2);
     loop {
-        let shown = admin.get_statuses().await.map(|all| shown(&all[0]));
+        let responses = admin.get_statuses().await;
+        if responses.as_ref().is_ok_and(|all| all[0].is_starting())
+            && std::time::Instant::now() < started
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            continue;
+        }
+        let shown = responses.map(|all| shown(&all));
         if args.wait_healthy {
             match &shown {
                 Ok(shown) if shown.healthy => return form.print(shown, show),
                 _ if std::time::Instant::now() < end => {}
                 Ok(shown) => return finish(form, shown),
-                Err(failure) => return Err(failure.clone()),
+                Err(failure) => return Err(unanswered(form, failure.clone())),
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         }
-        let Some(pause) = args.watch else { return finish(form, &shown?) };
+        let Some(pause) = args.watch else {
+            return finish(form, &shown.map_err(|failure| unanswered(form, failure))?);
+        };
         if form == Form::Table {
             crate::output::clear_screen();
         }
         match shown {
             Ok(shown) => form.print(&shown, show)?,
-            Err(failure) => form.fail(&failure),
+            Err(failure) => form.fail(&unanswered(form, failure)),
         }
         tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
     }
@@ -61,6 +76,15 @@ pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
 pub async fn wait_healthy(admin: &Admin) -> Result {
     let args = StatusArgs { watch: None, wait_healthy: true };
     run(&args, admin, Form::Quiet).await
+}
+
+/// Prints the verdict that a status begins with even if no node has responded.
+fn unanswered(form: Form, failure: Failure) -> Failure {
+    if form == Form::Table && failure.exit == Exit::Unreachable {
+        // The failure is what counts, also if standard output is closed.
+        let _ = form.print(&Verdict::of(&[]), Verdict::headline);
+    }
+    failure
 }
 
 fn finish(form: Form, shown: &Shown) -> Result {
@@ -77,7 +101,10 @@ fn unhealthy(shown: &Shown) -> Failure {
     match shown.starting {
         true => Failure::new(Exit::Unhealthy, "The DAG is starting; this takes a few seconds.")
             .next("dagctl status --wait-healthy"),
-        false => Failure::new(Exit::Unhealthy, "The DAG is not healthy."),
+        false => Failure {
+            next: shown.verdict.action.command.clone(),
+            ..Failure::new(Exit::Unhealthy, "The DAG is not healthy.")
+        },
     }
 }
 
@@ -87,7 +114,10 @@ fn has_news(shown: &Shown) -> bool {
 }
 
 fn reasons(shown: &Shown) -> Failure {
-    let mut failure = unhealthy(shown);
+    let mut failure = unhealthy(shown).why(shown.verdict.headline());
+    if shown.verdict.state == State::Unknown {
+        return failure.why(&shown.message);
+    }
     for warning in shown.warnings.iter().filter(|warning| warning.severity == "ERROR") {
         failure = failure.why(format!("{}: {}", warning.code, warning.message));
     }
@@ -95,7 +125,7 @@ fn reasons(shown: &Shown) -> Failure {
         failure = failure.why(format!("database {} is not mounted on any node", database.name));
     }
     for copy in &shown.copies {
-        if !is_well(&copy.status) {
+        if !copy.is_well {
             failure = failure.why(format!("{}\\{} is {}", copy.database, copy.node, copy.status));
         }
     }
@@ -111,7 +141,16 @@ fn reasons(shown: &Shown) -> Failure {
 
 /// The status on a screen.
 pub fn show(shown: &Shown) -> String {
-    let mut text = headline(shown);
+    let mut text = show_verdict(&shown.verdict);
+    // The tables of a node that does not know the DAG would show everything as missing.
+    if shown.verdict.state == State::Unknown {
+        if shown.dag_id.is_empty() {
+            let (state, node) = (shown.state, &shown.answered_by);
+            text.push_str(&format!("\n\n{state}: node {node} does not belong to a DAG"));
+        }
+        return format!("{text}{}\n\n{}", show_causes(&shown.verdict.causes), shown.message);
+    }
+    text.push_str(&format!("\n\n{}", headline(shown)));
     if !shown.nodes.is_empty() {
         text.push_str(&show_programs(&shown.nodes));
         text.push_str(&format!("\n\n{}", show_nodes(&shown.nodes)));
@@ -123,13 +162,7 @@ pub fn show(shown: &Shown) -> String {
         text.push_str(&format!("\n\n{}", copies::show(&shown.copies)));
     }
     text.push_str(&witness_logs::show(&shown.witness_logs));
-    // The state of a node that starts says it.
-    let is_start = |warning: &&WarningLine| {
-        let node = shown.nodes.iter().find(|node| Some(&node.name) == warning.node.as_ref());
-        warning.code == "GATE_CLOSED" && node.is_some_and(|node| node.starting)
-    };
-    let warnings: Vec<_> = shown.warnings.iter().filter(|it| !is_start(it)).collect();
-    text.push_str(&show_warnings(&warnings));
+    text.push_str(&show_causes(&shown.verdict.causes));
     if has_news(shown) {
         text.push_str(&format!("\n\n{}", shown.message));
     }
@@ -154,37 +187,55 @@ fn show_programs(nodes: &[NodeLine]) -> String {
     format!("\nholdfastd {}", told.join(", "))
 }
 
-/// With a site a hundred databases may be lost, each for the same reason: a few lines tell it.
-fn show_warnings(warnings: &[&WarningLine]) -> String {
-    const OF_A_CODE: usize = 3;
-    let mut text = String::new();
-    for alike in warnings.chunk_by(|one, next| one.code == next.code) {
-        for WarningLine { severity, code, message, .. } in alike.iter().take(OF_A_CODE) {
-            text.push_str(&format!("\n{severity} {code}: {message}"));
-        }
-        if let Some(more) = alike.len().checked_sub(OF_A_CODE).filter(|more| *more > 0) {
-            let code = &alike[0].code;
-            text.push_str(&format!(
-                "\n  and {more} more {code}; `dagctl status -o json` lists all"
-            ));
+fn show_verdict(verdict: &Verdict) -> String {
+    let mut text = verdict.headline();
+    if !verdict.action.advice.is_empty() {
+        text.push_str(&format!("\nAdvice: {}", verdict.action.advice));
+    }
+    let is_interrupted = matches!(verdict.state, State::Outage | State::Issue);
+    let outlook = verdict.outlook.iter().filter(|outlook| outlook.unreachable && is_interrupted);
+    for (question, answer) in outlook.flat_map(|outlook| outlook.lines()) {
+        text.push_str(&format!("\n  {question} {answer}"));
+    }
+    text
+}
+
+/// Each cause with its advice, and one line for each code among its consequences.
+fn show_causes(causes: &[Cause]) -> String {
+    let mut text = String::from(if causes.is_empty() { "" } else { "\n" });
+    for Cause { severity, code, message, findings, .. } in causes {
+        text.push_str(&format!("\n{severity} {code}: {message}"));
+        for found in findings {
+            let more = match found.count {
+                1 => String::new(),
+                count => format!(" (and {} more)", count - 1),
+            };
+            text.push_str(&format!("\n  {}: {}{more}", found.code, found.first));
         }
     }
     text
 }
 
 fn headline(shown: &Shown) -> String {
-    if shown.dag_id.is_empty() {
-        return format!("{}: node {} does not belong to a DAG", shown.state, shown.answered_by);
-    }
     let health = match (shown.healthy, shown.starting) {
         (true, _) => "HEALTHY",
         (false, true) => "STARTING",
         (false, false) => "NOT HEALTHY",
     };
-    let leader = shown.control_leader.as_ref();
-    let leader = leader.map_or("has no leader".to_owned(), |node| format!("led by {node}"));
+    let last = shown.interruptions.iter().find(|it| it.name == "control");
+    let last = last.and_then(|it| Some((it.last_active.as_ref()?, span(it.since_ms))));
+    let leader = match (&shown.control_leader, last) {
+        (Some(node), _) => format!("led by {node}"),
+        (None, Some((node, ago))) => format!("has no leader (the last was {node}, {ago} ago)"),
+        (None, None) => "has no leader".to_owned(),
+    };
     let age = shown.age_ms.map_or("unknown".to_owned(), span);
+    let stopped = shown.databases.iter().filter(|database| database.active.is_none()).count();
     let tolerance = match shown.failure_tolerance {
+        _ if stopped > 0 => {
+            format!("{stopped} of {} databases are not mounted", shown.databases.len())
+        }
+        _ if shown.verdict.state == State::Outage => "mail is not served reliably".to_owned(),
         Some(spare) => format!("each database can lose {spare} more of its voting copies"),
         None => "no database yet".to_owned(),
     };
@@ -238,24 +289,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_with_many_databases_is_told_of_a_few() {
-        let warning = |code: &str, number: usize| WarningLine {
-            code: code.into(),
-            severity: "ERROR",
-            message: format!("DB{number} is mounted nowhere"),
-            node: None,
-        };
-        let mut warnings: Vec<_> = (1..=3).map(|number| warning("NOT_MOUNTED", number)).collect();
-        let show_warnings = |all: &[WarningLine]| show_warnings(&all.iter().collect::<Vec<_>>());
-        assert_eq!(show_warnings(&warnings).lines().count(), 4, "an empty one, and three");
-        warnings.extend((4..=100).map(|number| warning("NOT_MOUNTED", number)));
-        warnings.push(warning("DISK_LOW", 7));
-        let text = show_warnings(&warnings);
-        assert!(text.contains("DB3 is") && !text.contains("DB4 is"), "{text}");
-        assert!(text.contains("and 97 more NOT_MOUNTED") && text.contains("DISK_LOW"), "{text}");
-    }
-
-    #[test]
     fn programs_are_told_once_or_with_their_nodes() {
         let node = |name: &str, version: &str, commit: &str| dag_api::admin::v1::NodeStatus {
             node: Some(dag_api::admin::v1::NodeIdentity {
@@ -282,7 +315,7 @@ mod tests {
             message: "Run dagctl dag create.".into(),
             ..GetStatusResponse::default()
         };
-        let shown = shown(&status);
+        let shown = shown(&[status]);
         assert!(!shown.healthy);
         assert!(show(&shown).contains("Run dagctl dag create."));
     }

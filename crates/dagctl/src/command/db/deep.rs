@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dag_admin::view::verification::Verification;
 use dag_api::admin::v1::{CompareMailboxesRequest, DifferingMailbox};
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::command::db::verify::Verdict;
 use crate::command::mailbox::entries;
 use crate::failure::Result;
 use crate::output::{hex, table};
@@ -56,7 +56,7 @@ pub struct OnCopy {
 }
 
 /// Compares all mailboxes of the copies that reached the mark.
-pub async fn compare(verdict: &Verdict, admin: &Admin) -> Result<Deep> {
+pub async fn compare(verdict: &Verification, admin: &Admin) -> Result<Deep> {
     let known: BTreeMap<u64, String> = verdict
         .copies
         .iter()

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use dag_api::admin::v1::{
-    DigestState, ListDatabasesRequest, VerifyDatabaseRequest, VerifyDatabaseResponse,
-};
+use dag_admin::view::verification::{Comparison, Verification};
+use dag_api::admin::v1::{GetStatusResponse, VerifyDatabaseRequest};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
@@ -13,147 +12,129 @@ use crate::command::db::deep::{self, Deep};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
-use crate::output::{Form, hex, state_name, table};
+use crate::output::{Form, table};
 
 /// How many databases are compared at the same time: one that waits for a copy holds up no other.
 const VERIFIED_AT_ONCE: usize = 16;
+/// How long lagging copies are waited for unless `--wait` is given.
+const WAIT: Duration = Duration::from_secs(10);
 /// What a copy may need for the last entries although the time for waiting is over.
 const SHORTEST_WAIT: Duration = Duration::from_secs(2);
 
-/// One copy's line of `db verify`.
-#[derive(Debug, Serialize)]
-pub struct DigestLine {
-    pub node: String,
-    pub node_id: u64,
-    /// The copy's Raft id.
-    pub replica_id: u64,
-    /// KNOWN, PENDING, UNREACHABLE, FAILED or FORGOTTEN.
-    pub state: &'static str,
-    /// The digest of its content; null where it is not known.
-    pub digest: Option<String>,
-    /// Its log up to the mark; null where it is not known.
-    pub chain: Option<String>,
-    /// How far it has applied.
-    pub applied_index: u64,
-    /// More, for people.
-    pub message: String,
-}
-
 /// The answer of `db verify` for one database.
 #[derive(Debug, Serialize)]
-pub struct Verdict {
-    pub database: String,
-    /// Where in the log the copies were compared.
-    pub mark_index: u64,
-    /// All copies reached the mark and have the same content.
-    pub equal: bool,
-    /// Copy by copy.
-    pub copies: Vec<DigestLine>,
-    /// Mailbox by mailbox; null: not asked for.
-    pub deep: Option<Deep>,
+struct Verified {
+    #[serde(flatten)]
+    copies: Verification,
+    /// Mailbox by mailbox; null: not asked for, or no copy reached the mark.
+    deep: Option<Deep>,
 }
 
-/// Compares the copies of one database, or of all.
+impl Verified {
+    fn comparison(&self) -> Comparison {
+        match self.deep.as_ref().is_some_and(|deep| !deep.differing.is_empty()) {
+            true => Comparison::Different,
+            false => self.copies.comparison,
+        }
+    }
+}
+
+/// Compares the copies of one database, or of all. Unreachable nodes are waited for only if `wait` is given.
 pub async fn run(
     name: Option<String>,
-    wait: Duration,
+    wait: Option<Duration>,
     deep: bool,
     admin: &Admin,
     form: Form,
 ) -> Result {
-    let names = match name {
-        Some(name) => vec![name],
-        None => all_names(admin).await?,
-    };
-    let end = Instant::now() + wait;
+    let status = &admin.get_status().await?;
+    let all = || status.databases.iter().map(|database| database.name.clone()).collect();
+    let names: Vec<String> = name.map_or_else(all, |name| vec![name]);
+    let end = Instant::now() + wait.unwrap_or(WAIT);
     let marked = |name: String| async move {
-        let left = end.saturating_duration_since(Instant::now());
-        verify_one(&name, left.max(SHORTEST_WAIT), deep, admin).await
-    };
-    let verdicts = stream::iter(names).map(marked).buffered(VERIFIED_AT_ONCE);
-    let mut verdicts: Vec<Verdict> = verdicts.try_collect().await?;
-    if deep {
-        for verdict in &mut verdicts {
-            verdict.deep = Some(deep::compare(verdict, admin).await?);
+        if let Some(stopped) = Verification::of_stopped(&name, status) {
+            return Ok(stopped);
         }
-    }
-    form.print(&verdicts, |verdicts| {
-        let found = verdicts.iter().filter_map(|verdict| verdict.deep.as_ref()).map(deep::show);
-        found.fold(show_verdicts(verdicts), |text, found| format!("{text}\n{found}"))
-    })?;
-    let differs = |verdict: &&Verdict| {
-        !verdict.equal || verdict.deep.as_ref().is_some_and(|deep| !deep.differing.is_empty())
+        let left = end.saturating_duration_since(Instant::now()).max(SHORTEST_WAIT);
+        compare(&name, left, (deep, wait.is_none()), status, admin).await
     };
-    let differing: Vec<&str> =
-        verdicts.iter().filter(differs).map(|v| v.database.as_str()).collect();
-    if differing.is_empty() {
-        return Ok(());
+    let compared = stream::iter(names).map(marked).buffered(VERIFIED_AT_ONCE);
+    let mut results = Vec::new();
+    for copies in compared.try_collect::<Vec<_>>().await? {
+        let deep = match deep && copies.mark_index > 0 {
+            true => Some(deep::compare(&copies, admin).await?),
+            false => None,
+        };
+        results.push(Verified { copies, deep });
     }
-    Err(Failure::new(
-        Exit::Unhealthy,
-        format!("Not all copies are identical: {}.", differing.join(", ")),
-    )
-    .next("dagctl copies"))
+    form.print(&results, |results| show(results))?;
+    conclude(&results)
 }
 
-/// Every database that there is.
-pub async fn all_names(admin: &Admin) -> Result<Vec<String>> {
-    let answer = admin
-        .ask("Cannot list the databases.", &ListDatabasesRequest {}, Client::list_databases)
-        .await?;
-    Ok(answer.databases.into_iter().map(|database| database.name).collect())
+/// Compares the copies of one database, and waits for all of them.
+pub async fn verify_one(name: &str, wait: Duration, admin: &Admin) -> Result<Verification> {
+    compare(name, wait, (false, false), &admin.get_status().await?, admin).await
 }
 
-/// Compares the copies of one database.
-pub async fn verify_one(name: &str, wait: Duration, deep: bool, admin: &Admin) -> Result<Verdict> {
+async fn compare(
+    name: &str,
+    wait: Duration,
+    (deep, skip_unreachable): (bool, bool),
+    status: &GetStatusResponse,
+    admin: &Admin,
+) -> Result<Verification> {
+    // The node has to respond with what it has before the call is cut off.
+    let wait = admin.timeout().map_or(wait, |timeout| wait.min(timeout * 2 / 3));
     let request = VerifyDatabaseRequest {
         database_name: name.to_owned(),
-        wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+        wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX).max(1),
         request_id: uuid::Uuid::new_v4().to_string(),
         deep,
-        ..VerifyDatabaseRequest::default()
+        nodes: Vec::new(),
+        skip_unreachable,
     };
-    let names = Names::of(&admin.get_status().await?);
     let (what, limit) = (format!("Cannot verify database {name}."), wait + Duration::from_secs(5));
-    let answer = admin.change(&what, limit, &request, Client::verify_database).await?;
-    Ok(verdict(name, &answer, &names))
+    let response = admin.change(&what, limit, &request, Client::verify_database).await?;
+    Ok(Verification::of(name, &response, &Names::of(status)))
 }
 
-fn verdict(name: &str, answer: &VerifyDatabaseResponse, names: &Names) -> Verdict {
-    let known = |bytes: &[u8], state| (state == DigestState::Known).then(|| hex(bytes));
-    let copies = answer.copies.iter().map(|copy| DigestLine {
-        node: names.name(copy.node_id),
-        node_id: copy.node_id,
-        replica_id: copy.replica_id,
-        state: state_name(copy.state().as_str_name(), "DIGEST_STATE_"),
-        digest: known(&copy.digest, copy.state()),
-        chain: known(&copy.chain, copy.state()),
-        applied_index: copy.applied_index,
-        message: copy.message.clone(),
-    });
-    Verdict {
-        database: name.to_owned(),
-        mark_index: answer.mark_index,
-        equal: answer.equal,
-        copies: copies.collect(),
-        deep: None,
+fn conclude(results: &[Verified]) -> Result {
+    let with = |wanted: Comparison| {
+        let found = results.iter().filter(|result| result.comparison() == wanted);
+        found.map(|result| &*result.copies.database).collect::<Vec<_>>().join(", ")
+    };
+    let (what, next) = match (with(Comparison::Different), with(Comparison::NotCompared)) {
+        (differing, _) if !differing.is_empty() => {
+            (format!("Not all copies are identical: {differing}."), "dagctl copies")
+        }
+        (_, incomplete) if !incomplete.is_empty() => (
+            format!("No difference was found, but not all copies were compared: {incomplete}."),
+            "dagctl status",
+        ),
+        _ => return Ok(()),
+    };
+    let incomplete = results.iter().map(|result| &result.copies).filter(|copies| !copies.equal);
+    let why = incomplete.map(|copies| format!("{}: {}", copies.database, copies.counts()));
+    Err(why.fold(Failure::new(Exit::Unhealthy, what), Failure::why).next(next))
+}
+
+fn show(results: &[Verified]) -> String {
+    if results.is_empty() {
+        return "The DAG has no database to verify.".to_owned();
     }
-}
-
-fn show_verdicts(verdicts: &[Verdict]) -> String {
-    let rows = verdicts.iter().flat_map(|verdict| {
-        verdict.copies.iter().map(|copy| {
+    let rows = results.iter().flat_map(|Verified { copies: found, .. }| {
+        found.copies.iter().map(|copy| {
             [
-                format!("{}\\{}", verdict.database, copy.node),
-                verdict.mark_index.to_string(),
+                format!("{}\\{}", found.database, copy.node),
+                if found.mark_index == 0 { "-".to_owned() } else { found.mark_index.to_string() },
                 copy.state.to_owned(),
-                copy.digest
-                    .as_ref()
-                    .map_or("-".to_owned(), |digest| digest[..16.min(digest.len())].to_owned()),
-                if verdict.equal { "equal" } else { "NOT EQUAL" }.to_owned(),
+                copy.digest.as_ref().map_or("-".to_owned(), |it| it.chars().take(16).collect()),
+                copy.comparison.words().to_owned(),
                 copy.message.clone(),
             ]
         })
     });
-    table(["COPY", "MARK", "STATE", "DIGEST", "VERDICT", "MESSAGE"], rows)
+    let copies = table(["COPY", "MARK", "STATE", "DIGEST", "VERDICT", "MESSAGE"], rows);
+    let mailboxes = results.iter().filter_map(|result| result.deep.as_ref()).map(deep::show);
+    mailboxes.fold(copies, |text, found| format!("{text}\n{found}"))
 }

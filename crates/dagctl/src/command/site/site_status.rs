@@ -1,5 +1,6 @@
 //! `dagctl site status`: which site serves, what its loss would take, and what came back from a lost one.
 
+use dag_admin::verdict::outlook::Outlook;
 use dag_admin::view::sites::{Merged, SiteLine, line};
 
 use crate::admin::Admin;
@@ -12,7 +13,12 @@ const SHOWN: usize = 10;
 pub async fn run(admin: &Admin, form: Form) -> Result {
     let status = admin.get_status().await?;
     let sites: Vec<SiteLine> = status.sites.iter().map(|site| line(&status, site)).collect();
-    form.print(&sites, |sites| show(sites))
+    let outlook = Outlook::of(&status, std::slice::from_ref(&status));
+    let capacity = outlook.map(|outlook| {
+        let [.., (question, answer)] = outlook.lines();
+        format!("\n{question} {answer}")
+    });
+    form.print(&sites, |sites| show(sites) + capacity.as_deref().unwrap_or_default())
 }
 
 fn show(sites: &[SiteLine]) -> String {

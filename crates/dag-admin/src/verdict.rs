@@ -1,0 +1,313 @@
+//! The one conclusion that an operator needs first: how the DAG is, why, and what to do.
+//!
+//! [`Verdict::of`] is a pure function of the nodes' responses. The first row that applies counts:
+//!
+//! | state | when |
+//! | --- | --- |
+//! | unknown | no node that knows the DAG responds |
+//! | forked | two lineages serve |
+//! | outage | a database needs an operator or the lost nodes, or has not been served for two minutes |
+//! | issue | service is interrupted, but an election or the automatic site failover should restore it |
+//! | at risk | everything is served, but something has failed, or no other copy may take over |
+//! | well | otherwise |
+
+pub mod causes;
+pub mod outlook;
+
+use dag_api::admin::v1::{CopyAilment, CopyStatus, GateState, GetStatusResponse, NodeState};
+use dag_types::DatabaseId;
+use serde::Serialize;
+
+use crate::names::Names;
+use crate::view::{copies, gates, status};
+use crate::words::span;
+use causes::Cause;
+use outlook::Outlook;
+
+/// An interruption that has lasted this long will not end by itself.
+const LONG_MS: u64 = 120_000;
+/// Databases that a sentence names.
+const NAMED: usize = 3;
+const WAIT: &str = "dagctl status --wait-healthy";
+
+/// How the DAG is. See the [module](self) for the conditions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs)]
+pub enum State {
+    Unknown,
+    Forked,
+    Outage,
+    Issue,
+    AtRisk,
+    Well,
+}
+
+impl State {
+    /// The word that a status begins with.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Unknown => "UNKNOWN",
+            Self::Forked => "FORKED",
+            Self::Outage => "OUTAGE",
+            Self::Issue => "ISSUE",
+            Self::AtRisk => "AT RISK",
+            Self::Well => "WELL",
+        }
+    }
+}
+
+/// What to do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Action {
+    /// For people; empty if nothing needs to be done.
+    pub advice: String,
+    /// The command in the advice that helps, ready to run. None if the help is not a command.
+    pub command: Option<String>,
+    /// The condition is expected to end without an operator.
+    pub wait: bool,
+}
+
+impl Action {
+    fn words(advice: impl Into<String>) -> Self {
+        Self { advice: advice.into(), ..Self::default() }
+    }
+
+    fn run(condition: &str, command: String) -> Self {
+        Self { advice: format!("{condition}run `{command}`"), command: Some(command), wait: false }
+    }
+
+    fn wait(why: &str) -> Self {
+        Self { advice: format!("wait: {why}"), command: None, wait: true }
+    }
+
+    fn wait_for_start() -> Self {
+        let why = format!("a start takes a few seconds, and `{WAIT}` returns when it is complete");
+        Self { command: Some(WAIT.to_owned()), ..Self::wait(&why) }
+    }
+}
+
+/// The conclusion about a DAG.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Verdict {
+    /// In one word.
+    pub state: State,
+    /// In one sentence.
+    pub summary: String,
+    /// What to do first.
+    #[serde(flatten)]
+    pub action: Action,
+    /// All findings under their causes, the most urgent first.
+    pub causes: Vec<Cause>,
+    /// What the loss of a site means; none without a second site.
+    pub outlook: Option<Outlook>,
+}
+
+impl Verdict {
+    /// The verdict on the responses of all nodes that answered, the best first.
+    pub fn of(responses: &[GetStatusResponse]) -> Self {
+        let Some(best) = responses.first().filter(|best| status::knows_databases(best)) else {
+            return Self::unknown(responses);
+        };
+        let causes = causes::of(best, responses);
+        let (state, summary, action) = judge(best, responses, &causes);
+        Self { state, summary, action, causes, outlook: Outlook::of(best, responses) }
+    }
+
+    /// The first line of a status.
+    pub fn headline(&self) -> String {
+        format!("{}: {}", self.state.label(), self.summary)
+    }
+
+    fn unknown(responses: &[GetStatusResponse]) -> Self {
+        let (summary, action) = match responses.first() {
+            Some(best) => without_knowledge(best),
+            None => (
+                "no node responds; this machine may be the one that is cut off".to_owned(),
+                Action::words("run the command on a node, or from another network"),
+            ),
+        };
+        // What a starting node finds wrong is only what it has not heard yet.
+        let best = responses.first().filter(|best| !best.is_starting());
+        let causes = best.map(|best| causes::of(best, &[])).unwrap_or_default();
+        Self { state: State::Unknown, summary, action, causes, outlook: None }
+    }
+}
+
+fn without_knowledge(best: &GetStatusResponse) -> (String, Action) {
+    let node = responder(best);
+    match best.state() {
+        NodeState::Member if best.is_starting() => (
+            format!("{node} is starting and does not know the state of the DAG yet"),
+            Action::wait_for_start(),
+        ),
+        NodeState::Member => (
+            format!("{node} cannot read its copy of the control log"),
+            Action::words("ask the other nodes, by naming them with --nodes"),
+        ),
+        NodeState::Prepared => (
+            format!("the creation of a DAG with {node} was not finished"),
+            Action::run("", "dagctl dag create --from dag.toml".to_owned()),
+        ),
+        NodeState::Unprovisioned | NodeState::Unspecified => (
+            format!("{node} has an empty data directory, and no member of a DAG responded"),
+            Action::words(format!(
+                "if a DAG exists, name its other nodes with --nodes: their status says how to \
+                 restore {node}; otherwise run `dagctl dag create --from dag.toml`"
+            )),
+        ),
+    }
+}
+
+fn judge(
+    best: &GetStatusResponse,
+    responses: &[GetStatusResponse],
+    causes: &[Cause],
+) -> (State, String, Action) {
+    let has = |code: &str| best.warnings.iter().any(|warning| warning.code == code);
+    let first = causes.first();
+    let because = first.map_or_else(String::new, |cause| format!(": {}", cause.summary));
+    let first_action = first.map(|cause| cause.action.clone()).unwrap_or_default();
+    if has("FORKED") {
+        return (State::Forked, format!("two sides accept mail{because}"), first_action);
+    }
+    if let Some((summary, action)) = unseen_fork(best, responses) {
+        return (State::Forked, summary, action);
+    }
+    let needs_operator = first.is_some_and(|cause| cause.needs_operator);
+    let Some((what, since_ms)) = interruption(best) else {
+        return match needs_operator {
+            true => (State::Outage, format!("service is about to stop{because}"), first_action),
+            false => served(best, causes, first_action),
+        };
+    };
+    // A node that has started during the interruption does not know when it began.
+    let saw_it_begin = best.interruptions.iter().all(|it| it.last_active_node != 0);
+    let at_least = if saw_it_begin { "" } else { "at least " };
+    let since = since_ms.map_or_else(String::new, |ms| format!(" for {at_least}{}", span(ms)));
+    let summary = format!("{what}{since}{because}");
+    let is_heard = Outlook::of(best, responses).is_some_and(|it| it.gone.answer == "no");
+    let (state, action) = match best.site_failover_in_ms {
+        Some(left) if !is_heard => {
+            let why = format!("the other site is activated automatically in {}", span(left));
+            (State::Issue, Action::wait(&why))
+        }
+        _ if needs_operator || since_ms >= Some(LONG_MS) => (State::Outage, first_action),
+        _ if status::is_only_starting(best) => (State::Issue, Action::wait_for_start()),
+        _ if has("WRITES_STALLED") => (State::Issue, first_action),
+        _ => (State::Issue, Action::wait("a copy should become active within seconds")),
+    };
+    (state, summary, action)
+}
+
+/// The verdict while every database is served.
+fn served(best: &GetStatusResponse, causes: &[Cause], action: Action) -> (State, String, Action) {
+    let all = match best.databases.as_slice() {
+        [] => "the DAG is running without a database".to_owned(),
+        [only] => format!("{} is served", only.name),
+        several => format!("all {} databases are served", several.len()),
+    };
+    let risk = causes.first().filter(|cause| cause.is_risk());
+    if let Some(cause) = risk {
+        let action = if status::is_only_starting(best) { Action::wait_for_start() } else { action };
+        return (State::AtRisk, format!("{all}, but {}", cause.summary), action);
+    }
+    if !status::is_healthy(best) {
+        let names = Names::of(best);
+        let copy = best.copies.iter().find(|copy| !copies::is_well(copy.status()));
+        let why = copy.map_or_else(
+            || "not every voter is ready".to_owned(),
+            |copy| {
+                let (node, status) = (names.name(copy.node_id), copies::status_name(copy.status()));
+                format!("{} on {node} is {status}", copy.database_name)
+            },
+        );
+        let action = Action::wait("`dagctl copies` shows the progress");
+        return (State::AtRisk, format!("{all}, but {why}"), action);
+    }
+    match causes {
+        [] => (State::Well, all, action),
+        [only] => (State::Well, format!("{all}; 1 warning: {}", only.summary), action),
+        [first, ..] => {
+            let summary = format!("{all}; {} warnings, first: {}", causes.len(), first.summary);
+            (State::Well, summary, action)
+        }
+    }
+}
+
+/// What is not served, and the longest time for which it has not been, if the node reports that.
+fn interruption(best: &GetStatusResponse) -> Option<(String, Option<u64>)> {
+    let stopped = best.databases.iter().filter(|database| database.active_node == 0);
+    let mut names: Vec<&str> = stopped.map(|database| &*database.name).collect();
+    if best.warnings.iter().any(|warning| warning.code == "DIRECTORY_NOT_MOUNTED") {
+        names.push("the directory");
+    }
+    if !names.is_empty() {
+        let of_mail =
+            best.interruptions.iter().filter(|it| it.database_id != DatabaseId::CONTROL.0);
+        let since = of_mail.map(|it| it.since_ms).max();
+        return Some((format!("no service from {}", listed(&names)), since));
+    }
+    let is_stalled = |id: u64| {
+        best.warnings.iter().any(|it| it.code == "WRITES_STALLED" && it.database_id == id)
+    };
+    let impaired = best.copies.iter().filter(|copy| {
+        let is_full = copy.ailment() == CopyAilment::LowDisk;
+        copy.status() == CopyStatus::Mounted
+            && copy.database_id != DatabaseId::CONTROL.0
+            && (is_full || is_stalled(copy.database_id))
+    });
+    let names: Vec<&str> = impaired.map(|copy| &*copy.database_name).collect();
+    (!names.is_empty()).then(|| (format!("{} cannot store mail", listed(&names)), None))
+}
+
+/// A fork whose sides cannot reach each other shows only to somebody who reaches both.
+fn unseen_fork(best: &GetStatusResponse, all: &[GetStatusResponse]) -> Option<(String, Action)> {
+    let serves = |side: &GetStatusResponse, database: u64| {
+        let known = side.databases.iter().find(|it| it.database_id == database)?;
+        let gate = side.gates.iter().find(|gate| gate.node_id == known.active_node)?;
+        (gates::known_state(gate) == GateState::Open).then_some(known.active_node)
+    };
+    let is_unreachable = |id: u64| {
+        let mut unreachable = best.nodes.iter().filter(|it| !it.reachable).flat_map(|it| &it.node);
+        unreachable.any(|node| node.node_id == id)
+    };
+    let mut others = all.iter().filter(|it| it.dag_id == best.dag_id && it.lineage != best.lineage);
+    let (database, here, there) = others.find_map(|other| {
+        best.databases.iter().find_map(|database| {
+            let there = serves(other, database.database_id).filter(|it| is_unreachable(*it))?;
+            Some((database, serves(best, database.database_id)?, there))
+        })
+    })?;
+    let names = Names::of(best);
+    let (here, there) = (names.name(here), names.name(there));
+    let summary =
+        format!("two sides accept mail: {} is active on {here} and {there}", database.name);
+    let advice = format!(
+        "power off {there} and the nodes on its side, or repair the network between the sides; \
+         their mail is merged once they are reachable"
+    );
+    Some((summary, Action::words(advice)))
+}
+
+fn responder(response: &GetStatusResponse) -> &str {
+    response.answered_by.as_ref().map_or("", |node| &node.name)
+}
+
+/// The first few names, and the number of the others.
+fn listed(names: &[impl AsRef<str>]) -> String {
+    let mut shown: Vec<String> = names.iter().map(|name| name.as_ref().to_owned()).collect();
+    if shown.len() > NAMED + 1 {
+        shown.truncate(NAMED);
+        shown.push(format!("{} more", names.len() - NAMED));
+    }
+    match shown.split_last() {
+        Some((last, [])) => last.clone(),
+        Some((last, before)) => format!("{} and {last}", before.join(", ")),
+        None => String::new(),
+    }
+}
+
+#[cfg(test)]
+#[path = "verdict_test.rs"]
+mod tests;

@@ -1,0 +1,372 @@
+//! Every row of the verdict, on two sites with a witness. DB1 and the directory vote on a1, a2 and b1.
+
+use dag_api::admin::v1::{
+    ControlGroupStatus, Database, DatabaseCopy, GateStatus, Interruption, NodeIdentity, NodeStatus,
+    Severity, SiteStatus, Warning, WholeUntil,
+};
+use dag_api::mailbox::v1::Lineage;
+
+use super::*;
+
+const NODES: [(u64, &str, &str); 5] = [
+    (1, "a1", "alpha"),
+    (2, "a2", "alpha"),
+    (3, "b1", "beta"),
+    (4, "b2", "beta"),
+    (5, "w", "third"),
+];
+const DB1: u64 = 16;
+const ACTIVATE: &str = "dagctl site activate beta --plan";
+
+/// The responses of the nodes, the best first.
+struct World(Vec<GetStatusResponse>);
+
+fn identity(node: u64) -> Option<NodeIdentity> {
+    let (node_id, name, site) = NODES[node as usize - 1];
+    Some(NodeIdentity { node_id, name: name.into(), site: site.into(), ..Default::default() })
+}
+
+fn healthy(answered_by: u64) -> GetStatusResponse {
+    let node = |id| NodeStatus {
+        node: identity(id),
+        witness: id == 5,
+        reachable: true,
+        ..Default::default()
+    };
+    let gate = |node_id| GateStatus {
+        node_id,
+        state: if node_id == 5 { GateState::None } else { GateState::Open }.into(),
+        left_ms: 8_000,
+        ..Default::default()
+    };
+    let groups = [(0, "control", 5), (DatabaseId::DIRECTORY.0, "directory", 4), (DB1, "DB1", 4)];
+    let copies = groups.into_iter().flat_map(|(database_id, name, nodes)| {
+        (1..=nodes).map(move |node_id| DatabaseCopy {
+            database_id,
+            database_name: name.into(),
+            node_id,
+            voter: node_id < 4 || database_id == 0,
+            status: if node_id == 1 { CopyStatus::Mounted } else { CopyStatus::Healthy }.into(),
+            whole_until: Some(WholeUntil { time_ms: 1_766_400_000_900, ago_ms: 300, entry: None }),
+            ..Default::default()
+        })
+    });
+    let site = |name: &str| SiteStatus {
+        name: name.into(),
+        started: true,
+        primary: name == "alpha",
+        holds_control_majority: false,
+        takeover_ms: 10_900,
+    };
+    GetStatusResponse {
+        answered_by: identity(answered_by),
+        state: NodeState::Member.into(),
+        dag_id: vec![7; 16].into(),
+        control: Some(ControlGroupStatus { leader_node: 3, ..Default::default() }),
+        nodes: (1..=5).map(node).collect(),
+        gates: (1..=5).map(gate).collect(),
+        copies: copies.collect(),
+        databases: vec![Database {
+            database_id: DB1,
+            name: "DB1".into(),
+            active_node: 1,
+            ..Default::default()
+        }],
+        sites: vec![site("alpha"), site("beta")],
+        ..Default::default()
+    }
+}
+
+fn empty(node: u64) -> GetStatusResponse {
+    let state = NodeState::Unprovisioned.into();
+    GetStatusResponse { answered_by: identity(node), state, ..Default::default() }
+}
+
+impl World {
+    fn new() -> Self {
+        Self(vec![healthy(3)])
+    }
+
+    fn best(&mut self) -> &mut GetStatusResponse {
+        &mut self.0[0]
+    }
+
+    /// Adds a finding about a node and a database, as a node words it.
+    fn find(&mut self, code: &str, (node_id, database_id): (u64, u64), command: &str) -> &mut Self {
+        let known = active_manager::health::CODES.iter().find(|(_, name, _)| *name == code);
+        let is_error = known.is_some_and(|(code, ..)| code.is_error());
+        let advice = format!("repair {code} {command}");
+        self.best().warnings.push(Warning {
+            code: code.into(),
+            severity: if is_error { Severity::Error } else { Severity::Warning }.into(),
+            message: format!("found {code}; {advice}"),
+            node_id,
+            database_id,
+            advice,
+            command: command.into(),
+        });
+        self
+    }
+
+    fn lose(&mut self, nodes: &[u64], command: &str) -> &mut Self {
+        for &id in nodes {
+            let (best, at) = (self.best(), id as usize - 1);
+            (best.nodes[at].reachable, best.nodes[at].last_heard_ms) = (false, 9_200);
+            best.gates[at].age_ms = 9_200;
+            let there = best.copies.iter_mut().filter(|copy| copy.node_id == id);
+            there.for_each(|copy| copy.set_status(CopyStatus::ServiceDown));
+            self.find(
+                if id == 5 { "WITNESS_UNREACHABLE" } else { "NODE_UNREACHABLE" },
+                (id, 0),
+                command,
+            );
+            self.find("COPY_DISCONNECTED", (id, DB1), "");
+        }
+        self
+    }
+
+    fn stop(&mut self, since_ms: u64) -> &mut Self {
+        self.best().databases[0].active_node = 0;
+        self.best().interruptions.push(Interruption {
+            database_id: DB1,
+            last_active_node: 1,
+            since_ms,
+            ..Default::default()
+        });
+        self.find("DATABASE_NOT_MOUNTED", (0, DB1), "").find("DATABASE_REDUNDANCY", (0, DB1), "")
+    }
+
+    fn lose_alpha(&mut self) -> &mut Self {
+        self.lose(&[1, 2], ACTIVATE).stop(9_200).find("DATABASE_MAJORITY_LOST", (0, DB1), ACTIVATE)
+    }
+
+    fn also(&mut self, response: GetStatusResponse) -> &mut Self {
+        self.0.push(response);
+        self
+    }
+
+    fn with(&mut self, change: impl FnOnce(&mut GetStatusResponse)) -> &mut Self {
+        change(self.best());
+        self
+    }
+}
+
+type Change = fn(&mut World) -> &mut World;
+
+fn verdict(change: Change) -> Verdict {
+    Verdict::of(&change(&mut World::new()).0)
+}
+
+#[test]
+fn each_situation_has_its_headline_and_the_action_that_helps() {
+    // The last column is the command, `wait`, or nothing.
+    let rows: [(Change, &str, &str); 21] = [
+        (|it| it, "WELL: DB1 is served", ""),
+        (
+            |it| it.find("TLS_CERTIFICATE_ENDS", (5, 0), ""),
+            "WELL: DB1 is served; 1 warning: found TLS_CERTIFICATE_ENDS",
+            "",
+        ),
+        (
+            |it| it.find("NODE_BLOCKED", (2, 0), "").find("NO_FAILOVER_TARGET", (2, DB1), "allow"),
+            "AT RISK: DB1 is served, but found NO_FAILOVER_TARGET",
+            "allow",
+        ),
+        (
+            |it| it.lose(&[2], ""),
+            "AT RISK: DB1 is served, but a2 has been unreachable for 9.2 s",
+            "",
+        ),
+        (
+            |it| it.lose(&[3, 4], "").with(|best| best.answered_by = identity(1)),
+            "AT RISK: DB1 is served, but site beta (b1, b2) is unreachable",
+            "",
+        ),
+        (
+            |it| it.lose(&[2], "").also(empty(2)),
+            "AT RISK: DB1 is served, but a2 is running with an empty data directory",
+            "dagctl node replace a2",
+        ),
+        (
+            |it| it.lose(&[2], "").also(healthy(2)),
+            "AT RISK: DB1 is served, but a2 is running and b1 cannot reach it",
+            "",
+        ),
+        (
+            |it| it.find("GATE_CLOSED", (2, 0), "").with(|best| best.gates[1].starting = true),
+            "AT RISK: DB1 is served, but found GATE_CLOSED",
+            WAIT,
+        ),
+        (
+            |it| it.with(|best| best.copies[10].set_status(CopyStatus::Resynchronizing)),
+            "AT RISK: DB1 is served, but DB1 on a2 is Resynchronizing",
+            "wait",
+        ),
+        (
+            |it| it.lose(&[1], "").stop(900),
+            "ISSUE: no service from DB1 for 900 ms: a1 has been unreachable for 9.2 s",
+            "wait",
+        ),
+        (
+            |it| it.lose(&[1], "").stop(120_000),
+            "OUTAGE: no service from DB1 for 2 min: a1 has been unreachable for 9.2 s",
+            "",
+        ),
+        (
+            World::lose_alpha,
+            "OUTAGE: no service from DB1 for 9.2 s: site alpha (a1, a2) is unreachable",
+            ACTIVATE,
+        ),
+        (
+            |it| it.lose_alpha().with(|best| best.site_failover_in_ms = Some(50_800)),
+            "ISSUE: no service from DB1 for 9.2 s: site alpha (a1, a2) is unreachable",
+            "wait",
+        ),
+        // The failover does not take place while the witness hears the site.
+        (
+            |it| it.lose_alpha().with(|best| best.site_failover_in_ms = Some(0)).also(healthy(5)),
+            "OUTAGE: no service from DB1 for 9.2 s: site alpha (a1, a2) is unreachable",
+            ACTIVATE,
+        ),
+        (
+            |it| it.lose(&[2, 4, 5], "recover").find("CONTROL_MAJORITY_LOST", (0, 0), "recover"),
+            "OUTAGE: service is about to stop: a2, b2 and w are unreachable",
+            "recover",
+        ),
+        (
+            |it| it.lose(&[1], "").stop(5_000).find("ACTIVATION_BLOCKED", (2, DB1), "allow"),
+            "OUTAGE: no service from DB1 for 5.0 s: found ACTIVATION_BLOCKED",
+            "allow",
+        ),
+        (
+            |it| {
+                it.lose(&[1], "").find("COPY_FAILED", (2, DB1), "").stop(5_000);
+                it.find("DATABASE_MAJORITY_LOST", (0, DB1), "reform")
+            },
+            "OUTAGE: no service from DB1 for 5.0 s: a1 has been unreachable for 9.2 s",
+            "reform",
+        ),
+        (
+            |it| it.find("LINEAGE_DIFFERS", (1, 0), "").find("FORKED", (0, 0), ""),
+            "FORKED: two sides accept mail: found FORKED",
+            "",
+        ),
+        (
+            |it| {
+                it.lose(&[1, 2], "").also(healthy(1)).with(|best| {
+                    best.databases[0].active_node = 3;
+                    best.lineage = Some(Lineage { epoch: 2, ..Default::default() });
+                })
+            },
+            "FORKED: two sides accept mail: DB1 is active on b1 and a1",
+            "",
+        ),
+        (
+            |it| it.lose_alpha().with(|best| best.starting = true),
+            "UNKNOWN: b1 is starting and does not know the state of the DAG yet",
+            WAIT,
+        ),
+        (
+            |it| it.with(|best| *best = empty(3)),
+            "UNKNOWN: b1 has an empty data directory, and no member of a DAG responded",
+            "",
+        ),
+    ];
+    for (change, headline, action) in rows {
+        let verdict = verdict(change);
+        assert_eq!(verdict.headline(), headline, "{verdict:#?}");
+        let wait = if verdict.action.wait { "wait" } else { "" };
+        assert_eq!(verdict.action.command.as_deref().unwrap_or(wait), action, "{verdict:#?}");
+        assert!(verdict.state == State::Well || !verdict.action.advice.is_empty(), "{headline}");
+    }
+    assert_eq!(Verdict::of(&[]).state, State::Unknown);
+}
+
+#[test]
+fn the_findings_of_a_lost_site_have_one_cause_and_others_keep_their_own() {
+    let verdict = verdict(|it| {
+        it.find("TLS_CERTIFICATE_ENDS", (4, 0), "").lose_alpha();
+        it.find("COPY_FAILED", (4, DB1), "").find("COPY_FAILED", (4, DatabaseId::DIRECTORY.0), "")
+    });
+    let causes = verdict.causes.iter().map(|cause| {
+        let findings = cause.findings.iter().map(|it| format!(" {}*{}", it.code, it.count));
+        cause.code.clone() + &findings.collect::<String>()
+    });
+    assert_eq!(
+        causes.collect::<Vec<_>>(),
+        [
+            "NODE_UNREACHABLE DATABASE_MAJORITY_LOST*1 DATABASE_NOT_MOUNTED*1 \
+             DATABASE_REDUNDANCY*1 COPY_DISCONNECTED*2",
+            "COPY_FAILED COPY_FAILED*1",
+            "TLS_CERTIFICATE_ENDS",
+        ]
+    );
+}
+
+#[test]
+fn a_node_of_an_older_release_gets_a_verdict_from_its_messages() {
+    let verdict = verdict(|it| {
+        it.lose_alpha().with(|best| {
+            best.interruptions.clear();
+            for warning in &mut best.warnings {
+                (warning.advice, warning.command) = Default::default();
+            }
+        })
+    });
+    assert_eq!(
+        verdict.headline(),
+        "OUTAGE: no service from DB1: site alpha (a1, a2) is unreachable"
+    );
+    assert!(verdict.action.advice.starts_with("repair DATABASE_MAJORITY_LOST"), "{verdict:#?}");
+}
+
+#[test]
+fn the_four_questions_are_answered_with_no_more_than_is_known() {
+    let rows: [(Change, [&str; 4]); 8] = [
+        (|it| it, ["no", "recent mail", "about 11 s", "not proven"]),
+        (World::lose_alpha, ["yes", "recent mail", "about 11 s", "not proven"]),
+        (|it| it.lose_alpha().also(healthy(5)), ["no", "recent mail", "about 11 s", "not proven"]),
+        (
+            |it| it.lose_alpha().lose(&[5], "").find("CONTROL_MAJORITY_LOST", (0, 0), ""),
+            ["not proven", "recent mail", "about 11 s", "not proven"],
+        ),
+        (
+            |it| {
+                it.lose_alpha()
+                    .with(|best| best.copies.iter_mut().for_each(|it| it.whole_until = None))
+            },
+            ["yes", "unknown", "about 11 s", "not proven"],
+        ),
+        (
+            |it| {
+                it.lose_alpha().find("DISK_LOW", (3, 0), "");
+                it.with(|best| best.nodes[3].maintenance = "blocked".into())
+            },
+            ["yes", "recent mail", "about 11 s", "no"],
+        ),
+        (
+            |it| {
+                it.with(|best| {
+                    best.databases = vec![best.databases[0].clone(); 3];
+                    best.nodes.iter_mut().for_each(|node| node.maximum_active = 1);
+                })
+            },
+            ["no", "recent mail", "about 11 s", "no"],
+        ),
+        (
+            |it| it.lose(&[3, 4], "").with(|best| best.answered_by = identity(1)),
+            ["yes", "nothing", "no activation", "not proven"],
+        ),
+    ];
+    for (change, wanted) in rows {
+        let outlook = verdict(change).outlook.unwrap();
+        let Outlook { gone, missing, duration, capacity, .. } = &outlook;
+        assert_eq!(
+            [gone, missing, duration, capacity].map(|it| &*it.answer),
+            wanted,
+            "{outlook:#?}"
+        );
+    }
+    let missing = verdict(World::lose_alpha).outlook.unwrap().missing.why;
+    assert!(missing.contains("after 2025-12-22T10:40:00.9Z"), "{missing}");
+}
