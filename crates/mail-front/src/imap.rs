@@ -5,17 +5,16 @@
 //! | --- | --- |
 //! | [`reader`], [`parse`], [`command`] | from bytes to a command |
 //! | [`login`] | everything before the login |
-//! | [`session`], [`account`], [`failure`] | the state after it; reads of the store; NO, BAD or no answer |
+//! | [`session`], [`failure`] | the state after it; NO, BAD or no answer |
 //! | [`select`], [`idle`] | the selected folder, and its news |
 //! | [`list`], [`manage`] | folders |
 //! | [`fetch`], [`search`], [`sort`], [`change`], [`append`] | messages |
 //! | [`write`], [`structure`] | from values to bytes |
 
-mod account;
 mod append;
 mod change;
 mod command;
-mod failure;
+pub mod failure;
 mod fetch;
 mod idle;
 mod list;

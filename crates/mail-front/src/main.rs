@@ -10,6 +10,7 @@
 //! | [`metrics`], [`web`] | `/metrics`, `/livez`, `/readyz` |
 #![forbid(unsafe_code)]
 
+mod account;
 mod auth;
 mod connection;
 mod delivery_id;

@@ -5,10 +5,10 @@ use dag_client::v1::query::Condition;
 use dag_client::v1::{self as api, Folder, SystemFlag};
 use imap_state::Ranges;
 
-use super::account::{ranges, uid_set};
 use super::command::{Set, Store};
 use super::failure::{Failure, Result};
 use super::session::Session;
+use crate::account::{ranges, uid_set};
 
 const BATCH: usize = 1_000;
 /// The response code whose value is known only after the news.

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use dag_client::v1::{FetchedMessage, MessageMeta, MessageView, SectionData, SectionRequest};
 use imap_state::Ranges;
 
-use super::account::{Pages, header_fields};
 use super::command::{Fetch, Item, Section};
 use super::failure::{Failure, Result};
 use super::session::Session;
 use super::structure;
 use super::write::{self, Output as _};
+use crate::account::{Pages, header_fields};
 
 impl Session<'_> {
     pub async fn fetch(&mut self, mut fetch: Fetch) -> Result<()> {

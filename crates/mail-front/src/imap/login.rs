@@ -5,10 +5,10 @@ use std::time::Duration;
 use base64::prelude::*;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::account::Account;
 use super::command::Command;
 use super::failure::{self, Failure, Result};
 use super::reader;
+use crate::account::Account;
 use crate::auth::{Denied, Identity, Step};
 use crate::connection::{Connection, printable};
 use crate::gateway::Gateway;

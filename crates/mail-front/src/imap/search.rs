@@ -4,11 +4,11 @@ use dag_client::v1::query::Condition;
 use dag_client::v1::{MessageView, Queries, Query};
 use imap_state::Ranges;
 
-use super::account::{Pages, uid_set};
 use super::command::{Key, Search};
 use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
 use super::write::Output as _;
+use crate::account::{Pages, uid_set};
 
 /// Ranges of UIDs in one query.
 const RANGES_MAX: usize = 200_000;

@@ -3,11 +3,11 @@
 use dag_client::v1::{MessageMeta, MessageView, SyncFolderResponse};
 use imap_state::{LAST, Ranges, Update};
 
-use super::account::{Pages, ranges};
 use super::command::Select;
 use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
 use super::write;
+use crate::account::{Pages, ranges};
 
 /// So many keywords a folder can have.
 const KEYWORDS_MAX: usize = 128;

@@ -3,10 +3,10 @@
 use dag_client::v1::Folder;
 use imap_state::{FolderView, Ranges};
 
-use super::account::Account;
 use super::command::Set;
 use super::failure::{Failure, Result};
 use super::write;
+use crate::account::Account;
 use crate::connection::Connection;
 use crate::folders::INBOX;
 use crate::gateway::Gateway;

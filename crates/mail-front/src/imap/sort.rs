@@ -4,9 +4,9 @@ use dag_client::v1::{MessageMeta, MessageView};
 use imap_state::Ranges;
 use mail_mime::fields;
 
-use super::account::{Pages, header_fields};
 use super::failure::Result;
 use super::session::Session;
+use crate::account::{Pages, header_fields};
 
 /// Of a text only so many characters count.
 const CHARACTERS: usize = 200;

@@ -5,10 +5,10 @@ use dag_client::v1::{self as api, Folder};
 use dag_client::{Client, Place, Reason};
 use imap_state::Ranges;
 
-use super::failure::{Failure, Result};
 use crate::auth::Identity;
 use crate::folders::{self, Folders};
 use crate::gateway::{Gateway, reason};
+use crate::imap::failure::{Failure, Result};
 use crate::slots::Slot;
 
 /// Ranges of UIDs in one call; a node compares each message with each of them.
