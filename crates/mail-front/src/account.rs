@@ -1,15 +1,16 @@
 //! A user's mailbox, and the reads of it.
 
+mod error;
+mod open;
+
 use dag_client::v1::query::Condition;
 use dag_client::v1::{self as api, Folder};
-use dag_client::{Client, Place, Reason};
+use dag_client::{Client, Place};
 use imap_state::Ranges;
 
-use crate::auth::Identity;
 use crate::folders::{self, Folders};
-use crate::gateway::{Gateway, reason};
-use crate::imap::failure::{Failure, Result};
 use crate::slots::Slot;
+pub use error::{Error, Refusal, Result};
 
 /// Ranges of UIDs in one call; a node compares each message with each of them.
 const RANGES_MAX: usize = 200;
@@ -38,75 +39,19 @@ pub struct Pages {
 }
 
 impl<'a> Account<'a> {
-    pub async fn open(
-        gateway: &'a Gateway,
-        identity: Identity,
-        is_reading_room: bool,
-    ) -> Result<Self> {
-        let (client, settings) = (&gateway.client, &gateway.settings);
-        let address = match &settings.auth.domain {
-            Some(domain) if !identity.user.contains('@') => format!("{}@{domain}", identity.user),
-            _ => identity.user,
-        };
-        let slot = gateway
-            .users
-            .take(address.clone())
-            .ok_or_else(|| Failure::no("LIMIT", "too many connections for this user"))?;
-        // Never from a cache: the address may be somebody else's by now.
-        let found = match is_reading_room {
-            true => client.locate_anywhere(&address).await,
-            false => match client.locate(&address).await {
-                Err(error)
-                    if reason(&error) == Some(Reason::MailboxNotFound)
-                        && settings.imap.create_mailboxes =>
-                {
-                    gateway.create_mailbox(&address).await
-                }
-                found => found,
-            },
-        };
-        let place = found.map_err(|error| match Failure::harmless(error) {
-            Failure::No("NONEXISTENT" | "CANNOT", _) => {
-                Failure::No("CONTACTADMIN", format!("there is no mailbox for {address}"))
-            }
-            other => other,
-        })?;
-        let read = is_reading_room.then(|| api::ReadOptions {
-            consistency: api::ReadConsistency::Stale.into(),
-            min_token: None,
-        });
-        let account =
-            Self { client, address, place, read, delivers: identity.delivers, _slot: slot };
-        if !is_reading_room {
-            let all = account.folders().await?;
-            for usual in folders::USUAL {
-                if let Err(error) = folders::ensure(client, place, &all, usual).await {
-                    tracing::warn!(%error, "cannot create a default folder");
-                    break;
-                }
-            }
-        }
-        Ok(account)
-    }
-
     /// The client for changes.
     pub fn writer(&self) -> Result<&'a Client> {
-        self.read
-            .is_none()
-            .then_some(self.client)
-            .ok_or_else(|| Failure::no("NOPERM", "this session is read-only (reading room)"))
+        self.read.is_none().then_some(self.client).ok_or_else(|| {
+            Error::refused(Refusal::Denied, "this session is read-only (reading room)")
+        })
     }
 
     pub async fn folders(&self) -> Result<Folders> {
-        folders::list(self.client, self.place, self.read.clone()).await.map_err(Failure::harmless)
+        folders::list(self.client, self.place, self.read.clone()).await.map_err(Error::of_read)
     }
 
-    /// A folder, or NO with this code.
-    pub async fn folder(&self, path: &str, code: &'static str) -> Result<Folder> {
-        self.folders()
-            .await?
-            .remove(path)
-            .ok_or_else(|| Failure::no(code, "there is no such folder"))
+    pub async fn folder(&self, path: &str) -> Result<Option<Folder>> {
+        Ok(self.folders().await?.remove(path))
     }
 
     pub async fn sync(
@@ -121,7 +66,7 @@ impl<'a> Account<'a> {
             since_modseq,
             read: self.read.clone(),
         };
-        self.client.sync_folder(self.place.mailbox, request).await.map_err(Failure::harmless)
+        self.client.sync_folder(self.place.mailbox, request).await.map_err(Error::of_read)
     }
 
     pub async fn query(&self, folder: &Folder, condition: Condition) -> Result<Matches> {
@@ -138,7 +83,7 @@ impl<'a> Account<'a> {
                 .client
                 .query(self.place.mailbox, request.clone())
                 .await
-                .map_err(Failure::harmless)?;
+                .map_err(Error::of_read)?;
             all = Matches {
                 uids: all.uids.union(&ranges(&page.uids)),
                 size_bytes: all.size_bytes + page.size_bytes,
@@ -162,7 +107,7 @@ impl<'a> Account<'a> {
             .client
             .fetch_messages(self.place.mailbox, request)
             .await
-            .map_err(Failure::harmless)?;
+            .map_err(Error::of_read)?;
         let done = if page.next_after_uid == 0 { last } else { page.next_after_uid };
         pages.left = pages.left.difference(&Ranges::new([(0, done)]));
         Ok(Some(page))

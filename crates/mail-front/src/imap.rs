@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | [`reader`], [`parse`], [`command`] | from bytes to a command |
 //! | [`login`] | everything before the login |
-//! | [`session`], [`failure`] | the state after it; NO, BAD or no answer |
+//! | [`session`], [`failure`], [`code`] | the state after it; NO, BAD or no answer; response codes |
 //! | [`select`], [`idle`] | the selected folder, and its news |
 //! | [`list`], [`manage`] | folders |
 //! | [`fetch`], [`search`], [`sort`], [`change`], [`append`] | messages |
@@ -13,8 +13,9 @@
 
 mod append;
 mod change;
+mod code;
 mod command;
-pub mod failure;
+mod failure;
 mod fetch;
 mod idle;
 mod list;
@@ -34,6 +35,7 @@ use std::time::Duration;
 
 use crate::connection::{Connection, printable};
 use crate::gateway::Gateway;
+use code::Code;
 use command::{Command, Enable};
 use failure::{Failure, Result};
 use session::Session;
@@ -86,7 +88,7 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
         Err(Failure::No(_, why) | Failure::Bad(why)) if session.has_changed => {
             return Err(Failure::Bye(format!("the command was only partly executed: {why}")));
         }
-        result @ (Ok(_) | Err(Failure::No("EXPUNGEISSUED", _))) => result,
+        result @ (Ok(_) | Err(Failure::No(Code::ExpungeIssued, _))) => result,
         failed => return failed,
     };
     if let Err(end) = session.tell_news(!keeps_numbers).await {
@@ -101,11 +103,11 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
         (Err(_), Some(selected)) if adds_messages && selected.was_reloaded => {
             Err(Failure::Bye("[UNAVAILABLE] the outcome of the command is unknown".into()))
         }
-        (Ok(code), Some(selected)) if code.is_empty() && !selected.view.gone().is_empty() => {
-            Ok("EXPUNGEISSUED".into())
+        (Ok(None), Some(selected)) if !selected.view.gone().is_empty() => {
+            Ok(Some(Code::ExpungeIssued))
         }
-        (Ok(code), Some(selected)) if code == change::HIGHEST_MODSEQ => {
-            Ok(format!("{code} {}", selected.told_modseq))
+        (Ok(Some(Code::HighestModSeq(_))), Some(selected)) => {
+            Ok(Some(Code::HighestModSeq(selected.told_modseq)))
         }
         (result, _) => result,
     }
@@ -132,12 +134,12 @@ async fn carry_out(session: &mut Session<'_>, tag: &str, command: Command) -> Re
         Command::List(list) => session.list(list).await?,
         Command::Status(name, items) => session.status(&name, &items).await?,
         Command::GetQuota(root) if !root.is_empty() => {
-            return Err(Failure::no("NONEXISTENT", "the quota root is \"\""));
+            return Err(Failure::no(Code::NonExistent, "the quota root is \"\""));
         }
         Command::GetQuota(_) => session.quota(None).await?,
         Command::GetQuotaRoot(name) => session.quota(Some(&name)).await?,
         Command::SetQuota => {
-            return Err(Failure::no("NOPERM", "only an administrator can set quotas"));
+            return Err(Failure::no(Code::NoPerm, "only an administrator can set quotas"));
         }
         Command::Append(append) => return session.append(append).await,
         Command::Expunge(set) => return session.expunge(set.as_ref()).await,
@@ -147,7 +149,7 @@ async fn carry_out(session: &mut Session<'_>, tag: &str, command: Command) -> Re
         Command::Copy(set, name) => return session.copy(&set, &name).await,
         Command::Move(set, name) => return session.move_to(&set, &name).await,
     }
-    Ok(String::new())
+    Ok(None)
 }
 
 fn enable(session: &mut Session<'_>, extensions: &[Enable]) {

@@ -5,7 +5,7 @@
 //! | [`settings`], [`run`], [`gateway`] | the file; listeners and signals; what sessions share |
 //! | [`connection`] | lines and bytes of one client, with TLS or without |
 //! | [`lmtp`], [`imap`] | the protocols |
-//! | [`auth`] | who logs in |
+//! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
 //! | [`folders`], [`delivery_id`] | what both protocols need of a mailbox |
 //! | [`metrics`], [`web`] | `/metrics`, `/livez`, `/readyz` |
 #![forbid(unsafe_code)]

@@ -5,6 +5,7 @@ use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::v1::{Filing, FlagOperation, Folder, StoreFlagsRequest, UidSet};
 use dag_client::{Delivery, Spool, Timestamp};
 
+use super::code::Code;
 use super::command::{Append, Flags, Literal};
 use super::failure::{Failure, Result};
 use super::session::Session;
@@ -14,13 +15,13 @@ impl Session<'_> {
     pub async fn append(&mut self, append: Append) -> Result {
         let Literal { size, waits } = append.literal;
         let folder = match (size, self.account.writer()) {
-            (_, Err(refusal)) => Err(refusal),
-            (0, _) => Err(Failure::no("CANNOT", "the message is empty")),
+            (_, Err(refusal)) => Err(refusal.into()),
+            (0, _) => Err(Failure::no(Code::Cannot, "the message is empty")),
             (1..=MESSAGE_BYTES_MAX, _) => {
-                self.account.folder(&self.path(&append.name), "TRYCREATE").await
+                self.folder(&self.path(&append.name), Code::TryCreate).await
             }
             _ if waits || size <= 4 * MESSAGE_BYTES_MAX => {
-                Err(Failure::no("TOOBIG", "the message exceeds the limit of 64 MiB"))
+                Err(Failure::no(Code::TooBig, "the message exceeds the limit of 64 MiB"))
             }
             _ => {
                 return Err(Failure::Bye(
@@ -51,7 +52,10 @@ impl Session<'_> {
             ..Default::default()
         };
         let stored = self.account.client.append(self.account.place.mailbox, message).await?;
-        Ok(format!("APPENDUID {} {}", stored.uid_validity, stored.uid))
+        Ok(Some(Code::AppendUid {
+            uid_validity: stored.uid_validity,
+            uids: [stored.uid].into_iter().collect(),
+        }))
     }
 
     async fn receive(&mut self, mut literal: Literal, keeps: bool) -> Result<Bytes> {
@@ -71,7 +75,7 @@ impl Session<'_> {
         }
         kept.and(spool.finish().await).map_err(|error| {
             tracing::error!(%error, "cannot spool a large message in TMPDIR");
-            Failure::no("UNAVAILABLE", "the gateway has insufficient storage for the message")
+            Failure::no(Code::Unavailable, "the gateway has insufficient storage for the message")
         })
     }
 
@@ -113,6 +117,9 @@ impl Session<'_> {
                 tracing::warn!(%error, "stored a message without its keywords");
             }
         }
-        Ok(format!("APPENDUID {} {}", at.uid_validity, at.uid))
+        Ok(Some(Code::AppendUid {
+            uid_validity: at.uid_validity,
+            uids: [at.uid].into_iter().collect(),
+        }))
     }
 }

@@ -5,14 +5,13 @@ use dag_client::v1::query::Condition;
 use dag_client::v1::{self as api, Folder, SystemFlag};
 use imap_state::Ranges;
 
+use super::code::Code;
 use super::command::{Set, Store};
 use super::failure::{Failure, Result};
 use super::session::Session;
 use crate::account::{ranges, uid_set};
 
 const BATCH: usize = 1_000;
-/// The response code whose value is known only after the news.
-pub const HIGHEST_MODSEQ: &str = "HIGHESTMODSEQ";
 
 impl Session<'_> {
     pub async fn store(&mut self, store: Store) -> Result {
@@ -35,7 +34,7 @@ impl Session<'_> {
             self.connection.flush_if_full().await?;
         }
         let modified = self.selected()?.shown(modified, store.set.by_uid);
-        Ok(if modified.is_empty() { String::new() } else { format!("MODIFIED {modified}") })
+        Ok((!modified.is_empty()).then_some(Code::Modified(modified)))
     }
 
     /// Marks messages that are about to be sent, in the store and here. Gives those that were unseen.
@@ -123,7 +122,7 @@ impl Session<'_> {
     pub async fn copy(&mut self, set: &Set, name: &str) -> Result {
         let (uids, from) = (self.resolve(set)?, self.selected()?.folder.clone());
         let (client, to) =
-            (self.account.writer()?, self.account.folder(&self.path(name), "TRYCREATE").await?);
+            (self.account.writer()?, self.folder(&self.path(name), Code::TryCreate).await?);
         let (mut source, mut target) = (Ranges::default(), Ranges::default());
         for batch in uids.batches(BATCH) {
             let request = api::CopyMessagesRequest {
@@ -145,7 +144,7 @@ impl Session<'_> {
                     );
                     let is_whole = set.by_uid || ranges(&copied.source) == batch;
                     is_whole.then_some(()).ok_or_else(|| {
-                        Failure::no("EXPUNGEISSUED", "some of these messages no longer exist")
+                        Failure::no(Code::ExpungeIssued, "some of these messages no longer exist")
                     })
                 });
             if let Err(Failure::No(..)) = &copied {
@@ -155,17 +154,17 @@ impl Session<'_> {
             }
             copied?;
         }
-        Ok(if source.is_empty() {
-            String::new()
-        } else {
-            format!("COPYUID {} {source} {target}", to.uid_validity)
-        })
+        Ok((!source.is_empty()).then_some(Code::CopyUid {
+            uid_validity: to.uid_validity,
+            source,
+            target,
+        }))
     }
 
     pub async fn move_to(&mut self, set: &Set, name: &str) -> Result {
         let (uids, from) = (self.resolve(set)?, self.writable()?);
         let (client, to) =
-            (self.account.writer()?, self.account.folder(&self.path(name), "TRYCREATE").await?);
+            (self.account.writer()?, self.folder(&self.path(name), Code::TryCreate).await?);
         let (mut source, mut target) = (Ranges::default(), Ranges::default());
         for batch in uids.batches(BATCH) {
             let request = api::MoveMessagesRequest {
@@ -182,8 +181,8 @@ impl Session<'_> {
             self.has_changed = true;
         }
         if !source.is_empty() {
-            self.connection
-                .line(format_args!("* OK [COPYUID {} {source} {target}] moved", to.uid_validity));
+            let code = Code::CopyUid { uid_validity: to.uid_validity, source, target };
+            self.connection.line(format_args!("* OK [{code}] moved"));
         }
         Ok(self.code_after_expunges())
     }
@@ -203,7 +202,9 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn code_after_expunges(&self) -> String {
-        if self.has_qresync { HIGHEST_MODSEQ } else { "" }.into()
+    /// The caller replaces the value after it has reported the expunges.
+    fn code_after_expunges(&self) -> Option<Code> {
+        let selected = self.selected.as_ref().filter(|_| self.has_qresync)?;
+        Some(Code::HighestModSeq(selected.told_modseq))
     }
 }

@@ -2,19 +2,17 @@
 
 use std::io::{self, ErrorKind};
 
-use dag_client::{Error, Outcome, Reason};
-
+use super::code::Code;
+use crate::account;
 use crate::connection::{Connection, printable};
-use crate::gateway::reason;
 
-/// A command that succeeds gives its response code, or an empty one.
-pub type Result<T = String> = std::result::Result<T, Failure>;
+/// A command that succeeds may give a response code.
+pub type Result<T = Option<Code>> = std::result::Result<T, Failure>;
 
 #[derive(Debug)]
 pub enum Failure {
     Bad(String),
-    /// With its response code.
-    No(&'static str, String),
+    No(Code, String),
     /// The connection ends with these words.
     Bye(String),
     /// It ends without any.
@@ -26,50 +24,12 @@ impl Failure {
         Self::Bad(why.to_owned())
     }
 
-    pub fn no(code: &'static str, why: &str) -> Self {
+    pub fn no(code: Code, why: &str) -> Self {
         Self::No(code, why.to_owned())
     }
 
     pub fn stopping() -> Self {
         Self::Bye("the gateway is shutting down".into())
-    }
-
-    /// Of a call that has changed nothing.
-    pub fn harmless(error: Error) -> Self {
-        let code = match reason(&error) {
-            Some(
-                Reason::FolderNotFound
-                | Reason::UidValidityChanged
-                | Reason::MailboxNotFound
-                | Reason::MailboxDeleted,
-            ) => "NONEXISTENT",
-            Some(Reason::FolderExists) => "ALREADYEXISTS",
-            Some(Reason::FolderHasChildren) => "HASCHILDREN",
-            Some(
-                Reason::FolderNameInvalid
-                | Reason::FolderProtected
-                | Reason::KeywordInvalid
-                | Reason::InvalidRequest,
-            ) => "CANNOT",
-            Some(Reason::SpecialUseTaken) => "USEATTR",
-            Some(Reason::AccessDenied | Reason::HoldActive) => "NOPERM",
-            Some(Reason::InboxBusy) => "INUSE",
-            Some(Reason::OverQuota) => "OVERQUOTA",
-            Some(Reason::TooLarge) => "TOOBIG",
-            Some(Reason::LimitExceeded | Reason::CounterExhausted) => "LIMIT",
-            _ if error.to_string().contains(Reason::DiskLow.as_str()) => {
-                tracing::warn!(%error, "the mail store's disk is full");
-                return Self::no(
-                    "UNAVAILABLE",
-                    "the mail store's disk is full; deleting still works",
-                );
-            }
-            _ => {
-                tracing::warn!(%error, "the mail store failed to execute a command");
-                return Self::no("UNAVAILABLE", "the mail store is unavailable; try again later");
-            }
-        };
-        Self::No(code, error.to_string())
     }
 
     /// For the metrics.
@@ -82,20 +42,22 @@ impl Failure {
     }
 }
 
-/// Of a call that may have changed something.
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        match (&error, reason(&error)) {
-            (Error::TimedOut { outcome: Outcome::Unknown, .. } | Error::Foreign { .. }, _)
-            | (_, Some(Reason::OutcomeUnknown | Reason::Internal)) => {
-                tracing::warn!(%error, "the outcome of a command is unknown");
-                let rejection = error.problem().and_then(|it| it.facts.check.as_deref());
-                let is_gone = rejection == Some(Reason::FolderNotFound.as_str());
-                let why = if is_gone { "the folder is gone, and " } else { "" };
+impl From<account::Error> for Failure {
+    fn from(error: account::Error) -> Self {
+        match error {
+            account::Error::Refused(refusal, why) => Self::No(refusal.into(), why),
+            account::Error::UnknownOutcome { is_folder_gone } => {
+                let why = if is_folder_gone { "the folder is gone, and " } else { "" };
                 Self::Bye(format!("[UNAVAILABLE] {why}the outcome of the command is unknown"))
             }
-            _ => Self::harmless(error),
         }
+    }
+}
+
+/// Of a call that may have changed something.
+impl From<dag_client::Error> for Failure {
+    fn from(error: dag_client::Error) -> Self {
+        account::Error::of_change(error).into()
     }
 }
 
@@ -112,8 +74,8 @@ impl From<io::Error> for Failure {
 /// Sends the tagged answer; gives back what ends the connection.
 pub fn answer(connection: &mut Connection, tag: &str, result: Result) -> Result<()> {
     match result {
-        Ok(code) if code.is_empty() => connection.line(format_args!("{tag} OK done")),
-        Ok(code) => connection.line(format_args!("{tag} OK [{code}] done")),
+        Ok(None) => connection.line(format_args!("{tag} OK done")),
+        Ok(Some(code)) => connection.line(format_args!("{tag} OK [{code}] done")),
         Err(Failure::No(code, why)) => {
             connection.line(format_args!("{tag} NO [{code}] {}", printable(why)))
         }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dag_client::v1::{FetchedMessage, MessageMeta, MessageView, SectionData, SectionRequest};
 use imap_state::Ranges;
 
+use super::code::Code;
 use super::command::{Fetch, Item, Section};
 use super::failure::{Failure, Result};
 use super::session::Session;
@@ -51,7 +52,7 @@ impl Session<'_> {
         while let Some(mut page) = self.account.next_page(&mut pages).await? {
             if page.messages.iter().flat_map(|it| &it.sections).any(|it| it.unknown_encoding) {
                 return Err(Failure::no(
-                    "UNKNOWN-CTE",
+                    Code::UnknownCte,
                     "cannot decode the transfer encoding of that part",
                 ));
             }
@@ -165,7 +166,7 @@ impl Session<'_> {
             .await?
             .and_then(|mut page| Some(page.messages.pop()?.sections.pop()?.data));
         more.filter(|data| !data.is_empty())
-            .ok_or_else(|| Failure::no("EXPUNGEISSUED", "the message no longer exists"))
+            .ok_or_else(|| Failure::no(Code::ExpungeIssued, "the message no longer exists"))
     }
 }
 

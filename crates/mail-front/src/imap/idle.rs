@@ -29,7 +29,7 @@ impl Session<'_> {
             tokio::select! {
                 line = self.connection.read_line(1_024) => {
                     let is_done = line?.trim_ascii().eq_ignore_ascii_case(b"DONE");
-                    return is_done.then(String::new).ok_or_else(|| Failure::bad("expected DONE"));
+                    return is_done.then_some(None).ok_or_else(|| Failure::bad("expected DONE"));
                 }
                 () = subscription.changed() => self.is_current = false,
                 () = sleep(RETRY), if !self.is_current && self.selected.is_some() => {}

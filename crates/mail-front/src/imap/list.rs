@@ -7,9 +7,11 @@ use dag_client::v1::{
     Folder, GetQuotaRequest, ListSubscriptionsRequest, QuotaResource, SpecialUse, SystemFlag,
 };
 
+use super::code::Code;
 use super::command::List;
-use super::failure::{Failure, Result};
+use super::failure::Result;
 use super::session::Session;
+use crate::account;
 use crate::folders::Folders;
 
 /// RFC 6154, RFC 8457.
@@ -99,7 +101,7 @@ impl Session<'_> {
                     .client
                     .subscriptions(self.account.place.mailbox, request)
                     .await
-                    .map_err(Failure::harmless)?
+                    .map_err(account::Error::of_read)?
                     .paths,
             );
         }
@@ -108,7 +110,7 @@ impl Session<'_> {
 
     pub async fn status(&mut self, name: &str, items: &[&'static str]) -> Result<()> {
         let path = self.path(name);
-        let folder = self.account.folder(&path, "NONEXISTENT").await?;
+        let folder = self.folder(&path, Code::NonExistent).await?;
         self.tell_status(&path, &folder, items).await
     }
 
@@ -157,7 +159,7 @@ impl Session<'_> {
             .client
             .quota(self.account.place.mailbox, request)
             .await
-            .map_err(Failure::harmless)?
+            .map_err(account::Error::of_read)?
             .quotas;
         let limits = quotas.iter().filter(|it| it.limit > 0).filter_map(|it| match it.resource() {
             QuotaResource::Storage => {

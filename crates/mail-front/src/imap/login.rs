@@ -5,6 +5,7 @@ use std::time::Duration;
 use base64::prelude::*;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::code::Code;
 use super::command::Command;
 use super::failure::{self, Failure, Result};
 use super::reader;
@@ -37,7 +38,7 @@ pub async fn run<'a>(
     while account.is_none() {
         let next = timeout_at(end, reader::next(gateway, connection, false)).await;
         let (tag, command) = next.map_err(|_| Failure::Bye("login timed out".into()))??;
-        let mut result = Ok(String::new());
+        let mut result = Ok(None);
         match (command, &gateway.certificate) {
             (Command::Noop, _) => {}
             (Command::Capability, _) => {
@@ -61,16 +62,12 @@ pub async fn run<'a>(
             }
             (Command::Authenticate { mechanism, response }, _) => {
                 let opened = async {
-                    Account::open(
-                        gateway,
-                        authenticate(gateway, connection, &mechanism, response).await?,
-                        is_reading_room,
-                    )
-                    .await
+                    let identity = authenticate(gateway, connection, &mechanism, response).await?;
+                    Ok(Account::open(gateway, identity, is_reading_room).await?)
                 };
                 result = opened.await.map(|opened| {
                     account = Some(opened);
-                    format!("CAPABILITY {CAPABILITIES}")
+                    Some(Code::Capability(CAPABILITIES.into()))
                 });
             }
             _ => result = Err(Failure::bad("log in first")),
@@ -82,7 +79,7 @@ pub async fn run<'a>(
 
 pub fn log_out(connection: &mut Connection, tag: &str) -> Result<()> {
     connection.line("* BYE logged out");
-    failure::answer(connection, tag, Ok(String::new()))
+    failure::answer(connection, tag, Ok(None))
 }
 
 fn takes_passwords(gateway: &Gateway, connection: &Connection) -> bool {
@@ -107,7 +104,10 @@ async fn authenticate(
     response: Option<Vec<u8>>,
 ) -> Result<Identity> {
     if !takes_passwords(gateway, connection) {
-        return Err(Failure::no("PRIVACYREQUIRED", "authentication requires TLS: use STARTTLS"));
+        return Err(Failure::no(
+            Code::PrivacyRequired,
+            "authentication requires TLS: use STARTTLS",
+        ));
     }
     let (peer, mut heard, logins) = (connection.peer, Instant::now(), &gateway.metrics.logins);
     match exchange(gateway, connection, mechanism, response, &mut heard).await? {
@@ -123,18 +123,18 @@ async fn authenticate(
             tracing::debug!(target: "logins", %peer, user = printable(user), "refused");
             // From before the check, whose length would tell whether there is such a user.
             sleep_until(heard + gateway.authenticator.penalties.next(peer)).await;
-            Err(Failure::no("AUTHENTICATIONFAILED", "invalid user name or password"))
+            Err(Failure::no(Code::AuthenticationFailed, "invalid user name or password"))
         }
         Err(Denied::Unavailable(error)) => {
             logins.count("unavailable");
             tracing::error!(%peer, error, "cannot verify a login");
             Err(Failure::no(
-                "UNAVAILABLE",
+                Code::Unavailable,
                 "authentication is temporarily unavailable; try again later",
             ))
         }
         Err(Denied::UnknownMechanism) => {
-            Err(Failure::no("CANNOT", "unsupported authentication mechanism"))
+            Err(Failure::no(Code::Cannot, "unsupported authentication mechanism"))
         }
     }
 }

@@ -5,6 +5,7 @@ use dag_client::v1::{
     SpecialUse,
 };
 
+use super::code::Code;
 use super::failure::{Failure, Result};
 use super::list::{USES, ancestors};
 use super::session::Session;
@@ -24,14 +25,14 @@ impl Session<'_> {
             _ => None,
         };
         let special_use = special_use
-            .ok_or_else(|| Failure::no("USEATTR", "unsupported special-use attribute"))?;
+            .ok_or_else(|| Failure::no(Code::UseAttr, "unsupported special-use attribute"))?;
         let (parent_id, display_name) =
             self.make_room(&self.account.folders().await?, &self.path(name)).await?;
-        Ok(format!("MAILBOXID ({})", self.make(parent_id, display_name, special_use).await?))
+        Ok(Some(Code::MailboxId(self.make(parent_id, display_name, special_use).await?)))
     }
 
     pub async fn delete(&mut self, name: &str) -> Result<()> {
-        let folder = self.account.folder(&self.path(name), "NONEXISTENT").await?;
+        let folder = self.folder(&self.path(name), Code::NonExistent).await?;
         let request =
             DeleteFolderRequest { folder_id: folder.folder_id.clone(), ..Default::default() };
         self.account.writer()?.delete_folder(self.account.place.mailbox, request).await?;
@@ -43,10 +44,11 @@ impl Session<'_> {
 
     pub async fn rename(&mut self, from: &str, to: &str) -> Result<()> {
         let (from, to, all) = (self.path(from), self.path(to), self.account.folders().await?);
-        let folder =
-            all.get(&from).ok_or_else(|| Failure::no("NONEXISTENT", "there is no such folder"))?;
+        let folder = all
+            .get(&from)
+            .ok_or_else(|| Failure::no(Code::NonExistent, "there is no such folder"))?;
         if from != INBOX && ancestors(&to).any(|above| above == from) {
-            return Err(Failure::no("CANNOT", "a folder cannot be moved into itself"));
+            return Err(Failure::no(Code::Cannot, "a folder cannot be moved into itself"));
         }
         let (parent_id, display_name) = self.make_room(&all, &to).await?;
         let (client, mailbox) = (self.account.writer()?, self.account.place.mailbox);
@@ -80,7 +82,7 @@ impl Session<'_> {
     async fn make_room(&self, all: &Folders, path: &str) -> Result<(String, String)> {
         let path = path.strip_suffix('/').unwrap_or(path);
         if all.contains_key(path) {
-            return Err(Failure::no("ALREADYEXISTS", "a folder with that name already exists"));
+            return Err(Failure::no(Code::AlreadyExists, "a folder with that name already exists"));
         }
         let levels: Vec<&str> = path.split('/').collect();
         if levels.len() > 32
@@ -89,7 +91,7 @@ impl Session<'_> {
                 .any(|it| !(1..=255).contains(&it.len()) || it.contains(char::is_control))
         {
             return Err(Failure::no(
-                "CANNOT",
+                Code::Cannot,
                 "a folder name must have at most 32 levels of 1 to 255 printable bytes each",
             ));
         }
@@ -110,7 +112,7 @@ impl Session<'_> {
         parent_id: String,
         display_name: String,
         special_use: SpecialUse,
-    ) -> Result {
+    ) -> Result<String> {
         let request = CreateFolderRequest {
             parent_id,
             display_name,

@@ -4,6 +4,7 @@ use dag_client::v1::query::Condition;
 use dag_client::v1::{MessageView, Queries, Query};
 use imap_state::Ranges;
 
+use super::code::Code;
 use super::command::{Key, Search};
 use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
@@ -99,10 +100,7 @@ impl Session<'_> {
             .as_ref()
             .is_some_and(|it| !matches!(&*it.to_ascii_uppercase(), "UTF-8" | "US-ASCII"))
         {
-            return Err(Failure::no(
-                "BADCHARSET (UTF-8 US-ASCII)",
-                "unsupported charset; use UTF-8",
-            ));
+            return Err(Failure::no(Code::BadCharset, "unsupported charset; use UTF-8"));
         }
         let selected = self.selected()?;
         let (folder, condition) =
@@ -146,7 +144,7 @@ fn condition(selected: &Selected, key: &Key, ranges: &mut usize) -> Result<Condi
             let uids = selected.view.spans(&selected.named(set));
             *ranges += uids.ranges().len();
             if *ranges > RANGES_MAX {
-                return Err(Failure::no("LIMIT", "the search has too many ranges"));
+                return Err(Failure::no(Code::Limit, "the search has too many ranges"));
             }
             Condition::Uids(uid_set(&uids))
         }

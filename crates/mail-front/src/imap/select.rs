@@ -3,6 +3,7 @@
 use dag_client::v1::{MessageMeta, MessageView, SyncFolderResponse};
 use imap_state::{LAST, Ranges, Update};
 
+use super::code::Code;
 use super::command::Select;
 use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
@@ -25,7 +26,7 @@ impl Session<'_> {
 
     async fn open(&mut self, select: Select) -> Result {
         let path = self.path(&select.name);
-        let state = self.account.sync(&self.account.folder(&path, "NONEXISTENT").await?, 0).await?;
+        let state = self.account.sync(&self.folder(&path, Code::NonExistent).await?, 0).await?;
         let (folder, read_only) = (
             state.folder.clone().unwrap_or_default(),
             select.read_only || self.account.read.is_some(),
@@ -74,7 +75,7 @@ impl Session<'_> {
             }
             self.tell_flags_of(changed, since).await?;
         }
-        Ok(if read_only { "READ-ONLY" } else { "READ-WRITE" }.into())
+        Ok(Some(if read_only { Code::ReadOnly } else { Code::ReadWrite }))
     }
 
     /// Narrows messages down to those that may have changed since a MODSEQ, and tells which of `known` have vanished.
@@ -108,7 +109,7 @@ impl Session<'_> {
         }
         if !self.is_current {
             match self.catch_up().await {
-                Err(Failure::No("NONEXISTENT", _)) => {
+                Err(Failure::No(Code::NonExistent, _)) => {
                     return Err(Failure::Bye("the selected folder is gone".into()));
                 }
                 Ok(()) | Err(Failure::No(..)) => {}

@@ -3,6 +3,7 @@
 use dag_client::v1::Folder;
 use imap_state::{FolderView, Ranges};
 
+use super::code::Code;
 use super::command::Set;
 use super::failure::{Failure, Result};
 use super::write;
@@ -67,7 +68,7 @@ impl<'a> Session<'a> {
         let selected = self.selected()?;
         (!selected.read_only)
             .then(|| selected.folder.clone())
-            .ok_or_else(|| Failure::no("NOPERM", "the folder is open read-only"))
+            .ok_or_else(|| Failure::no(Code::NoPerm, "the folder is open read-only"))
     }
 
     /// The UIDs of a set, in which each range of sequence numbers has to name a message.
@@ -88,6 +89,11 @@ impl<'a> Session<'a> {
             self.connection
                 .line(format_args!("* OK [HIGHESTMODSEQ {}] known", selected.told_modseq));
         }
+    }
+
+    /// The folder at a path, or NO with this code.
+    pub async fn folder(&self, path: &str, code: Code) -> Result<Folder> {
+        self.account.folder(path).await?.ok_or_else(|| Failure::no(code, "there is no such folder"))
     }
 
     /// A folder's path from the name that the client gave.
