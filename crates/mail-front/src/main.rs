@@ -6,14 +6,14 @@
 //! | [`connection`] | lines and bytes of one client, with TLS or without |
 //! | [`lmtp`], [`imap`] | the protocols |
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
-//! | [`folders`], [`delivery_id`] | what both protocols need of a mailbox |
+//! | [`folders`], [`delivery`] | what both protocols need of a mailbox |
 //! | [`metrics`], [`web`] | `/metrics`, `/livez`, `/readyz` |
 #![forbid(unsafe_code)]
 
 mod account;
 mod auth;
 mod connection;
-mod delivery_id;
+mod delivery;
 mod folders;
 mod gateway;
 mod imap;

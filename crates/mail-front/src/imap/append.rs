@@ -9,7 +9,7 @@ use super::code::Code;
 use super::command::{Append, Flags, Literal};
 use super::failure::{Failure, Result};
 use super::session::Session;
-use crate::delivery_id;
+use crate::delivery::id as delivery_id;
 
 impl Session<'_> {
     pub async fn append(&mut self, append: Append) -> Result {

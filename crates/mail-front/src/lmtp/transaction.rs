@@ -8,7 +8,7 @@ use futures::{StreamExt as _, stream};
 use mail_mime::fields;
 
 use crate::connection::printable;
-use crate::delivery_id;
+use crate::delivery::id as delivery_id;
 use crate::gateway::{Gateway, reason};
 
 pub const TOO_LARGE: &str = "552 5.3.4 the message is larger than 64 MiB";

@@ -1,0 +1,3 @@
+//! What the protocols need to deliver a message.
+
+pub mod id;
