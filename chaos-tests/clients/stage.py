@@ -87,7 +87,7 @@ class Stage(unittest.TestCase):
         )
         self.tls = ssl.create_default_context(cafile=self.folder / "cert.pem")
 
-    def restart_front(self, users: str = 'passwd_file = "users"', insecure: bool = False) -> None:
+    def restart_front(self, users: str = 'passwd_file = "users"', insecure: bool = False, more: str = "") -> None:
         if self.front:
             self.front.kill()
             self.front.wait()
@@ -99,6 +99,7 @@ class Stage(unittest.TestCase):
             tls = {{ certificate = "cert.pem", key = "key.pem" }}
             auth = {{ {users}, master_file = "masters" }}
             imap.proxies = ["127.0.0.1", "::1"]
+            {more}
         """
         self.write("front.toml", settings)
         self.front = self.start("holdfast-front --config front.toml")

@@ -3,6 +3,7 @@
 import imaplib
 import os
 import shutil
+import smtplib
 import socket
 from string import Template
 
@@ -43,12 +44,12 @@ service lmtp {\n inet_listener lmtp {\n port = 1024\n }\n}
 
 
 class Servers(Stage):
-    def postfix(self, port):
+    def postfix(self, port, more=""):
         services = "cleanup qmgr rewrite:trivial-rewrite bounce defer:bounce trace:bounce lmtp error retry:error"
         lines = ["25 inet n - n - - smtpd", "postlog unix-dgram n - n - 1 postlogd"]
-        for name, _, program in (it.partition(":") for it in f"{services} scache proxymap flush showq".split()):
+        for name, _, program in (it.partition(":") for it in f"{services} scache verify proxymap flush showq".split()):
             private = "n" if name in ("cleanup", "qmgr", "flush", "showq") else "-"
-            lines.append(f"{name} unix {private} - n {'1 1' if name == 'qmgr' else '- 0'} {program or name}")
+            lines.append(f"{name} unix {private} - n {'1 1' if name == 'qmgr' else '- 1' if name == 'verify' else '- 0'} {program or name}")
         self.write("postfix/master.cf", "\n".join(lines))
         settings = f"""
 compatibility_level = 3.6
@@ -64,15 +65,16 @@ queue_run_delay = 1s
 minimal_backoff_time = 1s
 maximal_backoff_time = 2s
 """
-        self.write("postfix/main.cf", settings + documented("postfix").replace(":24", f":{port}"))
+        self.write("postfix/main.cf", settings + more + documented("postfix").replace(":24", f":{port}"))
         self.sh("mkdir queue && postfix -c $PWD/postfix start")
         self.addCleanup(self.sh, "postfix -c $PWD/postfix stop")
 
     def dovecot(self, user=""):
-        self.write("dovecot-users", f"{ANN}:{{PLAIN}}secret::::::{user}")
+        self.write("dovecot-users", f"{ANN}:{{PLAIN}}secret::::::{user}\n")
         self.write("filter.sieve", 'require "fileinto"; fileinto "Trash";')
         version = self.sh("dovecot --version")[:3]
         settings = Template(DOVECOT[version] + DOVECOT_BOTH).substitute(at=self.folder)
+        settings += documented("dovecot-auth").replace("holdfast-front", "root")
         self.write("dovecot.conf", settings + documented(f"dovecot-{version}") + documented("dovecot"))
         self.start("dovecot -F -c $PWD/dovecot.conf")
         self.until(lambda: listens(1143))
@@ -143,7 +145,47 @@ begin transports
     @needs("gsasl")
     def test_dovecot_checks_passwords(self):
         self.dovecot()
-        self.restart_front('dovecot_socket = "run/auth-client"')
+        self.restart_front('dovecot_socket = "run/auth-holdfast"')
         for mechanism in ["PLAIN", "CRAM-MD5", "SCRAM-SHA-256"]:
             gsasl = f"gsasl --imap --no-cb --x509-ca-file cert.pem -m {mechanism} -a {ANN} localhost 143"
             self.sh(f"{gsasl} -p secret && ! {gsasl} -p wrong")
+
+    @needs("dovecot")
+    def test_dovecot_ends_sessions_and_its_proxy_lets_nobody_in(self):
+        self.dovecot("allow_nets=127.0.0.1,::1 userdb_quota_rule=*:storage=1G")
+        self.restart_front('dovecot_socket = "run/auth-holdfast"')
+        self.sh("holdfast-front --check --user root --config front.toml")
+        session = self.login()
+        self.write("dovecot-users", f"{ANN}:::::::nopassword proxy=y host=127.0.0.1\n")
+        session.sock.settimeout(60)
+        self.assertIn(b"* BYE the login is no longer valid", session.readline())
+        self.assertRaisesRegex(imaplib.IMAP4.error, "UNAVAILABLE", self.login)
+        self.assertIn("cannot verify a login", self.log())
+
+    @needs("postfix")
+    def test_postfix_verifies_recipients(self):
+        self.write("users", f"{ANN}:{{PLAIN}}secret\nnew@example.org:{{PLAIN}}secret\n")
+        self.restart_front(more="imap.create_mailboxes = true")
+        self.postfix(24, "mynetworks = 192.0.2.1\naddress_verify_poll_count = 20\naddress_verify_poll_delay = 1s\n")
+        with smtplib.SMTP("127.0.0.1", 25, "client.example.net", 60) as smtp:
+            to = ["new@example.org", "nobody@example.org", "ann+sent@example.org", ANN]
+            self.login()
+            refused = smtp.sendmail("z@example.net", to, "Subject: verified\r\n\r\ntext")
+        self.assertEqual({address: code for address, (code, _) in refused.items()}, {"nobody@example.org": 550})
+        self.until(lambda: self.count("Sent") == self.count() == 1)
+        self.until(lambda: "verified" in self.sh("dagctl mail list new@example.org"))
+
+    @needs("haproxy")
+    def test_haproxy_names_its_client(self):
+        self.restart_front(more='proxy_protocol.from = ["127.0.0.1"]')
+        second = documented("haproxy").replace("imaps", "text").replace(":993\n", ":1994\n").replace("-v2", "")
+        settings = documented("haproxy").replace(":993\n", ":1993\n") + second
+        self.write("haproxy.cfg", settings.replace("192.0.2.1", "127.0.0.1").replace("192.0.2.2", "127.0.0.1"))
+        self.start("haproxy -f haproxy.cfg")
+        self.until(lambda: listens(1994))
+        for port, client in [(1993, "127.0.0.8"), (1994, "127.0.0.9")]:
+            plain = socket.create_connection(("127.0.0.1", port), 30, (client, 0))
+            with self.tls.wrap_socket(plain, server_hostname="localhost") as secure:
+                secure.sendall(f"t LOGIN {ANN} secret\r\n".encode())
+                self.until(lambda: f"logged in peer={client}" in self.log(), 10)
+        self.assertNotIn("rejected a connection", self.log())

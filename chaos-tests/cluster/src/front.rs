@@ -116,7 +116,13 @@ pub struct Wire(BufReader<TcpStream>);
 impl Wire {
     /// To either protocol.
     pub fn connect(host: IpAddr, port: u16) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect((host, port))?;
+        Self::connect_after(host, port, b"")
+    }
+
+    /// The same with bytes that are sent before the greeting, such as a PROXY header.
+    pub fn connect_after(host: IpAddr, port: u16, first: &[u8]) -> anyhow::Result<Self> {
+        let mut stream = TcpStream::connect((host, port))?;
+        stream.write_all(first)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(90)))?;
         let mut wire = Self(BufReader::new(stream));

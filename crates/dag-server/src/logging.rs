@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 
 use dag_types::NodeId;
 use serde::Deserialize;
+use service_manager::JournalLines;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -63,10 +64,19 @@ pub fn install(node: NodeId, level: &str, format: LogFormat) -> Result<(), Strin
     let line = tracing_subscriber::fmt::format().with_timer(UtcTime::rfc_3339()).with_ansi(false);
     let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(std::io::stderr);
     let lines = match format {
+        LogFormat::Text if service_manager::logs_to_journal() => {
+            let line = line.without_time();
+            lines.event_format(JournalLines(OfNode { node, line, end: text_end })).boxed()
+        }
         LogFormat::Text => lines.event_format(OfNode { node, line, end: text_end }).boxed(),
         LogFormat::Json => {
             let line = line.json().flatten_event(true);
-            lines.json().event_format(OfNode { node, line, end: json_end }).boxed()
+            let line = OfNode { node, line, end: json_end };
+            if service_manager::logs_to_journal() {
+                lines.json().event_format(JournalLines(line)).boxed()
+            } else {
+                lines.json().event_format(line).boxed()
+            }
         }
     };
     let log = tracing_subscriber::registry().with(filter).with(lines);

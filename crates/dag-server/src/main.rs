@@ -25,7 +25,6 @@ mod packaged_settings_test;
 mod renewal;
 mod run;
 mod service;
-mod service_manager;
 mod settings;
 mod store;
 mod tls;
@@ -67,6 +66,9 @@ struct Arguments {
     /// Validate the configuration and exit
     #[arg(long)]
     check: bool,
+    /// With --check as root, read the files as this user [default: holdfast, if it exists]
+    #[arg(long, value_name = "NAME", requires = "check")]
+    user: Option<String>,
     #[command(flatten)]
     offline: offline::OfflineArgs,
 }
@@ -101,10 +103,24 @@ fn main() -> ExitCode {
     if arguments.offline.read_data_dir.is_some() {
         return offline::run(&arguments.offline);
     }
+    let prefix = service_manager::error_prefix();
+    let user = arguments
+        .check
+        .then(|| service_manager::become_user(arguments.user.as_deref(), "holdfast"));
+    let user = match user.transpose() {
+        Ok(user) => user.flatten(),
+        Err(error) => {
+            eprintln!("holdfastd: {error}");
+            return ExitCode::from(EXIT_SETTINGS);
+        }
+    };
     let settings = match Settings::load(&arguments.settings) {
         Ok(settings) => settings,
         Err(error) => {
-            eprintln!("holdfastd: {error}");
+            eprintln!("{prefix}holdfastd: {error}");
+            if let Some(user) = user {
+                eprintln!("The files were read as the user {user}.");
+            }
             if !arguments.settings.exists() {
                 eprintln!("To use another configuration file, run: holdfastd --settings FILE");
             }

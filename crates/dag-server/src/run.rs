@@ -38,7 +38,7 @@ use crate::service::mailbox::MailboxServer;
 use crate::service::snapshots::SnapshotServer;
 use crate::settings::Settings;
 use crate::tls::door::{self, Door};
-use crate::{bulk, renewal, service_manager, store, web};
+use crate::{bulk, renewal, store, web};
 
 /// Why a node cannot run.
 #[derive(Debug, Error)]
@@ -250,7 +250,9 @@ async fn serve(
     }
     // Heard from before anybody is told that it is ready: a stop that follows at once is one in good order.
     let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    // A node that belongs to no DAG yet is ready as well: `dagctl dag create` has to find it.
     service_manager::ready();
+    tokio::spawn(service_manager::feed_watchdog());
     tokio::select! {
         _ = term.recv() => {}
         _ = int.recv() => {}

@@ -12,6 +12,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use crate::proxy;
 
 /// Answers beyond this wait for the client to read.
 const OUTPUT_BYTES: usize = 64 << 10;
@@ -30,6 +33,9 @@ pub struct Connection {
     pub has_tls: bool,
     /// How long the client may be silent.
     pub read_timeout: Duration,
+    /// Cancelled when the login is no longer valid, and when the connection has ended.
+    pub end: CancellationToken,
+    has_read: bool,
 }
 
 impl Connection {
@@ -43,6 +49,8 @@ impl Connection {
             peer: peer.to_canonical(),
             has_tls: false,
             read_timeout: Duration::from_secs(60),
+            end: CancellationToken::new(),
+            has_read: false,
         }
     }
 
@@ -90,14 +98,21 @@ impl Connection {
             self.input = BytesMut::new();
         }
         self.input.reserve(room);
-        match timeout(self.read_timeout, self.stream.read_buf(&mut self.input)).await?? {
+        let read = timeout(self.read_timeout, self.stream.read_buf(&mut self.input));
+        let count = self.end.run_until_cancelled(read).await.ok_or_else(revoked)???;
+        let is_first = !std::mem::replace(&mut self.has_read, true);
+        match count {
             0 => Err(ErrorKind::UnexpectedEof.into()),
+            _ if is_first && proxy::is_header(&self.input) => Err(proxy::unexpected(self.peer)),
             _ => Ok(()),
         }
     }
 
     /// A line without its end; `InvalidData` where it is longer. Safe to cancel.
     pub async fn read_line(&mut self, limit: usize) -> io::Result<Bytes> {
+        if self.end.is_cancelled() {
+            return Err(revoked());
+        }
         self.flush_if_full().await?;
         let mut searched = 0;
         loop {
@@ -138,6 +153,10 @@ impl Connection {
         };
         drop(timeout(Duration::from_secs(2), end).await);
     }
+}
+
+fn revoked() -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, "the login is no longer valid; log in again")
 }
 
 /// Any text as a part of one line of a reply.

@@ -1,6 +1,5 @@
 //! What all sessions share.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -9,21 +8,26 @@ use server_tls::ServerCertificate;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::Authenticator;
+use crate::auth::{Authenticator, Origin};
 use crate::metrics::Metrics;
+use crate::outages::Outages;
 use crate::settings::{KeyPair, Settings};
 use crate::slots::Slots;
+
+/// How often a session looks for a mailbox that another one may be creating.
+const CREATION_POLL: Duration = Duration::from_millis(100);
 
 pub struct Gateway {
     pub settings: Settings,
     pub client: Client,
     pub deliveries: dag_client::Session,
+    pub outages: Outages,
     pub notifications: Notifications,
     pub certificate: Option<ServerCertificate>,
     pub authenticator: Authenticator,
     pub metrics: Metrics,
     /// Connections that have not logged in; this bounds how fast an address can guess.
-    pub guests: Slots<IpAddr>,
+    pub guests: Slots<Origin>,
     pub users: Slots<String>,
     /// A failover wakes all idle sessions at once; so many of them read at a time.
     pub wakeups: Semaphore,
@@ -49,13 +53,15 @@ impl Gateway {
         };
         let client =
             Client::connect(settings.nodes.iter().map(endpoint), options).context("nodes")?;
+        let metrics = Metrics::new();
         Ok(Self {
+            outages: Outages::new(client.clone(), metrics.unavailable_databases.clone()),
             deliveries: client.session(),
             notifications: Notifications::new(client.clone()),
             client,
             certificate: settings.tls.as_ref().map(KeyPair::open).transpose()?,
-            authenticator: Authenticator::new(&settings.auth)?,
-            metrics: Metrics::new(),
+            authenticator: Authenticator::new(&settings)?,
+            metrics,
             guests: Slots::new(100),
             users: Slots::new(settings.imap.connections_per_user),
             wakeups: Semaphore::new(64),
@@ -64,13 +70,25 @@ impl Gateway {
         })
     }
 
-    /// Makes a mailbox, unless another session was quicker.
+    /// Creates a mailbox, unless another session, possibly on another gateway, is quicker.
     pub async fn create_mailbox(&self, address: &str) -> Result<Place, Error> {
-        match self.client.create_mailbox(address).await {
-            Err(error) if reason(&error) == Some(Reason::MailboxExists) => {
-                self.client.locate(address).await
+        // The directory tells the slower one to wait for a whole reservation, although the mailbox appears at once.
+        let created_by_another = async {
+            loop {
+                tokio::time::sleep(CREATION_POLL).await;
+                if let Ok(place) = self.client.locate(address).await {
+                    return place;
+                }
             }
-            made => made.map(|made| made.place),
+        };
+        tokio::select! {
+            place = created_by_another => Ok(place),
+            created = self.client.create_mailbox(address) => match created {
+                Err(error) if reason(&error) == Some(Reason::MailboxExists) => {
+                    self.client.locate(address).await
+                }
+                created => created.map(|created| created.place),
+            },
         }
     }
 }

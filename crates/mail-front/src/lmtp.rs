@@ -2,6 +2,7 @@
 
 mod command;
 mod dots;
+mod reply;
 mod transaction;
 
 use std::io;
@@ -11,13 +12,14 @@ use bytes::Buf as _;
 use dag_api::limits::MESSAGE_BYTES_MAX;
 
 use crate::connection::Connection;
+use crate::delivery::Envelope;
 use crate::gateway::Gateway;
 use command::Command;
 use dots::Unstuffer;
-use transaction::{TOO_LARGE, Transaction};
+use reply::Reply;
+use transaction::Transaction;
 
 const LINE_BYTES_MAX: usize = 4_096;
-const OK: &str = "250 2.0.0 OK";
 
 struct Session<'a> {
     gateway: &'a Gateway,
@@ -35,7 +37,8 @@ pub async fn serve(gateway: &Gateway, connection: &mut Connection) -> io::Result
             peer = %connection.peer,
             "rejected a client that is not listed in lmtp.senders"
         );
-        connection.line(format!("421 4.7.1 {} is not listed in lmtp.senders", connection.peer));
+        let why = format!("{} is not listed in lmtp.senders", connection.peer);
+        connection.line(Reply::new(421, (7, 1), why));
         return Ok(());
     }
     connection.line(format!("220 {} Holdfast LMTP", gateway.settings.hostname));
@@ -48,14 +51,14 @@ pub async fn serve(gateway: &Gateway, connection: &mut Connection) -> io::Result
             .run_until_cancelled(session.connection.read_line(LINE_BYTES_MAX))
             .await
         else {
-            break "421 4.3.2 the gateway is shutting down".to_owned();
+            break Reply::fixed(421, (3, 2), "the gateway is shutting down");
         };
         match line.map(|line| command::parse(&line)) {
-            Ok(Ok(Command::Quit)) => break "221 2.0.0 Bye".to_owned(),
+            Ok(Ok(Command::Quit)) => break Reply::fixed(221, (0, 0), "Bye"),
             Ok(Ok(command)) => session.run(command).await?,
-            Ok(Err(reply)) if reply.starts_with("421") => break reply.to_owned(),
+            Ok(Err(reply)) if reply.ends_session() => break reply,
             Ok(Err(reply)) => session.connection.line(reply),
-            Err(error) => break format!("421 4.4.2 {error}"),
+            Err(error) => break Reply::new(421, (4, 2), error),
         }
     };
     connection.line(farewell);
@@ -67,43 +70,46 @@ impl Session<'_> {
         let reply = match (command, &mut self.transaction) {
             (Command::Lhlo(name), _) => {
                 (self.client, self.queue_id, self.transaction) = (Some(name), None, None);
-                &self.extensions()
+                self.connection.line(self.extensions());
+                return Ok(());
             }
             (Command::Rset, _) => {
                 (self.queue_id, self.transaction) = (None, None);
-                OK
+                Reply::OK
             }
-            (Command::Noop | Command::Quit, _) => OK,
+            (Command::Noop | Command::Quit, _) => Reply::OK,
             (Command::StartTls, None) => return self.start_tls().await,
             (Command::Xforward { queue_id }, None) => {
                 self.queue_id = queue_id.or(self.queue_id.take());
-                OK
+                Reply::OK
             }
-            (Command::Mail { size, .. }, None) if size > MESSAGE_BYTES_MAX => TOO_LARGE,
+            (Command::Mail { size, .. }, None) if size > MESSAGE_BYTES_MAX => Reply::TOO_LARGE,
             (Command::Mail { sender, .. }, None) => match &self.client {
                 Some(name) => {
-                    let origin = format!("{name} ([{}])", self.connection.peer);
-                    self.transaction =
-                        Some(Transaction::new(self.gateway, origin, sender, self.queue_id.take()));
-                    "250 2.1.0 OK"
+                    let envelope = Envelope {
+                        client: name.clone(),
+                        peer: self.connection.peer,
+                        sender,
+                        queue_id: self.queue_id.take(),
+                        recipients: Vec::new(),
+                    };
+                    self.transaction = Some(Transaction::new(self.gateway, envelope));
+                    Reply::fixed(250, (1, 0), "OK")
                 }
-                None => "503 5.5.1 send LHLO first",
+                None => Reply::out_of_sequence("send LHLO first"),
             },
             (Command::Rcpt(address), Some(open)) if !open.has_begun() => {
-                let reply = open.add_recipient(address).await;
-                self.gateway.metrics.count_deferral(&reply);
-                self.connection.line(reply);
-                return Ok(());
+                open.add_recipient(&address).await
             }
             (Command::Data, Some(open)) if open.has_recipients() && !open.has_begun() => {
                 return self.data().await;
             }
             (Command::Bdat { size, is_last }, _) => return self.chunk(size, is_last).await,
             (Command::Data, Some(open)) if !open.has_begun() => {
-                "503 5.5.1 no recipient was accepted"
+                Reply::out_of_sequence("no recipient was accepted")
             }
-            (_, Some(_)) => "503 5.5.1 a transaction is already in progress",
-            (_, None) => "503 5.5.1 send MAIL first",
+            (_, Some(_)) => Reply::out_of_sequence("a transaction is already in progress"),
+            (_, None) => Reply::out_of_sequence("send MAIL first"),
         };
         self.connection.line(reply);
         Ok(())
@@ -126,10 +132,10 @@ impl Session<'_> {
         let Some(certificate) =
             self.gateway.certificate.as_ref().filter(|_| !self.connection.has_tls)
         else {
-            self.connection.line("503 5.5.1 STARTTLS is not offered");
+            self.connection.line(Reply::out_of_sequence("STARTTLS is not offered"));
             return Ok(());
         };
-        self.connection.line("220 2.0.0 go ahead");
+        self.connection.line(Reply::fixed(220, (0, 0), "go ahead"));
         (self.client, self.queue_id) = (None, None);
         self.connection.start_tls(certificate).await
     }
@@ -158,10 +164,10 @@ impl Session<'_> {
         match transaction {
             None => {
                 self.transaction = None;
-                self.connection.line("503 5.5.1 no recipient was accepted");
+                self.connection.line(Reply::out_of_sequence("no recipient was accepted"));
             }
             Some(_) if is_last => self.finish().await,
-            Some(_) => self.connection.line(OK),
+            Some(_) => self.connection.line(Reply::OK),
         }
         Ok(())
     }
@@ -169,12 +175,6 @@ impl Session<'_> {
     async fn finish(&mut self) {
         let Some(transaction) = self.transaction.take() else { return };
         for reply in transaction.deliver().await {
-            self.gateway.metrics.count_deferral(&reply);
-            self.gateway.metrics.recipients.count(match &reply[..1] {
-                "2" => "stored",
-                "4" => "deferred",
-                _ => "refused",
-            });
             self.connection.line(reply);
         }
     }

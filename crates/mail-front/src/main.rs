@@ -3,10 +3,11 @@
 //! | module | job |
 //! | --- | --- |
 //! | [`settings`], [`run`], [`gateway`] | the file; listeners and signals; what sessions share |
-//! | [`connection`] | lines and bytes of one client, with TLS or without |
+//! | [`connection`], [`proxy`] | lines and bytes of one client, with TLS or without; its address behind a load balancer |
 //! | [`lmtp`], [`imap`] | the protocols |
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
-//! | [`folders`], [`delivery`] | what both protocols need of a mailbox |
+//! | [`delivery`], [`outages`] | recipients, filing and retries, for any protocol; which databases are not waited for |
+//! | [`folders`] | a mailbox's folders by their paths |
 //! | [`metrics`], [`web`] | `/metrics`, `/livez`, `/readyz` |
 #![forbid(unsafe_code)]
 
@@ -19,6 +20,8 @@ mod gateway;
 mod imap;
 mod lmtp;
 mod metrics;
+mod outages;
+mod proxy;
 mod run;
 mod settings;
 mod slots;
@@ -28,8 +31,9 @@ use std::io::{IsTerminal as _, stderr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::Parser;
+use service_manager::JournalLines;
 use tracing_subscriber::EnvFilter;
 
 use crate::gateway::Gateway;
@@ -53,30 +57,52 @@ struct Arguments {
     /// The gateway's configuration file
     #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/front.toml")]
     config: PathBuf,
-    /// Validate the configuration and the files that it refers to, and exit
+    /// Validate the configuration, the password files and Dovecot's socket, and exit
     #[arg(long)]
     check: bool,
+    /// With --check as root, read the files as this user [default: holdfast-front, if it exists]
+    #[arg(long, value_name = "NAME", requires = "check")]
+    user: Option<String>,
     /// Serve the test cluster that `dagctl local up` started in DIR, on loopback only and with one
     /// password for all users [default: data/local]
     #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = "data/local", conflicts_with = "config")]
     local: Option<PathBuf>,
 }
 
-#[tokio::main]
-async fn main() -> ExitCode {
+/// A service manager does not restart the gateway after this exit code.
+const EXIT_CONFIGURATION: u8 = 2;
+
+fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let (result, code) = match open(&arguments) {
-        Ok(_) if arguments.check => {
-            println!("{}: the configuration is valid", arguments.config.display());
-            (Ok(()), 0)
-        }
-        Ok(gateway) => (run::serve(gateway.into()).await, 1),
-        // A service manager does not start it again after this code.
-        Err(error) => (Err(error), 2),
-    };
+    let (result, code) =
+        if arguments.check { (check(&arguments), EXIT_CONFIGURATION) } else { serve(&arguments) };
     let Err(error) = result else { return ExitCode::SUCCESS };
-    eprintln!("holdfast-front: {error:#}");
+    eprintln!("{}holdfast-front: {error:#}", service_manager::error_prefix());
     code.into()
+}
+
+/// Returns the exit code for a failure too.
+#[tokio::main]
+async fn serve(arguments: &Arguments) -> (anyhow::Result<()>, u8) {
+    match open(arguments) {
+        Ok(gateway) => (run::serve(gateway.into()).await, 1),
+        Err(error) => (Err(error), EXIT_CONFIGURATION),
+    }
+}
+
+fn check(arguments: &Arguments) -> anyhow::Result<()> {
+    let user = service_manager::become_user(arguments.user.as_deref(), "holdfast-front")?;
+    let checked = tokio::runtime::Runtime::new()?.block_on(async {
+        let problems = open(arguments)?.authenticator.problems().await;
+        ensure!(problems.is_empty(), problems.join("\n"));
+        Ok(())
+    });
+    match user {
+        Some(user) => checked.with_context(|| format!("checked as the user {user}"))?,
+        None => checked?,
+    }
+    println!("{}: the configuration is valid", arguments.config.display());
+    Ok(())
 }
 
 fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
@@ -91,10 +117,14 @@ fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
         println!("Log in with a mailbox's address and the password {password}");
     }
     let filter = EnvFilter::try_new(&settings.log_level).context("log_level")?;
-    tracing_subscriber::fmt()
+    let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(stderr)
-        .with_ansi(stderr().is_terminal())
-        .init();
+        .with_ansi(stderr().is_terminal());
+    if service_manager::logs_to_journal() {
+        log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
+    } else {
+        log.init();
+    }
     Gateway::new(settings)
 }

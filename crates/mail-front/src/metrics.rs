@@ -13,6 +13,7 @@ pub struct Metrics {
     pub connections: Labelled<Gauge>,
     pub recipients: Results,
     pub deferrals: Counter,
+    pub unavailable_databases: Gauge,
     pub logins: Results,
     pub commands: Results,
     pub certificate_ends: Gauge,
@@ -42,6 +43,11 @@ impl Metrics {
             "Recipients that got a temporary failure, at RCPT or after the message",
             all.deferrals.clone(),
         );
+        all.registry.register(
+            "unavailable_databases",
+            "Databases, including the directory, whose mail is deferred without waiting",
+            all.unavailable_databases.clone(),
+        );
         all.registry.register("logins", "Login attempts, by result", all.logins.0.clone());
         all.registry.register(
             "commands",
@@ -60,13 +66,5 @@ impl Metrics {
             all.client_certificate_ends.clone(),
         );
         all
-    }
-
-    /// Counts an LMTP reply about one recipient if it is a temporary failure. The limit on recipients
-    /// is none: the mail server sends the rest in another transaction.
-    pub fn count_deferral(&self, reply: &str) {
-        if reply.starts_with('4') && !reply.starts_with("452 4.5.3") {
-            self.deferrals.inc();
-        }
     }
 }

@@ -1,33 +1,29 @@
 //! Listeners, signals, and what is read again from time to time.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use sd_notify::NotifyState;
 use server_tls::pem;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::{imap, lmtp, web};
+use crate::settings::Service;
+use crate::{imap, lmtp, proxy, web};
 
 const REFRESH: Duration = Duration::from_secs(30);
 /// For commands that are under way at a stop.
 const GRACE: Duration = Duration::from_secs(10);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Service {
-    Lmtp,
-    Imap,
-    Imaps,
-    ReadingRoom,
-}
+/// For the command that is under way when a login is revoked.
+const REVOCATION_GRACE: Duration = Duration::from_secs(2);
+const HANDSHAKE_START: Duration = Duration::from_secs(60);
 
 /// Serves until it is told to stop.
 pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
@@ -59,7 +55,10 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
             None => tokio::spawn(web::serve(gateway.clone(), listener)),
         };
     }
-    sd_notify::notify(&[NotifyState::Ready]).context("cannot notify the service manager")?;
+    let reviewer = gateway.clone();
+    tokio::spawn(async move { reviewer.authenticator.review_sessions().await });
+    service_manager::ready();
+    tokio::spawn(service_manager::feed_watchdog());
     tracing::info!("listening");
     loop {
         tokio::select! {
@@ -68,6 +67,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
             _ = timeout(REFRESH, hangup.recv()) => refresh(&gateway).await,
         }
     }
+    service_manager::stopping();
     gateway.stopping.cancel();
     sessions.close();
     if timeout(GRACE, sessions.wait()).await.is_err() {
@@ -102,8 +102,8 @@ async fn accept(
 ) {
     let open = gateway.metrics.connections.get_or_create(&[("listener", name)]).clone();
     while let Some(accepted) = gateway.stopping.run_until_cancelled(listener.accept()).await {
-        let mut connection = match accepted {
-            Ok((stream, peer)) => Connection::new(stream, peer.ip()),
+        let (mut stream, peer) = match accepted {
+            Ok((stream, peer)) => (stream, peer.ip().to_canonical()),
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 sleep(Duration::from_millis(500)).await;
@@ -113,13 +113,59 @@ async fn accept(
         let (gateway, open) = (gateway.clone(), open.clone());
         sessions.spawn(async move {
             open.inc();
-            if let Err(error) = session(&gateway, &mut connection, service).await {
-                tracing::debug!(peer = %connection.peer, %error, "a connection ended");
+            match client(&gateway, &mut stream, peer, service).await {
+                Ok(client) => converse(&gateway, Connection::new(stream, client), service).await,
+                Err(error) => tracing::debug!(%peer, %error, "a connection ended"),
             }
-            connection.close().await;
             open.dec();
         });
     }
+}
+
+/// The address of the client, which a load balancer must state and nobody else may.
+async fn client(
+    gateway: &Gateway,
+    stream: &mut TcpStream,
+    peer: IpAddr,
+    service: Service,
+) -> io::Result<IpAddr> {
+    let balancers = &gateway.settings.proxy_protocol;
+    if balancers.listeners.contains(&service) && balancers.from.contains(peer) {
+        let named = proxy::read(stream).await.inspect_err(|error| {
+            // A plain TCP health check just closes the connection.
+            if error.kind() == io::ErrorKind::InvalidData {
+                tracing::warn!(%peer, %error, "rejected a connection from proxy_protocol.from");
+            }
+        });
+        return Ok(named?.unwrap_or(peer));
+    }
+    // On the other listeners the gateway speaks first, so the connection checks its first input.
+    if service == Service::Imaps {
+        let mut first = [0; 16];
+        let count = timeout(HANDSHAKE_START, stream.peek(&mut first)).await??;
+        if proxy::is_header(&first[..count]) {
+            return Err(proxy::unexpected(peer));
+        }
+    }
+    Ok(peer)
+}
+
+async fn converse(gateway: &Gateway, mut connection: Connection, service: Service) {
+    let end = connection.end.clone();
+    let _ended = end.drop_guard_ref();
+    // A session notices at its next read that its login was revoked, but a slow download has none.
+    let overdue = async {
+        end.cancelled().await;
+        sleep(REVOCATION_GRACE).await;
+    };
+    let result = tokio::select! {
+        result = session(gateway, &mut connection, service) => result,
+        () = overdue => return,
+    };
+    if let Err(error) = result {
+        tracing::debug!(peer = %connection.peer, %error, "a connection ended");
+    }
+    connection.close().await;
 }
 
 async fn session(

@@ -23,6 +23,7 @@ pub struct Settings {
     pub listen: Listen,
     pub tls: Option<KeyPair>,
     pub nodes_tls: Option<NodesTls>,
+    pub proxy_protocol: ProxyProtocol,
     pub auth: Auth,
     pub imap: Imap,
     pub lmtp: Lmtp,
@@ -62,13 +63,33 @@ pub struct NodesTls {
     pub key: PathBuf,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ProxyProtocol {
+    pub from: Networks,
+    pub listeners: Vec<Service>,
+}
+
+/// A listener for mail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Service {
+    Lmtp,
+    Imap,
+    Imaps,
+    ReadingRoom,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
 pub struct Auth {
     pub passwd_file: Option<PathBuf>,
     pub dovecot_socket: Option<PathBuf>,
+    #[serde(deserialize_with = "seconds")]
+    pub dovecot_recheck_seconds: Duration,
     pub master_file: Option<PathBuf>,
     pub domain: Option<String>,
+    pub ignored_fields: Vec<String>,
     /// Of `--local`.
     #[serde(skip)]
     pub common_password: Option<String>,
@@ -126,9 +147,31 @@ impl Default for Settings {
             listen: Listen::default(),
             tls: None,
             nodes_tls: None,
+            proxy_protocol: ProxyProtocol::default(),
             auth: Auth::default(),
             imap: Imap::default(),
             lmtp: Lmtp::default(),
+        }
+    }
+}
+
+impl Default for ProxyProtocol {
+    fn default() -> Self {
+        let listeners = vec![Service::Imap, Service::Imaps, Service::ReadingRoom];
+        Self { from: Networks::default(), listeners }
+    }
+}
+
+impl Default for Auth {
+    fn default() -> Self {
+        Self {
+            passwd_file: None,
+            dovecot_socket: None,
+            dovecot_recheck_seconds: Duration::from_secs(20),
+            master_file: None,
+            domain: None,
+            ignored_fields: Vec::new(),
+            common_password: None,
         }
     }
 }
@@ -183,6 +226,14 @@ impl Settings {
         ensure!(
             has_users || !has_logins,
             "IMAP is enabled, but no user can log in; set passwd_file or dovecot_socket in [auth]"
+        );
+        let is_domain = |it: &str| {
+            !it.is_empty()
+                && !it.contains(|it: char| it == '@' || it.is_whitespace() || it.is_control())
+        };
+        ensure!(
+            auth.domain.as_deref().is_none_or(is_domain),
+            "auth.domain must be a domain such as example.org, without @ or spaces"
         );
         ensure!(settings.patience_seconds.as_secs() > 0, "patience_seconds must be at least 1");
         ensure!(

@@ -14,6 +14,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use crate::gateway::{Gateway, reason};
+use crate::outages::NOBODY;
 
 /// Longer than a failover, which is no reason to take a gateway out.
 const READY_WITHIN: Duration = Duration::from_secs(4);
@@ -30,8 +31,7 @@ pub async fn serve(gateway: Arc<Gateway>, listener: TcpListener) {
 }
 
 async fn ready(State(gateway): State<Arc<Gateway>>) -> (StatusCode, &'static str) {
-    match tokio::time::timeout(READY_WITHIN, gateway.client.locate("ready@holdfast.invalid")).await
-    {
+    match tokio::time::timeout(READY_WITHIN, gateway.client.locate(NOBODY)).await {
         _ if gateway.stopping.is_cancelled() => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n"),
         Ok(Err(error)) if reason(&error) == Some(Reason::MailboxNotFound) => {
             (StatusCode::OK, "ready\n")

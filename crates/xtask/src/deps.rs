@@ -42,7 +42,7 @@ const OWNERS: [(&str, &[&str]); 5] = [
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 23] = [
+const EDGES: [(&str, &[&str]); 24] = [
     ("dag-types", &[]),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
@@ -55,10 +55,20 @@ const EDGES: [(&str, &[&str]); 23] = [
     ("host-port", &[]),
     ("imap-state", &[]),
     ("server-tls", &[]),
+    ("service-manager", &[]),
     ("units", &[]),
     (
         "mail-front",
-        &["dag-api", "dag-client", "imap-state", "mail-files", "mail-mime", "server-tls", "units"],
+        &[
+            "dag-api",
+            "dag-client",
+            "imap-state",
+            "mail-files",
+            "mail-mime",
+            "server-tls",
+            "service-manager",
+            "units",
+        ],
     ),
     ("storage", &["dag-format", "dag-types"]),
     ("seeding", &["dag-format", "dag-types", "storage"]),
@@ -107,6 +117,7 @@ const EDGES: [(&str, &[&str]); 23] = [
             "replication",
             "seeding",
             "server-tls",
+            "service-manager",
             "storage",
         ],
     ),

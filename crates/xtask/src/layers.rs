@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Crates of which that is asked, each with the folders that have a fixed order, the highest first.
-pub const LAYERED: [(&str, &[&str]); 2] = [
+pub const LAYERED: [(&str, &[&str]); 3] = [
     (
         "dag-node",
         &["admin", "leader", "copies", "mailboxes", "cluster", "access", "request", "store"],
     ),
     ("dag-server", &[]),
+    ("mail-front", &["lmtp", "delivery", "account", "auth"]),
 ];
 
 /// What the modules of such a crate share, and what names them all.

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use cluster::ask;
 use cluster::front::{Front, READING_ROOM, WEB, Wire};
+use testkit::scratch::Scratch;
 
 const ANN: &str = "ann@example.org";
 
@@ -87,7 +88,7 @@ async fn without_an_active_copy_mail_is_deferred_and_the_reading_room_serves() -
         "what is not known gets no answer"
     );
     front.cluster.kill(&active)?;
-    ensure!(lmtp.deliver("2", ANN, "x").is_err_and(|codes| codes.to_string().ends_with("451")));
+    ensure!(lmtp.deliver("2", ANN, "x").is_err_and(|codes| codes.to_string().contains("451")));
     ensure!(ready()? == 503);
 
     front.restart()?;
@@ -96,4 +97,41 @@ async fn without_an_active_copy_mail_is_deferred_and_the_reading_room_serves() -
     reader.expect("SELECT INBOX", "READ-ONLY")?;
     reader.expect("FETCH 1 BODY[]", "urgent")?;
     reader.expect("CREATE x", "NO [NOPERM]")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_stays_down_holds_up_no_other() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("three-node").formed().await?;
+    for (database, node, user) in [("DB1", "n1", ANN), ("DB2", "n3", "bob@example.org")] {
+        cluster.dagctl(["db", "create", database, "--copies", node])?;
+        ask::active(&cluster, database)?;
+        cluster.dagctl(["mailbox", "create", user, "--db", database])?;
+    }
+    // Longer than the test's own read timeout, so that a delivery that waits fails the test.
+    let mut front = Front::before(cluster, "patience_seconds = 600")?;
+    let mut lmtp = Wire::lmtp(front.host)?;
+    let both = "XFORWARD IDENT=1\r\nMAIL FROM:<>\r\nRCPT TO:<bob>\r\nRCPT TO:<ann>\r\nDATA";
+    ensure!(lmtp.codes(both, 5)? == "250 250 250 250 354");
+    front.cluster.kill("n3")?;
+    ensure!(lmtp.codes("Subject: 1\r\n.", 2)? == "451 250");
+
+    let eventually = |lmtp: &mut Wire, codes: &str| {
+        let end = Instant::now() + Duration::from_secs(90);
+        while lmtp.codes("MAIL FROM:<>\r\nRCPT TO:<bob+x>\r\nRCPT TO:<ann>\r\nRSET", 4)? != codes {
+            ensure!(Instant::now() < end, "never {codes}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        Ok(())
+    };
+    eventually(&mut lmtp, "250 451 250 250")?;
+    lmtp.deliver("2", ANN, "Subject: 2")?;
+    let metrics = testkit::http::get((front.host, WEB).into(), "/metrics")?.1;
+    ensure!(metrics.contains("holdfast_front_unavailable_databases 1"), "{metrics}");
+
+    front.cluster.restart(&["n3".to_owned()]).await?;
+    eventually(&mut lmtp, "250 250 250 250")?;
+    ensure!(lmtp.codes(both, 5).and(lmtp.codes("Subject: 1\r\n.", 2))? == "250 250");
+    front.login("ann")?.expect("SELECT INBOX", "* 2 EXISTS")?;
+    front.login("bob")?.expect("SELECT INBOX", "* 1 EXISTS")
 }

@@ -42,7 +42,77 @@ async fn each_accepted_recipient_gets_one_answer() -> anyhow::Result<()> {
         ann.expect(&format!("STATUS {folder} (MESSAGES)"), &format!("(MESSAGES {count})"))?;
     }
     lmtp.deliver("4", "dee@bücher.example", "Subject: made")?;
-    lmtp.deliver("5", "dee@xn--bcher-kva.example", "Subject: found")
+    lmtp.deliver("5", "dee@xn--bcher-kva.example", "Subject: found")?;
+    each_distinct_folder_gets_one_copy(&mut ann, &mut lmtp)?;
+    recipients_are_found_before_a_login_and_without_a_domain(&front, &mut lmtp)
+}
+
+/// Sends one message under a queue id, and returns the codes of the replies to it.
+fn send(lmtp: &mut Wire, id: &str, from: &str, to: &[&str], mail: &str) -> anyhow::Result<String> {
+    let recipients: String = to.iter().map(|it| format!("RCPT TO:<{it}>\r\n")).collect();
+    let envelope = format!("XFORWARD IDENT={id}\r\nMAIL FROM:<{from}>\r\n{recipients}DATA");
+    let codes = lmtp.codes(&envelope, to.len() + 3)?;
+    ensure!(codes == "250 ".repeat(to.len() + 2) + "354", "{to:?}: {codes}");
+    lmtp.codes(&format!("{mail}\r\n."), to.len())
+}
+
+fn expect_count(imap: &mut Wire, folder: &str, count: usize) -> anyhow::Result<()> {
+    imap.expect(&format!("STATUS {folder} (MESSAGES)"), &format!("(MESSAGES {count})"))
+}
+
+fn each_distinct_folder_gets_one_copy(ann: &mut Wire, lmtp: &mut Wire) -> anyhow::Result<()> {
+    ann.ok("CREATE a").and(ann.ok("CREATE b")).and(ann.ok("CREATE c"))?;
+    let all = ["ann+a", "ann+b", "ann", "ANN+A", "ann+none", "ann+inbox"];
+    // A retry may have fewer recipients, in another order, and a server may send them one at a time.
+    for to in [&all[..], &all, &["ann+b", "ann+a"], &["ann"], &["ann+c"], &["ann+c"]] {
+        ensure!(send(lmtp, "6", "", to, "Subject: copies")? == vec!["250"; to.len()].join(" "));
+    }
+    [("a", 1), ("b", 1), ("c", 1), ("INBOX", 3)]
+        .into_iter()
+        .try_for_each(|(folder, count)| expect_count(ann, folder, count))
+}
+
+fn recipients_are_found_before_a_login_and_without_a_domain(
+    front: &Front,
+    lmtp: &mut Wire,
+) -> anyhow::Result<()> {
+    ensure!(send(lmtp, "7", "", &["cat+x@example.org", "cat"], "Subject: early")? == "250 250");
+    let mut cat = front.login("cat")?;
+    expect_count(&mut cat, "INBOX", 1)?;
+
+    front.cluster.dagctl(["mailbox", "add-address", "cat@example.org", "*@example.net"])?;
+    ensure!(send(lmtp, "8", "", &["any+x@example.net"], "Subject: caught")? == "250");
+    expect_count(&mut cat, "INBOX", 2)?;
+
+    front.cluster.dagctl(["mailbox", "set-quota", "cat@example.org", "--append-limit", "1KB"])?;
+    ensure!(send(lmtp, "9", "", &["cat", ANN], &"x".repeat(1_001))? == "552 250");
+    Ok(())
+}
+
+fn only_a_proven_retry_is_dropped_after_a_deletion(front: &Front) -> anyhow::Result<()> {
+    const OWN: &str = "Received: by mx.example.org (Postfix) id 5Q; date";
+    const FETCHED: &str = "Received: by old.example.net id 6Q; date";
+    let (mut bob, mut lmtp) = (front.login("bob")?, Wire::lmtp(front.host)?);
+    bob.ok("SELECT INBOX")?;
+    let unknown = "[UNAVAILABLE]";
+    for (id, from, mail, copies) in [
+        ("C", "y@example.net", "x", 1),
+        ("C", "y@example.net", "x", 0),
+        ("C", "z@example.net", "x", 1),
+        ("C", "z@example.net", "y", 1),
+        (unknown, "", OWN, 1),
+        (unknown, "", OWN, 0),
+        (unknown, "", FETCHED, 1),
+        (unknown, "", FETCHED, 1),
+        (unknown, "", FETCHED, 1),
+    ] {
+        for _ in 0..2 {
+            ensure!(send(&mut lmtp, id, from, &["bob"], mail)? == "250");
+            expect_count(&mut bob, "INBOX", copies)?;
+        }
+        bob.ok("UID STORE 1:* +FLAGS.SILENT \\Deleted").and(bob.ok("EXPUNGE"))?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,5 +145,9 @@ async fn what_is_sent_again_is_stored_once() -> anyhow::Result<()> {
     ensure!(lda.ok(&append)? == lda.ok(&append)?, "a mail server's repetition is one mail");
     ensure!(ann.ok(&append)? != ann.ok(&append)?, "a person's is two");
     ann.expect("SELECT Sent", "* 3 EXISTS")?;
-    ann.expect("FETCH 1 FLAGS", "(\\Flagged sieve)")
+    ann.expect("FETCH 1 FLAGS", "(\\Flagged sieve)")?;
+    ann.ok("STORE 1 +FLAGS \\Deleted").and(ann.ok("EXPUNGE"))?;
+    ensure!(lda.ok(&append)? == lda.ok(&append)?);
+    expect_count(&mut ann, "Sent", 3)?;
+    only_a_proven_retry_is_dropped_after_a_deletion(&front)
 }

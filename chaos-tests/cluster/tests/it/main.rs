@@ -24,6 +24,7 @@ mod foreign_text;
 mod front_failover;
 mod front_imap;
 mod front_lmtp;
+mod front_logins;
 mod front_rfc9051;
 mod identity;
 mod imap;

@@ -14,10 +14,7 @@ impl<'a> Account<'a> {
         is_reading_room: bool,
     ) -> Result<Self> {
         let (client, settings) = (&gateway.client, &gateway.settings);
-        let address = match &settings.auth.domain {
-            Some(domain) if !identity.user.contains('@') => format!("{}@{domain}", identity.user),
-            _ => identity.user,
-        };
+        let address = identity.user;
         let slot = gateway
             .users
             .take(address.clone())

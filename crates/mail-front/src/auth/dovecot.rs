@@ -1,6 +1,7 @@
 //! A client of Dovecot's auth protocol 1.1. Each login has a connection of its own, so one that hangs holds up no
 //! other.
 
+use std::collections::HashSet;
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -12,50 +13,70 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::sasl::{Denied, Identity, Step};
+use super::dovecot_reply;
+use super::rules::Rules;
+use super::sasl::{Credential, Denied, Step};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const REPORTED_FIELDS_MAX: usize = 100;
 
 pub struct AuthSocket {
     path: PathBuf,
+    rules: Rules,
     mechanisms: Mutex<Vec<String>>,
+    /// The ignored fields that have been logged.
+    reported_fields: Mutex<HashSet<String>>,
 }
 
-pub struct Exchange {
+pub struct Exchange<'a> {
+    socket: &'a AuthSocket,
     stream: BufReader<UnixStream>,
     /// The request, until it is sent.
     request: Option<String>,
 }
 
 impl AuthSocket {
-    pub fn new(path: &Path) -> Self {
-        Self { path: path.into(), mechanisms: vec!["PLAIN".into()].into() }
+    pub fn new(path: &Path, rules: Rules) -> Self {
+        let mechanisms = vec!["PLAIN".into()].into();
+        Self { path: path.into(), rules, mechanisms, reported_fields: Mutex::default() }
     }
 
     pub fn mechanisms(&self) -> Vec<String> {
         self.mechanisms.lock().expect("no panic while held").clone()
     }
 
-    pub async fn refresh(&self) {
-        if let Err(Denied::Unavailable(error)) = in_time(self.connect(None)).await {
-            tracing::error!(
-                socket = %self.path.display(),
-                error,
-                "cannot use Dovecot's authentication socket; all logins will fail"
-            );
-        }
+    /// Connects, learns the mechanisms, and returns the reason if that fails.
+    pub async fn problem(&self) -> Option<String> {
+        let connected = timeout(TIMEOUT, self.connect(None)).await;
+        let error = connected.unwrap_or_else(|late| Err(late.into())).err()?;
+        Some(format!(
+            "auth.dovecot_socket: {}: {error}; Dovecot's `auth` service needs a unix_listener for \
+             clients that the gateway's user can open",
+            self.path.display()
+        ))
     }
 
-    pub async fn begin(&self, mechanism: &str, peer: IpAddr) -> Result<Exchange, Denied> {
+    pub async fn begin(&self, mechanism: &str, peer: IpAddr) -> Result<Exchange<'_>, Denied> {
         in_time(self.connect(Some(format!(
             "AUTH\t1\t{mechanism}\tservice=imap\tsecured\tnologin\tno-penalty\trip={peer}"
         ))))
         .await
     }
 
-    async fn connect(&self, request: Option<String>) -> io::Result<Exchange> {
-        let mut exchange =
-            Exchange { stream: BufReader::new(UnixStream::connect(&self.path).await?), request };
+    /// Verifies a PLAIN message (RFC 4616), which the identity keeps so that it can be verified again.
+    pub async fn plain(&self, message: &[u8], peer: IpAddr) -> Result<Step, Denied> {
+        let mut step = self.begin("PLAIN", peer).await?.step(Some(message)).await?;
+        let Step::Done(identity, _) = &mut step else {
+            return Err(Denied::Unproven("Dovecot responded to PLAIN with a challenge".into()));
+        };
+        let user = identity.user.clone();
+        identity.credential = Some(Credential::Dovecot { message: message.to_vec(), user });
+        Ok(step)
+    }
+
+    async fn connect(&self, request: Option<String>) -> io::Result<Exchange<'_>> {
+        let stream = BufReader::new(UnixStream::connect(&self.path).await?);
+        let mut exchange = Exchange { socket: self, stream, request };
         exchange
             .stream
             .write_all(format!("VERSION\t1\t1\nCPID\t{}\n", std::process::id()).as_bytes())
@@ -63,10 +84,11 @@ impl AuthSocket {
         let mut offered = Vec::new();
         loop {
             match exchange.line().await?.split('\t').collect::<Vec<_>>()[..] {
-                ["MECH", name, ref traits @ ..]
-                    if !traits.contains(&"private") && !name.ends_with("-PLUS") =>
-                {
+                ["MECH", name, ref traits @ ..] if is_offered(name, traits) => {
                     offered.push(name.to_owned())
+                }
+                ["VERSION", major, ..] if major != "1" => {
+                    return Err(io::Error::other("the protocol's major version is not 1"));
                 }
                 ["DONE"] => break,
                 _ => {}
@@ -75,9 +97,20 @@ impl AuthSocket {
         *self.mechanisms.lock().expect("no panic while held") = offered;
         Ok(exchange)
     }
+
+    fn report_ignored(&self, field: &str) {
+        let mut reported = self.reported_fields.lock().expect("no panic while held");
+        if reported.len() < REPORTED_FIELDS_MAX && reported.insert(field.to_owned()) {
+            tracing::warn!(field, "this field of Dovecot's responses has no effect");
+        }
+    }
 }
 
-impl Exchange {
+fn is_offered(mechanism: &str, traits: &[&str]) -> bool {
+    !traits.contains(&"private") && !traits.contains(&"anonymous") && !mechanism.ends_with("-PLUS")
+}
+
+impl Exchange<'_> {
     pub async fn step(&mut self, response: Option<&[u8]>) -> Result<Step, Denied> {
         let line = match (self.request.take(), response.map(|it| BASE64_STANDARD.encode(it))) {
             (Some(request), Some(response)) => format!("{request}\tresp={response}\n"),
@@ -86,29 +119,7 @@ impl Exchange {
         };
         in_time(self.stream.write_all(line.as_bytes())).await?;
         let answer = in_time(self.line()).await?;
-        let fields: Vec<&str> = answer.split('\t').collect();
-        let value = |name: &str| {
-            fields
-                .iter()
-                .map(|it| it.split_once('=').unwrap_or((it, "")))
-                .find(|it| it.0 == name)
-                .map(|it| it.1)
-        };
-        let decoded = |text: &str| BASE64_STANDARD.decode(text).unwrap_or_default();
-        match (&fields[..], value("user")) {
-            (["CONT", _, challenge], _) => Ok(Step::Challenge(decoded(challenge))),
-            (["OK", ..], Some(user)) if value("nologin").is_none() => {
-                Ok(Step::Done(Identity::of(user), decoded(value("resp").unwrap_or_default())))
-            }
-            (["OK" | "FAIL", ..], user)
-                if value("temp").is_none() && value("code") != Some("temp_fail") =>
-            {
-                Err(Denied::Wrong(user.unwrap_or_default().into()))
-            }
-            _ => Err(Denied::Unavailable(
-                "Dovecot reported a temporary authentication failure; see its log".into(),
-            )),
-        }
+        dovecot_reply::parse(&answer, &self.socket.rules, |field| self.socket.report_ignored(field))
     }
 
     async fn line(&mut self) -> io::Result<String> {

@@ -1,151 +1,142 @@
-//! Dovecot's passwd file: `user:{SCHEME}password:uid:gid:gecos:home:shell:extra fields`. A change counts from the
-//! next login on.
+//! A passwd file on disk. Every use sees its current content.
 
-use std::collections::HashMap;
+use std::fs::{self, Metadata};
 use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::SystemTime;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail};
 use tokio::sync::Semaphore;
 
-use super::password::Password;
-use crate::settings::{Networks, read_text};
+use super::rules::Rules;
+use super::sasl::Denied;
+use super::users::{Entry, Users};
 
 /// Argon2 takes 64 MiB for each.
 static HASHING: Semaphore = Semaphore::const_new(4);
 /// SHA-crypt takes the square of a password's length.
 const PASSWORD_BYTES_MAX: usize = 1_024;
+/// Two writes within one tick of the file system's clock can leave the same timestamps.
+const SETTLING: Duration = Duration::from_secs(1);
+const LOGGED_PROBLEMS_MAX: usize = 100;
 
 pub struct PasswdFile {
     path: PathBuf,
-    content: Mutex<Content>,
+    pub rules: Rules,
+    loaded: Mutex<Loaded>,
 }
 
 #[derive(Default)]
-struct Content {
-    version: Option<(SystemTime, u64)>,
-    users: HashMap<String, Entry>,
-    allows_scram: bool,
-    problems: Vec<String>,
+struct Loaded {
+    /// `None` if the next use must read the file.
+    version: Option<Version>,
+    digest: Option<blake3::Hash>,
+    users: Arc<Users>,
+    has_failed: bool,
 }
 
-#[derive(Clone)]
-pub struct Entry {
-    pub password: Password,
-    pub delivers: bool,
-    networks: Option<Networks>,
-}
+/// The inode, the size and the time of the last change, which `cp -p` and `rsync` cannot preserve.
+type Version = (u64, u64, i64, i64);
 
 impl PasswdFile {
-    pub fn open(path: &Path) -> anyhow::Result<Arc<Self>> {
-        let content = read(path).with_context(|| path.display().to_string())?;
-        ensure!(
-            content.problems.is_empty() || !content.users.is_empty(),
-            "{}: {}",
-            path.display(),
-            content.problems[0]
-        );
-        Ok(Arc::new(Self { path: path.into(), content: content.into() }))
+    pub fn open(path: &Path, rules: Rules) -> anyhow::Result<Arc<Self>> {
+        let file = Self { path: path.into(), rules, loaded: Mutex::default() };
+        let users = file.load(&mut file.lock()).with_context(|| path.display().to_string())?;
+        if !users.has_usable_line() && !users.problems.is_empty() {
+            bail!(file.problems().join("\n"));
+        }
+        Ok(Arc::new(file))
     }
 
-    /// Reads it again where it has changed.
-    pub fn refresh(&self) {
-        if version(&self.path) != self.lock().version {
-            match read(&self.path) {
-                Ok(content) => *self.lock() = content,
-                Err(error) => {
-                    tracing::error!(
-                        file = %self.path.display(),
-                        %error,
-                        "cannot reload the password file; keeping the previous users"
-                    )
-                }
+    /// The current users; may wait for the disk. While the file cannot be read there are none, because it may have
+    /// been changed to lock somebody out.
+    pub fn users(&self) -> Result<Arc<Users>, Denied> {
+        let mut loaded = self.lock();
+        let users = self.load(&mut loaded);
+        let had_failed = std::mem::replace(&mut loaded.has_failed, users.is_err());
+        users.map_err(|error| {
+            let file = self.path.display();
+            if !had_failed {
+                tracing::error!(%file, %error, "cannot read the password file; its users are locked out");
             }
+            Denied::Unavailable(format!("{file}: {error}"))
+        })
+    }
+
+    fn load(&self, loaded: &mut Loaded) -> anyhow::Result<Arc<Users>> {
+        let metadata = self.path.metadata()?;
+        let version = (metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec());
+        if loaded.version != Some(version) {
+            let is_settled = is_settled(&metadata);
+            let bytes = fs::read(&self.path)?;
+            let digest = Some(blake3::hash(&bytes));
+            if loaded.digest != digest {
+                loaded.users = Users::parse(&bytes, &self.rules)?.into();
+                loaded.digest = digest;
+                self.report(&loaded.users, &metadata);
+            }
+            loaded.version = is_settled.then_some(version);
+        }
+        Ok(loaded.users.clone())
+    }
+
+    fn report(&self, users: &Users, metadata: &Metadata) {
+        let file = self.path.display();
+        for problem in users.problems.iter().take(LOGGED_PROBLEMS_MAX) {
+            let (line, problem) = (problem.line, &problem.text);
+            tracing::warn!(%file, line, problem, "nobody can log in with this line");
+        }
+        for (field, line) in users.ignored_fields.iter().take(LOGGED_PROBLEMS_MAX) {
+            tracing::warn!(%file, line, field, "this field has no effect, here or in later lines");
+        }
+        if metadata.mode() & 0o006 != 0 {
+            tracing::warn!(%file, "all local users can access the password file; set its mode to 0640");
         }
     }
 
+    /// The unusable and duplicate lines when the file was last read.
+    pub fn problems(&self) -> Vec<String> {
+        let file = self.path.display();
+        let problems = &self.lock().users.problems;
+        problems.iter().map(|it| format!("{file}: line {}: {}", it.line, it.text)).collect()
+    }
+
     pub fn allows_scram(&self) -> bool {
-        self.lock().allows_scram
+        self.lock().users.allows_scram
     }
 
-    /// A user who may log in from there. May wait for the disk.
-    pub fn entry(&self, user: &str, peer: IpAddr) -> Option<Entry> {
-        self.refresh();
-        self.lock()
-            .users
-            .get(&user.to_lowercase())
-            .filter(|it| it.networks.as_ref().is_none_or(|it| it.contains(peer)))
-            .cloned()
-    }
-
+    /// The entry of a user whose password this is, and who may log in from this address.
     pub async fn verify(
         self: &Arc<Self>,
         user: &str,
         password: &[u8],
         peer: IpAddr,
-    ) -> Option<Entry> {
-        let (file, user, password) = (self.clone(), user.to_owned(), password.to_vec());
+    ) -> Result<Entry, Denied> {
+        let file = self.clone();
+        let user = user.to_owned();
+        let password = password.to_vec();
         let _turn = HASHING.acquire().await;
         let check = move || {
-            file.entry(&user, peer)
-                .filter(|it| password.len() <= PASSWORD_BYTES_MAX && it.password.matches(&password))
+            let users = file.users()?;
+            let entry = users.entry(&file.rules.key(&user), peer);
+            let is_right = |it: &&Entry| {
+                password.len() <= PASSWORD_BYTES_MAX && it.password.matches(&password)
+            };
+            entry.filter(is_right).cloned().ok_or(Denied::Wrong(user))
         };
-        tokio::task::spawn_blocking(check).await.ok()?
+        let checked = tokio::task::spawn_blocking(check).await;
+        checked.unwrap_or_else(|error| Err(Denied::Unavailable(error.to_string())))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().expect("no panic while held")
+    fn lock(&self) -> std::sync::MutexGuard<'_, Loaded> {
+        self.loaded.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
 
-fn version(path: &Path) -> Option<(SystemTime, u64)> {
-    let facts = path.metadata().ok()?;
-    Some((facts.modified().ok()?, facts.len()))
-}
-
-fn read(path: &Path) -> anyhow::Result<Content> {
-    let mut content = Content { version: version(path), ..Content::default() };
-    for (line, number) in read_text(path)?
-        .lines()
-        .map(str::trim)
-        .zip(1..)
-        .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-    {
-        match parse(line) {
-            Ok((user, entry)) => drop(content.users.entry(user).or_insert(entry)),
-            Err(problem) => {
-                tracing::warn!(file = %path.display(), line = number, problem, "a user cannot log in");
-                content.problems.push(format!("line {number}: {problem}"));
-            }
-        }
-    }
-    content.allows_scram = content
-        .users
-        .values()
-        .all(|it| matches!(it.password, Password::Plain(_) | Password::Scram(_)));
-    Ok(content)
-}
-
-fn parse(line: &str) -> Result<(String, Entry), String> {
-    let fields: Vec<&str> = line.splitn(8, ':').collect();
-    let password = fields.get(1).and_then(|it| Password::parse(it));
-    let password = password.ok_or(
-        "the password hash has no supported scheme; create one with `openssl passwd -6` or \
-         `doveadm pw`",
-    )?;
-    let mut entry = Entry { password, delivers: false, networks: None };
-    for extra in fields.get(7).into_iter().flat_map(|it| it.split_whitespace()) {
-        match extra.split_once('=').unwrap_or((extra, "")) {
-            ("delivers", "") => entry.delivers = true,
-            ("nologin" | "fail", _) => entry.networks = Some(Networks::default()),
-            ("allow_nets", list) if entry.networks.is_none() => {
-                entry.networks =
-                    Some(list.split(',').map(str::to_owned).collect::<Vec<_>>().try_into()?)
-            }
-            _ => {}
-        }
-    }
-    Ok((fields[0].to_lowercase(), entry))
+fn is_settled(metadata: &Metadata) -> bool {
+    let changed = Duration::new(metadata.ctime().max(0) as u64, metadata.ctime_nsec() as u32);
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.abs_diff(changed) > SETTLING
 }

@@ -7,23 +7,37 @@ pub enum Step {
 }
 
 pub struct Identity {
+    /// The address of the mailbox, including `auth.domain`.
     pub user: String,
     /// Who logged in for that user.
     pub master: Option<String>,
     /// Its appends are deliveries: a repeated one is stored once.
     pub delivers: bool,
+    /// What the session depends on; `None` if that cannot be checked again.
+    pub credential: Option<Credential>,
 }
 
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub enum Credential {
+    /// A line of the users' or the masters' passwd file.
+    Line { is_master: bool, key: String, fingerprint: blake3::Hash },
+    /// A PLAIN message that Dovecot accepted, and the user whom it named.
+    Dovecot { message: Vec<u8>, user: String },
+}
+
+#[derive(Debug, PartialEq, Eq)]
 pub enum Denied {
     /// Name or password; with the name, where it is known.
     Wrong(String),
     /// It could not be checked, for this reason.
     Unavailable(String),
+    /// Dovecot responded, but its response does not prove that the user may log in here.
+    Unproven(String),
     UnknownMechanism,
 }
 
 impl Identity {
-    pub fn of(user: &str) -> Self {
-        Self { user: user.to_owned(), master: None, delivers: false }
+    pub fn of(user: String) -> Self {
+        Self { user, master: None, delivers: false, credential: None }
     }
 }

@@ -1,34 +1,97 @@
-//! What a mail that is sent again is known by. The store adds the digest of its content.
+//! What a message that is sent again is known by. The store adds the digest of its content.
 
 use mail_mime::fields;
 
-/// The sender's queue id, as it said or wrote into its `Received` field. Without such a field, equal bytes may well be
-/// two mails.
-pub fn of(queue_id: Option<&str>, message: &[u8]) -> String {
-    let received = fields::first(message, "Received")
-        .map(|field| String::from_utf8_lossy(&field.unfolded()).into_owned());
-    let written = received.as_deref().and_then(|text| {
-        let mut words = text.split([' ', '\t', ';']).filter(|word| !word.is_empty());
-        words.by_ref().find(|word| word.eq_ignore_ascii_case("id")).and(words.next())
-    });
-    match queue_id.or(written) {
-        Some(id) => {
-            id.chars().take(200).map(|it| if it.is_ascii_graphic() { it } else { '?' }).collect()
+const CHARACTERS_MAX: usize = 200;
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct DeliveryId {
+    pub text: String,
+    /// The id belongs to this one transfer. Any other id comes with the message, and comes again when somebody
+    /// deliberately delivers the same message a second time.
+    pub is_of_transfer: bool,
+}
+
+impl DeliveryId {
+    /// The queue id that `client` announced, or else the id in the first `Received` field. Without such a field,
+    /// equal bytes may well be two messages.
+    pub fn new(queue_id: Option<&str>, client: Option<&str>, message: &[u8]) -> Self {
+        if let Some(id) = queue_id {
+            return Self { text: visible(id), is_of_transfer: true };
         }
-        // One word for all would be as safe, but deliveries of one id wait for each other.
-        None if received.is_some() => {
-            blake3::hash(&message[..message.len().min(2_048)]).to_hex()[..16].to_owned()
-        }
-        None => uuid::Uuid::new_v4().to_string(),
+        let Some(received) = fields::first(message, "Received") else {
+            return Self { text: uuid::Uuid::new_v4().to_string(), is_of_transfer: true };
+        };
+        let text = without_comments(&String::from_utf8_lossy(&received.unfolded()));
+        let Some(id) = clause(&text, "id") else {
+            // One word for all would be as safe, but deliveries of one id wait for each other.
+            let digest = blake3::hash(&message[..message.len().min(2_048)]);
+            return Self { text: digest.to_hex()[..16].to_owned(), is_of_transfer: false };
+        };
+        let is_by_client = clause(&text, "by")
+            .zip(client)
+            .is_some_and(|(by, client)| by.eq_ignore_ascii_case(client));
+        // A message gets its Return-Path when it is put into a mailbox, so this one was fetched from there.
+        let mut above = fields::all(message).take_while(|field| !field.is("Received"));
+        let was_delivered = above.any(|field| field.is("Return-Path"));
+        Self { text: visible(id), is_of_transfer: is_by_client && !was_delivered }
     }
+}
+
+fn visible(id: &str) -> String {
+    id.chars().take(CHARACTERS_MAX).map(|it| if it.is_ascii_graphic() { it } else { '?' }).collect()
+}
+
+/// The word behind a keyword of RFC 5321 4.4.
+fn clause<'a>(received: &'a str, keyword: &str) -> Option<&'a str> {
+    let mut words = received.split([' ', '\t', ';']).filter(|word| !word.is_empty());
+    if received.get(..5).is_some_and(|first| first.eq_ignore_ascii_case("from ")) {
+        // The sender chooses the name behind it, which may be a keyword.
+        words.nth(1);
+    }
+    words.by_ref().find(|word| word.eq_ignore_ascii_case(keyword)).and(words.next())
+}
+
+fn without_comments(text: &str) -> String {
+    let mut depth = 0_usize;
+    let blank_comments = |character| {
+        depth += usize::from(character == '(');
+        let kept = if depth == 0 { character } else { ' ' };
+        depth = depth.saturating_sub(usize::from(character == ')'));
+        kept
+    };
+    text.chars().map(blank_comments).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use super::DeliveryId;
+
+    #[test]
+    fn only_an_id_of_the_delivering_server_belongs_to_the_transfer() {
+        let postfix = "Received: from a (a [192.0.2.1])\r\n\tby MX.example.org (Postfix) with ESMTP id 4Q\r\n\tfor <b>; date";
+        let exim = "Received: from a by mx.example.org with local (Exim 4.96)\r\n\t(envelope-from <a>)\r\n\tid 1x-Y;\r\n\tdate";
+        for (queue_id, header, text, is_of_transfer) in [
+            (Some("A 1"), postfix, "A?1", true),
+            (None, postfix, "4Q", true),
+            (None, &format!("Delivered-To: b\r\n{postfix}"), "4Q", true),
+            (None, exim, "1x-Y", true),
+            (None, "Received: from id (by x id 7) by mx.example.org id 8; date", "8", true),
+            (None, &format!("Return-Path: <a>\r\n{postfix}"), "4Q", false),
+            (None, "Received: by old.example.net with LMTP id 9; date", "9", false),
+            (None, "Received: from a (sent by mx.example.org ) id 9; date", "9", false),
+        ] {
+            let id = DeliveryId::new(queue_id, Some("mx.example.org"), header.as_bytes());
+            assert_eq!(id, DeliveryId { text: text.into(), is_of_transfer }, "{header}");
+        }
+    }
+
     #[test]
     fn without_a_queue_id_mails_still_have_ids_of_their_own() {
-        let [one, again, other] = ["a", "a", "b"]
-            .map(|text| super::of(None, format!("Received: by mx\r\n\r\n{text}").as_bytes()));
-        assert!(one == again && one != other);
+        let id = |message: &str| DeliveryId::new(None, None, message.as_bytes());
+        let [one, again, other] =
+            ["a", "a", "b"].map(|text| id(&format!("Received: by mx\r\n\r\n{text}")));
+        assert!(one == again && one != other && !one.is_of_transfer);
+        assert_ne!(id("Subject: a"), id("Subject: a"));
     }
 }

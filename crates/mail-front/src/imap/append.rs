@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::v1::{Filing, FlagOperation, Folder, StoreFlagsRequest, UidSet};
-use dag_client::{Delivery, Spool, Timestamp};
+use dag_client::{Spool, Timestamp};
 
 use super::code::Code;
 use super::command::{Append, Flags, Literal};
 use super::failure::{Failure, Result};
 use super::session::Session;
-use crate::delivery::id as delivery_id;
+use crate::delivery;
 
 impl Session<'_> {
     pub async fn append(&mut self, append: Append) -> Result {
@@ -87,22 +87,10 @@ impl Session<'_> {
         receive_time: Option<Timestamp>,
         content: Bytes,
     ) -> Result {
-        let is_added = |field: &mail_mime::fields::RawField<'_>| {
-            field.is("Return-Path") || field.is("Delivered-To")
-        };
-        let prefix: usize =
-            mail_mime::fields::all(&content).take_while(is_added).map(|field| field.0.len()).sum();
-        let id = format!("{}/{}", delivery_id::of(None, &content[prefix..]), folder.folder_id);
-        let filing = Filing {
-            folder_id: folder.folder_id,
-            system_flags: flags.system,
-            prefix_bytes: Some(prefix as u32),
-        };
-        let (client, delivery) = (
-            self.account.client,
-            Delivery { receive_time, ..Delivery::new(id, [&self.account.address], content) },
-        );
-        let stored = client.deliver_filed(delivery, filing).await?.recipients.remove(0).result?;
+        let filing =
+            Filing { folder_id: folder.folder_id, system_flags: flags.system, prefix_bytes: None };
+        let (client, address) = (self.account.client, &self.account.address);
+        let stored = delivery::append(self.gateway, address, filing, receive_time, content).await?;
         let (at, keywords) = (stored.result, flags.keywords);
         if !keywords.is_empty() {
             let uids = Some(UidSet::range(at.uid, at.uid));

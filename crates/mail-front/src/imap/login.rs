@@ -1,5 +1,6 @@
 //! From the greeting to a user's mailbox.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use base64::prelude::*;
@@ -27,7 +28,7 @@ pub async fn run<'a>(
     is_reading_room: bool,
 ) -> Result<Option<Account<'a>>> {
     let mut is_proxy = gateway.settings.imap.proxies.contains(connection.peer);
-    let slot = (!is_proxy).then(|| gateway.guests.take(connection.peer));
+    let slot = (!is_proxy).then(|| gateway.guests.take(connection.peer.into()));
     if matches!(slot, Some(None)) {
         return Err(Failure::Bye(
             "[LIMIT] too many unauthenticated connections from your address".into(),
@@ -49,9 +50,9 @@ pub async fn run<'a>(
                 let named =
                     fields.iter().find(|(name, _)| name.eq_ignore_ascii_case("x-originating-ip"));
                 if let Some(address) =
-                    named.filter(|_| is_proxy).and_then(|(_, value)| value.parse().ok())
+                    named.filter(|_| is_proxy).and_then(|(_, value)| value.parse::<IpAddr>().ok())
                 {
-                    (connection.peer, is_proxy) = (address, false);
+                    (connection.peer, is_proxy) = (address.to_canonical(), false);
                 }
                 connection.line(ID);
             }
@@ -112,6 +113,7 @@ async fn authenticate(
     let (peer, mut heard, logins) = (connection.peer, Instant::now(), &gateway.metrics.logins);
     match exchange(gateway, connection, mechanism, response, &mut heard).await? {
         Ok(identity) => {
+            gateway.authenticator.watch(&identity, peer, &connection.end);
             logins.count("ok");
             tracing::info!(%peer, master = identity.master, "logged in");
             tracing::debug!(target: "logins", %peer, user = printable(&identity.user), "accepted");
@@ -125,7 +127,7 @@ async fn authenticate(
             sleep_until(heard + gateway.authenticator.penalties.next(peer)).await;
             Err(Failure::no(Code::AuthenticationFailed, "invalid user name or password"))
         }
-        Err(Denied::Unavailable(error)) => {
+        Err(Denied::Unavailable(error) | Denied::Unproven(error)) => {
             logins.count("unavailable");
             tracing::error!(%peer, error, "cannot verify a login");
             Err(Failure::no(

@@ -1,5 +1,7 @@
 //! The command lines of LMTP.
 
+use super::reply::Reply;
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Command {
     Lhlo(String),
@@ -14,15 +16,20 @@ pub enum Command {
     Quit,
 }
 
-const SYNTAX: &str = "501 5.5.4 the arguments are malformed";
-const PARAMETER: &str = "555 5.5.4 unsupported parameter";
+const SYNTAX: Reply = Reply::fixed(501, (5, 4), "the arguments are malformed");
+const PARAMETER: Reply = Reply::fixed(555, (5, 4), "unsupported parameter");
 /// Nobody knows where the next command begins.
-const LOST: &str = "421 4.5.4 syntax: BDAT size [LAST]";
+const LOST: Reply = Reply::fixed(421, (5, 4), "syntax: BDAT size [LAST]");
 
 /// The error is the reply.
-pub fn parse(line: &[u8]) -> Result<Command, &'static str> {
-    let line = str::from_utf8(line).ok().filter(|line| !line.contains(char::is_control));
-    let line = line.ok_or("500 5.5.2 commands must be printable UTF-8")?.trim_end();
+pub fn parse(line: &[u8]) -> Result<Command, Reply> {
+    // Mail servers pass on senders in any character set, and the recipient should still get that mail.
+    let is_utf8 = str::from_utf8(line).is_ok();
+    let line = String::from_utf8_lossy(line);
+    if line.contains(char::is_control) {
+        return Err(Reply::fixed(500, (5, 2), "commands must not contain control characters"));
+    }
+    let line = line.trim_end();
     let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
     let mut words = rest.split_ascii_whitespace();
     Ok(match &*verb.to_ascii_uppercase() {
@@ -36,6 +43,9 @@ pub fn parse(line: &[u8]) -> Result<Command, &'static str> {
             Command::Xforward { queue_id: queue_id.map(str::to_owned) }
         }
         "MAIL" => mail(rest)?,
+        "RCPT" if !is_utf8 => {
+            return Err(Reply::fixed(550, (1, 3), "the address is not valid UTF-8"));
+        }
         "RCPT" => match after(rest, "TO:").and_then(path).ok_or(SYNTAX)? {
             ("", _) => return Err(SYNTAX),
             (address, "") => Command::Rcpt(address.to_owned()),
@@ -53,13 +63,13 @@ pub fn parse(line: &[u8]) -> Result<Command, &'static str> {
         "RSET" => Command::Rset,
         "NOOP" => Command::Noop,
         "QUIT" => Command::Quit,
-        "VRFY" => return Err("252 2.5.0 try RCPT"),
-        "HELO" | "EHLO" => return Err("500 5.5.1 this is LMTP: use LHLO"),
-        _ => return Err("500 5.5.1 unknown command"),
+        "VRFY" => return Err(Reply::fixed(252, (5, 0), "try RCPT")),
+        "HELO" | "EHLO" => return Err(Reply::fixed(500, (5, 1), "this is LMTP: use LHLO")),
+        _ => return Err(Reply::fixed(500, (5, 1), "unknown command")),
     })
 }
 
-fn mail(arguments: &str) -> Result<Command, &'static str> {
+fn mail(arguments: &str) -> Result<Command, Reply> {
     let ((sender, parameters), mut size) =
         (after(arguments, "FROM:").and_then(path).ok_or(SYNTAX)?, 0);
     for parameter in parameters.to_ascii_uppercase().split_ascii_whitespace() {
@@ -86,6 +96,23 @@ fn path(text: &str) -> Option<(&str, &str)> {
         it == '>' && !is_quoted
     })?;
     Some((if address.starts_with('@') { address.split_once(':')?.1 } else { address }, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recipient_must_be_utf8() {
+        let sender = "j\u{fffd}rg@example.net".to_owned();
+        assert_eq!(
+            parse(b"MAIL FROM:<j\xf6rg@example.net>"),
+            Ok(Command::Mail { sender, size: 0 })
+        );
+        assert!(
+            parse(b"RCPT TO:<j\xf6rg@example.org>").unwrap_err().to_string().starts_with("550")
+        );
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,81 @@
+//! Ends the sessions of users who were removed, disabled or given a new password.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use tokio::task::block_in_place;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::passwd::PasswdFile;
+use super::sasl::{Credential, Denied, Step};
+use super::sessions::Login;
+use super::{Authenticator, Source};
+
+const FILE_INTERVAL: Duration = Duration::from_secs(2);
+/// An editor may leave a file empty or missing for a moment.
+const SECOND_LOOK: Duration = Duration::from_secs(1);
+const DOVECOT_REQUESTS_AT_ONCE: usize = 32;
+
+impl Authenticator {
+    /// Runs until the gateway stops.
+    pub async fn review_sessions(&self) {
+        let files = async {
+            loop {
+                sleep(FILE_INTERVAL).await;
+                self.review_files().await;
+            }
+        };
+        let dovecot = async {
+            let Some(period) = self.dovecot_recheck else { return };
+            let mut ticks = interval(period);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                ticks.tick().await;
+                self.review_dovecot().await;
+            }
+        };
+        tokio::join!(files, dovecot);
+    }
+
+    pub(super) async fn review_files(&self) {
+        let suspects = self.without_line(self.sessions.logins());
+        if !suspects.is_empty() {
+            sleep(SECOND_LOOK).await;
+            self.without_line(suspects).iter().for_each(|login| self.sessions.end(login));
+        }
+    }
+
+    /// Keeps the logins whose line of a passwd file no longer admits them.
+    fn without_line(&self, mut logins: Vec<Login>) -> Vec<Login> {
+        block_in_place(|| {
+            let read = |file: Option<&PasswdFile>| file?.users().ok();
+            let users = read(self.passwd_file());
+            let masters = read(self.masters.as_deref());
+            logins.retain(|login| {
+                let Credential::Line { is_master, key, fingerprint } = &login.credential else {
+                    return false;
+                };
+                let file = if *is_master { &masters } else { &users };
+                let entry = file.as_ref().and_then(|file| file.entry(key, login.peer));
+                entry.is_none_or(|entry| entry.fingerprint != *fingerprint)
+            });
+        });
+        logins
+    }
+
+    /// Dovecot announces no changes, so the only way to learn of one is to log in again. Sessions outlive a Dovecot
+    /// that is unavailable, or its restart would disconnect everybody.
+    pub(super) async fn review_dovecot(&self) {
+        let Source::Dovecot(socket) = &self.source else { return };
+        let review = |login: Login| async move {
+            let Credential::Dovecot { message, user } = &login.credential else { return };
+            match socket.plain(message, login.peer).await {
+                Ok(Step::Done(identity, _)) if identity.user == *user => {}
+                Err(Denied::Unavailable(_)) => {}
+                _ => self.sessions.end(&login),
+            }
+        };
+        let logins = stream::iter(self.sessions.logins());
+        logins.for_each_concurrent(DOVECOT_REQUESTS_AT_ONCE, review).await;
+    }
+}

@@ -1,0 +1,161 @@
+//! Decides in which folder each recipient gets a message, and delivers to each database separately, so that one that
+//! is unavailable fails only its own recipients.
+
+use std::collections::HashMap;
+
+use dag_client::v1::locate_folder_request::Folder as Wanted;
+use dag_client::v1::{Filing, LocateFolderRequest};
+use dag_client::{Delivery, Place};
+use futures::{StreamExt as _, stream};
+use mail_mime::fields;
+
+use super::copies::Copies;
+use super::error::{Error, Result};
+use super::id::DeliveryId;
+use super::message::{Envelope, Message};
+use super::recipient::Recipient;
+use crate::gateway::Gateway;
+
+/// Of the sender in the trace; `Return-Path` has all of it.
+const SENDER_BYTES_MAX: usize = 254;
+const REQUESTS_AT_ONCE: usize = 16;
+
+struct Destination {
+    place: Place,
+    /// Empty for the INBOX.
+    folder_id: String,
+}
+
+/// The recipients that one request serves: the inboxes of a database, or one folder.
+struct Share {
+    destination: Destination,
+    /// Positions in the envelope.
+    members: Vec<usize>,
+}
+
+/// Returns, for each recipient in order, the delivery id under which the message is stored.
+pub async fn deliver(
+    gateway: &Gateway,
+    envelope: &Envelope,
+    message: Message,
+) -> Vec<Result<String>> {
+    let Envelope { sender, recipients, .. } = envelope;
+    let (varying_bytes, added_bytes) = (message.varying_bytes, message.added_bytes);
+    let content = match message.finish().await {
+        Ok(content) => content,
+        Err(error) => return vec![Err(error); recipients.len()],
+    };
+    let header = &content[added_bytes..content.len().min(mail_mime::limits::HEADER_BYTES)];
+    let id = DeliveryId::new(envelope.queue_id.as_deref(), Some(&envelope.client), header);
+    let destinations = destinations(gateway, recipients, is_spam(gateway, header)).await;
+    let (shares, mut results) = shares(destinations);
+    let envelope_from = sender[..sender.floor_char_boundary(SENDER_BYTES_MAX)].to_owned();
+    let delivery = Delivery { envelope_from, content, ..Delivery::default() };
+    let mut requests = Vec::new();
+    for share in &shares {
+        let filing = Filing {
+            folder_id: share.destination.folder_id.clone(),
+            system_flags: 0,
+            prefix_bytes: Some(varying_bytes as u32),
+        };
+        let copies = Copies { gateway, id: &id, delivery: &delivery, filing };
+        requests.push(send(copies, share, recipients));
+    }
+    results.extend(stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE).concat().await);
+    results.sort_by_key(|(position, _)| *position);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+fn is_spam(gateway: &Gateway, header: &[u8]) -> bool {
+    fields::all(header).any(|field| {
+        gateway.settings.lmtp.spam_fields.iter().any(|name| field.is(name))
+            && field.unfolded().to_ascii_lowercase().starts_with(b"yes")
+    })
+}
+
+async fn destinations(
+    gateway: &Gateway,
+    recipients: &[Recipient],
+    is_spam: bool,
+) -> Vec<Result<Destination>> {
+    let mut first_addresses = HashMap::new();
+    let mut lookups = Vec::new();
+    for recipient in recipients {
+        let first = first_addresses.entry(recipient.place.mailbox).or_insert(&recipient.address);
+        let is_alias = !first.eq_ignore_ascii_case(&recipient.address);
+        let folder = if is_spam {
+            Some(Wanted::Junk(true))
+        } else {
+            recipient.detail.clone().map(Wanted::Path)
+        };
+        lookups.push(destination(gateway, recipient, folder, is_alias));
+    }
+    stream::iter(lookups).buffered(REQUESTS_AT_ONCE).collect().await
+}
+
+/// No sender creates a folder by naming it: the message then goes to the INBOX.
+async fn destination(
+    gateway: &Gateway,
+    recipient: &Recipient,
+    folder: Option<Wanted>,
+    is_alias: bool,
+) -> Result<Destination> {
+    let mut place = recipient.place;
+    // The address may have gone to another mailbox. There a folder's id means something else, and the copy for a
+    // former alias would be of no use.
+    if folder.is_some() || is_alias {
+        let found = gateway.outages.look_up(gateway.client.locate(&recipient.address)).await?;
+        place = found.map_err(Error::of_lookup)?;
+    }
+    let Some(folder) = folder else { return Ok(Destination { place, folder_id: String::new() }) };
+    let is_junk = matches!(folder, Wanted::Junk(_));
+    let request = LocateFolderRequest { mailbox: None, folder: Some(folder) };
+    let lookup = gateway.client.locate_folder(place.mailbox, request);
+    let folder_id = match gateway.outages.read(place, lookup).await? {
+        // A mailbox that has no room for Junk still takes the mail.
+        Err(error) if is_junk && !error.is_retryable() => String::new(),
+        found => found.map_err(Error::of_lookup)?.folder_id,
+    };
+    Ok(Destination { place, folder_id })
+}
+
+/// Also returns the results of the recipients who have no destination.
+fn shares(destinations: Vec<Result<Destination>>) -> (Vec<Share>, Vec<(usize, Result<String>)>) {
+    let mut shares = HashMap::new();
+    let mut failures = Vec::new();
+    for (position, destination) in destinations.into_iter().enumerate() {
+        match destination {
+            Ok(destination) => {
+                let Destination { place, folder_id } = &destination;
+                let folder = (!folder_id.is_empty()).then(|| (place.mailbox, folder_id.clone()));
+                let share = shares.entry((place.database, folder));
+                share.or_insert(Share { destination, members: Vec::new() }).members.push(position);
+            }
+            Err(error) => failures.push((position, Err(error))),
+        }
+    }
+    (shares.into_values().collect(), failures)
+}
+
+async fn send(
+    copies: Copies<'_>,
+    share: &Share,
+    recipients: &[Recipient],
+) -> Vec<(usize, Result<String>)> {
+    let addresses = share.members.iter().map(|at| recipients[*at].address.clone()).collect();
+    let work = async {
+        let results = copies.store(addresses).await;
+        let has_response =
+            results.iter().any(|it| !it.as_ref().is_err_and(dag_client::Error::is_retryable));
+        (results, has_response)
+    };
+    let bytes = copies.delivery.content.len();
+    let results = match copies.gateway.outages.deliver(share.destination.place, bytes, work).await {
+        Ok(results) => results
+            .into_iter()
+            .map(|it| it.map(|receipt| receipt.id).map_err(Error::of_delivery))
+            .collect(),
+        Err(outage) => vec![Err(outage.into()); share.members.len()],
+    };
+    share.members.iter().copied().zip(results).collect()
+}

@@ -1,0 +1,92 @@
+//! Finds the mailbox of a recipient's address, and creates it where the configuration says so.
+
+use dag_client::Place;
+
+use super::error::{Error, Refusal, Result};
+use crate::auth::Listing;
+use crate::gateway::Gateway;
+
+pub struct Recipient {
+    /// As the sender wrote it, with `auth.domain` if it had no domain.
+    pub(super) as_given: String,
+    /// The address under which the store knows the mailbox.
+    pub(super) address: String,
+    /// The folder that was named behind the delimiter.
+    pub(super) detail: Option<String>,
+    /// Where the mailbox was when the gateway last heard of it.
+    pub(super) place: Place,
+}
+
+impl Recipient {
+    /// Tries the whole address, then the address without its detail, then the domain's catch-all address.
+    pub async fn find(gateway: &Gateway, given: &str) -> Result<Self> {
+        let settings = &gateway.settings;
+        let (local, domain) = match (given.rsplit_once('@'), &settings.auth.domain) {
+            (Some(parts), _) => parts,
+            (None, Some(domain)) => (given, domain.as_str()),
+            (None, None) => {
+                let why = "the address has no domain, and auth.domain is not set";
+                return Err(Error::Refused(Refusal::InvalidAddress(why.into())));
+            }
+        };
+        let as_given = format!("{local}@{domain}");
+        let local = local.trim_matches('"');
+        let mut address = format!("{local}@{domain}");
+        let mut detail = None;
+        let mut found = mailbox(gateway, &address).await;
+        if is_unknown(&found)
+            && let Some((user, folder)) =
+                local.split_once(|it| settings.lmtp.delimiters.contains(it))
+        {
+            address = format!("{user}@{domain}");
+            detail = Some(folder.to_owned());
+            found = mailbox(gateway, &address).await;
+        }
+        let is_domain = |it: &String| it.to_lowercase() == domain.to_lowercase();
+        if is_unknown(&found) && settings.lmtp.create_mailboxes_in.iter().any(is_domain) {
+            found = create(gateway, &address).await;
+        } else if found == Err(Error::Refused(Refusal::NoMailbox)) {
+            address = format!("*@{domain}");
+            detail = None;
+            found = locate(gateway, &address).await;
+        }
+        let place = found?;
+        gateway.outages.check(place)?;
+        Ok(Self { as_given, address, detail, place })
+    }
+}
+
+fn is_unknown(found: &Result<Place>) -> bool {
+    matches!(found, Err(Error::Refused(Refusal::NoMailbox | Refusal::InvalidAddress(_))))
+}
+
+/// A user whose first login would create the mailbox gets it with the first message too.
+async fn mailbox(gateway: &Gateway, address: &str) -> Result<Place> {
+    match locate(gateway, address).await {
+        Err(Error::Refused(Refusal::NoMailbox)) if gateway.settings.imap.create_mailboxes => {
+            match gateway.authenticator.listing(address) {
+                Listing::Listed => {
+                    // A login creates it in lower case, and the store decides whether that is this address.
+                    create(gateway, &address.to_lowercase()).await?;
+                    locate(gateway, address).await
+                }
+                Listing::Absent => Err(Error::Refused(Refusal::NoMailbox)),
+                Listing::Unknown => Err(Error::Deferred(
+                    "the password file or this user's line is unusable; run `holdfast-front --check`"
+                        .into(),
+                )),
+            }
+        }
+        found => found,
+    }
+}
+
+async fn locate(gateway: &Gateway, address: &str) -> Result<Place> {
+    let found = gateway.outages.look_up(gateway.client.locate_cached(address)).await?;
+    found.map_err(Error::of_lookup)
+}
+
+async fn create(gateway: &Gateway, address: &str) -> Result<Place> {
+    let created = gateway.outages.create(Box::pin(gateway.create_mailbox(address))).await?;
+    created.map_err(Error::of_lookup)
+}
