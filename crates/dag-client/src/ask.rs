@@ -1,14 +1,18 @@
 //! The series of attempts: whom to ask, what to make of the answer, when to stop.
 
+mod upload;
+
 use std::collections::HashSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dag_api::mailbox::v1::CommitToken;
+use bytes::Bytes;
+use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
 use dag_api::mailbox::v1::LocateMailboxRequest;
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
+use dag_api::mailbox::v1::{BodyChunk, CommitToken};
 use dag_api::{Problem, REASON_HEADER, Reason, Retry, convert};
 use dag_types::DatabaseId;
 use tokio::time::{Instant, timeout_at};
@@ -16,6 +20,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
+use crate::chunks::chunks;
 use crate::error::{Stop, is_passing, was_never_sent};
 use crate::lineage::{LineageMemory, NodeLineages, Standing};
 use crate::nodes::{Node, Nodes, Whom};
@@ -23,6 +28,7 @@ use crate::options::Options;
 use crate::places::Places;
 use crate::tls::Trouble;
 use crate::trial::{Sent, Trial};
+use upload::{Progress, Upload};
 
 /// Hints followed at once; after so many in a row the nodes disagree, and a pause is due.
 const HINTS_IN_A_ROW: u32 = 3;
@@ -40,16 +46,34 @@ pub(crate) struct Shared {
 #[derive(Clone)]
 pub(crate) struct Attempt {
     pub(crate) service: MailboxServiceClient<Channel>,
-    pub(crate) until: Instant,
+    /// `None` for an upload that is limited by its progress.
+    until: Option<Instant>,
     /// Why the call is made, for the audit.
     reason: Option<Arc<str>>,
+    progress: Option<Progress>,
 }
 
 impl Attempt {
+    fn new(node: &Node, until: Instant, reason: Option<Arc<str>>) -> Self {
+        Self { service: service(node), until: Some(until), reason, progress: None }
+    }
+
+    /// The chunks of a message, each counted as progress when the transport takes it.
+    pub(crate) fn chunks(&self, content: &Bytes) -> impl Iterator<Item = BodyChunk> + Send + use<> {
+        let progress = self.progress.clone();
+        chunks(content).inspect(move |chunk| {
+            if let Some(progress) = &progress {
+                progress.add(chunk.data.len());
+            }
+        })
+    }
+
     /// Adds the attempt's end to a message, for the node to heed.
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        request.set_timeout(self.until.saturating_duration_since(Instant::now()));
+        if let Some(until) = self.until {
+            request.set_timeout(until.saturating_duration_since(Instant::now()));
+        }
         if let Some(reason) = &self.reason {
             request
                 .metadata_mut()
@@ -69,6 +93,8 @@ pub(crate) struct Question {
     pub(crate) subject: Subject,
     /// What an attempt is granted beyond the usual.
     pub(crate) extra: Duration,
+    /// The size of the messages that it carries.
+    pub(crate) upload_bytes: usize,
     /// It changes something, so a lost response leaves its outcome in doubt.
     pub(crate) is_change: bool,
     /// Why it is asked, for the audit.
@@ -77,7 +103,23 @@ pub(crate) struct Question {
 
 impl Question {
     pub(crate) fn new(whom: Whom, subject: Subject) -> Self {
-        Self { whom, subject, extra: Duration::ZERO, is_change: false, reason: None }
+        Self {
+            whom,
+            subject,
+            extra: Duration::ZERO,
+            upload_bytes: 0,
+            is_change: false,
+            reason: None,
+        }
+    }
+
+    /// Makes it a change that carries messages of this size.
+    pub(crate) fn change(&mut self, upload_bytes: usize, options: &Options) {
+        self.is_change = true;
+        self.upload_bytes = upload_bytes;
+        if upload_bytes > SINGLE_FRAME_BYTES_MAX {
+            self.extra = options.upload_time(upload_bytes as u64);
+        }
     }
 }
 
@@ -104,19 +146,31 @@ impl Shared {
         let mut hint: Option<Node> = None;
         let mut hints = 0;
         let mut without_dag = HashSet::new();
-        while let Some(until) = trial.attempt_until(question.extra) {
+        let mut upload = Upload::of(self, &question);
+        while let Some(mut until) = trial.attempt_until(question.extra) {
             let node = hint.take().unwrap_or_else(|| self.nodes.choose(question.whom));
-            let attempt =
-                Attempt { service: service(&node), until, reason: question.reason.clone() };
             trial.sends(if question.is_change { self.change_at(&node) } else { Sent::Read });
-            let next = match timeout_at(until, call(attempt)).await {
-                Ok(Ok((value, token))) => {
+            let answer = match &mut upload {
+                Some(upload) => {
+                    let was_patient = upload.is_patient;
+                    let answer = Box::pin(upload.attempt(&node, &mut until, trial, &call)).await;
+                    // The link may have been too slow, which is no reason to try another node.
+                    hint = (upload.is_patient && !was_patient).then(|| node.clone());
+                    answer
+                }
+                None => {
+                    let attempt = Attempt::new(&node, until, question.reason.clone());
+                    timeout_at(until, call(attempt)).await.ok()
+                }
+            };
+            let next = match answer {
+                Some(Ok((value, token))) => {
                     if self.counts(&question, &node, token, until, trial).await {
                         return Ok(value);
                     }
                     Next::Pause(None)
                 }
-                Ok(Err(status)) => {
+                Some(Err(status)) => {
                     // One node without a DAG may have lost its disk; all of them have no DAG.
                     match Problem::from_status(&status) {
                         Some(problem) if problem.reason == Reason::Unprovisioned => {
@@ -129,7 +183,7 @@ impl Shared {
                     }
                     self.refused(&question, &node, status, trial)?
                 }
-                Err(_) => {
+                None => {
                     trial.maybe_done(format!("{} did not respond in time", node.endpoint));
                     self.nodes.failed(question.whom, &node);
                     Next::Pause(None)
@@ -189,7 +243,7 @@ impl Shared {
         let Ok(token) = convert::token(token) else { return false };
         self.node_lineages.note(&node.endpoint, token.lineage);
         if self.lineage.judge(token.lineage) == Standing::Unknown {
-            let attempt = Attempt { service: service(node), until, reason: None };
+            let attempt = Attempt::new(node, until, None);
             let _ = timeout_at(until, self.learn_chain(attempt, subject.clone())).await;
         }
         self.lineage.judge(token.lineage) == Standing::Newest

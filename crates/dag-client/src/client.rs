@@ -300,7 +300,8 @@ impl Client {
         F: Fn(Attempt, Place) -> Fut,
         Fut: Future<Output = Answer<T>>,
     {
-        self.follow_mailbox(name, (extra, false), &mut Trial::new(&self.shared.options), call).await
+        let prepare = |question: &mut Question| question.extra = extra;
+        self.follow_mailbox(name, prepare, &mut Trial::new(&self.shared.options), call).await
     }
 
     /// As [`ask_mailbox`](Self::ask_mailbox), for a call that changes something.
@@ -313,14 +314,14 @@ impl Client {
         F: Fn(Attempt, Place) -> Fut,
         Fut: Future<Output = Answer<T>>,
     {
-        self.change_mailbox_with(name, std::time::Duration::ZERO, call).await
+        self.upload(name, 0, call).await
     }
 
-    /// The same with more time for each attempt.
-    pub(crate) async fn change_mailbox_with<T, F, Fut>(
+    /// The same for a change that carries messages of so many bytes.
+    pub(crate) async fn upload<T, F, Fut>(
         &self,
         name: &MailboxName,
-        extra: std::time::Duration,
+        bytes: usize,
         call: F,
     ) -> Result<T, Error>
     where
@@ -328,7 +329,8 @@ impl Client {
         Fut: Future<Output = Answer<T>>,
     {
         let mut trial = Trial::new(&self.shared.options);
-        let error = match self.follow_mailbox(name, (extra, true), &mut trial, call).await {
+        let prepare = |question: &mut Question| question.change(bytes, &self.shared.options);
+        let error = match self.follow_mailbox(name, prepare, &mut trial, call).await {
             Ok(value) => return Ok(value),
             Err(error) => error,
         };
@@ -338,7 +340,7 @@ impl Client {
     async fn follow_mailbox<T, F, Fut>(
         &self,
         name: &MailboxName,
-        (extra, is_change): (std::time::Duration, bool),
+        prepare: impl Fn(&mut Question),
         trial: &mut Trial,
         call: F,
     ) -> Result<T, Error>
@@ -351,7 +353,7 @@ impl Client {
         loop {
             let place = shared.locate(name, fresh, trial).await?;
             let mut question = self.question(Whom::Active(place.database), name.subject());
-            (question.extra, question.is_change) = (extra, is_change);
+            prepare(&mut question);
             match shared.ask(question, trial, |attempt| call(attempt, place)).await {
                 Ok(value) => return Ok(value),
                 Err(Stop::Relocate(problem)) => {

@@ -10,8 +10,8 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use dag_api::mailbox::v1::deliver_messages_response::Outcome as Answered;
 use dag_api::mailbox::v1::{
-    CommitToken, DeliverCode, DeliverHeader, DeliverMessageRequest, DeliverMessagesRequest,
-    DeliverMessagesResponse, DeliverResult, Delivered, Filing, Recipient,
+    BodyChunk, CommitToken, DeliverCode, DeliverHeader, DeliverMessageRequest,
+    DeliverMessagesRequest, DeliverMessagesResponse, DeliverResult, Delivered, Filing, Recipient,
 };
 use dag_api::{Problem, Reason, limits};
 use dag_types::{DatabaseId, MailboxId};
@@ -20,7 +20,7 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use crate::ask::{Answer, Attempt, Question, Shared};
-use crate::chunks::{chunks, digest, fits_one_frame};
+use crate::chunks::{digest, fits_one_frame};
 use crate::error::{Error, Stop};
 use crate::nodes::Whom;
 use crate::places::{MailboxName, Place};
@@ -247,8 +247,7 @@ impl Work<'_> {
             Way::Calls => {
                 let subject = MailboxName::from(share.members[0].1.mailbox).subject();
                 let mut question = Question::new(Whom::Active(share.database), subject);
-                question.extra = self.shared.upload_extra(&content);
-                question.is_change = true;
+                question.change(content.len(), &self.shared.options);
                 let call =
                     |attempt: Attempt| deliver_once(attempt, header.clone(), content.clone());
                 self.shared.ask(question, &mut trial, call).await
@@ -341,25 +340,14 @@ fn refusal(result: &DeliverResult) -> Error {
     }
 }
 
-impl Shared {
-    /// What an upload of several frames may take beyond the usual.
-    pub(crate) fn upload_extra(&self, content: &[u8]) -> std::time::Duration {
-        if fits_one_frame(content) {
-            return std::time::Duration::ZERO;
-        }
-        let rate = self.options.upload_bytes_per_second.max(1);
-        std::time::Duration::from_millis(content.len() as u64 * 1_000 / rate)
-    }
-}
-
 /// The frames of one message.
 pub(crate) fn frames(
     header: DeliverHeader,
-    content: &Bytes,
-) -> impl Iterator<Item = DeliverMessagesRequest> + Send + use<> {
+    chunks: impl Iterator<Item = BodyChunk> + Send,
+) -> impl Iterator<Item = DeliverMessagesRequest> + Send {
     let delivery_id = header.delivery_id.clone();
     let mut header = Some(header);
-    chunks(content).map(move |chunk| DeliverMessagesRequest {
+    chunks.map(move |chunk| DeliverMessagesRequest {
         delivery_id: delivery_id.clone(),
         header: header.take(),
         chunk: Some(chunk),
@@ -377,7 +365,7 @@ async fn deliver_once(
         let answer = attempt.service.deliver_message(request).await?.into_inner();
         answer.delivered.ok_or_else(|| Status::internal("the response is empty"))?
     } else {
-        let request = attempt.request(tokio_stream::iter(frames(header, &content)));
+        let request = attempt.request(tokio_stream::iter(frames(header, attempt.chunks(&content))));
         let mut answers = attempt.service.deliver_messages(request).await?.into_inner();
         let answer = answers.message().await?;
         outcome(answer.ok_or_else(|| Status::unavailable("the stream ended without a response"))?)?

@@ -29,7 +29,7 @@
 //! | `spool.rs` | a large message on its way in, kept out of memory |
 //! | `deliver.rs` | one message to many recipients, grouped by database |
 //! | `session.rs`, `stream.rs` | many deliveries in flight on one stream per database |
-//! | `ask.rs` | the series of attempts |
+//! | `ask.rs`, `ask/upload.rs` | the series of attempts; those that carry a large message |
 //! | `tls.rs` | certificates, and why they were not taken |
 //! | `lineage.rs` | which answers come too late by a whole site |
 

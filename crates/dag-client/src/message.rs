@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use crate::ask::{Answer, Attempt};
-use crate::chunks::{chunks, digest, fits_one_frame};
+use crate::chunks::{digest, fits_one_frame};
 use crate::client::{Client, new_id};
 use crate::deliver::check_size;
 use crate::error::Error;
@@ -112,7 +112,6 @@ impl Client {
         uid: u32,
     ) -> Result<Appended, Error> {
         check_size(&append.content)?;
-        let extra = self.shared.upload_extra(&append.content);
         let blake3 = digest(&append.content);
         let request_id = append.request_id.clone().unwrap_or_else(new_id);
         let call = |attempt: Attempt, place: Place| {
@@ -131,7 +130,7 @@ impl Client {
             };
             append_once(attempt, header, append.content.clone())
         };
-        self.change_mailbox_with(&name.into(), extra, call).await
+        self.upload(&name.into(), append.content.len(), call).await
     }
 
     /// One page of a folder, ascending by UID; an empty token asks for the first.
@@ -295,7 +294,7 @@ async fn append_once(
     } else {
         let request_id = header.request_id.clone();
         let mut header = Some(header);
-        let frames = chunks(&content).map(move |chunk| AppendMessagesRequest {
+        let frames = attempt.chunks(&content).map(move |chunk| AppendMessagesRequest {
             request_id: request_id.clone(),
             header: header.take(),
             chunk: Some(chunk),

@@ -118,6 +118,13 @@ impl Nodes {
         Some(node)
     }
 
+    /// The same node on a connection of its own, without pings. It closes with the last clone.
+    pub(crate) fn unshared(&self, node: &Node) -> Node {
+        let endpoint = self.endpoint(&node.endpoint, self.state().tls.as_ref());
+        endpoint
+            .map_or_else(|_| node.clone(), |it| Node { channel: it.connect_lazy(), ..node.clone() })
+    }
+
     fn learn(&self, endpoint: &str) -> Result<Node, InvalidEndpoint> {
         let mut state = self.state();
         if let Some(node) = state.nodes.iter().find(|node| &*node.endpoint == endpoint) {
@@ -149,15 +156,20 @@ impl Nodes {
     }
 
     fn channel(&self, endpoint: &str, tls: Option<&Tls>) -> Result<Channel, InvalidEndpoint> {
+        Ok(self
+            .endpoint(endpoint, tls)?
+            .http2_keep_alive_interval(Duration::from_secs(1))
+            .keep_alive_timeout(Duration::from_secs(1))
+            .connect_lazy())
+    }
+
+    fn endpoint(&self, endpoint: &str, tls: Option<&Tls>) -> Result<Endpoint, InvalidEndpoint> {
         let invalid = |_| InvalidEndpoint::Malformed { endpoint: endpoint.to_owned() };
         Ok(secure(Endpoint::from_shared(endpoint.to_owned()).map_err(invalid)?, tls)?
             .connect_timeout(self.connect)
-            .http2_keep_alive_interval(Duration::from_secs(1))
-            .keep_alive_timeout(Duration::from_secs(1))
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(8 << 20)
-            .max_frame_size(FRAME_BYTES)
-            .connect_lazy())
+            .max_frame_size(FRAME_BYTES))
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {

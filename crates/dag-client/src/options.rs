@@ -55,10 +55,18 @@ pub struct Options {
     /// Bytes of unanswered messages in one session; a message counts as at least 4 KiB.
     pub session_bytes: usize,
     /// What an upload of more than one frame is granted on top of the attempt: its size at this
-    /// rate.
+    /// rate. A slower upload starts again, and the patience then runs only while it makes no
+    /// progress.
     pub upload_bytes_per_second: u64,
     /// For a DAG with TLS. Endpoints are `https` then, and no hint leads to one that is not.
     pub tls: Option<Tls>,
+}
+
+impl Options {
+    /// How long so many bytes take at the expected rate.
+    pub(crate) fn upload_time(&self, bytes: u64) -> Duration {
+        Duration::from_millis(bytes * 1_000 / self.upload_bytes_per_second.max(1))
+    }
 }
 
 impl Default for Options {

@@ -33,7 +33,7 @@ use crate::places::{MailboxName, Place};
 use crate::trial::Trial;
 
 macro_rules! ask {
-    ($client:expr, $ask:ident, $name:expr, $method:ident, $request:expr) => {{
+    ($client:expr, $ask:ident, $name:expr, $method:ident, $request:expr $(, $bytes:expr)?) => {{
         let call = |attempt: Attempt, place: Place| {
             let mut message = $request.clone();
             message.mailbox = $client.reference($request.mailbox.as_ref(), place);
@@ -45,7 +45,7 @@ macro_rules! ask {
                 Ok((answer, token))
             }
         };
-        $client.$ask(&$name.into(), call).await
+        $client.$ask(&$name.into(), $($bytes,)? call).await
     }};
 }
 
@@ -129,8 +129,6 @@ changes! {
     set_subscription => set_subscription(SetSubscriptionRequest) -> SetSubscriptionResponse;
     /// Gives or takes rights on a folder.
     set_folder_rights => set_folder_rights(SetFolderRightsRequest) -> SetFolderRightsResponse;
-    /// Puts several messages into a folder, all or none.
-    append_batch => append_batch(AppendBatchRequest) -> AppendBatchResponse;
     /// Changes flags; [`Client::store_flags`] with all its fields.
     change_flags => store_flags(StoreFlagsRequest) -> StoreFlagsResponse;
     /// Copies messages, all or none.
@@ -146,6 +144,19 @@ changes! {
 }
 
 impl Client {
+    /// Puts several messages into a folder, all or none.
+    pub async fn append_batch(
+        &self,
+        name: impl Into<MailboxName>,
+        mut request: AppendBatchRequest,
+    ) -> Result<AppendBatchResponse, Error> {
+        if request.request_id.is_empty() {
+            request.request_id = new_id();
+        }
+        let bytes = request.messages.iter().map(|message| message.content.len()).sum();
+        ask!(self, upload, name, append_batch, request, bytes)
+    }
+
     /// A page of what became of messages of one database.
     pub async fn trace(
         &self,

@@ -21,6 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::ask::{Shared, service};
+use crate::chunks::chunks;
 use crate::deliver::frames;
 use crate::error::{Error, Stop, is_passing, was_never_sent};
 use crate::nodes::{Node, Whom};
@@ -133,7 +134,7 @@ impl DatabaseStream {
             return;
         }
         if let Some(wire) = wire {
-            wire.outbox.extend(frames(job.header.clone(), &job.content));
+            wire.outbox.extend(frames(job.header.clone(), chunks(&job.content)));
         }
         self.flights.insert(id, (job, Flight::Queued));
     }
@@ -145,7 +146,7 @@ impl DatabaseStream {
         for (job, flight) in self.flights.values_mut() {
             if !matches!(flight, Flight::Paused(_)) {
                 *flight = Flight::Queued;
-                wire.outbox.extend(frames(job.header.clone(), &job.content));
+                wire.outbox.extend(frames(job.header.clone(), chunks(&job.content)));
             }
         }
         // The node may want to see a frame before it answers the call, so both go on at once.
@@ -347,7 +348,7 @@ impl DatabaseStream {
                 Flight::Sent(at) => overdue |= now > at + attempt,
                 Flight::Paused(due) if now >= due => {
                     *flight = Flight::Queued;
-                    wire.outbox.extend(frames(job.header.clone(), &job.content));
+                    wire.outbox.extend(frames(job.header.clone(), chunks(&job.content)));
                 }
                 Flight::Queued | Flight::Paused(_) => {}
             }

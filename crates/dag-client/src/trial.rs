@@ -57,6 +57,11 @@ impl Trial {
         self.deadline
     }
 
+    /// Adds time that does not count against the patience.
+    pub(crate) fn extend(&mut self, time: Duration) {
+        self.deadline += time;
+    }
+
     /// Where an attempt that begins now ends; `None` when the patience is over.
     pub(crate) fn attempt_until(&self, extra: Duration) -> Option<Instant> {
         let now = Instant::now();

@@ -5,6 +5,7 @@ mod deliveries;
 mod doubts;
 mod fake;
 mod sessions;
+mod uploads;
 
 use std::time::Duration;
 
