@@ -49,7 +49,7 @@ class Servers(Stage):
         lines = ["25 inet n - n - - smtpd", "postlog unix-dgram n - n - 1 postlogd"]
         for name, _, program in (it.partition(":") for it in f"{services} scache verify proxymap flush showq".split()):
             private = "n" if name in ("cleanup", "qmgr", "flush", "showq") else "-"
-            lines.append(f"{name} unix {private} - n {'1 1' if name == 'qmgr' else '- 1' if name == 'verify' else '- 0'} {program or name}")
+            lines.append(f"{name} unix {private} - n {'1 1' if name == 'qmgr' else '- 1' if name in ('scache', 'verify') else '- 0'} {program or name}")
         self.write("postfix/master.cf", "\n".join(lines))
         settings = f"""
 compatibility_level = 3.6
