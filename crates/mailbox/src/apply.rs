@@ -19,6 +19,7 @@ mod folder_delete;
 mod folder_update;
 mod inbox;
 mod items;
+mod keyword_table;
 mod mailbox;
 mod merge;
 mod message;

@@ -65,6 +65,8 @@ pub const TIME_IS_CORRECTED: u32 = 11;
 /// From this version on counters jump above those of other branches, a conditional STORE takes jumps into account,
 /// and the merge takes over permanent expunges.
 pub const BRANCHES_CONVERGE: u32 = 11;
+/// From this version on keywords keep their first spelling, and those that no message has make room for new ones.
+pub const KEYWORDS_ARE_KEPT: u32 = 11;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -284,6 +286,19 @@ impl Operation {
 }
 
 impl Operation {
+    fn may_add_keywords(&self) -> bool {
+        match self {
+            Self::Append(append) => !append.keywords.is_empty(),
+            Self::AppendMany(append) => append.messages.iter().any(|it| !it.keywords.is_empty()),
+            Self::StoreFlags(store) => !store.keywords.is_empty(),
+            Self::CopyMessages(_)
+            | Self::MoveMessages(_)
+            | Self::RestoreItems(_)
+            | Self::MergeEmail(_) => true,
+            _ => false,
+        }
+    }
+
     fn merges(&self) -> bool {
         matches!(self, Self::ReadHistories(_) | Self::MergeFolder(_) | Self::MergeEmail(_))
     }
@@ -618,6 +633,11 @@ impl Command {
         let is_conditional = matches!(&self.operation, Some(Operation::StoreFlags(it)) if it.unchanged_since.is_some());
         if is_conditional && known() >= BRANCHES_CONVERGE {
             self.version = self.version.max(BRANCHES_CONVERGE);
+        }
+        if self.operation.as_ref().is_some_and(Operation::may_add_keywords)
+            && known() >= KEYWORDS_ARE_KEPT
+        {
+            self.version = self.version.max(KEYWORDS_ARE_KEPT);
         }
         if self.operation.as_ref().is_some_and(Operation::has_foreign_numbers) {
             // Whoever proposes it has asked whether all can read it.

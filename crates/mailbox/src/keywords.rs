@@ -3,11 +3,15 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::command::KEYWORDS_ARE_KEPT;
 use crate::limits;
 use crate::records::KeywordTable;
 use crate::response::{Reason, Rejection};
 
-/// A keyword in the form it is stored and compared in: ASCII lower case.
+/// The name of a position that has been freed.
+const FREE: &str = "";
+
+/// A keyword in the form it is compared in: ASCII lower case.
 ///
 /// RFC 9051 9: a `flag-keyword` is an atom, so `\Anything` is none.
 pub fn normalise(keyword: &str) -> Result<String, Rejection> {
@@ -22,18 +26,27 @@ fn is_atom_char(byte: u8) -> bool {
     byte.is_ascii_graphic() && !b"(){%*\"\\]".contains(&byte)
 }
 
-/// Normalises all, or refuses the first that is none.
-pub(crate) fn normalise_all(keywords: &[String]) -> Result<Vec<String>, Rejection> {
+/// The keywords in the form that a command of this version stores, or the refusal of the first that is none.
+pub(crate) fn as_stored(keywords: &[String], version: u32) -> Result<Vec<String>, Rejection> {
     limits::KEYWORDS_PER_FOLDER.check(keywords.len())?;
-    keywords.iter().map(|keyword| normalise(keyword)).collect()
+    let stored = |keyword: &String| {
+        let lower = normalise(keyword)?;
+        Ok(if version < KEYWORDS_ARE_KEPT { lower } else { keyword.clone() })
+    };
+    keywords.iter().map(stored).collect()
 }
 
 impl KeywordTable {
+    /// The position of a keyword, in any case.
+    pub(crate) fn position(&self, keyword: &str) -> Option<usize> {
+        self.names.iter().position(|name| name.eq_ignore_ascii_case(keyword))
+    }
+
     /// The bits of those keywords that the folder knows.
     pub(crate) fn known_bits(&self, keywords: &[String]) -> u128 {
         keywords
             .iter()
-            .filter_map(|keyword| self.names.iter().position(|name| name == keyword))
+            .filter_map(|keyword| self.position(keyword))
             .fold(0, |bits, position| bits | 1 << position)
     }
 
@@ -41,9 +54,13 @@ impl KeywordTable {
     pub(crate) fn bits(&mut self, keywords: Vec<String>) -> Result<u128, Rejection> {
         let mut bits = 0;
         for keyword in keywords {
-            let position = match self.names.iter().position(|name| *name == keyword) {
-                Some(position) => position,
-                None => {
+            let position = match (self.position(&keyword), self.position(FREE)) {
+                (Some(position), _) => position,
+                (None, Some(free)) => {
+                    self.names[free] = keyword;
+                    free
+                }
+                (None, None) => {
                     limits::KEYWORDS_PER_FOLDER.check(self.names.len() + 1)?;
                     self.names.push(keyword);
                     self.names.len() - 1
@@ -52,6 +69,28 @@ impl KeywordTable {
             bits |= 1 << position;
         }
         Ok(bits)
+    }
+
+    /// Whether all of these keywords can be added.
+    pub(crate) fn has_room_for(&self, keywords: &[String]) -> bool {
+        let taken = self.names.iter().filter(|name| *name != FREE).count();
+        let new = keywords.iter().filter(|keyword| self.position(keyword).is_none()).count();
+        (taken + new) as u64 <= limits::KEYWORDS_PER_FOLDER.max
+    }
+
+    /// Frees the positions of all keywords except those with these bits.
+    pub(crate) fn retain(&mut self, bits: u128) {
+        for (bit, name) in self.names.iter_mut().enumerate() {
+            if bits >> bit & 1 == 0 {
+                name.clear();
+            }
+        }
+    }
+
+    /// The keywords that the folder knows.
+    pub(crate) fn into_known(mut self) -> Vec<String> {
+        self.names.retain(|name| name != FREE);
+        self.names
     }
 
     /// The keywords of a message, in the order of the table.

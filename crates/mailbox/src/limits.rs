@@ -59,7 +59,7 @@ pub const FOLDERS_PER_MAILBOX: Limit = Limit::new("folders_per_mailbox", 10_000)
 pub const FOLDER_DEPTH: Limit = Limit::new("folder_depth", 32);
 /// Bytes of one folder's own name, in UTF-8.
 pub const FOLDER_NAME_BYTES: Limit = Limit::new("folder_name_bytes", 255);
-/// Different keywords in use, now or earlier, in one folder.
+/// Different keywords in use in one folder. Before command version 11, those that were used earlier count too.
 pub const KEYWORDS_PER_FOLDER: Limit = Limit::new("keywords_per_folder", 128);
 /// Bytes of one keyword (RFC 8621 4.1.1).
 pub const KEYWORD_BYTES: Limit = Limit::new("keyword_bytes", 255);

@@ -248,7 +248,7 @@ pub struct FolderName {
 /// A folder's keywords: the one at position n is bit n of its messages.
 #[derive(Clone, PartialEq, Message)]
 pub struct KeywordTable {
-    /// In lower case; only ever appended to.
+    /// In their first spelling, which older commands put into lower case. An empty name is a free position.
     #[prost(string, repeated, tag = "1")]
     pub names: Vec<String>,
 }
@@ -384,7 +384,7 @@ pub struct ItemRecord {
     /// Bits of [`crate::flags`].
     #[prost(uint32, tag = "4")]
     pub flags: u32,
-    /// In lower case.
+    /// As the folder spelled them.
     #[prost(string, repeated, tag = "5")]
     pub keywords: Vec<String>,
     /// RFC822.SIZE.

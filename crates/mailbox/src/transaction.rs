@@ -182,6 +182,20 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
         Ok(records)
     }
 
+    /// The rows with `from <= key < to` that this command has written so far.
+    pub(crate) fn written<R: Message + Default>(
+        &self,
+        from: &Bytes,
+        to: &Bytes,
+    ) -> Result<Vec<R>, Stop<V::Error>> {
+        let rows = self.rows.range::<Bytes, _>((Bound::Included(from), Bound::Excluded(to)));
+        let records = rows.filter_map(|(key, seen)| match &seen.after {
+            After::Put(value) => Some(decode(key, value)),
+            After::Same | After::Gone => None,
+        });
+        records.collect::<Result<_, Fault>>().map_err(fault)
+    }
+
     /// The store's rows under the command's own. Beyond the last row of a scan that was cut, the
     /// store may have more, so nothing is told from there.
     fn merge<R: Message + Default>(

@@ -4,17 +4,15 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use dag_types::MailboxId;
-
+use super::keyword_table::keyword_bits;
 use super::message::{self, NewMessage, Target};
 use super::{access, numbers, parse_mailbox_id};
 use crate::command::{Append, AppendMany, Content, UidRange};
 use crate::keys::BodyDigest;
-use crate::records::KeywordTable;
 use crate::response::{AppendedMany, Reason, Rejection, StoredAt};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
-use crate::{flags, keys, keywords, limits, rights, uid_set};
+use crate::{flags, keywords, limits, rights, uid_set};
 
 /// A message as the command describes it.
 struct Item<'c> {
@@ -32,10 +30,11 @@ impl<'c> Item<'c> {
         internal_date_ms: u64,
         system_flags: u32,
         names: &[String],
+        version: u32,
     ) -> Result<Self, Rejection> {
         let digest = message::check_content(content)?;
         flags::check(system_flags)?;
-        let keywords = keywords::normalise_all(names)?;
+        let keywords = keywords::as_stored(names, version)?;
         Ok(Self { content, digest, internal_date_ms, flags: system_flags, keywords, uid: 0 })
     }
 }
@@ -50,6 +49,7 @@ pub(super) fn append<V: MailboxView>(
         command.internal_date_ms,
         command.system_flags,
         &command.keywords,
+        transaction.version,
     )?;
     let (folder, validity) = (command.folder, command.expected_uid_validity);
     let mut target = Target::load(transaction, mailbox_id, folder, validity)?;
@@ -77,7 +77,8 @@ pub(super) fn append_many<V: MailboxView>(
     let (mut first, mut uids) = (None, Vec::new());
     for message in &command.messages {
         let (date, flags) = (message.internal_date_ms, message.system_flags);
-        let item = Item::new(&message.content, date, flags, &message.keywords)?;
+        let item =
+            Item::new(&message.content, date, flags, &message.keywords, transaction.version)?;
         let at = put(transaction, &mut target, Item { uid: message.uid, ..item }, has, modseq)?;
         uids.push(UidRange::new(at.uid, at.uid));
         first.get_or_insert(at);
@@ -115,27 +116,4 @@ fn put<V: MailboxView>(
     let at = message::store(transaction, target, &new, modseq)?;
     message::refer_to_body(transaction, &item.digest, item.content, 1)?;
     Ok(at)
-}
-
-/// The bits of keywords that a message gets; new ones are written to the folder's table.
-pub(super) fn keyword_bits<V: MailboxView>(
-    transaction: &mut Transaction<'_, V>,
-    mailbox_id: MailboxId,
-    folder_id: u32,
-    keywords: Vec<String>,
-) -> Result<u128, Stop<V::Error>> {
-    if keywords.is_empty() {
-        return Ok(0);
-    }
-    let key = keys::keywords(mailbox_id, folder_id);
-    let stored = transaction.get::<KeywordTable>(&key)?;
-    let known = stored.as_ref().map(|table| table.names.len());
-    let mut table = stored.unwrap_or_default();
-    let bits = table.bits(keywords)?;
-    match known {
-        None => transaction.insert(key, &table),
-        Some(known) if table.names.len() > known => transaction.update(&key, &table),
-        Some(_) => {}
-    }
-    Ok(bits)
 }

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 use dag_types::MailboxId;
 
-use super::append::keyword_bits;
+use super::keyword_table::keyword_bits;
 use super::message::{Target, change_of, forget_change};
 use super::{access, live_folder, live_mailbox, parse_mailbox_id};
 use crate::command::{FlagAction, StoreFlags, UidRange};
@@ -53,7 +53,7 @@ pub(super) fn store<V: MailboxView>(
     let uids = uid_set::normalise(&command.uids)?;
     let action = checked_action(command.action)?;
     flags::check(command.system_flags)?;
-    let keywords = keywords::normalise_all(&command.keywords)?;
+    let keywords = keywords::as_stored(&command.keywords, transaction.version)?;
     let mailbox = live_mailbox(transaction, mailbox_id)?;
     let folder_id = command.folder;
     let folder = live_folder(transaction, mailbox_id, folder_id, command.expected_uid_validity)?;

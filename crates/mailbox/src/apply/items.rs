@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 use dag_types::MailboxId;
 
-use super::append::keyword_bits;
+use super::keyword_table::keyword_bits;
 use super::message::{Target, check_quota, place};
 use super::{access, email, exhausted, live_mailbox, parse_mailbox_id};
 use crate::command::{PurgeItems, RestoreItems};

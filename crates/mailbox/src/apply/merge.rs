@@ -20,8 +20,8 @@ use bytes::Bytes;
 use dag_types::MailboxId;
 use prost::Message as _;
 
-use super::append::keyword_bits;
 use super::folder::{INBOX, NewFolder, ROOT};
+use super::keyword_table::{add_keywords, make_room};
 use super::message::{self, NewMessage, Target};
 use super::{
     deliver, email, expunge, flags, folder, items, live_mailbox, parse_mailbox_id, transfer,
@@ -405,7 +405,9 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             let same = wanted.iter().position(|old| {
                 (old.folder, old.flags, old.keywords.len())
                     == (at.folder, message.flags, names.len())
-                    && names.iter().all(|name| old.keywords.contains(name))
+                    && names
+                        .iter()
+                        .all(|name| old.keywords.iter().any(|it| it.eq_ignore_ascii_case(name)))
             });
             let Some(same) = same else { return Ok(false) };
             wanted.swap_remove(same);
@@ -470,8 +472,10 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
     /// A keyword for which the folder has no room stays behind, and the message does not.
     fn set_flags(&mut self, uid: u32, old: &OldPlacement) -> Result<(), V> {
         let mut keywords: Vec<String> = Vec::new();
-        for name in keywords::normalise_all(&old.keywords)? {
-            match keyword_bits(
+        let names = keywords::as_stored(&old.keywords, self.transaction.version)?;
+        make_room(self.transaction, self.mailbox, old.folder, &names)?;
+        for name in names {
+            match add_keywords(
                 self.transaction,
                 self.mailbox,
                 old.folder,

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 
 use dag_types::MailboxId;
 
-use super::append::keyword_bits;
 use super::flags::messages_in;
+use super::keyword_table::{add_keywords, make_room};
 use super::message::{Target, check_quota, note_vanished, place, take_out};
 use super::{access, email, items, parse_mailbox_id};
 use crate::command::{TRASH_IS_FREE, Transfer};
@@ -257,10 +257,11 @@ fn dictionary<V: MailboxView>(
         return Ok(Vec::new());
     }
     let source: KeywordTable = transaction.need(&keys::keywords(plan.from, plan.from_folder))?;
+    make_room(transaction, plan.to, plan.to_folder, &source.names_of(used))?;
     let mut words = Vec::new();
     for (bit, name) in source.names.iter().enumerate().filter(|(bit, _)| used >> bit & 1 == 1) {
         let names = alloc::vec![name.clone()];
-        match keyword_bits(transaction, plan.to, plan.to_folder, names) {
+        match add_keywords(transaction, plan.to, plan.to_folder, names) {
             Ok(bits) => words.push((1 << bit, bits)),
             Err(Stop::Rejected(_)) if plan.drops_keywords => {}
             Err(stop) => return Err(stop),

@@ -86,7 +86,7 @@ fn item_of<V: MailboxView>(
         folder: record.folder,
         uid: record.uid,
         system_flags: record.flags,
-        keywords: record.keywords,
+        keywords: record.keywords.iter().map(|keyword| keyword.to_ascii_lowercase()).collect(),
         size: record.size,
         deleted: Millis(record.deleted_ms),
         deleted_by: record.deleted_by,

@@ -36,7 +36,7 @@ pub struct Message {
     pub created_modseq: u64,
     /// Bits of [`crate::flags`].
     pub system_flags: u32,
-    /// In lower case.
+    /// In their first spelling.
     pub keywords: Vec<String>,
     /// SAVEDATE, since 1970.
     pub saved: Millis,
@@ -206,13 +206,13 @@ pub fn uid_ranges<V: MailboxView>(
     Ok(ranges)
 }
 
-/// The keywords that were ever set in a folder.
+/// The keywords that a folder knows, whether or not a message still has them.
 pub fn list_keywords<V: MailboxView>(
     view: &V,
     mailbox: MailboxId,
     folder: u32,
 ) -> Result<Vec<String>, V::Error> {
-    Ok(keyword_table(view, mailbox, folder)?.names)
+    Ok(keyword_table(view, mailbox, folder)?.into_known())
 }
 
 /// One message.

@@ -96,7 +96,7 @@ pub fn search_messages<V: MailboxView>(
     limit: usize,
 ) -> Result<Page<Message, u32>, V::Error> {
     let keywords = keyword_table(view, mailbox, folder)?;
-    let known = |name: &String| keywords.names.contains(name);
+    let known = |name: &String| keywords.position(name).is_some();
     if !search.with_keywords.iter().all(known) {
         return Ok(Page { items: Vec::new(), next: None });
     }

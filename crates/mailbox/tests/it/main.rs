@@ -11,6 +11,7 @@ mod fuzz;
 mod generated;
 mod invariants;
 mod items;
+mod keywords;
 mod lost_numbers;
 mod merge;
 mod model;
