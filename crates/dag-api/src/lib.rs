@@ -16,6 +16,7 @@ pub mod ailment;
 mod codec;
 pub mod convert;
 mod definition;
+mod keywords;
 pub mod limits;
 mod method;
 pub mod pipe;

@@ -1,11 +1,12 @@
 //! The header fields that front ends show (RFC 9051 7.5.2, ENVELOPE).
 
 use dag_api::mailbox::v1::{EmailAddress, Envelope};
-use mail_parser::{Addr, Address, HeaderValue};
+use mail_parser::HeaderValue;
 use prost::Message as _;
 
+use crate::address::{self, Address};
 use crate::header::{Field, Header};
-use crate::limits;
+use crate::{decode_text, limits};
 
 /// Bytes of a text that are kept: a line's length (RFC 5322 2.1.1).
 const TEXT_BYTES: usize = 998;
@@ -18,21 +19,27 @@ const IDS: usize = 20;
 
 /// The envelope of a header, with more than is stored.
 pub(crate) fn of_header(header: &Header<'_>) -> Envelope {
-    let list = |field: Field| header.value(field).as_address();
-    let lists = [Field::From, Field::To, Field::Cc, Field::Bcc].map(list);
+    let raw = |field: Field| header.first(field).as_text().unwrap_or_default();
+    let mut truncated = false;
+    let mut list = |field: Field| {
+        let mut found = addresses(raw(field).as_bytes(), ADDRESSES + 1);
+        truncated |= found.len() > ADDRESSES;
+        found.truncate(ADDRESSES);
+        found
+    };
     Envelope {
-        date: cut(header.text(Field::Date).trim(), TEXT_BYTES),
-        subject: cut(header.text(Field::Subject), TEXT_BYTES),
-        from: addresses(ADDRESSES, list(Field::From)),
-        sender: addresses(ADDRESSES, list(Field::Sender)),
-        reply_to: addresses(ADDRESSES, list(Field::ReplyTo)),
-        to: addresses(ADDRESSES, list(Field::To)),
-        cc: addresses(ADDRESSES, list(Field::Cc)),
-        bcc: addresses(ADDRESSES, list(Field::Bcc)),
-        message_id: cut(header.text(Field::MessageId), TEXT_BYTES),
-        in_reply_to: ids(header.value(Field::InReplyTo)),
-        references: ids(header.value(Field::References)),
-        truncated: lists.into_iter().flatten().any(|list| list.iter().count() > ADDRESSES),
+        date: cut(raw(Field::Date).trim(), TEXT_BYTES),
+        subject: cut(&decode_text(raw(Field::Subject).as_bytes()), TEXT_BYTES),
+        from: list(Field::From),
+        sender: list(Field::Sender),
+        reply_to: list(Field::ReplyTo),
+        to: list(Field::To),
+        cc: list(Field::Cc),
+        bcc: list(Field::Bcc),
+        message_id: cut(raw(Field::MessageId), TEXT_BYTES),
+        in_reply_to: ids(header.first(Field::InReplyTo)),
+        references: ids(header.first(Field::References)),
+        truncated,
     }
 }
 
@@ -79,33 +86,30 @@ fn ids(value: &HeaderValue<'_>) -> Vec<String> {
     kept.map(|(_, id)| cut(id, TEXT_BYTES)).collect()
 }
 
-pub(crate) fn addresses(most: usize, field: Option<&Address<'_>>) -> Vec<EmailAddress> {
-    let mut found = Vec::new();
-    match field {
-        None => {}
-        Some(Address::List(list)) => {
-            found.extend(list.iter().take(most).map(|one| address(one, "")));
-        }
-        Some(Address::Group(groups)) => {
-            for group in groups.iter().take(most) {
-                let name = group.name.as_deref().unwrap_or_default();
-                let members = group.addresses.iter().take(most.saturating_sub(found.len()));
-                let before = found.len();
-                found.extend(members.map(|one| address(one, name)));
-                if found.len() == before && !name.is_empty() {
-                    let group = cut(name, ADDRESS_BYTES);
-                    found.push(EmailAddress { group, ..EmailAddress::default() });
-                }
+/// A group without members is an entry without an address.
+fn addresses(value: &[u8], most: usize) -> Vec<EmailAddress> {
+    let (mut found, mut group, mut is_empty) = (Vec::new(), String::new(), false);
+    for entry in address::parse(value) {
+        match entry {
+            Address::Mailbox(mailbox) => {
+                is_empty = false;
+                found.push(EmailAddress {
+                    name: cut(&mailbox.display_name(), ADDRESS_BYTES),
+                    address: cut(&mailbox.address(), ADDRESS_BYTES),
+                    group: group.clone(),
+                });
             }
+            Address::GroupStart(name) => {
+                (group, is_empty) = (cut(&decode_text(&name), ADDRESS_BYTES), true);
+            }
+            Address::GroupEnd => {
+                let group = std::mem::take(&mut group);
+                found.extend(is_empty.then(|| EmailAddress { group, ..EmailAddress::default() }));
+            }
+        }
+        if found.len() == most {
+            break;
         }
     }
     found
-}
-
-fn address(one: &Addr<'_>, group: &str) -> EmailAddress {
-    EmailAddress {
-        name: cut(one.name.as_deref().unwrap_or_default(), ADDRESS_BYTES),
-        address: cut(one.address.as_deref().unwrap_or_default(), ADDRESS_BYTES),
-        group: cut(group, ADDRESS_BYTES),
-    }
 }

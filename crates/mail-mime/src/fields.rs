@@ -1,10 +1,9 @@
 //! Any field of a header, as it stands.
 
-use dag_api::mailbox::v1::EmailAddress;
 use mail_parser::DateTime;
-use mail_parser::parsers::MessageStream;
 
-use crate::{envelope, lines};
+use crate::address::{self, Address};
+use crate::{date, decode_text, lines};
 
 /// A field with its name, folded lines and line end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,33 +53,35 @@ impl<'m> RawField<'m> {
 
     /// Its value in one line.
     pub fn unfolded(self) -> Vec<u8> {
-        let value = &self.0[memchr::memchr(b':', self.0).map_or(0, |colon| colon + 1)..];
-        value.trim_ascii().iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect()
+        self.value().iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect()
     }
 
     /// Its value without the encodings of RFC 2047.
     pub fn text(self) -> String {
-        MessageStream::new(&self.line())
-            .parse_unstructured()
-            .into_text()
-            .unwrap_or_default()
-            .into_owned()
+        decode_text(self.value())
     }
 
     /// All its addresses.
-    pub fn addresses(self) -> Vec<EmailAddress> {
-        envelope::addresses(
-            usize::MAX,
-            MessageStream::new(&self.line()).parse_address().as_address(),
-        )
+    pub fn addresses(self) -> impl Iterator<Item = Address> {
+        address::parse(self.value())
+    }
+
+    /// The mailboxes of an address field as the envelope has them, each as `name <address>`.
+    pub fn mailboxes(self) -> impl Iterator<Item = String> {
+        let is_list = crate::ENVELOPE_FIELDS[4..].iter().any(|name| self.is(name));
+        address::parse(if is_list { self.value() } else { &[] }).filter_map(|address| match address
+        {
+            Address::Mailbox(it) => Some(format!("{} <{}>", it.display_name(), it.address())),
+            Address::GroupStart(_) | Address::GroupEnd => None,
+        })
     }
 
     /// The time that it names.
     pub fn date(self) -> Option<DateTime> {
-        MessageStream::new(&self.line()).parse_date().into_datetime().filter(DateTime::is_valid)
+        date::parse(self.value())
     }
 
-    fn line(self) -> Vec<u8> {
-        [&self.unfolded()[..], b"\n"].concat()
+    fn value(self) -> &'m [u8] {
+        self.0[memchr::memchr(b':', self.0).map_or(0, |colon| colon + 1)..].trim_ascii()
     }
 }

@@ -41,6 +41,12 @@ fn whatever_a_message_is_it_is_read_within_bounds() {
         assert_fits(&parsed);
         assert_inside(&parsed.body, 0, message.len() as u64);
         assert_eq!(parse(message), parsed, "the same bytes say the same");
+        let conversion = Conversion::to_crlf(message);
+        let source = |range: std::ops::Range<u64>| {
+            message.get(range.start as usize..range.end as usize).ok_or(())
+        };
+        let sent = conversion.read(0..conversion.size(), source).expect("within the message");
+        assert!(may_have_binary(&parsed.body) || sent == to_crlf(message));
         let mut parts = Vec::new();
         all_parts(&parsed.body, &mut parts);
         for part in parts.iter().take(8) {
@@ -70,7 +76,9 @@ fn whatever_a_sections_name_is_it_is_found_or_not() {
     });
 }
 
-const WORDS: [&[u8]; 14] = [
+const WORDS: [&[u8]; 16] = [
+    b"Content-Transfer-Encoding: binary (a)\r\n",
+    b"; boundary=\"out.ALT\"",
     b"\r\n\r\n",
     b"\r\n\t",
     b"--out\r\n",

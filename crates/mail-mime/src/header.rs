@@ -1,15 +1,15 @@
 //! The fields of a header that something is made of, found in one pass. The others, such as the trail of `Received`
-//! fields, are often the longer part of a header, and only passed over. `mail-parser` decodes the values.
+//! fields, are often the longer part of a header, and only passed over. `mail-parser` decodes the MIME fields
+//! and message ids.
+
+use std::borrow::Cow;
 
 use mail_parser::HeaderValue;
-use mail_parser::decoders::charsets::map::charset_decoder;
 use mail_parser::parsers::MessageStream;
 use memchr::{memchr_iter, memchr2, memmem};
 
-/// What text is in that says nothing of it and is not UTF-8, most of the time.
-const LIKELIEST: &[u8] = b"windows-1252";
-/// How far behind the header a part is looked for that says its charset.
-const LOOK_AHEAD: usize = 16 << 10;
+use crate::address::enclosed;
+use crate::header_in_utf8;
 
 /// A field that is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,6 @@ pub(crate) enum Field {
 /// Decodes a value, and leaves the stream behind it.
 type Decoder = for<'h> fn(&mut MessageStream<'h>) -> HeaderValue<'h>;
 
-const ADDRESSES: Decoder = |stream| stream.parse_address();
 const IDS: Decoder = |stream| stream.parse_id();
 const LIST: Decoder = |stream| stream.parse_comma_separared();
 const PARAMETERS: Decoder = |stream| stream.parse_content_type();
@@ -46,19 +45,19 @@ const TEXT: Decoder = |stream| stream.parse_unstructured();
 
 const FIELDS: [(&str, Field, Decoder); 18] = [
     ("date", Field::Date, RAW),
-    ("subject", Field::Subject, TEXT),
-    ("from", Field::From, ADDRESSES),
-    ("sender", Field::Sender, ADDRESSES),
-    ("reply-to", Field::ReplyTo, ADDRESSES),
-    ("to", Field::To, ADDRESSES),
-    ("cc", Field::Cc, ADDRESSES),
-    ("bcc", Field::Bcc, ADDRESSES),
+    ("subject", Field::Subject, RAW),
+    ("from", Field::From, RAW),
+    ("sender", Field::Sender, RAW),
+    ("reply-to", Field::ReplyTo, RAW),
+    ("to", Field::To, RAW),
+    ("cc", Field::Cc, RAW),
+    ("bcc", Field::Bcc, RAW),
     ("message-id", Field::MessageId, IDS),
     ("in-reply-to", Field::InReplyTo, IDS),
     ("references", Field::References, IDS),
     ("content-type", Field::Type, PARAMETERS),
     ("content-disposition", Field::Disposition, PARAMETERS),
-    ("content-transfer-encoding", Field::Encoding, TEXT),
+    ("content-transfer-encoding", Field::Encoding, RAW),
     ("content-id", Field::ContentId, IDS),
     ("content-description", Field::Description, TEXT),
     ("content-language", Field::Language, LIST),
@@ -67,32 +66,52 @@ const FIELDS: [(&str, Field, Decoder); 18] = [
 
 /// The kept fields of a header, in their order.
 #[derive(Debug, Default)]
-pub(crate) struct Header<'h>(Vec<(Field, HeaderValue<'h>)>);
+pub(crate) struct Header<'h> {
+    fields: Vec<(Field, HeaderValue<'h>)>,
+    literal_boundary: Option<String>,
+}
 
 impl<'h> Header<'h> {
     /// Reads the first `length` bytes of an entity.
-    ///
-    /// Letters beyond ASCII should be UTF-8 there (RFC 6532). Old programs put them in as they stand, in the charset
-    /// of the text.
     pub(crate) fn read(entity: &'h [u8], length: usize) -> Self {
-        let header = &entity[..length];
-        // A header that is too long may be cut inside of a letter.
-        if std::str::from_utf8(header).err().is_none_or(|error| error.error_len().is_none()) {
-            return Self::parse(header);
+        match header_in_utf8(entity, length) {
+            Cow::Borrowed(header) => Self::parse(header),
+            Cow::Owned(header) => {
+                let Header { fields, literal_boundary } = Header::parse(&header);
+                let owned = fields.into_iter().map(|(field, value)| (field, value.into_owned()));
+                Self { fields: owned.collect(), literal_boundary }
+            }
         }
-        let near = &entity[..entity.len().min(header.len() + LOOK_AHEAD)];
-        let decode = charset_decoder(charset(near)).or_else(|| charset_decoder(LIKELIEST));
-        let Some(decode) = decode else { return Self::default() };
-        let line = |line| std::str::from_utf8(line).map_or_else(|_| decode(line), str::to_owned);
-        let decoded: String = header.split_inclusive(|byte| *byte == b'\n').map(line).collect();
-        let fields = Header::parse(decoded.as_bytes()).0.into_iter();
-        Self(fields.map(|(field, value)| (field, value.into_owned())).collect())
     }
 
     /// The value of a field; of several with one name the last counts.
     pub(crate) fn value(&self, wanted: Field) -> &HeaderValue<'h> {
-        let found = self.0.iter().rfind(|(field, _)| *field == wanted);
+        let found = self.fields.iter().rfind(|(field, _)| *field == wanted);
         found.map_or(&HeaderValue::Empty, |(_, value)| value)
+    }
+
+    /// The value of the first field with a name, which is the one that IMAP shows and sorts by.
+    pub(crate) fn first(&self, wanted: Field) -> &HeaderValue<'h> {
+        let found = self.fields.iter().find(|(field, _)| *field == wanted);
+        found.map_or(&HeaderValue::Empty, |(_, value)| value)
+    }
+
+    /// The boundary of a multipart; empty where there is none.
+    pub(crate) fn boundary(&self) -> &str {
+        let kind = self.value(Field::Type).as_content_type();
+        let parsed = kind.and_then(|kind| kind.attribute("boundary"));
+        self.literal_boundary.as_deref().or(parsed).unwrap_or_default()
+    }
+
+    /// The Content-Transfer-Encoding, without the comments around it (RFC 2045 1, 6.1).
+    pub(crate) fn encoding(&self) -> &str {
+        let mut text = self.text(Field::Encoding).trim_start();
+        while text.starts_with('(') {
+            let length = enclosed(text.as_bytes(), b')').len() + 2;
+            text = text.get(length..).unwrap_or_default().trim_start();
+        }
+        let end = text.find(['(', ';']).unwrap_or(text.len());
+        text[..end].trim_end().trim_matches('"')
     }
 
     /// The text of a field; empty where there is none.
@@ -101,19 +120,22 @@ impl<'h> Header<'h> {
     }
 
     fn parse(mut rest: &'h [u8]) -> Self {
-        let mut fields = Vec::with_capacity(8);
+        let (mut fields, mut boundary) = (Vec::with_capacity(8), None);
         while let Some((name, value)) = next_name(rest) {
             let length = match kept(name) {
                 Some((field, decode)) => {
                     let mut stream = MessageStream::new(value);
                     fields.push((field, decode(&mut stream)));
+                    if field == Field::Type {
+                        boundary = literal_boundary(&value[..stream.offset()]);
+                    }
                     stream.offset()
                 }
                 None => value_length(value),
             };
             rest = &value[length..];
         }
-        Self(fields)
+        Self { fields, literal_boundary: boundary }
     }
 }
 
@@ -149,19 +171,13 @@ fn value_length(value: &[u8]) -> usize {
     lines.find(|line| !matches!(value.get(*line), Some(b' ' | b'\t'))).unwrap_or(value.len())
 }
 
-/// The first charset that is named.
-fn charset(text: &[u8]) -> &[u8] {
-    let lower = text.to_ascii_lowercase();
-    let Some(at) = memmem::find(&lower, b"charset=") else { return LIKELIEST };
-    let name = text[at + b"charset=".len()..].trim_ascii_start();
-    let name = name.strip_prefix(b"\"").unwrap_or(name);
-    let fits = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(byte);
-    match &name[..name.iter().take_while(|byte| fits(byte)).count()] {
-        // Its letters would have been read already.
-        name if name.is_empty() || name.to_ascii_lowercase().starts_with(b"utf") => LIKELIEST,
-        name if name.eq_ignore_ascii_case(b"us-ascii") => LIKELIEST,
-        name => name,
-    }
+/// The boundary in the value of a `Content-Type`, if it looks like an encoded word. The parser of parameters
+/// decodes those for the sake of file names, but a boundary is always literal (RFC 2047 5).
+fn literal_boundary(value: &[u8]) -> Option<String> {
+    memmem::find(value, b"=?")?;
+    let masked = String::from_utf8_lossy(value).replace('?', "\u{1}") + "\n";
+    let kind = MessageStream::new(masked.as_bytes()).parse_content_type();
+    Some(kind.as_content_type()?.attribute("boundary")?.replace('\u{1}', "?"))
 }
 
 #[cfg(test)]

@@ -12,10 +12,16 @@ use crate::tests::{LINES, NESTED};
 static ORACLE: LazyLock<MessageParser> = LazyLock::new(|| {
     MessageParser::new()
         .with_mime_headers()
-        .with_address_headers()
+        .header_raw(HeaderName::From)
+        .header_raw(HeaderName::Sender)
+        .header_raw(HeaderName::ReplyTo)
+        .header_raw(HeaderName::To)
+        .header_raw(HeaderName::Cc)
+        .header_raw(HeaderName::Bcc)
+        .header_raw(HeaderName::ContentTransferEncoding)
         .with_message_ids()
         .header_comma_separated(HeaderName::ContentLanguage)
-        .header_text(HeaderName::Subject)
+        .header_raw(HeaderName::Subject)
         .header_raw(HeaderName::Date)
         .default_header_ignore()
 });

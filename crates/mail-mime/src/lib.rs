@@ -14,21 +14,30 @@
 //! | `lines.rs` | from line to line |
 //! | `header.rs` | the fields of a header that matter |
 //! | `fields.rs`, `text.rs` | any field as it stands; the text that a search reads |
-//! | `structure.rs` | the tree of parts with the place of each one's bytes |
+//! | `address.rs`, `date.rs` | address lists and dates, for envelopes, searches and sorting alike |
+//! | `charset.rs`, `encoded_words.rs` | from the bytes of a header to its text |
+//! | `structure.rs`, `boundary.rs` | the tree of parts with the place of each one's bytes |
 //! | `section.rs` | `2.1.MIME`: from a name to bytes, by the tree |
 //! | `envelope.rs` | the header fields that front ends show |
 //! | `transfer.rs` | base64 and quoted-printable |
+//! | `seek.rs` | a stretch of a decoded part, or of a message with CRLF |
 //! | `preview.rs` | the first words of the text |
 //! | `thread.rs` | what makes two messages one conversation |
 //! | `words.rs` | words of the header, as hashes that can be searched for |
 #![forbid(unsafe_code)]
 
+pub mod address;
+mod boundary;
+mod charset;
+mod date;
+mod encoded_words;
 mod envelope;
 pub mod fields;
 mod header;
 mod lines;
 mod preview;
 mod section;
+mod seek;
 mod structure;
 mod text;
 mod thread;
@@ -38,17 +47,22 @@ mod words;
 use dag_api::mailbox::v1::{BodyPart, Envelope};
 use prost::Message as _;
 
+pub use charset::header_in_utf8;
+pub use encoded_words::decode_text;
 pub use lines::{bare_line_feeds, to_crlf};
 pub use section::{Section, find};
+pub use seek::{Conversion, may_have_binary};
 pub use structure::structure;
 pub use text::{body_text, header_text};
-pub use transfer::{UnknownEncoding, decode};
+pub use transfer::{UnknownEncoding, decode, is_identity};
 pub use words::{FIELDS, tokens_of};
 
 /// Bounds of what is taken out of one message.
 pub mod limits {
     /// Bytes of a header that are read.
     pub const HEADER_BYTES: usize = 256 << 10;
+    /// Bytes behind a header in which its charset is looked for.
+    pub const LOOK_AHEAD_BYTES: usize = 16 << 10;
     /// Levels of parts, one inside the other.
     pub const DEPTH: usize = 32;
     /// Parts in all.
@@ -63,6 +77,29 @@ pub mod limits {
     pub const THREAD_KEYS: usize = 16;
     /// Words that it may be found by.
     pub const WORDS: usize = 256;
+}
+
+/// Increases when the tree or the envelope of some message changes, so that stored ones can be recognised as
+/// outdated. The first releases have none.
+pub const REVISION: u32 = 1;
+
+/// The header fields of an IMAP envelope: four texts, then six lists of addresses.
+pub const ENVELOPE_FIELDS: [&str; 10] = [
+    "Date",
+    "Subject",
+    "In-Reply-To",
+    "Message-ID",
+    "From",
+    "Sender",
+    "Reply-To",
+    "To",
+    "Cc",
+    "Bcc",
+];
+
+/// The envelope that [`parse`] gives. It needs only the header and [`limits::LOOK_AHEAD_BYTES`] behind it.
+pub fn envelope(message: &[u8]) -> Envelope {
+    envelope::bounded(structure::own_envelope(message))
 }
 
 /// What a message says of itself.

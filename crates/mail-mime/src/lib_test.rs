@@ -241,3 +241,60 @@ fn parts_of_a_digest_are_mails() {
     assert_eq!((part.r#type.as_str(), part.subtype.as_str()), ("message", "rfc822"));
     assert_eq!(part.envelope.as_ref().expect("an envelope").subject, "one");
 }
+
+/// The bodies of all leaves, each behind its section's name.
+fn leaves(message: &str, part: &BodyPart) -> String {
+    if part.parts.is_empty() {
+        let body = &message[part.body_offset as usize..part.end_offset as usize];
+        return format!("[{} {body}]", part.section);
+    }
+    part.parts.iter().map(|inner| leaves(message, inner)).collect()
+}
+
+#[test]
+fn a_line_that_starts_with_the_boundary_is_a_boundary() {
+    for (boundary, body, expected) in [
+        // RFC 2046 5.1.1
+        ("b", "--b\n\none\n--b--</html>\nrest", "[1 one]"),
+        ("b", "--b \t\n\none\n--b x\n\ntwo\n--bb\n\nthree\n--b--", "[1 one][2 two][3 three]"),
+        ("b", "--b\n\na --b\n-- b\n--b--", "[1 a --b\n-- b]"),
+        // RFC 2047 5
+        ("\"=?utf-8?Q?a?=\"", "--=?utf-8?Q?a?=\n\none\n--=?utf-8?Q?a?=--", "[1 one]"),
+        // An inner boundary that extends the outer one keeps its lines.
+        (
+            "b",
+            "--b\nContent-Type: multipart/alternative;\n Boundary=\"b.ALT\"\n\n\
+             --b.ALT\n\none\n--b.ALT\n\ntwo\n--b.ALT--\n--b\n\nthree\n--b--",
+            "[1.1 one][1.2 two][2 three]",
+        ),
+    ] {
+        let message = format!("Content-Type: multipart/mixed; boundary={boundary}\n\n{body}");
+        let tree = structure(message.as_bytes());
+        assert_eq!(leaves(&message, &tree), expected, "{body}");
+        assert_eq!(tree.parameters[0].value, boundary.trim_matches('"'));
+    }
+}
+
+/// RFC 2045 1, 6.1.
+#[test]
+fn comments_are_no_part_of_an_encoding() {
+    for value in ["base64 (note)", "(a (b)) BASE64", "\"base64\"", "\n base64;"] {
+        let message = format!("Content-Transfer-Encoding: {value}\n\naGk=");
+        let tree = structure(message.as_bytes());
+        assert_eq!(tree.encoding, "base64", "{value}");
+        assert_eq!(body_text(message.as_bytes(), &tree), "hi\n");
+    }
+}
+
+#[test]
+fn the_envelope_and_a_search_read_a_field_alike() {
+    let message = b"From: \xf0\xc5\xd4\xd2 <\"a.b\" (c)@d>\nFrom: second@d\nTo: none:;\n\
+        Content-Type: text/plain; charset=koi8-r\n\n";
+    let stored = parse(message).envelope;
+    assert_eq!((&*stored.from[0].name, &*stored.from[0].address), ("Петр", "a.b@d"));
+    assert_eq!((&*stored.to[0].group, &*stored.to[0].address), ("none", ""));
+    assert_eq!(envelope(message), stored);
+    let header = header_in_utf8(message, message.len());
+    let from = fields::first(&header, "from").expect("a field");
+    assert_eq!(from.mailboxes().collect::<Vec<_>>(), ["Петр <a.b@d>"]);
+}

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 
 use dag_api::mailbox::v1::BodyPart;
-use mail_parser::decoders::charsets::map::charset_decoder;
 use mail_parser::decoders::html::html_to_text;
 
 use crate::{limits, lines, transfer};
@@ -49,8 +48,8 @@ fn in_unicode(part: &BodyPart, bytes: Vec<u8>) -> String {
     let charset = part.parameters.iter().find(|parameter| parameter.name == "charset");
     let charset = charset.map(|charset| charset.value.to_ascii_lowercase()).unwrap_or_default();
     let needs_decoding = !(bytes.is_ascii() && extends_ascii(&charset));
-    match needs_decoding.then(|| charset_decoder(charset.as_bytes())).flatten() {
-        Some(decode) => decode(&bytes),
+    match needs_decoding.then(|| crate::charset::decode(charset.as_bytes(), &bytes)).flatten() {
+        Some(text) => text,
         None => String::from_utf8(bytes)
             .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()),
     }

@@ -8,12 +8,11 @@
 //! of its allowance, and what lies deeper stays one piece, marked as truncated.
 
 use std::ops::Range;
-use std::sync::LazyLock;
 
 use dag_api::mailbox::v1::{BodyParameter, BodyPart, Envelope};
 use mail_parser::{ContentType, HeaderValue};
-use memchr::memmem::Finder;
 
+use crate::boundary::pieces;
 use crate::header::{Field, Header};
 use crate::{envelope, limits, lines};
 
@@ -38,6 +37,11 @@ pub(crate) fn read(message: &[u8]) -> (BodyPart, Envelope) {
     let whole = Entity::begin(message, 0..message.len(), limits::HEADER_BYTES);
     let envelope = whole.envelope();
     (reading.part(whole, String::new(), 0, PLAIN), envelope)
+}
+
+/// The envelope alone.
+pub(crate) fn own_envelope(message: &[u8]) -> Envelope {
+    Entity::begin(message, 0..message.len(), limits::HEADER_BYTES).envelope()
 }
 
 /// What a part is that does not say it (RFC 2045 5.2).
@@ -134,9 +138,7 @@ impl<'m> Reading<'m> {
         }
         // RFC 2046 5.1.5.
         let usual = if part.subtype == "digest" { ("message", "rfc822") } else { PLAIN };
-        let boundary = header.value(Field::Type).as_content_type();
-        let boundary = boundary.and_then(|kind| kind.attribute("boundary")).unwrap_or_default();
-        for range in pieces(self.message, body, boundary.as_bytes()) {
+        for range in pieces(self.message, body, header.boundary().as_bytes()) {
             if self.parts >= limits::PARTS {
                 part.truncated = true;
                 return;
@@ -176,64 +178,21 @@ fn header_length(entity: &[u8]) -> usize {
     at
 }
 
-/// The bytes between boundary lines. The line end before a boundary belongs to the boundary
-/// (RFC 2046 5.1.1). Without a last boundary, the last piece reaches to the end.
-fn pieces(message: &[u8], body: Range<usize>, boundary: &[u8]) -> Vec<Range<usize>> {
-    static DASHES: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\n--"));
-    let mut found = Vec::new();
-    if boundary.is_empty() {
-        return found;
-    }
-    let mut begin = None;
-    let dashed = DASHES.find_iter(&message[body.clone()]).map(|end| body.start + end + 1);
-    for at in std::iter::once(body.start).chain(dashed) {
-        let line = lines::of(&message[at..body.end]).next().unwrap_or_default();
-        let next = at + line.len();
-        if let Some(is_last) = boundary_line(line, boundary) {
-            if let Some(begin) = begin {
-                found.push(begin..without_line_end(message, begin, at));
-            }
-            if is_last {
-                return found;
-            }
-            begin = Some(next);
-            if found.len() >= limits::PARTS {
-                return found;
-            }
-        }
-    }
-    found.extend(begin.map(|begin| begin..body.end));
-    found
-}
-
-/// Whether a line is a boundary; `Some(true)` for the last one.
-fn boundary_line(line: &[u8], boundary: &[u8]) -> Option<bool> {
-    let rest = line.strip_prefix(b"--")?.strip_prefix(boundary)?;
-    let (is_last, rest) = match rest.strip_prefix(b"--") {
-        Some(rest) => (true, rest),
-        None => (false, rest),
-    };
-    rest.iter().all(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n')).then_some(is_last)
-}
-
-fn without_line_end(message: &[u8], begin: usize, end: usize) -> usize {
-    let piece = &message[begin..end];
-    let piece = piece.strip_suffix(b"\n").unwrap_or(piece);
-    let piece = piece.strip_suffix(b"\r").unwrap_or(piece);
-    begin + piece.len()
-}
-
 fn described(header: &Header<'_>) -> BodyPart {
     let text = |field: Field| envelope::cut(header.text(field), TEXT_BYTES);
     let kind = header.value(Field::Type).as_content_type();
     let disposition = header.value(Field::Disposition).as_content_type();
+    let mut type_parameters = kind.map(parameters).unwrap_or_default();
+    if let Some(boundary) = type_parameters.iter_mut().find(|it| it.name == "boundary") {
+        boundary.value = envelope::cut(header.boundary(), TEXT_BYTES);
+    }
     BodyPart {
         r#type: kind.map(|kind| lower(&kind.c_type)).unwrap_or_default(),
         subtype: kind.and_then(|kind| kind.subtype()).map(lower).unwrap_or_default(),
-        parameters: kind.map(parameters).unwrap_or_default(),
+        parameters: type_parameters,
         content_id: text(Field::ContentId),
         description: text(Field::Description),
-        encoding: lower(header.text(Field::Encoding).trim()),
+        encoding: lower(header.encoding()),
         disposition: disposition.map(|kind| lower(&kind.c_type)).unwrap_or_default(),
         disposition_parameters: disposition.map(parameters).unwrap_or_default(),
         languages: languages(header.value(Field::Language)),

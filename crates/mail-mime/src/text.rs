@@ -2,7 +2,7 @@
 
 use dag_api::mailbox::v1::BodyPart;
 
-use crate::{fields, preview};
+use crate::{fields, header_in_utf8, preview};
 
 /// The parts of type text, and the headers of embedded messages.
 pub fn body_text(message: &[u8], part: &BodyPart) -> String {
@@ -27,7 +27,9 @@ pub fn header_text(message: &[u8], part: &BodyPart) -> String {
 }
 
 fn own_header(message: &[u8], part: &BodyPart) -> String {
-    let all = fields::all(&message[part.header_offset as usize..part.body_offset as usize]);
-    all.map(|field| format!("{}: {}\n", String::from_utf8_lossy(field.name()), field.text()))
+    let entity = &message[part.header_offset as usize..part.end_offset as usize];
+    let header = header_in_utf8(entity, (part.body_offset - part.header_offset) as usize);
+    fields::all(&header)
+        .map(|field| format!("{}: {}\n", String::from_utf8_lossy(field.name()), field.text()))
         .collect()
 }

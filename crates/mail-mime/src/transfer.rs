@@ -7,15 +7,51 @@ pub struct UnknownEncoding;
 /// The bytes behind an encoding, by its name in lower case.
 pub fn decode(encoding: &str, bytes: &[u8]) -> Result<Vec<u8>, UnknownEncoding> {
     match encoding {
-        "" | "7bit" | "8bit" | "binary" => Ok(bytes.to_vec()),
+        _ if is_identity(encoding) => Ok(bytes.to_vec()),
         "base64" => Ok(base64(bytes)),
         "quoted-printable" => Ok(quoted_printable(bytes)),
         _ => Err(UnknownEncoding),
     }
 }
 
+/// Whether an encoding leaves the bytes as they are (RFC 2045 6.2).
+pub fn is_identity(encoding: &str) -> bool {
+    matches!(encoding, "" | "7bit" | "8bit" | "binary")
+}
+
+/// The length of the first piece that decodes on its own: at least `least` bytes, or all of them.
+pub(crate) fn base64_piece(bytes: &[u8], least: usize) -> usize {
+    let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
+    let mut length = least.min(bytes.len());
+    let mut letters = bytes[..length].iter().filter(|byte| is_letter(byte)).count();
+    while !letters.is_multiple_of(4) && length < bytes.len() {
+        letters += usize::from(is_letter(&bytes[length]));
+        length += 1;
+    }
+    length
+}
+
+/// The same for quoted-printable: it ends with a line, or else outside of an escape and of white space.
+pub(crate) fn quoted_printable_piece(bytes: &[u8], least: usize) -> usize {
+    let can_end = |end: &usize| match bytes[..*end] {
+        [.., b'\n'] => true,
+        [.., before, last] => before != b'=' && last != b'=' && !last.is_ascii_whitespace(),
+        _ => false,
+    };
+    (least..bytes.len()).find(can_end).unwrap_or(bytes.len())
+}
+
+/// The Q encoding of headers (RFC 2047 4.2).
+pub(crate) fn q(bytes: &[u8]) -> Vec<u8> {
+    let spaced: Vec<u8> =
+        bytes.iter().map(|&byte| if byte == b'_' { b' ' } else { byte }).collect();
+    let mut decoded = Vec::with_capacity(bytes.len());
+    unescape(&spaced, &mut decoded);
+    decoded
+}
+
 /// Letters that do not belong are passed over (RFC 2045 6.8); padding ends it.
-fn base64(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn base64(bytes: &[u8]) -> Vec<u8> {
     let mut decoded = Vec::with_capacity(bytes.len() / 4 * 3);
     let (mut bits, mut count) = (0_u32, 0);
     for byte in bytes {
@@ -44,7 +80,7 @@ fn base64(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// What is no escape stays as it is; blanks at a line's end go (RFC 2045 6.7).
-fn quoted_printable(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn quoted_printable(bytes: &[u8]) -> Vec<u8> {
     let mut decoded = Vec::with_capacity(bytes.len());
     for line in bytes.split_inclusive(|byte| *byte == b'\n') {
         let text = line.strip_suffix(b"\n").unwrap_or(line);

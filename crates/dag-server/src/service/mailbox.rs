@@ -12,6 +12,7 @@ mod fetch;
 mod fetch_many;
 mod flags;
 mod folder;
+mod layout;
 mod lifecycle;
 mod list;
 mod locate;

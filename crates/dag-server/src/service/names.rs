@@ -11,6 +11,13 @@ pub fn folder(name: &str) -> String {
     name.nfc().collect()
 }
 
+/// The name of a folder in each form that it may be stored in: as it is written, composed, and decomposed.
+pub fn folder_forms(name: &str) -> Vec<String> {
+    let mut forms = vec![name.to_owned(), folder(name), name.nfd().collect()];
+    forms.dedup();
+    forms
+}
+
 /// The form that a new address is stored in: composed letters, lower case, the domain in its own letters.
 pub fn address(text: &str) -> String {
     let Some((local, domain)) = text.rsplit_once('@').filter(|(_, domain)| varies(text, domain))

@@ -41,9 +41,13 @@ const FLAGS: [(SystemFlag, &str, char); 5] = [
 
 /// Flags and keywords by the names that IMAP has for them.
 pub fn flag_names(message: &MessageMeta) -> Vec<String> {
+    flag_names_with(message, &message.keywords)
+}
+
+fn flag_names_with(message: &MessageMeta, keywords: &[String]) -> Vec<String> {
     let set = FLAGS.iter().filter(|(flag, ..)| message.system_flags & *flag as u32 != 0);
     let names = set.map(|(_, name, _)| (*name).to_owned());
-    names.chain(message.keywords.iter().cloned()).collect()
+    names.chain(keywords.iter().cloned()).collect()
 }
 
 /// When it was received.
@@ -106,7 +110,7 @@ impl Target {
         let line = serde_json::json!({
             "uid": message.uid,
             "email_id": message.email_id,
-            "flags": flag_names(message),
+            "flags": flag_names_with(message, message.keywords_as_spelled()),
             "internal_date": internal_date(message).map(|date| date.to_string()),
             "envelope_from": message.envelope_from,
             "delivery_id": message.delivery_id,
@@ -152,7 +156,7 @@ fn write_dated(path: &Path, fetched: &Fetched) -> Result {
 fn letters(message: &MessageMeta, known: &mut Vec<String>) -> String {
     let set = FLAGS.iter().filter(|(flag, ..)| message.system_flags & *flag as u32 != 0);
     let mut letters: Vec<char> = set.map(|(.., letter)| *letter).collect();
-    for keyword in &message.keywords {
+    for keyword in message.keywords_as_spelled() {
         let at = known.iter().position(|name| name == keyword);
         let at = at.or_else(|| {
             let is_room = known.len() < MAILDIR_KEYWORDS;

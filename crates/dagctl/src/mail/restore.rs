@@ -310,7 +310,7 @@ impl Restore<'_> {
                 folder_id: target.folder_id.clone(),
                 content: fetched.content.clone(),
                 system_flags: message.system_flags,
-                keywords: message.keywords.clone(),
+                keywords: message.keywords_as_spelled().to_vec(),
                 internal_date: message.internal_date,
                 expected_uid_validity: 0,
                 request_id: Some(self.request_id(plan, source, message, target, turn)),

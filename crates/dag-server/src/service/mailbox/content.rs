@@ -1,84 +1,172 @@
 //! The bytes of one message, read only as far as they are asked for, and with CRLF where that is wanted.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dag_api::mailbox::v1::BodyPart;
 use dag_node::store::machine::{ReadFault, View};
+use mail_mime::limits::{HEADER_BYTES, LOOK_AHEAD_BYTES};
+use mail_mime::{Conversion, UnknownEncoding};
 use mailbox::query::{self, Email};
+use prost::Message as _;
 
 use super::fetch::{damaged, read_body, read_stretch};
+use super::layout::Layout;
 use super::{Place, parse};
+
+/// A larger tree of parts is not kept beyond the call.
+const KEPT_TREE_BYTES: usize = 128 << 10;
 
 pub(super) struct Content<'a> {
     view: View<'a>,
     pub email: Email,
-    /// CRs that have to be added; none: not known before all is read.
-    missing: Option<u64>,
-    whole: Option<Bytes>,
-    tree: Option<BodyPart>,
+    /// Whether line ends may have to be converted.
+    is_converted: bool,
+    layout: Arc<Layout>,
+    /// All of it as it is stored, once that has been read.
+    stored: Option<Bytes>,
+    tree: Option<Arc<BodyPart>>,
 }
 
 impl<'a> Content<'a> {
     pub fn open(view: View<'a>, place: Place, email: u64, crlf: bool) -> Result<Self, ReadFault> {
         let email = query::get_email(&view, place.mailbox, email)?
             .ok_or_else(|| damaged("a message record is missing"))?;
-        let missing = if crlf { parse::bare_line_feeds(&email) } else { Some(0) };
-        Ok(Self { view, email, missing, whole: None, tree: None })
+        Ok(Self::of(view, email, crlf))
+    }
+
+    pub fn of(view: View<'a>, email: Email, crlf: bool) -> Self {
+        let is_converted = crlf && parse::bare_line_feeds(&email) != Some(0);
+        let layout = Layout::of(&email, is_converted);
+        Self { view, email, is_converted, layout, stored: None, tree: None }
     }
 
     pub fn size(&mut self) -> Result<u64, ReadFault> {
-        match self.missing {
-            Some(missing) => Ok(self.email.size + missing),
-            None => Ok(self.whole()?.len() as u64),
+        if !self.is_converted {
+            return Ok(self.email.size);
+        }
+        let is_all_text =
+            parse::structure(&self.email).is_some_and(|tree| !mail_mime::may_have_binary(&tree));
+        match parse::bare_line_feeds(&self.email) {
+            Some(missing) if is_all_text => Ok(self.email.size + missing),
+            _ => Ok(self.line_ends()?.size()),
         }
     }
 
     pub fn whole(&mut self) -> Result<Bytes, ReadFault> {
-        if self.whole.is_none() {
-            let stored =
-                read_body(self.view, &self.email, &query::body_rows(&self.view, &self.email)?)?;
-            self.missing.get_or_insert_with(|| mail_mime::bare_line_feeds(&stored) as u64);
-            self.whole = Some(self.mended(stored));
+        let stored = self.all_stored()?;
+        if !self.is_converted {
+            return Ok(stored);
         }
-        Ok(self.whole.clone().unwrap_or_default())
+        let size = self.line_ends()?.size();
+        if size == self.email.size { Ok(stored) } else { self.range(0..size) }
     }
 
     pub fn header(&mut self) -> Result<Bytes, ReadFault> {
-        if let Some(stored) = parse::structure(&self.email).filter(|_| self.whole.is_none()) {
-            return Ok(self.mended(self.stored(0..stored.body_offset)?));
-        }
-        let end = self.tree()?.body_offset;
-        self.range(0..end)
+        let length = self.stored_header_length()?;
+        let header = self.stored(0..length)?;
+        Ok(if self.is_converted { mail_mime::to_crlf(&header).into() } else { header })
     }
 
-    pub fn tree(&mut self) -> Result<&BodyPart, ReadFault> {
+    /// The header with undeclared 8-bit text converted, as the envelope reads it.
+    pub fn header_in_utf8(&mut self) -> Result<Bytes, ReadFault> {
+        let header = self.header()?;
+        if str::from_utf8(&header).is_ok() {
+            return Ok(header);
+        }
+        let length = self.stored_header_length()?;
+        let near = self.stored_with_look_ahead(length)?;
+        let header = mail_mime::header_in_utf8(&near, length as usize);
+        Ok(if self.is_converted { mail_mime::to_crlf(&header) } else { header.into_owned() }.into())
+    }
+
+    /// Replaces an envelope that an earlier release may have misread.
+    pub fn correct_envelope(&mut self) -> Result<(), ReadFault> {
+        if parse::is_envelope_doubtful(&self.email) {
+            let length = self.stored_header_length()?.min(HEADER_BYTES as u64);
+            let envelope = mail_mime::envelope(&self.stored_with_look_ahead(length)?);
+            self.email.envelope = envelope.encode_to_vec().into();
+        }
+        Ok(())
+    }
+
+    pub fn tree(&mut self) -> Result<Arc<BodyPart>, ReadFault> {
+        if let Some(tree) = &self.tree {
+            return Ok(tree.clone());
+        }
         let is_as_stored = self.size()? == self.email.size;
-        let known = self
-            .tree
-            .take()
-            .or_else(|| parse::structure(&self.email).filter(|it| is_as_stored && !it.truncated));
-        let tree = match known {
-            Some(tree) => tree,
-            None => mail_mime::structure(&self.whole()?),
+        let stored = parse::current_structure(&self.email);
+        let tree = match stored.filter(|it| is_as_stored && !it.truncated) {
+            Some(tree) => Arc::new(tree),
+            None => {
+                let layout = self.layout.clone();
+                let tree = layout.tree.get(|| self.whole().map(|it| mail_mime::structure(&it)))?;
+                if tree.encoded_len() > KEPT_TREE_BYTES {
+                    layout.tree.forget();
+                }
+                tree
+            }
         };
-        Ok(self.tree.insert(tree))
+        Ok(self.tree.insert(tree).clone())
     }
 
     /// Bytes within [`Self::size`].
     pub fn range(&mut self, range: Range<u64>) -> Result<Bytes, ReadFault> {
-        if self.whole.is_none() && self.missing == Some(0) && range != (0..self.email.size) {
+        if !self.is_converted {
             return self.stored(range);
         }
-        Ok(part_of(&self.whole()?, range))
+        Ok(self.line_ends()?.read(range, |source| self.stored(source))?.into())
     }
 
-    fn stored(&self, range: Range<u64>) -> Result<Bytes, ReadFault> {
+    /// The decoded size of a part's body, and the stretch of the decoded bytes that `within` chooses.
+    pub fn decoded(
+        &mut self,
+        encoding: &str,
+        body: Range<u64>,
+        within: impl FnOnce(Range<u64>) -> Range<u64>,
+    ) -> Result<Result<(u64, Bytes), UnknownEncoding>, ReadFault> {
+        if let Err(unknown) = Conversion::decoding(encoding, &[]) {
+            return Ok(Err(unknown));
+        }
+        let decoding = self.layout.decoding(&body).get(|| {
+            let decoding = Conversion::decoding(encoding, &self.range(body.clone())?);
+            Ok::<_, ReadFault>(decoding.expect("the encoding is known"))
+        })?;
+        let source = |it: Range<u64>| self.range(body.start + it.start..body.start + it.end);
+        let bytes = decoding.read(within(0..decoding.size()), source)?;
+        Ok(Ok((decoding.size(), bytes.into())))
+    }
+
+    fn line_ends(&mut self) -> Result<Arc<Conversion>, ReadFault> {
+        let layout = self.layout.clone();
+        layout.line_ends.get(|| self.all_stored().map(|it| Conversion::to_crlf(&it)))
+    }
+
+    fn stored_header_length(&mut self) -> Result<u64, ReadFault> {
+        Ok(match parse::structure(&self.email) {
+            Some(tree) => tree.body_offset,
+            None => mail_mime::structure(&self.all_stored()?).body_offset,
+        })
+    }
+
+    fn stored_with_look_ahead(&mut self, length: u64) -> Result<Bytes, ReadFault> {
+        self.stored(0..self.email.size.min(length + LOOK_AHEAD_BYTES as u64))
+    }
+
+    fn all_stored(&mut self) -> Result<Bytes, ReadFault> {
+        if self.stored.is_none() {
+            let rows = query::body_rows(&self.view, &self.email)?;
+            self.stored = Some(read_body(self.view, &self.email, &rows)?);
+        }
+        Ok(self.stored.clone().unwrap_or_default())
+    }
+
+    fn stored(&mut self, range: Range<u64>) -> Result<Bytes, ReadFault> {
+        if self.stored.is_some() || range == (0..self.email.size) {
+            return Ok(part_of(&self.all_stored()?, range));
+        }
         read_stretch(self.view, &query::body_rows(&self.view, &self.email)?, range)
-    }
-
-    fn mended(&self, stored: Bytes) -> Bytes {
-        if self.missing == Some(0) { stored } else { mail_mime::to_crlf(&stored).into() }
     }
 }
 

@@ -20,7 +20,7 @@ use mailbox::query::{self, BodyRow, Email};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::meta::{Described, api_message, readable};
+use super::meta::{Described, api_message, corrected, readable};
 use super::{Found, Frames, MailboxServer, Place, Seen, parse};
 
 /// What is asked for.
@@ -28,6 +28,7 @@ struct Wanted {
     subject: Subject,
     actor: Vec<String>,
     expected_uid_validity: u32,
+    view: api::MessageView,
     /// None: the metadata alone.
     section: Option<String>,
     decoded: bool,
@@ -71,6 +72,7 @@ impl MailboxServer {
             subject: subject(place, &request)?,
             actor: super::actor(request.mailbox.as_ref()),
             expected_uid_validity: request.expected_uid_validity,
+            view: view_wanted,
             section: Some(request.section).filter(|_| with_content),
             decoded: request.decoded,
             offset,
@@ -157,7 +159,7 @@ fn find(view: View<'_>, place: Place, wanted: &Wanted) -> Found<Fetched> {
         },
         _ => Cut::default(),
     };
-    Ok(Ok(Fetched { folder, message: (message, email), section }))
+    Ok(Ok(Fetched { folder, message: (message, corrected(view, email, wanted.view)?), section }))
 }
 
 /// The stretch of a section.
@@ -171,7 +173,7 @@ fn cut(view: View<'_>, place: Place, email: &Email, name: &str, wanted: &Wanted)
     let mut range = whole.clone();
     if !name.is_empty() {
         // The stored tree tells where a section is; where it was cut short, the message itself does.
-        let stored = parse::structure(email).and_then(|tree| mail_mime::find(&tree, name));
+        let stored = parse::current_structure(email).and_then(|tree| mail_mime::find(&tree, name));
         let found = match stored.filter(|section| !section.truncated) {
             None => mail_mime::find(&mail_mime::structure(&read(whole.clone())?), name),
             found => found,

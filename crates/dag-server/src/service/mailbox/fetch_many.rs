@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
-use dag_api::{BadMessage, Problem};
+use dag_api::{BadMessage, Problem, Reason};
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::{ReadFault, View};
 use mailbox::query::{self, Message, MessageFilter};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::content::{Content, part_of};
 use super::list::{check_ranges, ranges};
 use super::meta::{api_message, readable};
-use super::{MailboxServer, Place, Seen};
+use super::{Found, MailboxServer, Place, Seen, live_mailbox};
 
 /// A page ends with the message that takes it beyond this; one message has no more content either.
 const PAGE_BYTES: usize = 1 << 20;
@@ -23,6 +23,8 @@ const PAGE_BYTES: usize = 1 << 20;
 const PAGE_TIME: Duration = Duration::from_millis(200);
 const SECTIONS_MAX: usize = 64;
 const FIELDS_MAX: usize = 256;
+/// Bytes of `BodyPart::envelope_fields` for one message.
+const ENVELOPE_FIELDS_BYTES: usize = 512 << 10;
 
 impl MailboxServer {
     pub(super) async fn fetch_many(
@@ -50,15 +52,21 @@ impl MailboxServer {
             ..MessageFilter::default()
         };
         let read = self.read(place.database, options.as_ref(), deadline, move |view| {
+            if !request.content_token.is_empty() {
+                return resume(view, place, &actor, &request, deadline);
+            }
             let highest_modseq =
                 match readable(view, place, folder, &actor, request.expected_uid_validity)? {
                     Ok(folder) => folder.highest_modseq,
                     Err(problem) => return Ok(Err(problem)),
                 };
-            let (mut messages, mut bytes) = (Vec::new(), 0);
+            let (mut messages, mut bytes, mut is_late) = (Vec::new(), 0, false);
             let next_after_uid =
                 visit(view, place, folder, &filter, request.after_uid, |message| {
-                    let message = fetch(view, place, message, &request)?;
+                    let Some(message) = fetch(view, place, message, &request, deadline)? else {
+                        is_late = true;
+                        return Ok(ControlFlow::Break(()));
+                    };
                     bytes += message.encoded_len() + size_of_val(&message);
                     messages.push(message);
                     Ok(if bytes < PAGE_BYTES {
@@ -67,6 +75,9 @@ impl MailboxServer {
                         ControlFlow::Break(())
                     })
                 })?;
+            if is_late {
+                return Ok(Err(late()));
+            }
             Ok(Ok(api::FetchMessagesResponse {
                 messages,
                 next_after_uid,
@@ -104,44 +115,116 @@ pub(super) fn visit(
     }
 }
 
+/// None if the deadline has passed.
 fn fetch(
     view: View<'_>,
     place: Place,
     message: Message,
     request: &api::FetchMessagesRequest,
-) -> Result<api::FetchedMessage, ReadFault> {
-    let (wanted, mut sections) = (request.view(), Vec::new());
+    deadline: Instant,
+) -> Result<Option<api::FetchedMessage>, ReadFault> {
+    let wanted = request.view();
     if wanted == api::MessageView::Flags && request.sections.is_empty() {
-        return Ok(api::FetchedMessage {
-            message: Some(api_message(place, (message, None), wanted)),
-            sections,
-        });
+        let message = Some(api_message(place, (message, None), wanted));
+        return Ok(Some(api::FetchedMessage { message, ..Default::default() }));
     }
-    let (mut content, mut room) =
-        (Content::open(view, place, message.email_id, request.crlf)?, PAGE_BYTES);
-    for section in &request.sections {
-        let found = cut(&mut content, section, room as u64)?;
-        room -= found.data.len();
-        sections.push(found);
-    }
-    if wanted == api::MessageView::Flags {
-        return Ok(api::FetchedMessage {
-            message: Some(api_message(place, (message, None), wanted)),
-            sections,
-        });
-    }
-    let body = if wanted == api::MessageView::Full {
-        Some(bounded(content.tree()?.clone()))
-    } else {
-        None
+    let mut content = Content::open(view, place, message.email_id, request.crlf)?;
+    let Some(fetched) = sections(&mut content, &request.sections, deadline)? else {
+        return Ok(None);
     };
+    if wanted == api::MessageView::Flags {
+        let message = Some(api_message(place, (message, None), wanted));
+        return Ok(Some(api::FetchedMessage { message, ..fetched }));
+    }
+    let mut body = None;
+    if wanted == api::MessageView::Full {
+        let (mut tree, mut room) = (bounded((*content.tree()?).clone()), ENVELOPE_FIELDS_BYTES);
+        add_envelope_fields(&mut content, &mut tree, &mut room)?;
+        content.correct_envelope()?;
+        body = Some(tree);
+    }
     let size = content.size()?;
     let meta = api::MessageMeta {
         size,
         body,
         ..api_message(place, (message, Some(content.email)), wanted)
     };
-    Ok(api::FetchedMessage { message: Some(meta), sections })
+    Ok(Some(api::FetchedMessage { message: Some(meta), ..fetched }))
+}
+
+/// Serves a request with a content token, wherever its message is now.
+fn resume(
+    view: View<'_>,
+    place: Place,
+    actor: &[String],
+    request: &api::FetchMessagesRequest,
+    deadline: Instant,
+) -> Found<api::FetchMessagesResponse> {
+    if let Err(problem) = live_mailbox(view, place)? {
+        return Ok(Err(problem));
+    }
+    let number = request.content_token.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
+    let email = query::get_email(&view, place.mailbox, number)?;
+    let Some(email) = email.filter(|email| content_token(email) == request.content_token) else {
+        return Ok(Ok(api::FetchMessagesResponse::default()));
+    };
+    let mut may_read = actor.is_empty();
+    for at in &email.placements {
+        may_read = may_read || readable(view, place, at.folder, actor, 0)?.is_ok();
+    }
+    if !may_read {
+        return Ok(Ok(api::FetchMessagesResponse::default()));
+    }
+    let fetched =
+        sections(&mut Content::of(view, email, request.crlf), &request.sections, deadline)?;
+    let page = |it| api::FetchMessagesResponse { messages: vec![it], ..Default::default() };
+    Ok(fetched.map(page).ok_or_else(late))
+}
+
+/// The email's number, and a part of its digest in case the number is another's after a recovery.
+fn content_token(email: &query::Email) -> Bytes {
+    [&email.id.to_be_bytes()[..], &email.digest[..16]].concat().into()
+}
+
+/// Stops between two sections once the caller has given up, and then gives none.
+fn sections(
+    content: &mut Content<'_>,
+    wanted: &[api::SectionRequest],
+    deadline: Instant,
+) -> Result<Option<api::FetchedMessage>, ReadFault> {
+    let (mut fetched, mut room) = (api::FetchedMessage::default(), PAGE_BYTES);
+    for section in wanted {
+        if Instant::now() >= deadline {
+            return Ok(None);
+        }
+        let found = cut(content, section, room as u64)?;
+        room -= found.data.len();
+        fetched.sections.push(found);
+    }
+    if room == 0 {
+        fetched.content_token = content_token(&content.email);
+    }
+    Ok(Some(fetched))
+}
+
+fn late() -> Problem {
+    Problem::new(Reason::DeadlineExceeded, "the deadline passed while a message was read; retry")
+}
+
+fn add_envelope_fields(
+    content: &mut Content<'_>,
+    part: &mut api::BodyPart,
+    room: &mut usize,
+) -> Result<(), ReadFault> {
+    let header = part.parts.first().map(|inner| inner.header_offset..inner.body_offset);
+    let is_affordable = |it: &Range<u64>| it.end - it.start <= *room as u64;
+    if let Some(header) = header.filter(|it| part.envelope.is_some() && is_affordable(it)) {
+        let names = mail_mime::ENVELOPE_FIELDS.map(String::from);
+        let fields = mail_mime::fields::choose(&content.range(header)?, &names, false);
+        *room -= fields.len();
+        part.envelope_fields = Some(fields.into());
+    }
+    part.parts.iter_mut().try_for_each(|inner| add_envelope_fields(content, inner, room))
 }
 
 fn bounded(tree: api::BodyPart) -> api::BodyPart {
@@ -163,18 +246,21 @@ fn cut(
     };
     let found = |size, data| api::SectionData { size: Some(size), data, unknown_encoding: false };
     let mut bytes: Bytes = if wanted.section.eq_ignore_ascii_case("HEADER") {
-        content.header()?
+        if wanted.utf8 { content.header_in_utf8()? } else { content.header()? }
     } else {
         let (range, encoding) = match wanted.section.as_str() {
             "" => (0..content.size()?, String::new()),
-            name => match mail_mime::find(content.tree()?, name) {
+            name => match mail_mime::find(&*content.tree()?, name) {
                 Some(section) => (section.range, section.encoding),
                 None => return Ok(api::SectionData::default()),
             },
         };
-        if wanted.decoded && !matches!(&*encoding, "" | "7bit" | "8bit" | "binary") {
-            match mail_mime::decode(&encoding, &content.range(range)?) {
-                Ok(decoded) => decoded.into(),
+        if wanted.decoded && !mail_mime::is_identity(&encoding) {
+            let is_filtered = !wanted.fields.is_empty();
+            let stretch = |all| if is_filtered { all } else { within(all) };
+            match content.decoded(&encoding, range, stretch)? {
+                Ok((_, decoded)) if is_filtered => decoded,
+                Ok((size, decoded)) => return Ok(found(size, decoded)),
                 Err(_) => {
                     return Ok(api::SectionData { unknown_encoding: true, ..Default::default() });
                 }

@@ -3,6 +3,7 @@
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
 use dag_node::request::text::{PageToken, folder_id, need_folder_id, page_size, parse_folder_id};
+use dag_node::store::machine::{ReadFault, View};
 use dag_types::DagVersion;
 use mailbox::command::{
     CreateFolder, DeleteFolder, RenameInbox, SubscribeName, UpdateFolder, id_bytes,
@@ -12,7 +13,7 @@ use mailbox::{Outcome, query, rights};
 use tokio::time::Instant;
 
 use super::settings::unknown_field;
-use super::{Carried, MailboxServer, Seen, live_mailbox, unexpected};
+use super::{Carried, MailboxServer, Place, Seen, live_mailbox, unexpected};
 use crate::service::names;
 
 impl MailboxServer {
@@ -29,7 +30,10 @@ impl MailboxServer {
             if let Err(problem) = live_mailbox(view, place)? {
                 return Ok(Err(problem));
             }
-            let mut folders = query::list_folders(&view, place.mailbox, after, size)?;
+            let mut folders = match request.path.as_str() {
+                "" => query::list_folders(&view, place.mailbox, after, size)?,
+                path => query::Page { items: along(view, place, path)?, next: None },
+            };
             let mut visible = Vec::with_capacity(folders.items.len());
             for folder in folders.items {
                 let has = query::rights_of(&view, place.mailbox, folder.id, &actor);
@@ -188,6 +192,19 @@ impl MailboxServer {
         let modseq = subscribed.modseq;
         Ok(api::SetSubscriptionResponse { modseq, token: Some(token.into()), replayed })
     }
+}
+
+/// The folders from the top level down to this path, as far as they exist.
+fn along(view: View<'_>, place: Place, path: &str) -> Result<Vec<query::Folder>, ReadFault> {
+    let mut folders: Vec<query::Folder> = Vec::new();
+    for name in path.split('/') {
+        let parent = folders.last().map_or(0, |folder| folder.id);
+        let find =
+            |form: &String| query::find_folder(&view, place.mailbox, parent, form).transpose();
+        let Some(folder) = names::folder_forms(name).iter().find_map(find) else { break };
+        folders.push(folder?);
+    }
+    Ok(folders)
 }
 
 /// Of the folder, what the mask names.

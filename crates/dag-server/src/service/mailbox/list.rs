@@ -59,7 +59,12 @@ impl MailboxServer {
             live_mailbox(view, place)
         });
         let Seen { value, token, staleness } = read.await?;
-        let mailbox = Some(api_mailbox(place.database, value));
+        let message_bytes_max = match value.settings.append_limit {
+            0 => self.message_limit(),
+            own => own.min(self.message_limit()),
+        };
+        let mailbox =
+            Some(api::Mailbox { message_bytes_max, ..api_mailbox(place.database, value) });
         Ok(api::GetMailboxResponse { mailbox, token, staleness })
     }
 
@@ -144,6 +149,7 @@ pub(super) fn api_mailbox(database: DatabaseId, mailbox: query::Mailbox) -> api:
         folders: mailbox.folders,
         recoverable_items: mailbox.items,
         recoverable_bytes: mailbox.items_bytes,
+        message_bytes_max: 0,
     }
 }
 

@@ -84,9 +84,35 @@ fn prepare(query: &mut api::Query) -> usize {
             | Condition::Text(text)
             | Condition::Field(api::FieldText { text, .. }),
         ) => *text = fold(text),
+        Some(Condition::Uids(set)) => sort_ranges(set),
         _ => {}
     }
     1
+}
+
+/// Makes the ranges ascend without overlapping, for [`has_uid`].
+fn sort_ranges(set: &mut api::UidSet) {
+    for range in &mut set.ranges {
+        (range.first, range.last) = (range.first.min(range.last), range.first.max(range.last));
+    }
+    set.ranges.sort_unstable_by_key(|range| range.first);
+    set.ranges.dedup_by(|next, kept| {
+        let overlaps = next.first <= kept.last;
+        if overlaps {
+            kept.last = kept.last.max(next.last);
+        }
+        overlaps
+    });
+}
+
+fn has_uid(sorted: &api::UidSet, uid: u32) -> bool {
+    let at = sorted.ranges.partition_point(|range| range.last < uid);
+    sorted.ranges.get(at).is_some_and(|range| range.first <= uid)
+}
+
+/// Looks at the field as it is written, and at its addresses as the envelope has them (RFC 9051 6.4.4).
+fn has_text(field: fields::RawField<'_>, folded: &str) -> bool {
+    std::iter::once(field.text()).chain(field.mailboxes()).any(|text| fold(&text).contains(folded))
 }
 
 /// Upper case has one form of each letter: of sigma, and of sharp s.
@@ -137,7 +163,7 @@ impl<'a> Candidate<'a> {
             Condition::AllOf(list) => !self.any_is(list, false)?,
             Condition::AnyOf(list) => self.any_is(list, true)?,
             Condition::NoneOf(list) => !self.any_is(list, true)?,
-            Condition::Uids(set) => set.contains(message.uid),
+            Condition::Uids(set) => has_uid(set, message.uid),
             Condition::Flags(flags) => message.system_flags & flags == *flags,
             Condition::Keyword(keyword) => {
                 message.keywords.iter().any(|it| it.eq_ignore_ascii_case(keyword))
@@ -160,8 +186,8 @@ impl<'a> Candidate<'a> {
                 email_id(mailbox, number) == *id
             }
             Condition::ThreadId(id) => thread_id(mailbox, self.content()?.email.thread_id) == *id,
-            Condition::Field(wanted) => fields::all(&self.content()?.header()?)
-                .any(|field| field.is(&wanted.name) && fold(&field.text()).contains(&wanted.text)),
+            Condition::Field(wanted) => fields::all(&self.content()?.header_in_utf8()?)
+                .any(|field| field.is(&wanted.name) && has_text(field, &wanted.text)),
             Condition::Body(text) => self.texts()?[0].contains(text),
             Condition::Text(text) => self.texts()?.iter().any(|it| it.contains(text)),
         })
@@ -194,7 +220,7 @@ impl<'a> Candidate<'a> {
             let (whole, tree) = (content.whole()?, content.tree()?);
             self.texts = Some(
                 [mail_mime::body_text, mail_mime::header_text]
-                    .map(|text| fold(&text(&whole, tree))),
+                    .map(|text| fold(&text(&whole, &tree))),
             );
         }
         Ok(self.texts.get_or_insert_default())

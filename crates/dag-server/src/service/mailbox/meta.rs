@@ -7,6 +7,7 @@ use dag_node::store::machine::{ReadFault, View};
 use mailbox::query::{self, Email, Folder, Message};
 use mailbox::rights;
 
+use super::content::Content;
 use super::{Place, no_folder, parse};
 
 /// A message with what is known of its content, if that was asked for.
@@ -25,9 +26,25 @@ pub(super) fn describe(
             true => query::get_email(&view, place.mailbox, message.email_id)?,
             false => None,
         };
-        Ok((message, email))
+        Ok((message, corrected(view, email, wanted)?))
     };
     messages.into_iter().map(describe).collect()
+}
+
+/// With the envelope as this release reads it, if the view has one.
+pub(super) fn corrected(
+    view: View<'_>,
+    email: Option<Email>,
+    wanted: api::MessageView,
+) -> Result<Option<Email>, ReadFault> {
+    match email {
+        Some(email) if wanted == api::MessageView::Full && parse::is_envelope_doubtful(&email) => {
+            let mut content = Content::of(view, email, false);
+            content.correct_envelope()?;
+            Ok(Some(content.email))
+        }
+        other => Ok(other),
+    }
 }
 
 /// The flags of those of these messages that are there.
@@ -98,18 +115,28 @@ pub(super) fn check_uid_validity(
     Err(problem.database(place.database).current(folder.uid_validity))
 }
 
+/// Keywords in lower case, and as they are spelled unless that is the same.
+pub(super) fn in_both_spellings(spelled: Vec<String>) -> (Vec<String>, Vec<String>) {
+    if !spelled.iter().any(|keyword| keyword.bytes().any(|byte| byte.is_ascii_uppercase())) {
+        return (spelled, Vec::new());
+    }
+    (spelled.iter().map(|keyword| keyword.to_ascii_lowercase()).collect(), spelled)
+}
+
 /// As the wire has it.
 pub(super) fn api_message(
     place: Place,
     (message, email): Described,
     wanted: api::MessageView,
 ) -> api::MessageMeta {
+    let (keywords, spelled_keywords) = in_both_spellings(message.keywords);
     let mut meta = api::MessageMeta {
         uid: message.uid,
         modseq: message.modseq,
         created_modseq: message.created_modseq,
         system_flags: message.system_flags,
-        keywords: message.keywords,
+        keywords,
+        spelled_keywords,
         save_date: Some(dag_api::convert::timestamp(message.saved)),
         size: message.size,
         ..api::MessageMeta::default()

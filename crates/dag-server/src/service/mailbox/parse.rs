@@ -12,16 +12,19 @@ use crate::service::upload::Upload;
 /// Bytes of a message that are read where the call is; more would hold up the other calls.
 const AT_ONCE: usize = 64 << 10;
 
-/// Stored behind the tree of parts, under a number that `BodyPart` reserves.
+/// Stored behind the tree of parts, under numbers that `BodyPart` reserves.
 #[derive(prost::Message)]
-struct LineEnds {
+struct Appendix {
+    /// Of the parser; 0 in the first releases.
+    #[prost(uint32, tag = "30")]
+    revision: u32,
     #[prost(uint64, optional, tag = "31")]
     bare: Option<u64>,
 }
 
 /// How many lines end in LF without CR; not known of messages that the first release took.
 pub(super) fn bare_line_feeds(email: &Email) -> Option<u64> {
-    LineEnds::decode(&email.body_structure[..]).ok()?.bare
+    Appendix::decode(&email.body_structure[..]).ok()?.bare
 }
 
 /// A message as the entry carries it.
@@ -37,8 +40,11 @@ fn read(Upload { content: body, crc32, blake3 }: Upload) -> Content {
     let crc32 = crc32.unwrap_or_else(|| crc32fast::hash(&body));
     let blake3 = Bytes::copy_from_slice(&blake3.unwrap_or_else(|| blake3::hash(&body).into()));
     let parsed = mail_mime::parse(&body);
-    let line_ends = LineEnds { bare: Some(mail_mime::bare_line_feeds(&body) as u64) };
-    let structure = [parsed.body.encode_to_vec(), line_ends.encode_to_vec()].concat();
+    let appendix = Appendix {
+        revision: mail_mime::REVISION,
+        bare: Some(mail_mime::bare_line_feeds(&body) as u64),
+    };
+    let structure = [parsed.body.encode_to_vec(), appendix.encode_to_vec()].concat();
     let parsed = Parsed {
         message_id: parsed.message_id,
         envelope: parsed.envelope.encode_to_vec().into(),
@@ -61,6 +67,34 @@ pub(super) fn envelope(email: &Email) -> Option<api::Envelope> {
 pub(super) fn structure(email: &Email) -> Option<api::BodyPart> {
     let stored = !email.body_structure.is_empty();
     stored.then(|| api::BodyPart::decode(email.body_structure.clone()).unwrap_or_default())
+}
+
+/// The stored tree, unless the parser of this release may find another. An earlier one can have missed a
+/// boundary, of which its tree shows nothing.
+pub(super) fn current_structure(email: &Email) -> Option<api::BodyPart> {
+    let is_simple = |tree: &api::BodyPart| {
+        let is_token = tree.encoding.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
+        is_token && !matches!(&*tree.r#type, "multipart" | "message")
+    };
+    structure(email).filter(|tree| is_simple(tree) || is_current(email))
+}
+
+/// Whether the stored envelope is from an earlier parser and has the traces of its faults: lost letters, or an
+/// address that is not plain.
+pub(super) fn is_envelope_doubtful(email: &Email) -> bool {
+    let Some(it) = (!is_current(email)).then(|| envelope(email)).flatten() else { return false };
+    let is_garbled = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
+    let is_plain = |address: &str| {
+        let has_both = address.find('@').is_some_and(|at| at > 0);
+        has_both && !address.contains([' ', '"', '(', ':'])
+    };
+    let lists = [&it.from, &it.sender, &it.reply_to, &it.to, &it.cc, &it.bcc];
+    is_garbled(&it.subject)
+        || lists.into_iter().flatten().any(|it| is_garbled(&it.name) || !is_plain(&it.address))
+}
+
+fn is_current(email: &Email) -> bool {
+    Appendix::decode(&email.body_structure[..]).is_ok_and(|it| it.revision >= mail_mime::REVISION)
 }
 
 #[cfg(test)]
@@ -94,6 +128,63 @@ mod tests {
         ] {
             assert!(page.contains(&format!("| {value} |")), "docs/limits.md has no {value}");
         }
+    }
+
+    /// A message with what a release without revisions stored of it.
+    fn stored_earlier(tree: api::BodyPart, from: (&str, &str)) -> Email {
+        let from =
+            api::EmailAddress { name: from.0.into(), address: from.1.into(), group: String::new() };
+        Email {
+            id: 1,
+            placements: Vec::new(),
+            digest: [0; 32],
+            crc32: 0,
+            size: 0,
+            internal_date: dag_types::Millis(0),
+            received: dag_types::Millis(0),
+            sender: String::new(),
+            delivery_id: String::new(),
+            message_id: String::new(),
+            thread_key: Bytes::new(),
+            envelope: api::Envelope { from: vec![from], ..Default::default() }
+                .encode_to_vec()
+                .into(),
+            body_structure: tree.encode_to_vec().into(),
+            preview: String::new(),
+            thread_id: 1,
+            origin: None,
+        }
+    }
+
+    #[test]
+    fn what_an_earlier_parser_may_have_misread_is_read_again() {
+        let tree = |kind: &str, encoding: &str| api::BodyPart {
+            r#type: kind.into(),
+            encoding: encoding.into(),
+            ..Default::default()
+        };
+        for (kind, encoding, is_kept) in [
+            ("text", "base64", true),
+            ("text", "base64 (note)", false),
+            ("multipart", "7bit", false),
+        ] {
+            let email = stored_earlier(tree(kind, encoding), ("", "a@b"));
+            assert_eq!(current_structure(&email).is_some(), is_kept, "{kind} {encoding}");
+        }
+        for (from, is_doubtful) in
+            [(("Ann", "a@b"), false), (("a.b", "@b"), true), (("J\u{fffd}rg", "a@b"), true)]
+        {
+            assert_eq!(
+                is_envelope_doubtful(&stored_earlier(tree("text", "7bit"), from)),
+                is_doubtful
+            );
+        }
+        let now = read(Bytes::from_static(b"Content-Type: multipart/mixed\r\n\r\n").into()).parsed;
+        let email = Email {
+            body_structure: now.body_structure,
+            ..stored_earlier(tree("", ""), ("", "root"))
+        };
+        assert!(current_structure(&email).is_some() && !is_envelope_doubtful(&email));
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::folder::api_folder;
-use super::meta::{flags_of, readable};
+use super::meta::{flags_of, in_both_spellings, readable};
 use super::{Found, MailboxServer, Place, Seen, live_mailbox};
 
 /// Changes that are told one by one, and their bytes.
@@ -49,8 +49,11 @@ fn since(
     known: u64,
     modseq: u64,
 ) -> Found<api::SyncFolderResponse> {
+    let (keywords, spelled_keywords) =
+        in_both_spellings(query::list_keywords(&view, place.mailbox, folder.id)?);
     let common = api::SyncFolderResponse {
-        keywords: query::list_keywords(&view, place.mailbox, folder.id)?,
+        keywords,
+        spelled_keywords,
         folder: Some(api_folder(folder.clone())),
         modseq,
         ..Default::default()
