@@ -21,7 +21,12 @@ pub const READING_ROOM: u16 = 2143;
 pub const WEB: u16 = 1080;
 const LMTP: u16 = 1024;
 /// What `imap-proto` has no grammar for; `make clients` has IMAPClient read these.
-const UNKNOWN_TO_ORACLE: [&str; 11] = [
+const UNKNOWN_TO_ORACLE: [&str; 16] = [
+    "* THREAD",
+    "(BODY (",
+    "APPENDLIMIT ",
+    "OLDNAME",
+    "X-Rate%",
     " BODY (",
     "ESEARCH",
     "NAMESPACE",

@@ -1,8 +1,10 @@
 //! A user's mailbox, and the reads of it.
 
+mod download;
 mod error;
 mod open;
 
+use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::v1::query::Condition;
 use dag_client::v1::{self as api, Folder};
 use dag_client::{Client, Place};
@@ -10,6 +12,7 @@ use imap_state::Ranges;
 
 use crate::folders::{self, Folders};
 use crate::slots::Slot;
+pub use download::Download;
 pub use error::{Error, Refusal, Result};
 
 /// Ranges of UIDs in one call; a node compares each message with each of them.
@@ -22,6 +25,8 @@ pub struct Account<'a> {
     /// Present in the reading room, where any copy answers.
     pub read: Option<api::ReadOptions>,
     pub delivers: bool,
+    /// The size of the largest message that the mailbox accepts, as last read; none if that failed.
+    pub known_size_limit: Option<u64>,
     _slot: Slot<'a, String>,
 }
 
@@ -50,8 +55,30 @@ impl<'a> Account<'a> {
         folders::list(self.client, self.place, self.read.clone()).await.map_err(Error::of_read)
     }
 
+    /// The folder at a path and its ancestors, as far as they exist; possibly others too.
+    pub async fn folders_along(&self, path: &str) -> Result<Folders> {
+        let listed = folders::list_along(self.client, self.place, self.read.clone(), path);
+        listed.await.map_err(Error::of_read)
+    }
+
     pub async fn folder(&self, path: &str) -> Result<Option<Folder>> {
-        Ok(self.folders().await?.remove(path))
+        Ok(folders::find(&self.folders_along(path).await?, path).map(|(_, folder)| folder.clone()))
+    }
+
+    /// A larger message is certain to be refused.
+    pub fn size_limit(&self) -> u64 {
+        self.known_size_limit.unwrap_or(MESSAGE_BYTES_MAX)
+    }
+
+    pub async fn read_size_limit(&mut self) {
+        let request = api::GetMailboxRequest { mailbox: None, read: self.read.clone() };
+        let response = self.client.get_mailbox(self.place.mailbox, request).await;
+        self.known_size_limit = response.ok().and_then(|it| it.mailbox).map(|mailbox| {
+            // An older node does not report its own limit.
+            let own = mailbox.settings.unwrap_or_default().append_limit_bytes;
+            let limits = [mailbox.message_bytes_max, own].into_iter().filter(|limit| *limit > 0);
+            limits.fold(MESSAGE_BYTES_MAX, u64::min)
+        });
     }
 
     pub async fn sync(

@@ -20,7 +20,7 @@ use crate::proxy;
 const OUTPUT_BYTES: usize = 64 << 10;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 
-trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
 
 pub struct Connection {
@@ -67,6 +67,17 @@ impl Connection {
             .await??,
         );
         self.has_tls = true;
+        Ok(())
+    }
+
+    /// Sends what has gathered, and then continues through another layer, which gets the input that is unread.
+    pub async fn wrap<S: Stream + 'static>(
+        &mut self,
+        layer: impl FnOnce(Box<dyn Stream>, BytesMut) -> S,
+    ) -> io::Result<()> {
+        self.flush().await?;
+        let inner = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
+        self.stream = Box::new(layer(inner, std::mem::take(&mut self.input)));
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use dag_client::v1::{
     CreateFolderRequest, Folder, ListFoldersRequest, ReadOptions, SpecialUse, UpdateFolderRequest,
 };
 use dag_client::{Client, Error, FieldMask, Place, Reason};
+use unicode_normalization::UnicodeNormalization as _;
 
 use crate::gateway::reason;
 
@@ -26,8 +27,19 @@ pub async fn list(
     place: Place,
     read: Option<ReadOptions>,
 ) -> Result<Folders, Error> {
-    let (mut request, mut by_id) =
-        (ListFoldersRequest { page_size: 1_000, read, ..Default::default() }, HashMap::new());
+    list_along(client, place, read, "").await
+}
+
+/// At least the folder at this path and its ancestors, as far as they exist. An empty path lists all folders.
+pub async fn list_along(
+    client: &Client,
+    place: Place,
+    read: Option<ReadOptions>,
+    path: &str,
+) -> Result<Folders, Error> {
+    let mut request =
+        ListFoldersRequest { page_size: 1_000, read, path: path.into(), ..Default::default() };
+    let mut by_id = HashMap::new();
     loop {
         let page = client.list_folders(place.mailbox, request.clone()).await?;
         by_id.extend(page.folders.into_iter().map(|folder| (folder.folder_id.clone(), folder)));
@@ -42,6 +54,17 @@ pub async fn list(
         upwards.map(|it| it.display_name.clone()).reduce(|path, parent| format!("{parent}/{path}"))
     };
     Ok(by_id.values().filter_map(|folder| Some((path(folder)?, folder.clone()))).collect())
+}
+
+/// A name in the Unicode form that new folders are stored in (RFC 9051 5.1).
+pub fn composed(name: &str) -> String {
+    name.nfc().collect()
+}
+
+/// The folder with this path in any Unicode form, and the path that it is stored under.
+pub fn find<'f>(folders: &'f Folders, path: &str) -> Option<(&'f String, &'f Folder)> {
+    let is_equivalent = |(stored, _): &(&String, &Folder)| stored.nfc().eq(path.nfc());
+    folders.get_key_value(path).or_else(|| folders.iter().find(is_equivalent))
 }
 
 /// The id of the folder of a special use. One of the usual name takes the use, or is made.

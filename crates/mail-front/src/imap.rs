@@ -6,18 +6,22 @@
 //! | [`reader`], [`parse`], [`command`] | from bytes to a command |
 //! | [`login`] | everything before the login |
 //! | [`session`], [`failure`], [`code`] | the state after it; NO, BAD or no answer; response codes |
-//! | [`select`], [`idle`] | the selected folder, and its news |
+//! | [`select`], [`keywords`], [`idle`] | the selected folder, and its news |
 //! | [`list`], [`manage`] | folders |
-//! | [`fetch`], [`search`], [`sort`], [`change`], [`append`] | messages |
-//! | [`write`], [`structure`] | from values to bytes |
+//! | [`fetch`], [`change`], [`upload`], [`append`] | messages |
+//! | [`search`], [`sort`], [`thread`], [`collation`] | finding and ordering them |
+//! | [`write`], [`structure`], [`compress`] | from values to bytes |
 
 mod append;
 mod change;
 mod code;
+mod collation;
 mod command;
+mod compress;
 mod failure;
 mod fetch;
 mod idle;
+mod keywords;
 mod list;
 mod login;
 mod manage;
@@ -28,6 +32,8 @@ mod select;
 mod session;
 mod sort;
 mod structure;
+mod thread;
+mod upload;
 mod write;
 
 use std::io;
@@ -68,6 +74,7 @@ async fn converse(
     let mut session = Session::new(gateway, connection, account);
     loop {
         let (tag, command) = reader::next(gateway, session.connection, true).await?;
+        let compresses = matches!(command, Command::Compress) && !session.is_compressed;
         let result = match command {
             Command::Logout => return login::log_out(session.connection, &tag),
             // Apart from the others, whose state is large: thousands of sessions wait here.
@@ -76,6 +83,10 @@ async fn converse(
         };
         gateway.metrics.commands.count(result.as_ref().map_or_else(Failure::kind, |_| "ok"));
         failure::answer(session.connection, &tag, result)?;
+        if compresses {
+            session.connection.wrap(compress::Deflated::new).await?;
+            session.is_compressed = true;
+        }
     }
 }
 
@@ -115,12 +126,15 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
 
 async fn carry_out(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
     match command {
-        Command::Capability => {
-            session.connection.line(format!("* CAPABILITY {}", login::CAPABILITIES))
-        }
+        Command::Capability => session
+            .connection
+            .line(format!("* CAPABILITY {}", login::capabilities_of(&session.account))),
         Command::Id(_) => session.connection.line(login::ID),
         Command::Namespace => session.connection.line(r#"* NAMESPACE (("" "/")) NIL NIL"#),
-        Command::Noop | Command::Idle | Command::Logout => {}
+        Command::Compress if session.is_compressed => {
+            return Err(Failure::no(Code::CompressionActive, "DEFLATE is already active"));
+        }
+        Command::Noop | Command::Idle | Command::Logout | Command::Compress => {}
         Command::Enable(extensions) => enable(session, &extensions),
         Command::StartTls | Command::Authenticate { .. } => {
             return Err(Failure::bad("already logged in"));

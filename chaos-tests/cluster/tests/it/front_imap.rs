@@ -1,5 +1,9 @@
 //! IMAP through `holdfast-front`.
 
+mod extensions;
+mod fidelity;
+mod raw;
+
 use anyhow::{Context as _, ensure};
 use cluster::front::{Front, IMAP, Wire};
 
@@ -63,6 +67,10 @@ async fn thousands_of_messages_change_as_one_and_a_large_one_comes_back() -> any
     let code = |name| {
         selected.split(name).nth(1).and_then(|it| it.split(']').next()).context("a response code")
     };
+    // RFC 9051 6.4.6: each change is reported once, and a silent one not at all.
+    ensure!(ann.command("STORE 2:2201 +FLAGS \\Seen")?.len() == 2_201);
+    ensure!(ann.command("STORE 2:2201 -FLAGS.SILENT \\Seen")?.len() == 1);
+    other.ok("NOOP")?;
     ann.ok("STORE 2:* +FLAGS.SILENT \\Deleted")?;
     ensure!(other.command("NOOP")?.len() == 5_120);
 

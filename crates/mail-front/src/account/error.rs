@@ -40,7 +40,13 @@ impl Error {
 
     /// Classifies the failure of a call that cannot have changed anything.
     pub fn of_read(error: dag_client::Error) -> Self {
+        let check = error.problem().and_then(|it| it.facts.check.as_deref());
         let refusal = match reason(&error) {
+            Some(Reason::LimitExceeded) if check == Some("keywords_per_folder") => {
+                let why =
+                    "the folder would have more than 128 keywords; remove some from its messages";
+                return Self::refused(Refusal::Limit, why);
+            }
             Some(
                 Reason::FolderNotFound
                 | Reason::UidValidityChanged
@@ -60,6 +66,7 @@ impl Error {
             Some(Reason::InboxBusy) => Refusal::Busy,
             Some(Reason::OverQuota) => Refusal::OverQuota,
             Some(Reason::TooLarge) => Refusal::TooLarge,
+            Some(Reason::LimitExceeded) if check == Some("append_limit") => Refusal::TooLarge,
             Some(Reason::LimitExceeded | Reason::CounterExhausted) => Refusal::Limit,
             _ if error.to_string().contains(Reason::DiskLow.as_str()) => {
                 tracing::warn!(%error, "the mail store's disk is full");

@@ -42,8 +42,15 @@ impl<'a> Account<'a> {
             consistency: api::ReadConsistency::Stale.into(),
             min_token: None,
         });
-        let account =
-            Self { client, address, place, read, delivers: identity.delivers, _slot: slot };
+        let mut account = Self {
+            client,
+            address,
+            place,
+            read,
+            delivers: identity.delivers,
+            known_size_limit: None,
+            _slot: slot,
+        };
         if !is_reading_room {
             let all = account.folders().await?;
             for usual in folders::USUAL {
@@ -52,6 +59,7 @@ impl<'a> Account<'a> {
                     break;
                 }
             }
+            account.read_size_limit().await;
         }
         Ok(account)
     }

@@ -1,82 +1,86 @@
-//! APPEND. A message that is under way is read to its end before it is refused.
+//! APPEND: stores the messages that have been received, all or none (RFC 3502).
 
 use bytes::Bytes;
-use dag_api::limits::MESSAGE_BYTES_MAX;
+use dag_api::limits::{MESSAGES_PER_CALL_MAX, SINGLE_FRAME_BYTES_MAX};
+use dag_client::Timestamp;
+use dag_client::v1::{AppendBatchItem, AppendBatchRequest};
 use dag_client::v1::{Filing, FlagOperation, Folder, StoreFlagsRequest, UidSet};
-use dag_client::{Spool, Timestamp};
+use imap_state::Ranges;
 
 use super::code::Code;
-use super::command::{Append, Flags, Literal};
+use super::command::{Append, Flags};
 use super::failure::{Failure, Result};
 use super::session::Session;
+use super::upload::Message;
 use crate::delivery;
 
 impl Session<'_> {
     pub async fn append(&mut self, append: Append) -> Result {
-        let Literal { size, waits } = append.literal;
-        let folder = match (size, self.account.writer()) {
-            (_, Err(refusal)) => Err(refusal.into()),
-            (0, _) => Err(Failure::no(Code::Cannot, "the message is empty")),
-            (1..=MESSAGE_BYTES_MAX, _) => {
-                self.folder(&self.path(&append.name), Code::TryCreate).await
-            }
-            _ if waits || size <= 4 * MESSAGE_BYTES_MAX => {
-                Err(Failure::no(Code::TooBig, "the message exceeds the limit of 64 MiB"))
-            }
-            _ => {
-                return Err(Failure::Bye(
-                    "[TOOBIG] the message exceeds the limit of 64 MiB".into(),
-                ));
-            }
+        let folder = match self.account.writer() {
+            Ok(_) => self.folder(&self.path(&append.name), Code::TryCreate).await,
+            Err(refusal) => Err(refusal.into()),
         };
-        let (folder, content) = match folder {
-            Ok(folder) => (folder, self.receive(append.literal, true).await?),
-            Err(refusal) if waits => return Err(refusal),
-            Err(refusal) => return self.receive(append.literal, false).await.and(Err(refusal)),
+        let (folder, refusal) = match folder {
+            Ok(folder) => (folder, None),
+            Err(refusal) => (Folder::default(), Some(refusal)),
         };
-        // The store knows no time before 1970, and takes its very beginning for none.
-        let internal_date = append.date.map(|seconds| Timestamp {
-            seconds: seconds.max(0),
-            nanos: if seconds > 0 { 0 } else { 1_000_000 },
-        });
+        let messages = self.receive(append.line, refusal).await?;
         if self.account.delivers {
-            return self.deliver(folder, append.flags, internal_date, content).await;
+            return self.deliver_all(folder, messages).await;
         }
-        let Flags { system: system_flags, keywords } = append.flags;
-        let message = dag_client::Append {
-            folder_id: folder.folder_id,
-            content,
-            system_flags,
-            keywords,
-            internal_date,
-            ..Default::default()
-        };
-        let stored = self.account.client.append(self.account.place.mailbox, message).await?;
-        Ok(Some(Code::AppendUid {
-            uid_validity: stored.uid_validity,
-            uids: [stored.uid].into_iter().collect(),
-        }))
+        let (mut uids, mut rest) = (Ranges::default(), &messages[..]);
+        while !rest.is_empty() {
+            let batch;
+            (batch, rest) = rest.split_at(batch_length(rest));
+            let stored = self.append_batch(&folder, batch).await;
+            if let Err(Failure::No(..)) = &stored {
+                self.take_back(&folder, &uids).await?;
+            }
+            uids = uids.union(&stored?);
+        }
+        Ok(Some(Code::AppendUid { uid_validity: folder.uid_validity, uids }))
     }
 
-    async fn receive(&mut self, mut literal: Literal, keeps: bool) -> Result<Bytes> {
-        if literal.waits {
-            self.connection.line("+ go ahead");
+    /// One atomic call. Gives the new UIDs.
+    async fn append_batch(&self, folder: &Folder, batch: &[Message]) -> Result<Ranges> {
+        let (client, mailbox) = (self.account.client, self.account.place.mailbox);
+        let (folder_id, expected_uid_validity) = (folder.folder_id.clone(), folder.uid_validity);
+        if let [message] = batch {
+            let message = dag_client::Append {
+                folder_id,
+                expected_uid_validity,
+                content: message.content.clone(),
+                system_flags: message.flags.system,
+                keywords: message.flags.keywords.clone(),
+                internal_date: internal_date(message),
+                request_id: None,
+            };
+            let uid = client.append(mailbox, message).await?.uid;
+            return Ok(Ranges::new([(uid, uid)]));
         }
-        let (mut spool, mut kept) = (Spool::default(), Ok(()));
-        while let Some(piece) = self.connection.read_some(&mut literal.size).await? {
-            if keeps && kept.is_ok() {
-                kept = spool.write(&piece).await;
-            }
+        let item = |message: &Message| AppendBatchItem {
+            content: message.content.clone(),
+            system_flags: message.flags.system,
+            keywords: message.flags.keywords.clone(),
+            internal_date: internal_date(message),
+            uid: 0,
+        };
+        let messages = batch.iter().map(item).collect();
+        let request =
+            AppendBatchRequest { folder_id, expected_uid_validity, messages, ..Default::default() };
+        let first = client.append_batch(mailbox, request).await?.first_uid;
+        Ok(Ranges::new([(first, first + (batch.len() as u32 - 1))]))
+    }
+
+    /// Deliveries are not taken back: the mail server repeats the command, and each is stored once.
+    async fn deliver_all(&mut self, folder: Folder, messages: Vec<Message>) -> Result {
+        let (is_single, mut code) = (messages.len() == 1, None);
+        for message in messages {
+            let date = internal_date(&message);
+            code = self.deliver(folder.clone(), message.flags, date, message.content).await?;
+            self.has_changed = true;
         }
-        if !self.connection.read_line(1_024).await?.is_empty() {
-            return Err(Failure::Bye(
-                "APPEND takes exactly one message of the declared size".into(),
-            ));
-        }
-        kept.and(spool.finish().await).map_err(|error| {
-            tracing::error!(%error, "cannot spool a large message in TMPDIR");
-            Failure::no(Code::Unavailable, "the gateway has insufficient storage for the message")
-        })
+        Ok(code.filter(|_| is_single))
     }
 
     /// For a mail server in front, which appends again where an answer was lost. Sieve may file into several folders.
@@ -110,4 +114,20 @@ impl Session<'_> {
             uids: [at.uid].into_iter().collect(),
         }))
     }
+}
+
+/// How many of these messages fit into one call; a large one goes alone.
+fn batch_length(messages: &[Message]) -> usize {
+    let mut bytes = 0;
+    let fitting = messages.iter().take(MESSAGES_PER_CALL_MAX as usize).take_while(|message| {
+        bytes += message.content.len();
+        bytes <= SINGLE_FRAME_BYTES_MAX
+    });
+    fitting.count().max(1)
+}
+
+/// The store knows no time before 1970, and takes its very beginning for none.
+fn internal_date(message: &Message) -> Option<Timestamp> {
+    let nanos = |seconds| if seconds > 0 { 0 } else { 1_000_000 };
+    message.date.map(|seconds| Timestamp { seconds: seconds.max(0), nanos: nanos(seconds) })
 }

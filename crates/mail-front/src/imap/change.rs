@@ -3,7 +3,7 @@
 use dag_client::Expunge;
 use dag_client::v1::query::Condition;
 use dag_client::v1::{self as api, Folder, SystemFlag};
-use imap_state::Ranges;
+use imap_state::{Ranges, Update};
 
 use super::code::Code;
 use super::command::{Set, Store};
@@ -58,6 +58,7 @@ impl Session<'_> {
                     let message = &mut unseen[at];
                     (message.system_flags, message.keywords, message.modseq) =
                         (now.system_flags, now.keywords, now.modseq);
+                    message.spelled_keywords = now.spelled_keywords;
                 }
             }
         }
@@ -148,9 +149,7 @@ impl Session<'_> {
                     })
                 });
             if let Err(Failure::No(..)) = &copied {
-                self.has_changed = true;
-                self.remove(&to, &target, false).await?;
-                self.has_changed = false;
+                self.take_back(&to, &target).await?;
             }
             copied?;
         }
@@ -181,10 +180,26 @@ impl Session<'_> {
             self.has_changed = true;
         }
         if !source.is_empty() {
+            let vanished = source.clone();
             let code = Code::CopyUid { uid_validity: to.uid_validity, source, target };
             self.connection.line(format_args!("* OK [{code}] moved"));
+            // Within one folder the messages leave before they arrive, so that the client never has them twice.
+            if to.folder_id == from.folder_id {
+                self.selected()?
+                    .view
+                    .update(&Update::Changes { present: Ranges::default(), vanished });
+                self.tell_expunges().await?;
+            }
         }
         Ok(self.code_after_expunges())
+    }
+
+    /// Removes the messages that this command has added, so that it may end with NO.
+    pub async fn take_back(&mut self, folder: &Folder, uids: &Ranges) -> Result<()> {
+        self.has_changed = true;
+        self.remove(folder, uids, false).await?;
+        self.has_changed = false;
+        Ok(())
     }
 
     async fn remove(&mut self, folder: &Folder, uids: &Ranges, only_deleted: bool) -> Result<()> {

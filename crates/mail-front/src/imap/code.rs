@@ -5,6 +5,7 @@ use std::fmt;
 use imap_state::Ranges;
 
 use crate::account::Refusal;
+use crate::connection::printable;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Code {
@@ -12,8 +13,10 @@ pub enum Code {
     AppendUid { uid_validity: u32, uids: Ranges },
     AuthenticationFailed,
     BadCharset,
+    BadUrl(Vec<u8>),
     Cannot,
     Capability(String),
+    CompressionActive,
     ContactAdmin,
     CopyUid { uid_validity: u32, source: Ranges, target: Ranges },
     ExpungeIssued,
@@ -44,6 +47,11 @@ impl fmt::Display for Code {
             Self::AppendUid { uid_validity, uids } => write!(f, "APPENDUID {uid_validity} {uids}"),
             Self::AuthenticationFailed => write!(f, "AUTHENTICATIONFAILED"),
             Self::BadCharset => write!(f, "BADCHARSET (UTF-8 US-ASCII)"),
+            Self::BadUrl(url) => {
+                let url = printable(String::from_utf8_lossy(url)).replace(']', "%5D");
+                write!(f, "BADURL {}", if url.is_empty() { "\"\"" } else { &url })
+            }
+            Self::CompressionActive => write!(f, "COMPRESSIONACTIVE"),
             Self::Cannot => write!(f, "CANNOT"),
             Self::Capability(list) => write!(f, "CAPABILITY {list}"),
             Self::ContactAdmin => write!(f, "CONTACTADMIN"),

@@ -16,6 +16,7 @@ pub enum Command {
         response: Option<Vec<u8>>,
     },
     Enable(Vec<Enable>),
+    Compress,
     Namespace,
     Select(Select),
     Close {
@@ -35,7 +36,7 @@ pub enum Command {
     Idle,
     Expunge(Option<Set>),
     Fetch(Fetch),
-    /// SORT too.
+    /// SORT and THREAD too.
     Search(Search),
     Store(Store),
     Copy(Set, String),
@@ -63,7 +64,7 @@ pub enum Enable {
 }
 
 /// Messages as a client names them.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Set {
     pub by_uid: bool,
     pub ranges: Vec<(u32, u32)>,
@@ -71,7 +72,7 @@ pub struct Set {
     pub has_saved: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Flags {
     pub system: u32,
     pub keywords: Vec<String>,
@@ -108,17 +109,53 @@ pub struct List {
     pub status: Vec<&'static str>,
 }
 
-/// All of it but the message, which follows.
+/// As far as its first message, which follows.
 #[derive(Debug)]
 pub struct Append {
     pub name: String,
-    pub flags: Flags,
-    /// Seconds since 1970.
-    pub date: Option<i64>,
-    pub literal: Literal,
+    pub line: AppendLine,
 }
 
-#[derive(Debug, Clone, Copy)]
+/// A piece of an APPEND. The command continues if its last step is a literal.
+#[derive(Debug)]
+pub struct AppendLine {
+    pub steps: Vec<Step>,
+    /// It ends between the parentheses of a CATENATE.
+    pub is_in_list: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// A message begins. Its date is in seconds since 1970.
+    Message { flags: Flags, date: Option<i64> },
+    /// Bytes of the message follow.
+    Text(Literal),
+    /// The message continues with what this URL names.
+    Url(Vec<u8>),
+    /// The same with a URL that follows.
+    UrlLiteral(Literal),
+}
+
+impl Step {
+    pub fn literal(&self) -> Option<Literal> {
+        match self {
+            Self::Text(literal) | Self::UrlLiteral(literal) => Some(*literal),
+            Self::Message { .. } | Self::Url(_) => None,
+        }
+    }
+}
+
+/// A stored message, or a section of it (RFC 5092).
+#[derive(Debug, PartialEq)]
+pub struct Url {
+    /// In UTF-8; none for the selected folder.
+    pub folder: Option<String>,
+    pub uid_validity: Option<u32>,
+    pub uid: u32,
+    pub section: SectionRequest,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Literal {
     pub size: u64,
     /// The client waits to be asked for it.
@@ -175,17 +212,26 @@ pub struct Search {
     pub returns: Option<Vec<&'static str>>,
     /// Of SORT, each with whether it is reversed.
     pub order: Vec<(&'static str, bool)>,
+    pub threading: Option<Threading>,
     pub charset: Option<String>,
     pub key: Key,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Threading {
+    OrderedSubject,
+    References,
+}
+
+#[derive(Debug, PartialEq)]
 pub enum Key {
     AllOf(Vec<Key>),
     AnyOf(Vec<Key>),
     NoneOf(Vec<Key>),
     Set(Set),
     Term(Condition),
+    /// Received at most so many seconds ago (RFC 5032).
+    Younger(u32),
 }
 
 impl Key {

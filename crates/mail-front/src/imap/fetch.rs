@@ -2,8 +2,7 @@
 
 use std::io;
 
-use bytes::Bytes;
-use dag_client::v1::{FetchedMessage, MessageMeta, MessageView, SectionData, SectionRequest};
+use dag_client::v1::{FetchedMessage, MessageMeta, MessageView};
 use imap_state::Ranges;
 
 use super::code::Code;
@@ -12,7 +11,7 @@ use super::failure::{Failure, Result};
 use super::session::Session;
 use super::structure;
 use super::write::{self, Output as _};
-use crate::account::{Pages, header_fields};
+use crate::account::{Download, Pages, header_fields};
 
 impl Session<'_> {
     pub async fn fetch(&mut self, mut fetch: Fetch) -> Result<()> {
@@ -39,8 +38,10 @@ impl Session<'_> {
             }
             _ => MessageView::Flags,
         };
-        let envelope =
-            fetch.items.contains(&Item::Envelope).then(|| header_fields(&structure::FIELDS));
+        let envelope = fetch
+            .items
+            .contains(&Item::Envelope)
+            .then(|| header_fields(&mail_mime::ENVELOPE_FIELDS));
         let sections = envelope
             .into_iter()
             .chain(fetch.sections.iter().map(|it| it.request.clone()))
@@ -85,6 +86,9 @@ impl Session<'_> {
         let unasked = of_change
             .iter()
             .filter(|item| marked.contains(message.uid) && !fetch.items.contains(item));
+        if fetch.items.contains(&Item::Flags) || marked.contains(message.uid) {
+            self.announce_keywords(message.keywords_as_spelled());
+        }
         let (out, mut gap) = (self.connection.output.put(format_args!("* {number} FETCH (")), "");
         for item in fetch.items.iter().chain(unasked) {
             let header = if *item == Item::Envelope { sections.next() } else { None };
@@ -101,72 +105,44 @@ impl Session<'_> {
                 .put(std::mem::replace(&mut gap, " "))
                 .put(&section.label)
                 .put(' ');
+            if section.only_size {
+                self.connection.output.put(data.size.unwrap_or(0));
+                continue;
+            }
+            let source = (&self.selected()?.folder, message.uid, &fetched.content_token);
+            let download = Download::new(source, &section.request, data);
             // Whatever followed would be read as a part of the message.
             let cut = |failure| {
                 Failure::Broken(io::Error::other(format!("within a literal: {failure:?}")))
             };
-            self.tell_section(message.uid, section, data).await.map_err(cut)?;
+            self.tell_section(section, download).await.map_err(cut)?;
         }
         self.connection.line(')');
         Ok(())
     }
 
-    async fn tell_section(
-        &mut self,
-        uid: u32,
-        section: &Section,
-        found: SectionData,
-    ) -> Result<()> {
-        let (request, size, mut data) = (&section.request, found.size.unwrap_or(0), found.data);
-        if section.only_size {
-            self.connection.output.put(size);
-            return Ok(());
-        }
-        let (length, mut sent) =
-            (size.saturating_sub(request.offset).min(request.length.unwrap_or(u64::MAX)), 0);
-        let is_binary = request.decoded && (length > data.len() as u64 || data.contains(&0));
+    async fn tell_section(&mut self, section: &Section, mut download: Download) -> Result<()> {
+        let (length, mut piece) = (download.left(), download.next(&self.account).await?);
+        let may_have_nul =
+            || download.left() > 0 || piece.as_ref().is_some_and(|it| it.contains(&0));
+        let is_binary = section.request.decoded && may_have_nul();
         self.connection
             .output
             .put(if is_binary { "~" } else { "" })
             .put(format_args!("{{{length}}}\r\n"));
-        loop {
+        while let Some(data) = piece {
             if is_binary {
                 self.connection.output.extend_from_slice(&data);
             } else {
                 self.connection.output.without_nul(&data);
             }
-            sent += std::mem::take(&mut data).len() as u64;
-            if sent >= length {
-                return Ok(());
+            drop(data);
+            if download.left() > 0 {
+                self.connection.flush().await?;
             }
-            self.connection.flush().await?;
-            data = self
-                .more_of(
-                    uid,
-                    SectionRequest {
-                        offset: request.offset + sent,
-                        length: Some(length - sent),
-                        ..request.clone()
-                    },
-                )
-                .await?;
+            piece = download.next(&self.account).await?;
         }
-    }
-
-    async fn more_of(&mut self, uid: u32, rest: SectionRequest) -> Result<Bytes> {
-        let mut pages = Pages::new(
-            &self.selected()?.folder,
-            Ranges::new([(uid, uid)]),
-            MessageView::Flags,
-            vec![rest],
-        );
-        let more = self
-            .account
-            .next_page(&mut pages)
-            .await?
-            .and_then(|mut page| Some(page.messages.pop()?.sections.pop()?.data));
-        more.filter(|data| !data.is_empty())
-            .ok_or_else(|| Failure::no(Code::ExpungeIssued, "the message no longer exists"))
+        Ok(())
     }
 }
 
@@ -175,9 +151,10 @@ fn write_item(out: &mut Vec<u8>, item: Item, message: &MessageMeta, header: &[u8
     let body = message.body.as_ref().unwrap_or(&none);
     match item {
         Item::Uid => out.put("UID ").put(message.uid),
-        Item::Flags => {
-            out.put("FLAGS (").put(write::flags(message.system_flags, &message.keywords)).put(')')
-        }
+        Item::Flags => out
+            .put("FLAGS (")
+            .put(write::flags(message.system_flags, message.keywords_as_spelled()))
+            .put(')'),
         Item::ModSeq => out.put("MODSEQ (").put(message.modseq).put(')'),
         Item::SaveDate => out.put("SAVEDATE ").put(write::date(message.save_date)),
         Item::InternalDate => out.put("INTERNALDATE ").put(write::date(message.internal_date)),

@@ -12,7 +12,7 @@ use super::command::List;
 use super::failure::Result;
 use super::session::Session;
 use crate::account;
-use crate::folders::Folders;
+use crate::folders::{Folders, composed};
 
 /// RFC 6154, RFC 8457.
 pub const USES: [(SpecialUse, &str); 8] = [
@@ -32,8 +32,11 @@ impl Session<'_> {
             self.connection.line(r#"* LIST (\Noselect) "/" """#);
             return Ok(());
         }
-        let patterns: Vec<String> =
-            list.patterns.iter().map(|it| self.path(&format!("{}{it}", list.reference))).collect();
+        let patterns: Vec<String> = list
+            .patterns
+            .iter()
+            .map(|it| composed(&self.path(&format!("{}{it}", list.reference))))
+            .collect();
         let folders = self.account.folders().await?;
         let subscribed = self.subscribed(&folders, list.only_subscribed).await?;
         let with_children: BTreeSet<&str> =
@@ -42,8 +45,20 @@ impl Session<'_> {
         let shows_parents = list.recursive || (list.is_lsub && patterns[0].ends_with('%'));
         let parents: BTreeSet<&str> =
             subscribed.iter().filter(|_| shows_parents).flat_map(|path| ancestors(path)).collect();
+        let is_matched = |path: &str| {
+            let path = composed(path);
+            patterns.iter().any(|pattern| matches(pattern, &path))
+        };
+        // RFC 5258 3.5: a parent is listed only for a subscription that is not listed itself.
+        let mut needed = BTreeSet::new();
+        for path in subscribed.iter().filter(|_| shows_parents) {
+            tokio::task::consume_budget().await;
+            if list.is_lsub || !is_matched(path) {
+                needed.extend(ancestors(path));
+            }
+        }
         let chosen: BTreeSet<&str> = match list.only_subscribed {
-            true => subscribed.iter().map(String::as_str).chain(parents.iter().copied()).collect(),
+            true => subscribed.iter().map(String::as_str).chain(needed).collect(),
             false => folders.keys().map(String::as_str).collect(),
         };
         for path in chosen {
@@ -53,9 +68,7 @@ impl Session<'_> {
                 .iter()
                 .find(|it| folder.is_some_and(|folder| folder.special_use() == it.0))
                 .map(|it| it.1);
-            if (list.only_special && special.is_none())
-                || !patterns.iter().any(|pattern| matches(pattern, path))
-            {
+            if (list.only_special && special.is_none()) || !is_matched(path) {
                 continue;
             }
             let attributes = [
@@ -90,6 +103,12 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// The LIST response that tells the name of a folder which the client has written differently (RFC 9051 6.3.9.7).
+    pub fn listed(&self, stored: &str, given: &str) -> String {
+        let line = format!("* LIST () \"/\" {}", self.name(stored));
+        if stored == given { line } else { format!("{line} (\"OLDNAME\" ({}))", self.name(given)) }
+    }
+
     async fn subscribed(&self, folders: &Folders, with_gone: bool) -> Result<BTreeSet<String>> {
         let mut all: BTreeSet<String> =
             folders.iter().filter(|(_, it)| it.subscribed).map(|(path, _)| path.clone()).collect();
@@ -111,6 +130,9 @@ impl Session<'_> {
     pub async fn status(&mut self, name: &str, items: &[&'static str]) -> Result<()> {
         let path = self.path(name);
         let folder = self.folder(&path, Code::NonExistent).await?;
+        if items.contains(&"APPENDLIMIT") {
+            self.account.read_size_limit().await;
+        }
         self.tell_status(&path, &folder, items).await
     }
 
@@ -129,6 +151,7 @@ impl Session<'_> {
                 "UNSEEN" => folder.unseen,
                 "DELETED" => folder.deleted,
                 "SIZE" => folder.size_bytes,
+                "APPENDLIMIT" => self.account.size_limit(),
                 "HIGHESTMODSEQ" => {
                     self.use_condstore();
                     folder.highest_modseq.max(1)
@@ -209,4 +232,34 @@ fn matches(pattern: &str, path: &str) -> bool {
         }
     }
     reached[path.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// RFC 9051 6.3.9.
+    #[test]
+    fn a_star_crosses_levels_and_a_percent_sign_does_not() {
+        for (pattern, matched, other) in [
+            ("*", &["", "a", "a/b/c"][..], &[][..]),
+            ("%", &["a", "a b"], &["a/b"]),
+            ("a/%", &["a/b", "a/bc"], &["a", "a/b/c", "ab/c"]),
+            ("%/%", &["a/b"], &["a", "a/b/c"]),
+            ("a*c", &["ac", "a/b/c", "acc"], &["a/cb", "bac"]),
+            ("a%c", &["ac", "abc"], &["a/c"]),
+            ("%*%b", &["b", "a/a/b"], &["b/a"]),
+            ("gr%n", &["grün"], &["Grün"]),
+            ("a", &["a"], &["", "A", "ab", "a/b"]),
+        ] {
+            matched.iter().for_each(|path| assert!(matches(pattern, path), "{pattern} {path}"));
+            other.iter().for_each(|path| assert!(!matches(pattern, path), "{pattern} {path}"));
+        }
+        assert!(!matches(&("*a".repeat(200) + "b"), &"a".repeat(1_000)));
+    }
+
+    #[test]
+    fn ancestors_are_listed_from_the_top() {
+        assert!(ancestors("a/b/c").eq(["a", "a/b"]) && ancestors("a").next().is_none());
+    }
 }

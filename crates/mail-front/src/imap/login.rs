@@ -15,9 +15,11 @@ use crate::auth::{Denied, Identity, Step};
 use crate::connection::{Connection, printable};
 use crate::gateway::Gateway;
 
-pub const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE CONDSTORE QRESYNC MOVE UIDPLUS \
+/// APPENDLIMIT is last, so that its value can follow.
+const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE CONDSTORE QRESYNC MOVE UIDPLUS \
     UNSELECT CHILDREN SPECIAL-USE CREATE-SPECIAL-USE QUOTA QUOTA=RES-STORAGE QUOTA=RES-MESSAGE QUOTA=RES-MAILBOX \
-    NAMESPACE LIST-EXTENDED LIST-STATUS STATUS=SIZE ESEARCH SEARCHRES SORT BINARY OBJECTID SAVEDATE PREVIEW";
+    NAMESPACE LIST-EXTENDED LIST-STATUS STATUS=SIZE ESEARCH SEARCHRES SORT BINARY OBJECTID SAVEDATE PREVIEW \
+    ESORT SORT=DISPLAY THREAD=REFERENCES THREAD=ORDEREDSUBJECT WITHIN MULTIAPPEND CATENATE COMPRESS=DEFLATE APPENDLIMIT";
 pub const ID: &str = r#"* ID ("name" "Holdfast")"#;
 const LOGIN_WITHIN: Duration = Duration::from_secs(180);
 
@@ -66,10 +68,9 @@ pub async fn run<'a>(
                     let identity = authenticate(gateway, connection, &mechanism, response).await?;
                     Ok(Account::open(gateway, identity, is_reading_room).await?)
                 };
-                result = opened.await.map(|opened| {
-                    account = Some(opened);
-                    Some(Code::Capability(CAPABILITIES.into()))
-                });
+                result = opened
+                    .await
+                    .map(|opened| Some(Code::Capability(capabilities_of(account.insert(opened)))));
             }
             _ => result = Err(Failure::bad("log in first")),
         }
@@ -85,6 +86,12 @@ pub fn log_out(connection: &mut Connection, tag: &str) -> Result<()> {
 
 fn takes_passwords(gateway: &Gateway, connection: &Connection) -> bool {
     connection.has_tls || gateway.settings.insecure
+}
+
+/// After the login. Without a value, APPENDLIMIT refers the client to STATUS (RFC 7889 2).
+pub fn capabilities_of(account: &Account<'_>) -> String {
+    let limit = account.known_size_limit.map(|bytes| format!("={bytes}")).unwrap_or_default();
+    format!("{CAPABILITIES}{limit}")
 }
 
 fn capabilities(gateway: &Gateway, connection: &Connection) -> String {

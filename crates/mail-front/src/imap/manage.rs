@@ -9,7 +9,7 @@ use super::code::Code;
 use super::failure::{Failure, Result};
 use super::list::{USES, ancestors};
 use super::session::Session;
-use crate::folders::{self, Folders, INBOX};
+use crate::folders::{self, INBOX};
 
 impl Session<'_> {
     pub async fn create(&mut self, name: &str, uses: &[String]) -> Result {
@@ -26,9 +26,14 @@ impl Session<'_> {
         };
         let special_use = special_use
             .ok_or_else(|| Failure::no(Code::UseAttr, "unsupported special-use attribute"))?;
-        let (parent_id, display_name) =
-            self.make_room(&self.account.folders().await?, &self.path(name)).await?;
-        Ok(Some(Code::MailboxId(self.make(parent_id, display_name, special_use).await?)))
+        let path = self.new_path(name)?;
+        let (parent_id, display_name) = self.make_room(&path).await?;
+        let id = self.make(parent_id, display_name, special_use).await?;
+        let (path, stored) = (path.trim_end_matches('/'), folders::composed(&path));
+        if self.is_rev2 && stored.trim_end_matches('/') != path {
+            self.connection.line(self.listed(stored.trim_end_matches('/'), path));
+        }
+        Ok(Some(Code::MailboxId(id)))
     }
 
     pub async fn delete(&mut self, name: &str) -> Result<()> {
@@ -43,14 +48,13 @@ impl Session<'_> {
     }
 
     pub async fn rename(&mut self, from: &str, to: &str) -> Result<()> {
-        let (from, to, all) = (self.path(from), self.path(to), self.account.folders().await?);
-        let folder = all
-            .get(&from)
-            .ok_or_else(|| Failure::no(Code::NonExistent, "there is no such folder"))?;
-        if from != INBOX && ancestors(&to).any(|above| above == from) {
+        let (from, to) = (self.path(from), self.new_path(to)?);
+        let folder = self.folder(&from, Code::NonExistent).await?;
+        let is_below = ancestors(&folders::composed(&to)).any(|it| it == folders::composed(&from));
+        if from != INBOX && is_below {
             return Err(Failure::no(Code::Cannot, "a folder cannot be moved into itself"));
         }
-        let (parent_id, display_name) = self.make_room(&all, &to).await?;
+        let (parent_id, display_name) = self.make_room(&to).await?;
         let (client, mailbox) = (self.account.writer()?, self.account.place.mailbox);
         if from == INBOX {
             client
@@ -60,7 +64,7 @@ impl Session<'_> {
                 )
                 .await?;
         } else {
-            let renamed = Folder { parent_id, display_name, ..folder.clone() };
+            let renamed = Folder { parent_id, display_name, ..folder };
             client
                 .update_folder(mailbox, folders::update(&renamed, &["parent_id", "display_name"]))
                 .await?;
@@ -79,11 +83,13 @@ impl Session<'_> {
     }
 
     /// Makes the folders above a new path. Gives the id of its parent, and its own name.
-    async fn make_room(&self, all: &Folders, path: &str) -> Result<(String, String)> {
+    async fn make_room(&self, path: &str) -> Result<(String, String)> {
         let path = path.strip_suffix('/').unwrap_or(path);
-        if all.contains_key(path) {
+        let all = self.account.folders_along(path).await?;
+        if folders::find(&all, path).is_some() {
             return Err(Failure::no(Code::AlreadyExists, "a folder with that name already exists"));
         }
+        let path = folders::composed(path);
         let levels: Vec<&str> = path.split('/').collect();
         if levels.len() > 32
             || levels
@@ -97,8 +103,8 @@ impl Session<'_> {
         }
         let mut parent_id = String::new();
         for depth in 1..levels.len() {
-            parent_id = match all.get(&levels[..depth].join("/")) {
-                Some(folder) => folder.folder_id.clone(),
+            parent_id = match folders::find(&all, &levels[..depth].join("/")) {
+                Some((_, folder)) => folder.folder_id.clone(),
                 None => {
                     self.make(parent_id, levels[depth - 1].into(), SpecialUse::Unspecified).await?
                 }

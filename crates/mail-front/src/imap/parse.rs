@@ -1,21 +1,36 @@
 //! From the bytes behind a tag to a command.
 
+mod append;
 mod fetch;
 pub mod scanner;
 mod search;
+mod url;
 
 use base64::prelude::*;
 use dag_client::v1::FlagOperation;
 
-use super::command::{Append, Command, Enable, List, Resync, Select, Store};
+use super::command::{AppendLine, Command, Enable, List, Resync, Select, Store};
 use scanner::{Result, Scanner};
+pub use url::url;
 
-const STATUS: &str = "MESSAGES UIDNEXT UIDVALIDITY UNSEEN DELETED SIZE RECENT HIGHESTMODSEQ MAILBOXID DELETED-STORAGE";
+const STATUS: &str = "MESSAGES UIDNEXT UIDVALIDITY UNSEEN DELETED SIZE RECENT HIGHESTMODSEQ MAILBOXID DELETED-STORAGE APPENDLIMIT";
 
-/// The error says what was expected where. An APPEND ends with the size of its message.
+/// The error says what was expected where. An APPEND ends with the size of its first literal.
 pub fn command(bytes: &[u8]) -> std::result::Result<Command, String> {
+    whole(bytes, any)
+}
+
+/// The line of an APPEND that follows a literal.
+pub fn append_line(bytes: &[u8], is_in_list: bool) -> std::result::Result<AppendLine, String> {
+    whole(bytes, |input| append::line(input, is_in_list))
+}
+
+fn whole<T>(
+    bytes: &[u8],
+    parse: impl FnOnce(&mut Scanner<'_>) -> Result<T>,
+) -> std::result::Result<T, String> {
     let mut input = Scanner(bytes);
-    let read = any(&mut input)
+    let read = parse(&mut input)
         .and_then(|command| input.0.trim_ascii().is_empty().then_some(command).ok_or("the end"));
     read.map_err(|expected| {
         format!("expected after {} bytes: {expected}", bytes.len() - input.0.len())
@@ -28,7 +43,7 @@ fn any(input: &mut Scanner<'_>) -> Result<Command> {
     let verb = input.word()?;
     Ok(match &*verb {
         "FETCH" => Command::Fetch(fetch::fetch(input, by_uid)?),
-        "SEARCH" | "SORT" => Command::Search(search::search(input, by_uid, verb == "SORT")?),
+        "SEARCH" | "SORT" | "THREAD" => Command::Search(search::search(input, by_uid, &verb)?),
         "STORE" => Command::Store(store(input, by_uid)?),
         "COPY" => Command::Copy(input.space()?.set(by_uid)?, text(input)?),
         "MOVE" => Command::Move(input.space()?.set(by_uid)?, text(input)?),
@@ -40,6 +55,7 @@ fn any(input: &mut Scanner<'_>) -> Result<Command> {
         "STARTTLS" => Command::StartTls,
         "NAMESPACE" => Command::Namespace,
         "IDLE" => Command::Idle,
+        "COMPRESS" => input.space()?.one_of("DEFLATE").map(|_| Command::Compress)?,
         "ID" if input.eat(" NIL") => Command::Id(Vec::new()),
         "ID" => Command::Id(input.space()?.list(|input| {
             Ok((input.text()?, String::from_utf8_lossy(&input.space()?.bytes()?).into_owned()))
@@ -79,7 +95,7 @@ fn any(input: &mut Scanner<'_>) -> Result<Command> {
         "GETQUOTA" => Command::GetQuota(text(input)?),
         "GETQUOTAROOT" => Command::GetQuotaRoot(text(input)?),
         "SETQUOTA" => text(input).and(input.options(Scanner::word)).map(|_| Command::SetQuota)?,
-        "APPEND" => Command::Append(append(input)?),
+        "APPEND" => Command::Append(append::append(input)?),
         _ => return Err("a known command"),
     })
 }
@@ -155,19 +171,6 @@ fn list(input: &mut Scanner<'_>) -> Result<List> {
     Ok(list)
 }
 
-fn append(input: &mut Scanner<'_>) -> Result<Append> {
-    let name = input.space()?.text()?;
-    let flags = input.peek(" (").then(|| input.space()?.flags()).transpose()?.unwrap_or_default();
-    let date = input.peek(" \"").then(|| {
-        let time = jiff::Timestamp::strptime("%d-%b-%Y %H:%M:%S %z", input.space()?.text()?.trim());
-        time.map(|time| time.as_second())
-            .map_err(|_| "a time such as \"17-Jul-1996 02:44:25 -0700\"")
-    });
-    let date = date.transpose()?;
-    input.space()?.eat("~");
-    Ok(Append { name, flags, date, literal: input.literal()? })
-}
-
 fn store(input: &mut Scanner<'_>, by_uid: bool) -> Result<Store> {
     let set = input.space()?.set(by_uid)?;
     let unchanged_since = input.options(|it| it.expect("UNCHANGEDSINCE ")?.number())?.pop();
@@ -183,3 +186,7 @@ fn store(input: &mut Scanner<'_>, by_uid: bool) -> Result<Store> {
 #[cfg(test)]
 #[path = "parse/fuzz_test.rs"]
 mod fuzz;
+
+#[cfg(test)]
+#[path = "parse/parse_test.rs"]
+mod tests;

@@ -9,7 +9,7 @@ use crate::gateway::Gateway;
 
 /// Of a command before the login, where a token has to fit, and after it. An appended message does not count.
 pub const GUEST_BYTES: usize = 32 << 10;
-const USER_BYTES: usize = 1 << 20;
+pub const USER_BYTES: usize = 1 << 20;
 /// So many malformed commands in a row end a connection.
 const MALFORMED_MAX: usize = 20;
 
@@ -75,10 +75,7 @@ async fn gather(
         (line_begins, literals) = (bytes.len(), literals + 1);
         bytes.extend_from_slice(&connection.read_line(limit.saturating_sub(line_begins)).await?);
     }
-    match parse::command(&bytes).map_err(Failure::Bad)? {
-        Command::Append(_) => Err(Failure::bad("a literal's size must be at the end of the line")),
-        command => Ok(command),
-    }
+    parse::command(&bytes).map_err(Failure::Bad)
 }
 
 /// The literal that follows a line.

@@ -1,4 +1,4 @@
-//! SEARCH with its three forms of answer: plain, ESEARCH and SORT.
+//! SEARCH with its forms of answer: plain, ESEARCH, SORT and THREAD.
 
 use dag_client::v1::query::Condition;
 use dag_client::v1::{MessageView, Queries, Query};
@@ -8,7 +8,7 @@ use super::code::Code;
 use super::command::{Key, Search};
 use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
-use super::write::Output as _;
+use super::write::{self, Output as _};
 use crate::account::{Pages, uid_set};
 
 /// Ranges of UIDs in one query.
@@ -16,6 +16,10 @@ const RANGES_MAX: usize = 200_000;
 
 impl Session<'_> {
     pub async fn search(&mut self, tag: &str, search: Search) -> Result<()> {
+        if let Some(threading) = search.threading {
+            let uids = self.find(&search).await?;
+            return self.thread(uids, threading, search.by_uid).await;
+        }
         let returns = search
             .returns
             .clone()
@@ -25,39 +29,41 @@ impl Session<'_> {
                 .as_ref()
                 .is_some_and(|all| all.contains(&what) || (all.is_empty() && what == "ALL"))
         };
-        let mut found = self.find(&search).await;
+        let mut found = self.find_in_order(&search).await;
         // MIN and MAX alone speak of these two messages only (RFC 5182 2.4, RFC 4731 3.2).
-        if let (Ok(uids), true) =
+        if let (Ok(found), true) =
             (&mut found, (wants("MIN") || wants("MAX")) && !wants("ALL") && !wants("COUNT"))
         {
-            let ends = [
-                uids.iter().next().filter(|_| wants("MIN")),
-                uids.iter().next_back().filter(|_| wants("MAX")),
-            ];
-            *uids = ends.into_iter().flatten().collect();
+            let first = found.first().filter(|_| wants("MIN"));
+            let last = found.last().filter(|_| wants("MAX"));
+            *found = first.into_iter().chain(last).copied().collect();
         }
+        let uids: Ranges = found.iter().flatten().copied().collect();
         if wants("SAVE") {
-            self.selected()?.saved = found.as_ref().cloned().unwrap_or_default();
+            self.selected()?.saved = uids.clone();
         }
-        let (uids, mut modseq) = (found?, None);
+        let (mut shown, mut modseq) = (found?, None);
         if search.key.any(&|key| matches!(key, Key::Term(Condition::ChangedSince(_)))) {
             self.use_condstore();
-            modseq = self.highest_modseq(uids.clone()).await?;
+            modseq = self.highest_modseq(uids).await?;
+        }
+        if !search.by_uid {
+            let view = &self.selected()?.view;
+            shown = shown.into_iter().filter_map(|uid| view.number(uid)).collect();
         }
         match returns.as_deref() {
             Some(["SAVE"]) => {}
             Some(_) => {
-                let shown = self.selected()?.shown(uids, search.by_uid);
                 let out = self
                     .connection
                     .output
                     .put(format_args!("* ESEARCH (TAG \"{tag}\")"))
                     .put(if search.by_uid { " UID" } else { "" });
                 for (name, value) in [
-                    ("MIN", shown.iter().next().map(|it| it.to_string())),
-                    ("MAX", shown.iter().next_back().map(|it| it.to_string())),
+                    ("MIN", shown.first().map(|it| it.to_string())),
+                    ("MAX", shown.last().map(|it| it.to_string())),
                     ("COUNT", Some(shown.len().to_string())),
-                    ("ALL", (!shown.is_empty()).then(|| shown.to_string())),
+                    ("ALL", (!shown.is_empty()).then(|| write::sequence(&shown))),
                 ] {
                     out.put(
                         value
@@ -68,7 +74,7 @@ impl Session<'_> {
                 }
                 self.connection.line(modseq.map(|it| format!(" MODSEQ {it}")).unwrap_or_default());
             }
-            None => self.tell_each(&search, uids, modseq).await?,
+            None => self.tell_each(&search, &shown, modseq).await?,
         }
         Ok(())
     }
@@ -76,22 +82,26 @@ impl Session<'_> {
     async fn tell_each(
         &mut self,
         search: &Search,
-        uids: Ranges,
+        shown: &[u32],
         modseq: Option<u64>,
     ) -> Result<()> {
-        let ordered = if search.order.is_empty() {
-            uids.iter().collect()
-        } else {
-            self.sort(uids, &search.order).await?
-        };
         self.connection.output.put(if search.order.is_empty() { "* SEARCH" } else { "* SORT" });
-        for uid in ordered {
-            let shown = self.selected()?.view.number(uid).filter(|_| !search.by_uid).unwrap_or(uid);
-            self.connection.output.put(' ').put(shown);
+        for number in shown {
+            self.connection.output.put(' ').put(number);
             self.connection.flush_if_full().await?;
         }
         self.connection.line(modseq.map(|it| format!(" (MODSEQ {it})")).unwrap_or_default());
         Ok(())
+    }
+
+    /// UIDs, ascending unless the command sorts them.
+    async fn find_in_order(&mut self, search: &Search) -> Result<Vec<u32>> {
+        let uids = self.find(search).await?;
+        if search.order.is_empty() {
+            Ok(uids.iter().collect())
+        } else {
+            self.sort(uids, &search.order).await
+        }
     }
 
     async fn find(&mut self, search: &Search) -> Result<Ranges> {
@@ -102,12 +112,19 @@ impl Session<'_> {
         {
             return Err(Failure::no(Code::BadCharset, "unsupported charset; use UTF-8"));
         }
+        // Programs look for new mail with a search, so they are told of it first. A set must be resolved with the
+        // same messages that the result is, and sequence numbers refer to those that the client knows.
+        let has_set =
+            |by_uid| search.key.any(&|key| matches!(key, Key::Set(it) if it.by_uid == by_uid));
+        let (has_uids, has_numbers) = (has_set(true), has_set(false));
+        if has_uids && !has_numbers {
+            self.tell_news(false).await?;
+        }
         let selected = self.selected()?;
         let (folder, condition) =
             (selected.folder.clone(), condition(selected, &search.key, &mut 0)?);
         let found = self.account.query(&folder, condition).await?.uids;
-        // Programs look for new mail so; they hear of it first.
-        if found.iter().next_back() >= Some(folder.uid_next) {
+        if !has_uids && !has_numbers && found.iter().next_back() >= Some(folder.uid_next) {
             self.tell_news(false).await?;
         }
         Ok(found.intersection(self.selected()?.view.uids()))
@@ -140,6 +157,9 @@ fn condition(selected: &Selected, key: &Key, ranges: &mut usize) -> Result<Condi
         Key::AnyOf(keys) => Condition::AnyOf(list(keys)?),
         Key::NoneOf(keys) => Condition::NoneOf(list(keys)?),
         Key::Term(condition) => condition.clone(),
+        Key::Younger(seconds) => {
+            Condition::ReceivedSince(jiff::Timestamp::now().as_second() - i64::from(*seconds))
+        }
         Key::Set(set) => {
             let uids = selected.view.spans(&selected.named(set));
             *ranges += uids.ranges().len();

@@ -9,9 +9,7 @@ use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
 use super::write;
 use crate::account::{Pages, ranges};
-
-/// So many keywords a folder can have.
-const KEYWORDS_MAX: usize = 128;
+use crate::folders;
 
 impl Session<'_> {
     pub async fn select(&mut self, select: Select) -> Result {
@@ -26,7 +24,10 @@ impl Session<'_> {
 
     async fn open(&mut self, select: Select) -> Result {
         let path = self.path(&select.name);
-        let state = self.account.sync(&self.folder(&path, Code::NonExistent).await?, 0).await?;
+        let along = self.account.folders_along(&path).await?;
+        let (stored_path, folder) = folders::find(&along, &path)
+            .ok_or_else(|| Failure::no(Code::NonExistent, "there is no such folder"))?;
+        let state = self.account.sync(folder, 0).await?;
         let (folder, read_only) = (
             state.folder.clone().unwrap_or_default(),
             select.read_only || self.account.read.is_some(),
@@ -42,10 +43,10 @@ impl Session<'_> {
         let exists = selected.view.update(&update(&state)).unwrap_or(0);
         (self.selected, self.is_current) = (Some(selected), true);
         self.has_condstore |= select.condstore;
-        self.tell_keywords(state.keywords)?;
+        self.follow_keywords(&state).await?;
         self.connection.line(format!("* {exists} EXISTS"));
         self.connection.line(if self.is_rev2 {
-            format!("* LIST () \"/\" {}", self.name(&path))
+            self.listed(stored_path, &path)
         } else {
             "* 0 RECENT".into()
         });
@@ -73,7 +74,7 @@ impl Session<'_> {
                 let beyond = listed.intersection(&Ranges::new([(folder.uid_next, u32::MAX)]));
                 self.tell_vanished("(EARLIER) ", &beyond);
             }
-            self.tell_flags_of(changed, since).await?;
+            self.tell_flags_of(changed, since, &[]).await?;
         }
         Ok(Some(if read_only { Code::ReadOnly } else { Code::ReadWrite }))
     }
@@ -125,7 +126,12 @@ impl Session<'_> {
         }
         let selected = self.selected()?;
         selected.told_modseq = selected.folder.highest_modseq.max(1);
-        let (uids, numbers) = selected.view.expunge();
+        self.tell_expunges().await
+    }
+
+    /// Tells which messages are known to be gone.
+    pub async fn tell_expunges(&mut self) -> Result<()> {
+        let (uids, numbers) = self.selected()?.view.expunge();
         if self.has_qresync {
             self.tell_vanished("", &uids);
             return Ok(());
@@ -162,9 +168,7 @@ impl Session<'_> {
                     .into(),
             ));
         }
-        if state.keywords != self.selected()?.keywords {
-            self.tell_keywords(state.keywords.clone())?;
-        }
+        self.follow_keywords(&state).await?;
         let own = std::mem::take(&mut self.selected()?.own_modseqs);
         state
             .changed
@@ -173,7 +177,7 @@ impl Session<'_> {
             .for_each(|it| self.tell_flags(it));
         if state.all_uids.is_some() {
             let all = self.selected()?.view.uids().clone();
-            self.tell_flags_of(all, since).await?;
+            self.tell_flags_of(all, since, &own).await?;
         }
         let selected = self.selected()?;
         (selected.modseq, selected.folder) = (state.modseq, state.folder.unwrap_or(folder));
@@ -185,11 +189,13 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn tell_flags_of(&mut self, uids: Ranges, since: u64) -> Result<()> {
+    /// Except those whose last change has one of the `own` MODSEQs.
+    async fn tell_flags_of(&mut self, uids: Ranges, since: u64, own: &[u64]) -> Result<()> {
         let mut pages = Pages::new(&self.selected()?.folder, uids, MessageView::Flags, Vec::new())
             .changed_since(since);
         while let Some(page) = self.account.next_page(&mut pages).await? {
-            page.messages.iter().flat_map(|it| &it.message).for_each(|it| self.tell_flags(it));
+            let messages = page.messages.iter().flat_map(|it| &it.message);
+            messages.filter(|it| !own.contains(&it.modseq)).for_each(|it| self.tell_flags(it));
             self.connection.flush_if_full().await?;
         }
         Ok(())
@@ -205,22 +211,10 @@ impl Session<'_> {
         } else {
             String::new()
         };
-        let flags = write::flags(message.system_flags, &message.keywords);
+        self.announce_keywords(message.keywords_as_spelled());
+        let flags = write::flags(message.system_flags, message.keywords_as_spelled());
         self.connection
             .line(format_args!("* {number} FETCH (UID {} FLAGS ({flags}){modseq})", message.uid));
-    }
-
-    fn tell_keywords(&mut self, keywords: Vec<String>) -> Result<()> {
-        let (all, selected) = (write::flags(u32::MAX, &keywords), self.selected()?);
-        let permanent = match (selected.read_only, keywords.len()) {
-            (true, _) => String::new(),
-            (false, KEYWORDS_MAX..) => all.clone(),
-            (false, _) => format!("{all} \\*"),
-        };
-        selected.keywords = keywords;
-        self.connection
-            .line(format_args!("* FLAGS ({all})\r\n* OK [PERMANENTFLAGS ({permanent})] kept"));
-        Ok(())
     }
 
     fn tell_vanished(&mut self, when: &str, uids: &Ranges) {

@@ -1,11 +1,12 @@
 //! The state of a connection after its login.
 
 use dag_client::v1::Folder;
-use imap_state::{FolderView, Ranges};
+use imap_state::{FolderView, LAST, Ranges};
 
 use super::code::Code;
 use super::command::Set;
 use super::failure::{Failure, Result};
+use super::keywords::Keywords;
 use super::write;
 use crate::account::Account;
 use crate::connection::Connection;
@@ -20,6 +21,7 @@ pub struct Session<'a> {
     pub is_rev2: bool,
     pub has_condstore: bool,
     pub has_qresync: bool,
+    pub is_compressed: bool,
     /// This command has changed messages, and may not end with NO any more.
     pub has_changed: bool,
     /// This command has seen that the folder has no news.
@@ -39,7 +41,7 @@ pub struct Selected {
     pub was_reloaded: bool,
     /// MODSEQs of own changes, of which the client knows.
     pub own_modseqs: Vec<u64>,
-    pub keywords: Vec<String>,
+    pub keywords: Keywords,
     /// `$` (RFC 5182).
     pub saved: Ranges,
 }
@@ -54,6 +56,7 @@ impl<'a> Session<'a> {
             is_rev2: false,
             has_condstore: false,
             has_qresync: false,
+            is_compressed: false,
             has_changed: false,
             is_current: false,
         }
@@ -71,10 +74,13 @@ impl<'a> Session<'a> {
             .ok_or_else(|| Failure::no(Code::NoPerm, "the folder is open read-only"))
     }
 
-    /// The UIDs of a set, in which each range of sequence numbers has to name a message.
+    /// The UIDs of a set, in which each sequence number has to name a message (RFC 9051 9, `seq-number`).
     pub fn resolve(&mut self, set: &Set) -> Result<Ranges> {
         let selected = self.selected()?;
-        let is_beyond = |&(first, last): &(u32, u32)| first.min(last) > selected.view.exists();
+        // Programs send `1:*` to an empty folder.
+        let is_beyond = |&(first, last): &(u32, u32)| {
+            (first, last) != (1, LAST) && first.max(last) > selected.view.exists()
+        };
         if !set.by_uid && set.ranges.iter().any(is_beyond) {
             return Err(Failure::bad("invalid message number"));
         }
@@ -98,13 +104,20 @@ impl<'a> Session<'a> {
 
     /// A folder's path from the name that the client gave.
     pub fn path(&self, name: &str) -> String {
-        let path = if self.is_rev2 { name.to_owned() } else { mail_files::folder_name(name) };
-        match path.split('/').next() {
-            Some(top) if top.eq_ignore_ascii_case(INBOX) => {
-                format!("{INBOX}{}", &path[top.len()..])
-            }
-            _ => path,
+        with_inbox(if self.is_rev2 { name.to_owned() } else { mail_files::folder_name(name) })
+    }
+
+    /// The same for a folder that is to get this name. LIST would show a name with a stray `&` differently
+    /// (RFC 3501 5.1.3).
+    pub fn new_path(&self, name: &str) -> Result<String> {
+        if !self.is_rev2
+            && name.contains('&')
+            && write::utf7(&mail_files::folder_name(name)) != name
+        {
+            let why = "the name is not in modified UTF-7; write an ampersand as &-";
+            return Err(Failure::no(Code::Cannot, why));
         }
+        Ok(self.path(name))
     }
 
     /// A folder's name as the client reads it.
@@ -114,6 +127,14 @@ impl<'a> Session<'a> {
             _ if self.is_rev2 => write::quoted(path),
             _ => write::quoted(&write::utf7(path)),
         }
+    }
+}
+
+/// A path whose first level is INBOX in upper case, if it is that in any case.
+pub fn with_inbox(path: String) -> String {
+    match path.split('/').next() {
+        Some(top) if top.eq_ignore_ascii_case(INBOX) => format!("{INBOX}{}", &path[top.len()..]),
+        _ => path,
     }
 }
 

@@ -1,17 +1,16 @@
-//! The order of SORT (RFC 5256).
+//! The order of SORT (RFC 5256), with DISPLAYFROM and DISPLAYTO (RFC 5957).
 
-use dag_client::v1::{MessageMeta, MessageView};
+use dag_client::v1::{MessageMeta, MessageView, SectionRequest};
 use imap_state::Ranges;
-use mail_mime::fields;
+use mail_mime::address::Address;
+use mail_mime::{decode_text, fields};
 
+use super::collation;
 use super::failure::Result;
 use super::session::Session;
 use crate::account::{Pages, header_fields};
 
-/// Of a text only so many characters count.
-const CHARACTERS: usize = 200;
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Value {
     Number(i64),
     Text(String),
@@ -19,23 +18,15 @@ enum Value {
 
 impl Session<'_> {
     pub async fn sort(&mut self, uids: Ranges, order: &[(&'static str, bool)]) -> Result<Vec<u32>> {
-        let names: Vec<&str> =
-            order.iter().map(|it| it.0).filter(|key| !matches!(*key, "ARRIVAL" | "SIZE")).collect();
-        let sections = (!names.is_empty()).then(|| header_fields(&names)).into_iter().collect();
-        let (mut pages, mut rows) =
-            (Pages::new(&self.selected()?.folder, uids, MessageView::Basic, sections), Vec::new());
-        while let Some(page) = self.account.next_page(&mut pages).await? {
-            for mut found in page.messages {
-                let (message, header) = (
-                    found.message.unwrap_or_default(),
-                    found.sections.pop().unwrap_or_default().data,
-                );
-                rows.push((
-                    message.uid,
-                    order.iter().map(|(key, _)| value(key, &message, &header)).collect::<Vec<_>>(),
-                ));
-            }
-        }
+        let keys = order.iter().map(|it| it.0).filter(|key| !matches!(*key, "ARRIVAL" | "SIZE"));
+        let names: Vec<&str> = keys.map(field_of).collect();
+        let mut rows = Vec::new();
+        self.read_fields(uids, &names, |message, header| {
+            let values: Vec<_> = order.iter().map(|(key, _)| value(key, message, header)).collect();
+            rows.push((message.uid, values));
+            Ok(())
+        })
+        .await?;
         tokio::task::block_in_place(|| {
             rows.sort_by(|one, other| {
                 let pairs = one.1.iter().zip(&other.1).zip(order);
@@ -50,67 +41,72 @@ impl Session<'_> {
         });
         Ok(rows.into_iter().map(|(uid, _)| uid).collect())
     }
+
+    /// Shows each of these messages to `each`, in the order of their UIDs, with some header fields in UTF-8.
+    pub async fn read_fields(
+        &mut self,
+        uids: Ranges,
+        names: &[&str],
+        mut each: impl FnMut(&MessageMeta, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let section = SectionRequest { utf8: true, ..header_fields(names) };
+        let sections = if names.is_empty() { Vec::new() } else { vec![section] };
+        let mut pages = Pages::new(&self.selected()?.folder, uids, MessageView::Basic, sections);
+        while let Some(page) = self.account.next_page(&mut pages).await? {
+            for mut found in page.messages {
+                let header = found.sections.pop().unwrap_or_default().data;
+                each(&found.message.unwrap_or_default(), &header)?;
+                tokio::task::consume_budget().await;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn field_of(key: &str) -> &str {
+    key.strip_prefix("DISPLAY").unwrap_or(key)
 }
 
 fn value(key: &str, message: &MessageMeta, header: &[u8]) -> Value {
-    let (arrival, field) = (
-        message.internal_date.unwrap_or_default().seconds,
-        fields::first(header, key).unwrap_or_default(),
-    );
-    let text = match key {
-        "ARRIVAL" => return Value::Number(arrival),
-        "SIZE" => return Value::Number(message.size as i64),
-        "DATE" => return Value::Number(field.date().map_or(arrival, |sent| sent.to_timestamp())),
-        "SUBJECT" => base_subject(
-            &field.text().to_uppercase().split_whitespace().collect::<Vec<_>>().join(" "),
-        )
-        .to_owned(),
-        _ => {
-            let first = field.addresses().into_iter().next().unwrap_or_default();
-            if first.group.is_empty() {
-                first.address.split('@').next().unwrap_or_default()
-            } else {
-                &first.group
-            }
-            .to_uppercase()
-        }
-    };
-    Value::Text(text.chars().take(CHARACTERS).collect())
+    match key {
+        "ARRIVAL" => Value::Number(message.internal_date.unwrap_or_default().seconds),
+        "SIZE" => Value::Number(message.size as i64),
+        "DATE" => Value::Number(collation::sent_date(message, header)),
+        "SUBJECT" => Value::Text(collation::subject(header).base),
+        _ => Value::Text(collation::key(&first_address(key, header))),
+    }
 }
 
-/// RFC 5256 2.1, of a subject in upper case.
-fn base_subject(mut subject: &str) -> &str {
-    fn behind_tag(text: &str) -> Option<&str> {
-        let inner = text.strip_prefix('[')?;
-        Some(inner[inner.find(['[', ']'])?..].strip_prefix(']')?.trim_start())
+fn first_address(key: &str, header: &[u8]) -> String {
+    match fields::first(header, field_of(key)).unwrap_or_default().addresses().next() {
+        Some(Address::Mailbox(mailbox)) if key.starts_with("DISPLAY") => {
+            let name = mailbox.display_name();
+            if name.is_empty() { mailbox.address() } else { name }
+        }
+        Some(Address::Mailbox(mailbox)) => String::from_utf8_lossy(&mailbox.local).into_owned(),
+        Some(Address::GroupStart(name)) => decode_text(&name),
+        Some(Address::GroupEnd) | None => String::new(),
     }
-    fn behind_reply(text: &str) -> Option<&str> {
-        let rest =
-            ["RE", "FWD", "FW"].iter().find_map(|word| text.strip_prefix(word))?.trim_start();
-        behind_tag(rest).unwrap_or(rest).strip_prefix(':')
-    }
-    while let Some(shorter) = subject
-        .strip_suffix("(FWD)")
-        .or_else(|| behind_reply(subject))
-        .or_else(|| behind_tag(subject).filter(|rest| !rest.is_empty()))
-        .or_else(|| subject.strip_prefix("[FWD:")?.strip_suffix(']'))
-    {
-        subject = shorter.trim();
-    }
-    subject
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    /// RFC 5256 3 sorts by the local part, RFC 5957 3 by the display name or else the address.
     #[test]
-    fn replies_and_forwards_have_the_subject_of_the_first_mail() {
-        for (subject, base) in [
-            ("RE: [LIST] FWD[2]: A (FWD)", "A"),
-            ("[FWD: RE: A]", "A"),
-            ("[A]", "[A]"),
-            ("READ: A", "READ: A"),
+    fn addresses_sort_by_their_first_mailbox() {
+        for (field, from, displayed) in [
+            ("Zoe <ann@b>, c@d", "ann", "Zoe"),
+            ("=?utf-8?q?J=C3=B6rg?= <j@b>", "j", "Jörg"),
+            ("\"a.b\"@c", "a.b", "a.b@c"),
+            ("root", "root", "root"),
+            ("team: a@b;", "team", "team"),
+            ("", "", ""),
         ] {
-            assert_eq!(super::base_subject(subject), base);
+            let header = format!("From: {field}\r\n");
+            assert_eq!(first_address("FROM", header.as_bytes()), from);
+            assert_eq!(first_address("DISPLAYFROM", header.as_bytes()), displayed);
         }
     }
 }

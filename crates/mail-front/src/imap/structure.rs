@@ -1,96 +1,70 @@
-//! ENVELOPE and BODYSTRUCTURE (RFC 9051 7.5.2). What the store has decoded is encoded again.
+//! ENVELOPE and BODYSTRUCTURE (RFC 9051 7.5.2). An envelope has the bytes of the header. Parameters, which the
+//! store has decoded, are encoded again.
 
 use base64::prelude::*;
 use dag_client::v1::{BodyParameter, BodyPart, EmailAddress, Envelope};
-use mail_mime::fields;
+use mail_mime::address::Address;
+use mail_mime::{ENVELOPE_FIELDS, fields};
 
-use super::write::Output as _;
+use super::write::{Output as _, quoted};
 
-/// What an envelope is made of: four texts, six lists of addresses.
-pub const FIELDS: [&str; 10] = [
-    "Date",
-    "Subject",
-    "In-Reply-To",
-    "Message-ID",
-    "From",
-    "Sender",
-    "Reply-To",
-    "To",
-    "Cc",
-    "Bcc",
-];
-
-/// Of a header with these fields.
+/// Of a header with the [`ENVELOPE_FIELDS`].
 pub fn envelope<'a>(out: &'a mut Vec<u8>, header: &[u8]) -> &'a mut Vec<u8> {
-    let [date, subject, parent, id, lists @ ..] = FIELDS.map(|name| fields::first(header, name));
-    let lists = lists.map(|field| field.map(|it| it.addresses()).unwrap_or_default());
-    write_envelope(
-        out,
-        [date, subject, parent, id].map(|field| field.map(|it| it.unfolded())),
-        lists.each_ref(),
-    );
-    out
-}
-
-fn embedded_envelope(out: &mut Vec<u8>, it: &Envelope) {
-    let ids = |ids: &[String]| {
-        ids.iter()
-            .filter(|id| !id.is_empty())
-            .map(|id| format!("<{id}>"))
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
-    let texts = [
-        it.date.clone(),
-        words(&it.subject),
-        ids(&it.in_reply_to),
-        ids(std::slice::from_ref(&it.message_id)),
-    ];
-    let texts = texts.map(|text| (!text.is_empty()).then(|| text.into_bytes()));
-    write_envelope(out, texts, [&it.from, &it.sender, &it.reply_to, &it.to, &it.cc, &it.bcc]);
-}
-
-fn write_envelope(
-    out: &mut Vec<u8>,
-    [date, subject, parent, id]: [Option<Vec<u8>>; 4],
-    lists: [&Vec<EmailAddress>; 6],
-) {
-    out.put('(').nstring(date.unwrap_or_default()).put(' ');
+    let [date, subject, parent, id, lists @ ..] =
+        ENVELOPE_FIELDS.map(|name| fields::first(header, name));
+    let [date, parent, id] = [date, parent, id].map(|it| it.unwrap_or_default().unfolded());
+    out.put('(').nstring(date).put(' ');
     match subject {
-        Some(subject) => out.string(subject),
+        Some(subject) => out.string(subject.unfolded()),
         None => out.put("NIL"),
     };
-    for (at, list) in lists.into_iter().enumerate() {
+    let lists = lists.map(|it| it.unwrap_or_default().addresses().collect::<Vec<_>>());
+    for (at, list) in lists.iter().enumerate() {
         // Sender and Reply-To default to From.
-        addresses(out.put(' '), if list.is_empty() && at < 3 { lists[0] } else { list });
+        addresses(out.put(' '), if list.is_empty() && at < 3 { &lists[0] } else { list });
     }
-    out.put(' ')
-        .nstring(parent.unwrap_or_default())
-        .put(' ')
-        .nstring(id.unwrap_or_default())
-        .put(')');
+    out.put(' ').nstring(parent).put(' ').nstring(id).put(')')
 }
 
-fn addresses(out: &mut Vec<u8>, list: &[EmailAddress]) {
+fn addresses(out: &mut Vec<u8>, list: &[Address]) {
     out.put(if list.is_empty() { "NIL" } else { "(" });
-    for members in list.chunk_by(|one, next| one.group == next.group) {
-        let group = &members[0].group;
-        if !group.is_empty() {
-            out.put("(NIL NIL ").string(words(group)).put(" NIL)");
-        }
-        for member in members.iter().filter(|it| group.is_empty() || !it.address.is_empty()) {
-            let (local, host) = member.address.rsplit_once('@').unwrap_or((&member.address, ""));
-            out.put('(')
-                .nstring(words(&member.name))
-                .put(" NIL ")
-                .string(local)
-                .put(' ')
-                .string(host)
-                .put(')');
-        }
-        out.put(if group.is_empty() { "" } else { "(NIL NIL NIL NIL)" });
+    for address in list {
+        match address {
+            Address::Mailbox(it) => {
+                out.put('(').nstring(&it.name).put(' ').nstring(&it.route).put(' ');
+                // NIL in their place would mark a group.
+                out.string(&it.local).put(' ').string(&it.domain).put(')')
+            }
+            Address::GroupStart(name) => out.put("(NIL NIL ").string(name).put(" NIL)"),
+            Address::GroupEnd => out.put("(NIL NIL NIL NIL)"),
+        };
     }
     out.put(if list.is_empty() { "" } else { ")" });
+}
+
+/// A header for an attached message of which the node has sent only the decoded envelope.
+fn header_of(it: &Envelope) -> Vec<u8> {
+    let phrase = |text: &str| if text.is_ascii() { quoted(text) } else { words(text) };
+    let group = |members: &[EmailAddress]| {
+        let named = members.iter().filter(|it| !it.address.is_empty());
+        let list: String =
+            named.map(|it| format!("{} <{}>,", phrase(&it.name), it.address)).collect();
+        let name = &members[0].group;
+        if name.is_empty() { list } else { format!("{}: {list};", phrase(name)) }
+    };
+    let list = |all: &Vec<EmailAddress>| -> String {
+        all.chunk_by(|one, next| one.group == next.group).map(group).collect()
+    };
+    let ids = |ids: &[String]| -> String {
+        ids.iter().filter(|id| !id.is_empty()).map(|id| format!(" <{id}>")).collect()
+    };
+    let id = ids(std::slice::from_ref(&it.message_id));
+    let texts = [it.date.clone(), words(&it.subject), ids(&it.in_reply_to), id];
+    let lists = [&it.from, &it.sender, &it.reply_to, &it.to, &it.cc, &it.bcc].map(list);
+    let fields = ENVELOPE_FIELDS.iter().zip(texts.into_iter().chain(lists));
+    let line =
+        |(name, value): (_, String)| format!("{name}: {}\n", value.replace(['\r', '\n'], ""));
+    fields.filter(|(_, value)| !value.is_empty()).map(line).collect::<String>().into_bytes()
 }
 
 /// RFC 2047, where a text needs it.
@@ -154,7 +128,8 @@ fn single(out: &mut Vec<u8>, part: &BodyPart, extended: bool) {
     out.put(' ').put(part.end_offset - part.body_offset);
     let inner = part.parts.first().filter(|_| subtype == "rfc822");
     if let Some(inner) = inner {
-        embedded_envelope(out.put(' '), &part.envelope.clone().unwrap_or_default());
+        let decoded = || part.envelope.as_ref().map(header_of).unwrap_or_default().into();
+        envelope(out.put(' '), &part.envelope_fields.clone().unwrap_or_else(decoded));
         body(out.put(' '), inner, extended);
     }
     if kind == "text" || inner.is_some() {
@@ -199,3 +174,7 @@ fn strings(out: &mut Vec<u8>, all: &[String]) {
     }
     out.put(if all.is_empty() { "NIL" } else { ")" });
 }
+
+#[cfg(test)]
+#[path = "structure_test.rs"]
+mod tests;

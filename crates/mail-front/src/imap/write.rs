@@ -8,8 +8,8 @@ use dag_client::Timestamp;
 
 use super::command::SYSTEM_FLAGS;
 
-/// The store has keywords in lower case; some programs know only these spellings.
-const KEYWORDS: [&str; 10] = [
+/// Earlier releases stored keywords in lower case; some programs know only these spellings.
+const KEYWORDS: [&str; 13] = [
     "$Forwarded",
     "$MDNSent",
     "$Junk",
@@ -18,6 +18,9 @@ const KEYWORDS: [&str; 10] = [
     "$Important",
     "$Submitted",
     "$SubmitPending",
+    "$MailFlagBit0",
+    "$MailFlagBit1",
+    "$MailFlagBit2",
     "Junk",
     "NonJunk",
 ];
@@ -89,12 +92,23 @@ pub fn flags(system: u32, keywords: &[String]) -> String {
         .filter(|(bit, _)| system >> bit & 1 == 1)
         .map(|(_, name)| format!("\\{name}"));
     let spelled = |keyword: &String| {
+        let is_lower = !keyword.bytes().any(|byte| byte.is_ascii_uppercase());
         KEYWORDS
             .iter()
-            .find(|it| it.eq_ignore_ascii_case(keyword))
+            .find(|it| is_lower && it.eq_ignore_ascii_case(keyword))
             .map_or(keyword.clone(), |&it| it.into())
     };
     system.chain(keywords.iter().map(spelled)).collect::<Vec<_>>().join(" ")
+}
+
+/// Numbers in their order, with ascending runs as ranges (RFC 5267 3.2).
+pub fn sequence(numbers: &[u32]) -> String {
+    let run = |run: &[u32]| match run {
+        [first, .., last] => format!("{first}:{last}"),
+        _ => run[0].to_string(),
+    };
+    let runs = numbers.chunk_by(|one, next| one.checked_add(1) == Some(*next));
+    runs.map(run).collect::<Vec<_>>().join(",")
 }
 
 pub fn date(time: Option<Timestamp>) -> impl Display {
@@ -102,3 +116,7 @@ pub fn date(time: Option<Timestamp>) -> impl Display {
         .unwrap_or(jiff::Timestamp::MAX);
     time.strftime("\"%d-%b-%Y %H:%M:%S +0000\"")
 }
+
+#[cfg(test)]
+#[path = "write_test.rs"]
+mod tests;

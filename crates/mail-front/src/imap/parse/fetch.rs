@@ -4,6 +4,7 @@ use dag_client::v1::SectionRequest;
 
 use super::scanner::{Result, Scanner, is_atom};
 use crate::imap::command::{Fetch, Item, Section};
+use crate::imap::write::quoted;
 
 pub fn fetch(input: &mut Scanner<'_>, by_uid: bool) -> Result<Fetch> {
     let mut fetch = Fetch { set: input.space()?.set(by_uid)?, ..Fetch::default() };
@@ -75,7 +76,7 @@ fn item(input: &mut Scanner<'_>, fetch: &mut Fetch) -> Result<()> {
 }
 
 /// Behind the opening bracket.
-fn section(input: &mut Scanner<'_>, name: &str) -> Result<Section> {
+pub fn section(input: &mut Scanner<'_>, name: &str) -> Result<Section> {
     let path = if input.peek("]") { String::new() } else { input.word()? };
     let levels: Vec<&str> = path.split('.').collect();
     let (numbers, text) = levels
@@ -94,12 +95,16 @@ fn section(input: &mut Scanner<'_>, name: &str) -> Result<Section> {
             request.section = levels[..=numbers.len()].join(".");
             (request.fields, request.except_fields) =
                 (input.space()?.list(Scanner::text)?, !not.is_empty());
+            let is_name = |name: &String| name.bytes().all(|byte| matches!(byte, b' '..=b'~'));
             if request.fields.is_empty()
-                || !request.fields.iter().all(|it| !it.is_empty() && it.bytes().all(is_atom))
+                || !request.fields.iter().all(|it| !it.is_empty() && is_name(it))
             {
                 return Err("names of header fields");
             }
-            label += &format!(" ({})", request.fields.join(" "));
+            let shown =
+                |name: &String| if name.bytes().all(is_atom) { name.clone() } else { quoted(name) };
+            label +=
+                &format!(" ({})", request.fields.iter().map(shown).collect::<Vec<_>>().join(" "));
         }
         _ => return Err("a section"),
     }

@@ -1,34 +1,46 @@
-//! The arguments of SEARCH (RFC 9051 6.4.4) and SORT (RFC 5256).
+//! The arguments of SEARCH (RFC 9051 6.4.4), SORT and THREAD (RFC 5256, RFC 5267 3).
 
 use dag_client::v1::FieldText;
 use dag_client::v1::query::Condition;
 use jiff::civil::{Date, date};
 
 use super::scanner::{Result, Scanner, system_flag};
-use crate::imap::command::{Key, Search};
+use crate::imap::command::{Key, Search, Threading};
 
 const DEPTH_MAX: usize = 32;
 const DAY: i64 = 86_400;
 
-pub fn search(input: &mut Scanner<'_>, by_uid: bool, sorts: bool) -> Result<Search> {
-    let returns = (!sorts && input.eat(" RETURN "))
+pub fn search(input: &mut Scanner<'_>, by_uid: bool, verb: &str) -> Result<Search> {
+    let returns = (verb != "THREAD" && input.eat(" RETURN "))
         .then(|| input.list(|it| it.one_of("MIN MAX COUNT ALL SAVE")))
         .transpose()?;
     let mut order = Vec::new();
-    if sorts {
+    if verb == "SORT" {
         order = input.space()?.list(|input| {
             let is_reversed = input.eat("REVERSE ");
-            Ok((input.one_of("ARRIVAL CC DATE FROM SIZE SUBJECT TO")?, is_reversed))
+            Ok((
+                input.one_of("ARRIVAL CC DATE DISPLAYFROM DISPLAYTO FROM SIZE SUBJECT TO")?,
+                is_reversed,
+            ))
         })?;
-        if !(1..=14).contains(&order.len()) {
+        if !(1..=18).contains(&order.len()) {
             return Err("some keys to sort by");
         }
     }
-    let charset = (sorts || input.eat(" CHARSET")).then(|| input.space()?.text()).transpose()?;
+    let mut threading = None;
+    if verb == "THREAD" {
+        threading = Some(match input.space()?.one_of("ORDEREDSUBJECT REFERENCES")? {
+            "REFERENCES" => Threading::References,
+            _ => Threading::OrderedSubject,
+        });
+    }
+    let charset =
+        (verb != "SEARCH" || input.eat(" CHARSET")).then(|| input.space()?.text()).transpose()?;
     Ok(Search {
         by_uid,
         returns,
         order,
+        threading,
         charset,
         key: Key::AllOf(input.space()?.several(|input| key(input, 0))?),
     })
@@ -75,6 +87,9 @@ fn key(input: &mut Scanner<'_>, depth: usize) -> Result<Key> {
             }
             Key::Term(Condition::ChangedSince(input.space()?.number::<u64>()?.saturating_sub(1)))
         }
+        "YOUNGER" => Key::Younger(interval(input)?),
+        // Both keys include their limit.
+        "OLDER" => Key::NoneOf(vec![Key::Younger(interval(input)? - 1)]),
         "BEFORE" | "ON" | "SINCE" => day(input, &name, Condition::ReceivedSince)?,
         "SENTBEFORE" | "SENTON" | "SENTSINCE" => day(input, &name, Condition::SentSince)?,
         "SAVEDBEFORE" | "SAVEDON" | "SAVEDSINCE" => day(input, &name, Condition::SavedSince)?,
@@ -101,6 +116,10 @@ fn alternatives(input: &mut Scanner<'_>, depth: usize) -> Result<Key> {
 /// Another charset is refused later, by its name.
 fn text(input: &mut Scanner<'_>) -> Result<String> {
     Ok(String::from_utf8_lossy(&input.space()?.bytes()?).into_owned())
+}
+
+fn interval(input: &mut Scanner<'_>) -> Result<u32> {
+    Some(input.space()?.number()?).filter(|seconds| *seconds > 0).ok_or("1 second or more")
 }
 
 fn not(condition: Condition) -> Key {

@@ -1,0 +1,85 @@
+//! THREAD, ESORT, SORT=DISPLAY, WITHIN, MULTIAPPEND, CATENATE, APPENDLIMIT and COMPRESS.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use anyhow::ensure;
+use cluster::front::Front;
+use dag_client::FieldMask;
+use dag_client::v1::{MailboxSettings, UpdateMailboxRequest};
+
+use super::play;
+use super::raw::{Raw, with_literal};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn extensions_work_and_refuse_bad_input() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let front = Front::up("").await?;
+    play(&front, include_str!("extensions.txt"))?;
+    several_messages(&front)?;
+    compression(&front)?;
+
+    // RFC 7889 2, 4
+    let request = UpdateMailboxRequest {
+        settings: Some(MailboxSettings { append_limit_bytes: 10, ..Default::default() }),
+        update_mask: Some(FieldMask { paths: vec!["append_limit_bytes".into()] }),
+        ..Default::default()
+    };
+    let mut earlier = front.login("bob")?;
+    let client = cluster::trial::client(&front.cluster, Duration::from_secs(20))?;
+    client.update_mailbox("bob@example.org", request).await?;
+    earlier.expect("APPEND INBOX {11+}\r\n01234567890", "NO [TOOBIG]")?;
+    let mut bob = front.login("bob")?;
+    bob.expect("CAPABILITY", " APPENDLIMIT=10\n")?;
+    bob.expect("APPEND INBOX {11}", "NO [TOOBIG]")?;
+    bob.ok("APPEND INBOX {10+}\r\n0123456789").map(drop)
+}
+
+fn several_messages(front: &Front) -> anyhow::Result<()> {
+    let mut bob = Raw::login(front, "bob")?;
+    let many = |count: usize| format!("APPEND INBOX{}", " {1+}\r\nx".repeat(count));
+    bob.expect(many(10_000), "t NO [LIMIT] one APPEND takes at most 5000 messages")?;
+
+    // A client that waits is asked for each message, and gets the refusal instead of the next request.
+    for (text, response) in [("t APPEND INBOX {1}", "+ "), ("x {1}", "+ "), ("y {0}", "t NO ")] {
+        bob.send(text.as_bytes())?;
+        ensure!(bob.line()?.starts_with(response.as_bytes()), "{text}");
+    }
+
+    // More than one call of the store takes: all of them, or none.
+    let large = with_literal(" ", &vec![b'x'; 1_100_000]);
+    let mixed = [many(2).as_bytes(), &large, b" {1+}\r\ny"].concat();
+    front.cluster.dagctl(["mailbox", "set-quota", "bob@example.org", "--messages", "7"])?;
+    bob.expect(&mixed, " 1:4] done")?;
+    bob.expect(&mixed, "t NO [OVERQUOTA]")?;
+    bob.expect("STATUS INBOX (MESSAGES)", "(MESSAGES 4)")?;
+
+    // A URL can name more than one response of the store holds.
+    bob.expect("APPEND Sent CATENATE (URL /INBOX/;UID=3 URL /INBOX/;UID=4)", "t OK")?;
+    bob.expect("STATUS Sent (SIZE)", "(SIZE 1100001)")?;
+
+    bob.send(b"t APPEND INBOX {1+}\r\nx is longer\r\nu DELETE Sent")?;
+    ensure!(bob.line()?.starts_with(b"* BYE APPEND does not continue"));
+    Ok(())
+}
+
+/// RFC 4978.
+fn compression(front: &Front) -> anyhow::Result<()> {
+    let mut cat = Raw::login(front, "cat")?;
+    cat.compress()?;
+    cat.expect("COMPRESS DEFLATE", "t NO [COMPRESSIONACTIVE]")?;
+    let text: String = (0..50_000).map(|number| format!("{number}\r\n")).collect();
+    cat.expect(with_literal("APPEND INBOX ", text.as_bytes()), "t OK")?;
+    cat.expect("SELECT INBOX", "* 1 EXISTS")?;
+    cat.expect("FETCH 1 BODY.PEEK[]", format!("{text})\r\nt OK"))?;
+
+    // A line that expands a thousandfold meets the limit of any line.
+    cat.send(&vec![b'x'; 3 << 20])?;
+    ensure!(cat.line()?.starts_with(b"* BYE a line is longer than"));
+
+    let mut cat = Raw::login(front, "cat")?;
+    cat.compress()?;
+    cat.socket.write_all(b"\xff\xff\xff\xff")?;
+    ensure!(cat.line()?.starts_with(b"* BYE the compressed stream is not valid DEFLATE"));
+    Ok(())
+}

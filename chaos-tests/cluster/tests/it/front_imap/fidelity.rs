@@ -1,0 +1,79 @@
+//! Bytes, names and flags come back as they were given.
+
+use anyhow::ensure;
+use cluster::front::Front;
+
+use super::play;
+use super::raw::{Raw, with_literal};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_given_comes_back() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let front = Front::up("").await?;
+    play(&front, include_str!("fidelity.txt"))?;
+    binary_and_eight_bit(&front)?;
+    keywords_make_room(&front)?;
+    a_download_survives_a_move(&front)
+}
+
+fn binary_and_eight_bit(front: &Front) -> anyhow::Result<()> {
+    let mut bob = Raw::login(front, "bob")?;
+    // RFC 3516 4.4
+    let binary = b"Content-Type: a/b\r\nContent-Transfer-Encoding: binary\r\n\r\nA\nB\0C";
+    bob.expect(with_literal("APPEND INBOX ~", binary), "t OK")?;
+    bob.expect("SELECT INBOX", "t OK")?;
+    let wanted = format!("RFC822.SIZE {} BINARY[1] ~{{5}}\r\nA\nB\0C)", binary.len());
+    bob.expect("FETCH 1 (RFC822.SIZE BINARY.PEEK[1])", wanted)?;
+
+    // Windows-1252, and KOI8-R that only the text declares.
+    bob.expect(
+        with_literal("APPEND INBOX ", b"From: J\xf6rg <j@x>\r\nSubject: R\xfcckfrage\r\n\r\n"),
+        "t OK",
+    )?;
+    let russian = b"Subject: \xf0\xc5\xd4\xd2\r\nContent-Type: text/plain; charset=koi8-r\r\n\r\n";
+    bob.expect(with_literal("APPEND INBOX ", russian), "t OK")?;
+    bob.expect("FETCH 2 ENVELOPE", b"(({4}\r\nJ\xf6rg NIL \"j\" \"x\"))")?;
+    bob.expect(
+        "SEARCH CHARSET UTF-8 SUBJECT \"rück\" FROM \"jörg\" TEXT \"Rück\"",
+        "* SEARCH 2\r\n",
+    )?;
+    bob.expect("SEARCH CHARSET UTF-8 SUBJECT \"петр\"", "* SEARCH 3\r\n")?;
+    // Read as Windows-1252, the third subject would sort before the fourth.
+    bob.expect(with_literal("APPEND INBOX ", "Subject: Анна\r\n\r\n".as_bytes()), "t OK")?;
+    bob.expect("SORT (SUBJECT) UTF-8 ALL", "* SORT 1 2 4 3\r\n")?;
+    let listed = cluster::ask::json(&front.cluster, "mail list bob@example.org")?.to_string();
+    ensure!(listed.contains("Rückfrage") && listed.contains("Петр"), "{listed}");
+    Ok(())
+}
+
+/// RFC 9051 7.1, PERMANENTFLAGS.
+fn keywords_make_room(front: &Front) -> anyhow::Result<()> {
+    let mut bob = front.login("bob")?;
+    let all: Vec<String> = (0..128).map(|number| format!("k{number}")).collect();
+    bob.ok(&format!("APPEND Trash ({}) {{1+}}\r\nx", all.join(" ")))?;
+    bob.expect("SELECT Trash", "k127)] kept")?;
+    bob.expect("STORE 1 +FLAGS (More)", "NO [LIMIT] the folder would have more than 128 keywords")?;
+    bob.expect("STORE 1 FLAGS (k7)", "k127 \\*)] kept")?;
+    bob.ok("SELECT INBOX").and(bob.ok("STORE 1 +FLAGS (Moved)")).and(bob.ok("MOVE 1 Trash"))?;
+    bob.ok("SELECT Trash")?;
+    bob.expect("FETCH 1:2 FLAGS", "* 1 FETCH (FLAGS (k7))\n* 2 FETCH (FLAGS (Moved))")
+}
+
+/// RFC 2180 4.1. The message is larger than the buffers between the gateway and its reader.
+fn a_download_survives_a_move(front: &Front) -> anyhow::Result<()> {
+    let (mut reader, mut filter) = (Raw::login(front, "cat")?, front.login("cat")?);
+    let text: String = (0..150_000).map(|number| format!("{number:070}ABCD\n")).collect();
+    let message =
+        format!("Content-Transfer-Encoding: quoted-printable\n\n{}", text.replace('A', "=41"));
+    reader.expect(with_literal("APPEND INBOX ", message.as_bytes()), "t OK")?;
+    reader.expect("SELECT INBOX", "t OK")?;
+    let wanted = "BINARY[1]<70> {6}\r\nABCD\r\n BINARY[1]<11399988> {12}\r\n149999ABCD\r\n)";
+    reader.expect("FETCH 1 (BINARY.PEEK[1]<70.6> BINARY.PEEK[1]<11399988.99>)", wanted)?;
+
+    reader.send(b"t FETCH 1 BINARY.PEEK[1]")?;
+    let start = reader.line()?;
+    filter.ok("SELECT INBOX").and(filter.ok("MOVE 1 Junk"))?;
+    ensure!(reader.literal(&start)? == text.replace('\n', "\r\n").as_bytes());
+    ensure!(reader.line()? == b")\r\n");
+    Ok(())
+}
