@@ -1,7 +1,10 @@
 //! Bytes, names and flags come back as they were given.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use cluster::front::Front;
+use dag_client::v1::ListFoldersRequest;
 
 use super::play;
 use super::raw::{Raw, with_literal};
@@ -11,9 +14,22 @@ async fn what_was_given_comes_back() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     play(&front, include_str!("fidelity.txt"))?;
+    a_path_is_found_without_the_other_folders(&front).await?;
     binary_and_eight_bit(&front)?;
     keywords_make_room(&front)?;
     a_download_survives_a_move(&front)
+}
+
+async fn a_path_is_found_without_the_other_folders(front: &Front) -> anyhow::Result<()> {
+    front.login("ann")?.ok("CREATE a/b/c")?;
+    let client = cluster::trial::client(&front.cluster, Duration::from_secs(20))?;
+    for (path, names) in [("a/b", "a b"), ("a/x/c", "a"), ("inbox", "INBOX"), ("A", "")] {
+        let request = ListFoldersRequest { path: path.into(), ..Default::default() };
+        let found = client.list_folders("ann@example.org", request).await?.folders;
+        let found: Vec<String> = found.into_iter().map(|it| it.display_name).collect();
+        ensure!(found.join(" ") == names, "{path}: {found:?}");
+    }
+    Ok(())
 }
 
 fn binary_and_eight_bit(front: &Front) -> anyhow::Result<()> {
