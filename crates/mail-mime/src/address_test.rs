@@ -69,24 +69,28 @@ fn an_address_is_quoted_only_where_it_has_to_be() {
     }
 }
 
-#[test]
-fn any_bytes_are_a_list_with_closed_groups() {
-    let samples = [r#"A "b\"" (c(d)) <@e,@f:g.h@[1:2]>, i: j@k;"#, "=?utf-8?Q?a,b?= <a@b> c@d"];
-    let words: [&[u8]; 8] = [b"<", b">", b":", b";", b"\\", b"\"", b"(", b"=?a?b?"];
-    let samples = samples.map(Vec::from).into();
-    let target = fuzzing::Target { name: "address", samples, words: &words, longest: 200 };
-    fuzzing::run(target, |value| {
-        let (mut is_open, mut count) = (false, 0);
-        for address in parse(value) {
-            count += 1;
-            assert!(count <= 2 * value.len());
-            match address {
-                Address::Mailbox(mailbox) => drop((mailbox.address(), mailbox.display_name())),
-                Address::GroupStart(_) => assert!(!std::mem::replace(&mut is_open, true)),
-                Address::GroupEnd => assert!(std::mem::take(&mut is_open)),
+mod fuzz {
+    use super::*;
+
+    #[test]
+    fn any_bytes_are_a_list_with_closed_groups() {
+        let samples = [r#"A "b\"" (c(d)) <@e,@f:g.h@[1:2]>, i: j@k;"#, "=?utf-8?Q?a,b?= <a@b> c@d"];
+        let words: [&[u8]; 8] = [b"<", b">", b":", b";", b"\\", b"\"", b"(", b"=?a?b?"];
+        let samples = samples.map(Vec::from).into();
+        let target = fuzzing::Target { name: "address", samples, words: &words, longest: 200 };
+        fuzzing::run(target, |value| {
+            let (mut is_open, mut count) = (false, 0);
+            for address in parse(value) {
+                count += 1;
+                assert!(count <= 2 * value.len());
+                match address {
+                    Address::Mailbox(mailbox) => drop((mailbox.address(), mailbox.display_name())),
+                    Address::GroupStart(_) => assert!(!std::mem::replace(&mut is_open, true)),
+                    Address::GroupEnd => assert!(std::mem::take(&mut is_open)),
+                }
             }
-        }
-        assert!(!is_open);
-        count as u64
-    });
+            assert!(!is_open);
+            count as u64
+        });
+    }
 }

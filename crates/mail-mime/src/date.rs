@@ -143,13 +143,17 @@ mod tests {
         }
     }
 
-    #[test]
-    fn any_bytes_are_a_date_or_none() {
-        let samples = vec![b"Fri, 21 Nov 1997 09:55:06 -0600 (a)".to_vec()];
-        let words: [&[u8]; 6] = [b":", b"(", b" pm", b"65535", b"+9959", b" est"];
-        let target = fuzzing::Target { name: "date", samples, words: &words, longest: 80 };
-        fuzzing::run(target, |value| {
-            parse(value).map_or(0, |date| date.to_timestamp().unsigned_abs() % 64)
-        });
+    mod fuzz {
+        use super::*;
+
+        #[test]
+        fn any_bytes_are_a_date_or_none() {
+            let samples = vec![b"Fri, 21 Nov 1997 09:55:06 -0600 (a)".to_vec()];
+            let words: [&[u8]; 6] = [b":", b"(", b" pm", b"65535", b"+9959", b" est"];
+            let target = fuzzing::Target { name: "date", samples, words: &words, longest: 80 };
+            fuzzing::run(target, |value| {
+                parse(value).map_or(0, |date| date.to_timestamp().unsigned_abs() % 64)
+            });
+        }
     }
 }

@@ -162,19 +162,23 @@ mod tests {
         }
     }
 
-    #[test]
-    fn any_bytes_are_expanded_or_refused() {
-        let mut sample = Deflated::new(io::Cursor::new(Vec::new()), BytesMut::new());
-        sample.deflate(&b"a NOOP\r\nb LOGOUT\r\n".repeat(9), FlushCompress::Sync).unwrap();
-        let words: [&[u8]; 2] = [b"\0\0\0\xff\xff", b"\x03\0"];
-        let samples = vec![std::mem::take(&mut sample.output)];
-        let target = fuzzing::Target { name: "deflate", samples, words: &words, longest: 100 };
-        fuzzing::run(target, |bytes| {
-            // Making a deflater for each input would take most of the time.
-            sample.inflater.reset(false);
-            (sample.inner, sample.input) = (io::Cursor::new(bytes.to_vec()), BytesMut::new());
-            let read = sample.read_to_end(&mut Vec::new()).now_or_never().expect("never waits");
-            read.map_or(0, |length| 1 + length as u64 % 64)
-        });
+    mod fuzz {
+        use super::*;
+
+        #[test]
+        fn any_bytes_are_expanded_or_refused() {
+            let mut sample = Deflated::new(io::Cursor::new(Vec::new()), BytesMut::new());
+            sample.deflate(&b"a NOOP\r\nb LOGOUT\r\n".repeat(9), FlushCompress::Sync).unwrap();
+            let words: [&[u8]; 2] = [b"\0\0\0\xff\xff", b"\x03\0"];
+            let samples = vec![std::mem::take(&mut sample.output)];
+            let target = fuzzing::Target { name: "deflate", samples, words: &words, longest: 100 };
+            fuzzing::run(target, |bytes| {
+                // Making a deflater for each input would take most of the time.
+                sample.inflater.reset(false);
+                (sample.inner, sample.input) = (io::Cursor::new(bytes.to_vec()), BytesMut::new());
+                let read = sample.read_to_end(&mut Vec::new()).now_or_never().expect("never waits");
+                read.map_or(0, |length| 1 + length as u64 % 64)
+            });
+        }
     }
 }

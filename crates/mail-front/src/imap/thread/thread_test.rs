@@ -103,21 +103,25 @@ fn references_that_take_too_long_to_check_are_refused() {
     assert!(Links::default().add(format!("References: {chain}{loops}").as_bytes()).is_err());
 }
 
-#[test]
-fn any_headers_give_each_message_once() {
-    let samples = ["a|s; b < a x|Re: s; c < x b c|t|3", "a < b; b < a; a"];
-    let samples = samples.map(Vec::from).into();
-    let words: [&[u8]; 6] = [b";", b" < ", b" a", b" x", b"|s", b"|Re: s"];
-    let target = fuzzing::Target { name: "thread", samples, words: &words, longest: 40 };
-    fuzzing::run(target, |bytes| {
-        let headers = headers(&String::from_utf8_lossy(bytes));
-        let threads = threads(&headers);
-        for lists in &threads {
-            let numbers = lists.split(['(', ')', ' ']).filter_map(|it| it.parse().ok());
-            let mut numbers: Vec<usize> = numbers.collect();
-            numbers.sort_unstable();
-            assert!(numbers.into_iter().eq(1..=headers.len()), "{lists}");
-        }
-        fuzzing::answer(&threads[0].len())
-    });
+mod fuzz {
+    use super::*;
+
+    #[test]
+    fn any_headers_give_each_message_once() {
+        let samples = ["a|s; b < a x|Re: s; c < x b c|t|3", "a < b; b < a; a"];
+        let samples = samples.map(Vec::from).into();
+        let words: [&[u8]; 6] = [b";", b" < ", b" a", b" x", b"|s", b"|Re: s"];
+        let target = fuzzing::Target { name: "thread", samples, words: &words, longest: 40 };
+        fuzzing::run(target, |bytes| {
+            let headers = headers(&String::from_utf8_lossy(bytes));
+            let threads = threads(&headers);
+            for lists in &threads {
+                let numbers = lists.split(['(', ')', ' ']).filter_map(|it| it.parse().ok());
+                let mut numbers: Vec<usize> = numbers.collect();
+                numbers.sort_unstable();
+                assert!(numbers.into_iter().eq(1..=headers.len()), "{lists}");
+            }
+            fuzzing::answer(&threads[0].len())
+        });
+    }
 }
