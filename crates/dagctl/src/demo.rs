@@ -157,8 +157,9 @@ impl Story<'_> {
             };
             return Ok((0..self.args.count).map(mail).collect());
         };
-        let found = mail_files::survey(std::slice::from_ref(path));
-        let size: u64 = found.files.iter().map(|file| file.size).sum();
+        let found = mail_files::Scope { merge: true, ..Default::default() }
+            .survey(std::slice::from_ref(path));
+        let size = found.bytes;
         if size > MAIL_BYTES_MAX {
             let what = "Cannot use these messages for the demonstration.";
             return Err(Failure::new(Exit::Failed, what)
@@ -171,14 +172,12 @@ impl Story<'_> {
                 .next("dagctl mail import    (has no such limit)"));
         }
         let mut mails = Vec::new();
-        for file in found.files {
-            file.read(mail_files::Kind::Auto, MESSAGE_BYTES_MAX, |item| {
-                if let mail_files::Item::Mail(mail) = item {
-                    mails.push(Mail { origin: mail.origin, content: mail.content.into() });
-                }
-                true
-            });
-        }
+        found.read(mail_files::Kind::Auto, MESSAGE_BYTES_MAX, |item| {
+            if let mail_files::Item::Mail(mail, _) = item {
+                mails.push(Mail { origin: mail.origin, content: mail.content.into() });
+            }
+            true
+        });
         Ok(mails)
     }
 

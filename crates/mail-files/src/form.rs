@@ -61,8 +61,14 @@ impl Unread {
     }
 }
 
-const PACKED: [&[u8]; 6] =
-    [b"\x1f\x8b", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd", b"\x04\x22\x4d\x18", b"Dovecot-LZ4"];
+const PACKED: [&[u8]; 6] = [
+    b"\x1f\x8b",
+    b"BZh91AY&SY",
+    b"\xfd7zXZ\0",
+    b"\x28\xb5\x2f\xfd",
+    b"\x04\x22\x4d\x18",
+    b"Dovecot-LZ4",
+];
 const ARCHIVES: [&[u8]; 3] = [b"PK\x03\x04", b"7z\xbc\xaf\x27\x1c", b"Rar!\x1a\x07"];
 
 /// Fields that mails have and settings, cards and calendars have not.

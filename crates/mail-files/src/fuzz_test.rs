@@ -26,18 +26,17 @@ fn whatever_a_file_is_it_is_read_within_its_bytes() {
             fs::write(&path, input).expect("a file");
             let (mut mails, mut bytes, mut left_out) = (0_u64, 0, 0);
             for kind in [Kind::Auto, Kind::Mbox, Kind::Mail] {
-                for file in survey(std::slice::from_ref(&path)).files {
-                    file.read(kind, 1 << 20, |item| {
-                        match item {
-                            Item::Mail(mail) => {
-                                (mails, bytes) = (mails + 1, bytes + mail.content.len())
-                            }
-                            Item::LeftOut(_) => left_out += 1,
-                            Item::PassedOver => {}
+                let tally = survey(std::slice::from_ref(&path)).read(kind, 1 << 20, |item| {
+                    match item {
+                        Item::Mail(mail, _) => {
+                            (mails, bytes) = (mails + 1, bytes + mail.content.len())
                         }
-                        true
-                    });
-                }
+                        Item::LeftOut(_) | Item::Skipped(_) => left_out += 1,
+                        _ => {}
+                    }
+                    true
+                });
+                assert_eq!((tally.found, tally.read + tally.ignored + tally.skipped), (1, 1));
             }
             // UTF-16 grows by half, lines by their ends; each kind reads it once.
             assert!(bytes <= 3 * 2 * input.len(), "{bytes} bytes out of {}", input.len());

@@ -4,12 +4,14 @@
 //! `folders.index.json` says which folder each place of an export was.
 
 use std::collections::HashMap;
-use std::fs;
+use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
+use crate::input;
 use crate::maildir::Numbers;
 use crate::marks::Marks;
 
@@ -72,40 +74,65 @@ pub struct Exported {
     pub marks: Marks,
 }
 
-/// The mails of one folder, in their order.
-#[derive(Debug, Default)]
-pub struct Index(Vec<Exported>);
+/// The mails of one folder. It is read once, in its order.
+pub struct Index {
+    mails: Peekable<Box<dyn Iterator<Item = Exported>>>,
+    /// Mails that were passed over, because nothing asked for them.
+    passed: usize,
+}
 
 impl Index {
     /// The index of a folder or an mbox; none where there is none that can be read.
     pub fn beside(path: &Path) -> Option<Self> {
         let mut name = path.as_os_str().to_owned();
         name.push(INDEX_ENDING);
-        let lines = lines::<Line>(Path::new(&name))?;
-        let mails = lines.into_iter().map(|line| {
-            let received = line.internal_date.and_then(|date| date.parse::<Timestamp>().ok());
-            let mut marks = Marks { received, ..Marks::default() };
-            line.flags.iter().for_each(|flag| marks.set(flag));
-            Exported { uid: line.uid, size: line.size, marks }
-        });
-        Some(Self(mails.collect()))
+        let mails: Box<dyn Iterator<Item = Exported>> =
+            Box::new(lines::<Line>(Path::new(&name))?.map(|line| {
+                let received = line.internal_date.and_then(|date| date.parse::<Timestamp>().ok());
+                let mut marks = Marks { received, ..Marks::default() };
+                line.flags.iter().for_each(|flag| marks.set(flag));
+                Exported { uid: line.uid, size: line.size, marks }
+            }));
+        Some(Self { mails: mails.peekable(), passed: 0 })
     }
 
-    /// Of the n-th mail of an mbox.
-    pub fn at(&self, place: usize) -> Option<&Exported> {
-        self.0.get(place)
+    /// Of the next mail of an mbox.
+    pub fn next(&mut self) -> Option<Exported> {
+        self.mails.next()
     }
 
-    /// Of `00000007.eml`.
-    pub fn named(&self, name: &str) -> Option<&Exported> {
-        self.with_uid(name.strip_suffix(".eml")?.parse().ok()?)
+    /// Of the mail with this UID, which is higher than those asked for before.
+    pub fn with_uid(&mut self, uid: u32) -> Option<Exported> {
+        while self.mails.next_if(|mail| mail.uid < uid).is_some() {
+            self.passed += 1;
+        }
+        self.mails.next_if(|mail| mail.uid == uid)
     }
 
-    /// Of the mail with this UID.
-    pub fn with_uid(&self, uid: u32) -> Option<&Exported> {
-        let at = self.0.binary_search_by_key(&uid, |mail| mail.uid).ok()?;
-        self.at(at)
+    /// Explains the mails that nothing asked for, if there are any.
+    pub fn missing(self) -> Option<String> {
+        let missing = self.passed + self.mails.count();
+        (missing > 0).then(|| {
+            format!(
+                "it lacks {missing} of the messages that its {INDEX_ENDING} file lists; copy the \
+                 export again, or delete their lines if they were removed on purpose"
+            )
+        })
     }
+}
+
+/// Whether a directory is the top of an exported mailbox.
+pub fn is_export(root: &Path) -> bool {
+    !folders(root).is_empty()
+}
+
+/// Why a file that is named like an index cannot be used, if it cannot.
+pub fn fault(path: &Path) -> Option<&'static str> {
+    let is_index = path.as_os_str().as_encoded_bytes().ends_with(INDEX_ENDING.as_bytes());
+    (is_index && path.is_file() && lines::<Line>(path).is_none() && lines::<FolderLine>(path).is_none()).then_some(
+        "it is not an index as `dagctl mail export` writes it, so flags, dates and folder names may \
+         be lost; restore it, or pass over it with --exclude-path",
+    )
 }
 
 /// The folders of an export, by their places in it; empty where the folder is none.
@@ -119,11 +146,14 @@ pub fn folders(root: &Path) -> HashMap<PathBuf, ExportedFolder> {
         let facts = FolderFacts { numbers, special_use, subscribed };
         (root.join(place), ExportedFolder { levels, facts })
     };
-    lines.unwrap_or_default().into_iter().map(folder).collect()
+    lines.into_iter().flatten().map(folder).collect()
 }
 
 /// A file that somebody else wrote under this name says nothing.
-fn lines<T: for<'de> Deserialize<'de>>(path: &Path) -> Option<Vec<T>> {
-    let text = fs::read_to_string(path).ok()?;
-    text.lines().map(|line| serde_json::from_str(line).ok()).collect()
+fn lines<T: DeserializeOwned>(path: &Path) -> Option<impl Iterator<Item = T> + use<T>> {
+    let open = || {
+        let lines = path.is_file().then(|| input::lines(path))?.ok()?;
+        Some(lines.map(|line| serde_json::from_str::<T>(&line.ok()?).ok()))
+    };
+    open()?.all(|line| line.is_some()).then(open)?.map(Iterator::flatten)
 }

@@ -5,10 +5,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use bzip2::bufread::MultiBzDecoder;
-use flate2::bufread::MultiGzDecoder;
-
 use crate::form::Form;
+use crate::packed;
 
 /// What is looked at to know a file.
 const HEAD: usize = 16 << 10;
@@ -48,6 +46,31 @@ pub fn read_list(path: &Path) -> io::Result<String> {
     })
 }
 
+/// A list as a spreadsheet saves it: what is not Unicode is read as Windows-1252.
+pub fn read_sheet(path: &Path) -> io::Result<String> {
+    let mut list = Vec::new();
+    open(path)?.text.take(LIST_MAX + 1).read_to_end(&mut list)?;
+    if list.len() as u64 > LIST_MAX {
+        return Err(io::Error::other(format!("it is larger than {} MiB", LIST_MAX >> 20)));
+    }
+    if matches!(Form::of(&list[..list.len().min(HEAD)]), Form::Unread(_)) || list.contains(&0) {
+        return Err(io::Error::other("it is not a text file; save the sheet as CSV in UTF-8"));
+    }
+    // A list that was edited in two programs can have lines of both kinds.
+    let line = |line: &[u8]| match std::str::from_utf8(line) {
+        Ok(line) => line.to_owned(),
+        Err(_) => encoding_rs::WINDOWS_1252.decode_without_bom_handling(line).0.into_owned(),
+    };
+    Ok(list.split_inclusive(|byte| *byte == b'\n').map(line).collect())
+}
+
+/// The lines of a file that a program keeps beside mail, without those that are blank.
+pub(crate) fn lines(path: &Path) -> io::Result<impl Iterator<Item = io::Result<String>> + use<>> {
+    let trimmed = |line: Vec<u8>| String::from_utf8_lossy(line.trim_ascii()).into_owned();
+    let lines = open(path)?.text.split(b'\n').map(move |line| line.map(trimmed));
+    Ok(lines.filter(|line| !line.as_ref().is_ok_and(String::is_empty)))
+}
+
 /// Opens a file whose bytes are a mail as they are, unless it is packed.
 pub(crate) fn open_mail(path: &Path) -> io::Result<Opened> {
     let mut text = unpacked(Box::new(File::open(path)?))?;
@@ -58,12 +81,8 @@ pub(crate) fn open_mail(path: &Path) -> io::Result<Opened> {
 fn unpacked(raw: Box<dyn Read + Send>) -> io::Result<Text> {
     let mut text: Text = Box::new(Headed::new(raw)?);
     for _ in 0..LAYERS {
-        let unpacked: Box<dyn Read + Send> = match text.fill_buf()? {
-            [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(text)),
-            [b'B', b'Z', b'h', b'1'..=b'9', ..] => Box::new(MultiBzDecoder::new(text)),
-            _ => break,
-        };
-        text = Box::new(Headed::new(unpacked)?);
+        let Some(decoder) = packed::decoder(text.fill_buf()?) else { break };
+        text = Box::new(Headed::new(decoder(text))?);
     }
     Ok(text)
 }
@@ -88,6 +107,8 @@ fn text(mut text: Text) -> io::Result<Opened> {
 /// A buffered reader whose first buffer is full, however little each read gives.
 struct Headed {
     head: io::Cursor<Vec<u8>>,
+    /// What ended the head. A decoder need not repeat its error.
+    error: Option<io::Error>,
     rest: BufReader<Box<dyn Read + Send>>,
 }
 
@@ -95,11 +116,13 @@ impl Headed {
     fn new(mut raw: Box<dyn Read + Send>) -> io::Result<Self> {
         let mut head = Vec::new();
         let read = raw.by_ref().take(HEAD as u64).read_to_end(&mut head);
-        // What was read before an error is worth having; the error comes again.
-        if head.is_empty() {
-            read?;
-        }
-        Ok(Self { head: io::Cursor::new(head), rest: BufReader::with_capacity(64 << 10, raw) })
+        // What was read before an error is worth having.
+        let error = match read {
+            Err(error) if head.is_empty() => return Err(error),
+            read => read.err(),
+        };
+        let rest = BufReader::with_capacity(if head.len() < HEAD { 1 } else { 64 << 10 }, raw);
+        Ok(Self { head: io::Cursor::new(head), error, rest })
     }
 }
 
@@ -118,7 +141,10 @@ impl BufRead for Headed {
         if self.head.position() < self.head.get_ref().len() as u64 {
             return self.head.fill_buf();
         }
-        self.rest.fill_buf()
+        match &self.error {
+            Some(error) => Err(io::Error::new(error.kind(), error.to_string())),
+            None => self.rest.fill_buf(),
+        }
     }
 
     fn consume(&mut self, bytes: usize) {
@@ -147,12 +173,12 @@ impl Utf16 {
 
     fn unit(&mut self) -> io::Result<Option<u16>> {
         let mut pair = [0; 2];
-        match self.text.read_exact(&mut pair) {
-            Ok(()) if self.little => Ok(Some(u16::from_le_bytes(pair))),
-            Ok(()) => Ok(Some(u16::from_be_bytes(pair))),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-            Err(error) => Err(error),
+        for byte in &mut pair {
+            let Some(next) = self.text.fill_buf()?.first() else { return Ok(None) };
+            *byte = *next;
+            self.text.consume(1);
         }
+        Ok(Some(if self.little { u16::from_le_bytes(pair) } else { u16::from_be_bytes(pair) }))
     }
 }
 
@@ -252,6 +278,15 @@ mod tests {
         let long = "Subject: a\n🎈".to_owned() + &"x🎈".repeat(HEAD);
         let raw = ["\u{feff}", &long].concat().encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert!(read(raw).1 == long);
+    }
+
+    #[test]
+    fn a_wrong_checksum_of_a_short_file_is_an_error() {
+        let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
+        gzip.write_all(MBOX.as_bytes()).expect("packed");
+        let mut raw = gzip.finish().expect("packed");
+        raw[60] ^= 1;
+        assert!(opened(raw).text.read_to_end(&mut Vec::new()).is_err());
     }
 
     #[test]

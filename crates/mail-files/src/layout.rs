@@ -5,20 +5,40 @@
 //! put in an order go to the inbox.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use unicode_normalization::UnicodeNormalization as _;
 
+use crate::listing::name_of;
 use crate::names::{INBOX, is_inbox};
 
 /// Where the mails of a file belong, until the whole tree is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Spot {
-    /// This folder: an export says so.
-    Exact(Vec<String>),
     /// A program keeps its folders so; names from the top of the tree.
     Folder(Vec<String>),
     /// A file somewhere.
     Loose(Vec<String>),
+}
+
+/// Where the mails of a file belong if it holds many. `levels` are those of its directory.
+pub(crate) fn file_spot(path: &Path, levels: &[String]) -> Spot {
+    let name = name_of(path);
+    let below = |name: &str| levels.iter().cloned().chain([name.to_owned()]).collect();
+    let beside = |ending: &str| path.with_file_name(format!("{name}{ending}")).exists();
+    let packed = [".gz", ".bz2", ".xz", ".zst", ".lz4"];
+    let plain = packed.iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(&name);
+    if plain == "mbox" && !levels.is_empty() {
+        Spot::Folder(levels.to_vec())
+    } else if let Some(stem) = plain.strip_suffix(".mbox").or_else(|| plain.strip_suffix(".mbx")) {
+        Spot::Loose(below(stem))
+    } else if !plain.contains('.')
+        || (!plain.ends_with(".eml") && (beside(".msf") || beside(".sbd")))
+    {
+        Spot::Folder(below(plain))
+    } else {
+        Spot::Loose(levels.to_vec())
+    }
 }
 
 /// What a tree tells of its folders.
@@ -66,12 +86,14 @@ impl Layout {
         {
             self.inboxes.insert(only.clone());
         }
+        // `Archive/Inbox` is a folder like any other.
+        let outer = self.tops.union(&self.inboxes).cloned().collect();
+        self.tops.retain(|top| !is_below(top, &outer));
     }
 
     /// The folder of a spot, from the top of the mailbox.
     pub fn folder(&self, spot: &Spot) -> Vec<String> {
         let (levels, is_folder) = match spot {
-            Spot::Exact(folder) => return folder.clone(),
             Spot::Folder(levels) => (levels, true),
             Spot::Loose(levels) => (levels, false),
         };

@@ -41,10 +41,9 @@ impl Marks {
     }
 
     fn add_keyword(&mut self, name: &str) {
-        // RFC 9051 9, `flag-keyword`: an atom.
-        let fits = |byte: &u8| byte.is_ascii_graphic() && !b"(){%*\"\\]".contains(byte);
         let is_known = self.keywords.iter().any(|known| known.eq_ignore_ascii_case(name));
-        if !name.is_empty() && name.as_bytes().iter().all(fits) && !is_known {
+        // A keyword that a mailbox rejects is kept here, so that the import reports it.
+        if !name.is_empty() && !name.starts_with('\\') && !is_known {
             self.keywords.push(name.to_owned());
         }
     }

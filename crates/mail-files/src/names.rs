@@ -31,6 +31,19 @@ pub(crate) fn is_inbox(name: &str) -> bool {
     INBOXES.contains(&name.as_str())
 }
 
+/// Whether the name of a directory could be a mail domain.
+pub(crate) fn is_domain(name: &str) -> bool {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.chars().all(|it| it.is_alphanumeric() || it == '-')
+    };
+    let is_top = |top: &str| {
+        top.starts_with("xn--") || (top.len() > 1 && top.chars().all(char::is_alphabetic))
+    };
+    let is_copy = |top: &str| ["bak", "old", "orig", "backup", "tmp", "sbd", "mbox"].contains(&top);
+    name.split('.').all(is_label)
+        && name.rsplit_once('.').is_some_and(|(_, top)| is_top(top) && !is_copy(top))
+}
+
 /// A name in the encoding that IMAP and Maildirs have for letters beyond ASCII (RFC 3501 5.1.3). What is not
 /// in it stays as it is.
 pub fn from_utf7(name: &str) -> String {

@@ -1,15 +1,15 @@
 use std::fs;
-use std::path::Path;
+use std::sync::Arc;
 
 use tempfile::TempDir;
 
 use super::*;
-use crate::tree::survey;
+use crate::tree::{Scope, survey};
 
 const LIMIT: u64 = 1 << 20;
 
 /// A tree of files, by their names.
-fn tree(files: &[(&str, &str)]) -> TempDir {
+pub(crate) fn tree(files: &[(&str, &str)]) -> TempDir {
     let root = tempfile::tempdir().expect("a folder");
     for (name, text) in files {
         let path = root.path().join(name);
@@ -26,31 +26,48 @@ fn tree(files: &[(&str, &str)]) -> TempDir {
 
 /// What a tree has in it.
 #[derive(Debug, Default)]
-struct Read {
+pub(crate) struct Read {
     mails: Vec<Mail>,
-    left_out: Vec<LeftOut>,
+    pub left_out: Vec<LeftOut>,
     passed_over: u64,
+    pub ignored: Vec<String>,
+    pub files: u64,
 }
 
 fn read(path: &Path) -> Read {
-    let found = survey(&[path.to_path_buf()]);
-    let mut read =
-        Read { left_out: found.left_out, passed_over: found.passed_over, ..Read::default() };
-    for file in found.files {
-        file.read(Kind::Auto, LIMIT, |item| {
-            match item {
-                Item::Mail(mail) => read.mails.push(*mail),
-                Item::LeftOut(left_out) => read.left_out.push(left_out),
-                Item::PassedOver => read.passed_over += 1,
-            }
-            true
-        });
-    }
+    let read = read_in(&Scope::default(), &[path.to_path_buf()]);
+    assert_eq!(read.files, crate::listing::files_at(path), "{read:?}");
     read
 }
 
+/// Reads these paths, and checks that every file that was found has an outcome.
+pub(crate) fn read_in(scope: &Scope, paths: &[std::path::PathBuf]) -> Read {
+    let mut read = Read::default();
+    let tally = scope.survey(paths).read(Kind::Auto, LIMIT, |item| {
+        match item {
+            Item::Mail(mail, _) => read.mails.push(*mail),
+            Item::LeftOut(left_out) | Item::Skipped(left_out) => read.left_out.push(left_out),
+            Item::Metadata(count) | Item::Deleted(count) => read.passed_over += count,
+            Item::Excluded(name) | Item::Foreign(name) => read.ignored.push(name),
+        }
+        true
+    });
+    assert_eq!(tally.found, tally.read + tally.ignored + tally.skipped, "{read:?}");
+    assert!(tally.skipped == 0 || !read.left_out.is_empty(), "{read:?}");
+    Read { files: tally.found, ..read }
+}
+
+/// Checks that exactly these were left out: the end of each origin, and a part of its reason.
+pub(crate) fn assert_left_out(left_out: &[LeftOut], wanted: &[(&str, &str)]) {
+    for (origin, why) in wanted {
+        let is_it = |it: &LeftOut| it.origin.ends_with(origin) && it.why.contains(why);
+        assert!(left_out.iter().any(is_it), "{origin}: {why} is not in {left_out:#?}");
+    }
+    assert_eq!(left_out.len(), wanted.len(), "{left_out:#?}");
+}
+
 /// Folder and subject of each mail.
-fn listed(read: &Read) -> Vec<String> {
+pub(crate) fn listed(read: &Read) -> Vec<String> {
     let subject = |mail: &Mail| {
         let text = String::from_utf8_lossy(&mail.content).into_owned();
         let line = text.lines().find_map(|line| line.strip_prefix("Subject: ").map(str::to_owned));
@@ -73,7 +90,7 @@ fn a_maildir_of_a_server_keeps_folders_flags_keywords_and_order() {
         ("cur/10.c:2,", "Subject: c\n\n"),
         ("new/8.a", "Subject: a\n\n"),
         ("tmp/1", "Subject: half"),
-        ("dovecot-keywords", "0 $Forwarded\n"),
+        ("dovecot-keywords", "0 $Forwarded \r"),
         ("dovecot-uidlist", "3 V1 N4\n1 :10.c\n2 :9.b:2,S\n"),
         (".Archive.2023/cur/1", "Subject: d\n\n"),
         (".Entw&APw-rfe/cur/1", "Subject: e\n\n"),
@@ -108,7 +125,7 @@ fn thunderbirds_folders_are_found_below_its_accounts() {
         ("Mail/Local Folders/Inbox", ""),
     ]);
     let read = read(root.path());
-    assert_eq!(listed(&read), ["Sent: c", "Archives/2023: b", "INBOX: a"]);
+    assert_eq!(listed(&read), ["Sent: c", "INBOX: a", "Archives/2023: b"]);
     assert!(read.left_out.is_empty() && read.passed_over == 5, "{read:?}");
 }
 
@@ -140,12 +157,15 @@ fn what_no_program_put_in_an_order_goes_to_the_inbox() {
         ("letters/store.pst", "!BDN"),
     ]);
     let named = read(&root.path().join("letters/notes.txt"));
-    assert_eq!(named.left_out[0].why, NO_MAIL, "somebody thinks that it is mail");
+    assert_eq!(
+        named.left_out[0].why,
+        Defect::NoHeader.to_string(),
+        "somebody thinks that it is mail"
+    );
     let read = read(root.path());
     assert_eq!(listed(&read), ["INBOX: 1", "INBOX: 2", "INBOX: 3"]);
-    assert_eq!(read.passed_over, 1);
-    let why: Vec<&str> = read.left_out.iter().map(|left_out| left_out.why.as_str()).collect();
-    assert!(why.len() == 2 && why[0] == EMPTY && why[1].contains("readpst"), "{why:?}");
+    let wanted = [("empty.eml", EMPTY), ("notes.txt", UNKNOWN), ("store.pst", "readpst")];
+    assert_left_out(&read.left_out, &wanted);
 }
 
 #[test]
@@ -179,7 +199,9 @@ fn a_link_that_leads_back_is_followed_once() {
     let root = tree(&[("a/1.eml", "Subject: a\n\n")]);
     std::os::unix::fs::symlink("..", root.path().join("a/up")).expect("a link");
     std::os::unix::fs::symlink("nowhere", root.path().join("a/gone")).expect("a link");
-    assert_eq!(listed(&read(root.path())), ["INBOX: a"]);
+    let read = read(root.path());
+    assert_eq!(listed(&read), ["INBOX: a"]);
+    assert_left_out(&read.left_out, &[("a/gone", DANGLING)]);
 }
 
 #[test]
@@ -207,17 +229,154 @@ fn dates_come_from_the_best_that_is_known() {
 fn a_file_that_cannot_be_read_is_named_and_ends_nothing() {
     let root = tree(&[("1.eml", "Subject: a\n\n")]);
     let missing = root.path().join("missing");
-    let found = survey(&[missing.clone(), root.path().to_path_buf()]);
-    assert_eq!(found.left_out[0].origin, missing.display().to_string());
-    assert_eq!(found.files.len(), 1);
-    let mut items = Vec::new();
-    let file = MailFile { path: missing, ..found.files[0].clone() };
-    file.read(Kind::Auto, LIMIT, |item| {
-        items.push(item);
+    let read = read_in(&Scope::default(), &[missing, root.path().to_path_buf()]);
+    assert_left_out(&read.left_out, &[("missing", "no such file")]);
+    assert_eq!(listed(&read), ["INBOX: a"]);
+}
+
+#[test]
+fn what_is_not_a_whole_message_in_a_maildir_is_named() {
+    let root = tree(&[
+        ("cur/1,S=12:2,S", "Subject: a\n\n"),
+        ("cur/2,S=14:2,S", "Subject: b\n\n"),
+        ("cur/3,S=900:2,S", "Subject: cut\n\nThe fir"),
+        ("cur/4", ""),
+        ("cur/5", "CRYPTED\x03\x07\x02\0\0"),
+        ("cur/6", "\0\0\0\0"),
+        ("cur/.7.Xa1b", "Subject: hidden\n\n"),
+        ("cur/old/8", "Subject: below\n\n"),
+        ("cur/.DS_Store", "\0"),
+    ]);
+    let blocks: [&[u8]; 2] = [b"Subject: c\n\n", b"text\n"];
+    let lz4 = crate::packed::tests::dovecot_lz4;
+    fs::write(root.path().join("cur/10,S=17"), lz4(&blocks)).expect("a file");
+    fs::write(root.path().join("cur/11,S=17"), lz4(&blocks[..1])).expect("a file");
+    let read = read(root.path());
+    assert_eq!(listed(&read), ["INBOX: a", "INBOX: b", "INBOX: c"]);
+    assert_eq!(read.mails[2].content, blocks.concat());
+    let wanted = [
+        ("3,S=900:2,S", "truncated"),
+        ("cur/4", "empty"),
+        ("cur/5", "mail_crypt"),
+        ("cur/6", "binary"),
+        (".7.Xa1b", "hidden"),
+        ("cur/old", "directory"),
+        ("11,S=17", "truncated"),
+    ];
+    assert_left_out(&read.left_out, &wanted);
+}
+
+#[test]
+fn a_name_alone_does_not_make_mail_disappear() {
+    let root = tree(&[
+        ("cur/1", "X-Gmail-Labels: Other\nSubject: a\n\n"),
+        ("dovecot", &mbox(&["list"])),
+        ("dovecot-acl", "anyone lr\n"),
+        (".Sent/new/1", "Subject: b\n\n"),
+        (".Archive.Inbox/cur/1", "Subject: c\n\n"),
+        (".Empty/maildirfolder", ""),
+        (".old/saved.mbox", &mbox(&["hidden"])),
+    ]);
+    let read = read(root.path());
+    assert_eq!(listed(&read), ["INBOX: a", "dovecot: list", "Archive/Inbox: c", "Sent: b"]);
+    assert_left_out(&read.left_out, &[(".old", "hidden directory")]);
+}
+
+#[test]
+fn the_settings_in_a_profile_are_metadata() {
+    let root = tree(&[
+        ("prefs.js", "user_pref();\n"),
+        ("places.sqlite", "SQLite format 3\0"),
+        ("extensions/a.xpi", "PK\x03\x04"),
+        ("cache2/entries/1", "Content-Type: text/html\n\n"),
+        ("Mail/Local Folders/Inbox", &mbox(&["a"])),
+    ]);
+    let read = read(root.path());
+    assert!(listed(&read) == ["INBOX: a"] && read.left_out.is_empty(), "{read:?}");
+}
+
+#[test]
+fn the_last_message_of_a_cut_mbox_is_named() {
+    let line = "From a Tue Mar 12 09:14:02 2024\n";
+    let multipart = "Subject: b\nContent-Type: multipart/mixed; boundary=x\n\n--x\n\ntext";
+    let whole = format!("{multipart}\n--x--");
+    for (last, is_whole) in [("Subject: b\nFro", false), (multipart, false), (&whole, true)] {
+        let root = tree(&[("a.mbox", &format!("{}{line}{last}", mbox(&["a"])))]);
+        let read = read(root.path());
+        assert_eq!(read.mails.len(), 1 + usize::from(is_whole), "{last}");
+        assert_left_out(&read.left_out, &[("mail 2", UNFINISHED)][usize::from(is_whole)..]);
+    }
+}
+
+#[test]
+fn an_export_that_lacks_listed_messages_is_named() {
+    let index = "{\"uid\":1}\n{\"uid\":2}\n";
+    let root = tree(&[
+        ("A/00000002.eml", "Subject: a\n\n"),
+        ("A.index.json", index),
+        ("B.mbox", &mbox(&["b"])),
+        ("B.mbox.index.json", &format!("\u{feff}{index} \r\n")),
+        ("C.index.json", "[]"),
+    ]);
+    let read = read(root.path());
+    assert_eq!(read.mails.len(), 2);
+    assert_left_out(
+        &read.left_out,
+        &[("/A", "lacks 1"), ("B.mbox", "lacks 1"), ("C.index.json", "not an index")],
+    );
+}
+
+#[test]
+fn a_message_that_moves_into_a_folder_that_has_been_read_is_noticed() {
+    let root = tree(&[("cur/1", "Subject: a\n\n"), (".Work/cur/2", "Subject: b\n\n")]);
+    for part in ["cur", ".Work/cur"] {
+        let part = fs::File::open(root.path().join(part)).expect("a directory");
+        part.set_modified(std::time::UNIX_EPOCH).expect("dated");
+    }
+    let mut left_out = Vec::new();
+    survey(&[root.path().to_path_buf()]).read(Kind::Auto, LIMIT, |item| {
+        match item {
+            Item::LeftOut(it) => left_out.push(it),
+            _ => fs::rename(root.path().join(".Work/cur/2"), root.path().join("cur/2"))
+                .expect("moved"),
+        }
         true
     });
-    assert!(
-        matches!(&items[..], [Item::LeftOut(it)] if it.why.contains("no such file")),
-        "{items:?}"
-    );
+    assert_left_out(&left_out, &[("", CHANGED), (".Work", CHANGED)]);
+}
+
+#[test]
+fn excluded_folders_and_paths_are_ignored_with_their_faults() {
+    let root = tree(&[
+        ("cur/1", "Subject: a\n\n"),
+        ("notes.txt", "Dear all\n"),
+        (".Trash/cur/1", ""),
+        (".Trash/cur/old/2", "Subject: b\n\n"),
+        ("all.mbox", &mbox(&["c"]).replace("Subject", "X-Gmail-Labels: Trash,Work\nSubject")),
+    ]);
+    let scope = Scope {
+        excludes_folder: Arc::new(|folder| folder == ["Trash"]),
+        excludes_path: Arc::new(|path| path.ends_with("notes.txt")),
+        ..Scope::default()
+    };
+    let read = read_in(&scope, &[root.path().to_path_buf()]);
+    assert_eq!(listed(&read), ["INBOX: a", "Work: c"]);
+    assert!(read.left_out.is_empty() && read.files == 5 && read.ignored.len() == 2, "{read:?}");
+}
+
+#[test]
+fn a_part_of_a_maildir_keeps_its_flags_and_names_the_rest() {
+    let root = tree(&[("M/cur/1:2,S", "Subject: a\n\n"), ("M/new/2", "Subject: b\n\n")]);
+    let parts = ["M/cur", "M/new"].map(|part| root.path().join(part));
+    let one = read(&parts[0]);
+    assert!(listed(&one) == ["INBOX: a"] && one.mails[0].marks.seen, "{one:?}");
+    assert_left_out(&one.left_out, &[("/M", "import the whole Maildir")]);
+    assert_left_out(&read_in(&Scope::default(), &parts).left_out, &[]);
+}
+
+#[test]
+fn the_next_uid_follows_from_the_last_line_of_dovecots_list() {
+    let root = tree(&[("cur/a", "Subject: a\n\n"), ("dovecot-uidlist", "3 V7 N1 G0\n5 :a\n")]);
+    let numbers = Numbers { uid_validity: 7, uid_next: 6 };
+    assert_eq!(read(root.path()).mails[0].numbers, Some((numbers, 5)));
 }

@@ -1,392 +1,471 @@
-//! Finds the files that may hold mail below a path, and the folder that each belongs to. Only names are looked
-//! at, so that a hundred thousand files take less than a second.
+//! Finds the directories that contain mail below a path, and the account that each belongs to.
+//! Files are only counted here. `source.rs` lists them again when it reads them, so that memory does
+//! not grow with their number.
 
-use std::collections::{HashMap, HashSet};
-use std::fs::{self, Metadata};
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
+use std::{fs, io};
 
-use jiff::Timestamp;
+use crate::index::{self, ExportedFolder, FolderFacts};
+use crate::item::{Item, Ledger, LeftOut};
+use crate::layout::{Layout, Spot, file_spot};
+use crate::listing::{self, Entry, Identity, identity, name_of, why};
+use crate::names::{from_utf7, is_domain, is_inbox};
+use crate::{maildir, metadata};
 
-use crate::index::{self, ExportedFolder, FolderFacts, INDEX_ENDING, Index};
-use crate::layout::{Layout, Spot};
-use crate::maildir::{self, Numbers};
-use crate::marks::Marks;
-use crate::mh;
-use crate::names::from_utf7;
+/// Files that a server writes only at the top of an account.
+const ACCOUNT_FILES: &str = "maildirsize subscriptions .subscriptions dovecot-uidvalidity \
+    dovecot.mailbox.log dovecot.list.index* courierimapsubscribed";
 
-/// A file that may hold mail.
-#[derive(Debug, Clone)]
-pub struct MailFile {
-    /// Where it is.
-    pub path: PathBuf,
-    /// Its size in bytes.
-    pub size: u64,
-    /// Files with the same number are one folder of the source: a mail that stands twice in it is two mails.
-    pub holder: u32,
-    /// The folder of its mails if it holds many; levels from the top, `INBOX` for the inbox.
-    pub(crate) many: Vec<String>,
-    /// The folder of its mail if it holds one.
-    pub(crate) one: Vec<String>,
-    /// Somebody named this very file, so it should hold mail.
-    pub(crate) named: bool,
-    /// What its place says: it is a mail, whatever it begins with, and has these marks.
-    pub(crate) marks: Option<Marks>,
-    /// What an export wrote beside it.
-    pub(crate) index: Option<Arc<Index>>,
-    /// An export wrote it: what the mail says of itself (dates, labels, flags) counts for nothing.
-    pub(crate) exported: bool,
-    /// The numbers of its folder, and its own UID in it; 0: nobody knows.
-    pub(crate) numbers: Option<(Numbers, u32)>,
+const HIDDEN: &str = "it is a hidden directory and not a Maildir folder; import it as a path of its \
+                      own, or pass over it with --exclude-path";
+const LINKED: &str = "it is a link to a folder outside this Maildir, which may be another user's; \
+                      use --merge to import it, or pass over it with --exclude-path";
+const NESTED: &str = "it is a separate Maildir, which may be another user's; use --users to give \
+                      each user their own mailbox, or --merge to import it into this one";
+const AMONG_MESSAGES: &str = "a server does not show it, because it is hidden or a directory; move \
+                              it out of the Maildir, or pass over it with --exclude-path";
+
+/// What the operator wants read.
+#[derive(Clone)]
+pub struct Scope {
+    /// Separate Maildirs under one path go into one mailbox.
+    pub merge: bool,
+    /// Whether a file or directory is to be passed over.
+    pub excludes_path: Arc<dyn Fn(&Path) -> bool + Send + Sync>,
+    /// Whether a folder is to be passed over.
+    pub excludes_folder: Arc<dyn Fn(&[String]) -> bool + Send + Sync>,
+    /// The directories of all users of this import, by device and inode.
+    pub homes: Arc<HashSet<Identity>>,
 }
 
-/// Something that is there and is not read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeftOut {
-    /// Which file, and the place in it.
-    pub origin: String,
-    /// Why, and what helps.
-    pub why: String,
+impl Default for Scope {
+    fn default() -> Self {
+        Self {
+            merge: false,
+            excludes_path: Arc::new(|_| false),
+            excludes_folder: Arc::new(|_| false),
+            homes: Arc::default(),
+        }
+    }
 }
 
-/// What lies below some paths.
-#[derive(Debug, Default)]
+/// What is stored below some paths.
+#[derive(Default)]
 pub struct Survey {
-    /// In the order in which they are read; the same each time.
-    pub files: Vec<MailFile>,
     /// Folders that are there with or without mail.
     pub folders: Vec<(Vec<String>, FolderFacts)>,
-    /// Folders that cannot be read.
-    pub left_out: Vec<LeftOut>,
-    /// Files that hold no mail, by their names.
-    pub passed_over: u64,
+    /// The size of the files that will be read.
+    pub bytes: u64,
+    /// Separate Maildirs that one of the paths contains. Nothing under that path is read.
+    pub mixed: Vec<PathBuf>,
+    pub(crate) trees: Vec<Tree>,
+    pub(crate) ledger: Ledger,
+    pub(crate) scope: Scope,
 }
 
-/// Looks at these paths.
+/// What is stored below one path.
+pub(crate) struct Tree {
+    /// In the order in which they are read; the same each time.
+    pub places: Vec<Place>,
+    pub layout: Layout,
+    /// The folders of an export, by their places.
+    pub export: HashMap<PathBuf, ExportedFolder>,
+}
+
+/// A directory, or a file that the operator named.
+pub(crate) struct Place {
+    pub path: PathBuf,
+    /// Its names from the top of the tree.
+    pub levels: Vec<String>,
+    pub kind: PlaceKind,
+    /// The directory at the top of its account.
+    account: Option<PathBuf>,
+    /// The levels of what it contains that is called like an inbox.
+    inboxes: Vec<Vec<String>>,
+    /// For a Maildir or a spool: whether it has Maildir++ folders.
+    store: Option<bool>,
+    files: u64,
+    bytes: u64,
+}
+
+pub(crate) enum PlaceKind {
+    File,
+    /// The files directly in a directory. `is_profile`: the top of a Thunderbird profile.
+    Files {
+        is_profile: bool,
+    },
+    /// The directories `new` and `cur`, with the time of their last change.
+    Maildir(Vec<(PathBuf, Option<SystemTime>)>),
+}
+
+/// Looks at these paths, with nothing excluded.
 pub fn survey(paths: &[PathBuf]) -> Survey {
-    let mut walk = Walk::default();
-    for path in paths {
-        walk.path(path);
-    }
-    walk.survey
+    Scope::default().survey(paths)
 }
 
-/// A file whose folder is not settled yet.
-struct Found {
-    file: MailFile,
-    many: Spot,
-    one: Spot,
+impl Scope {
+    /// Looks at these paths. Naming several says that they belong in one mailbox.
+    pub fn survey(&self, paths: &[PathBuf]) -> Survey {
+        let own = paths.iter().filter_map(|path| Some(identity(&path.metadata().ok()?))).collect();
+        let survey = Survey { scope: self.clone(), ..Survey::default() };
+        let mut walk = Walk { survey, own, ..Walk::default() };
+        let paths: Vec<PathBuf> = paths.iter().map(|path| path.components().collect()).collect();
+        for path in &paths {
+            walk.tree(path, &paths);
+        }
+        walk.survey
+    }
+}
+
+/// How the walk reached a directory.
+#[derive(Clone, Default)]
+struct Context {
+    levels: Vec<String>,
+    account: Option<PathBuf>,
+    /// It is in one of Apple's packages, whose inner directories are not folders.
+    in_package: bool,
+    in_export: bool,
+    in_maildir: bool,
+    /// Its parent is called like a domain and is not a folder.
+    in_domain: bool,
 }
 
 #[derive(Default)]
 struct Walk {
     survey: Survey,
-    found: Vec<Found>,
-    folders: Vec<(Spot, FolderFacts)>,
-    layout: Layout,
-    /// The folders of an export, by their places.
-    export: HashMap<PathBuf, ExportedFolder>,
-    /// Directories by device and number: a link may lead back.
-    visited: HashSet<(u64, u64)>,
-    holders: u32,
+    places: Vec<Place>,
+    /// What cannot be read, unless its folder turns out to be excluded.
+    left_out: Vec<(Vec<String>, PathBuf, String)>,
+    /// Links are followed last, so that a folder gets its real name.
+    links: VecDeque<(PathBuf, Context)>,
+    own: HashSet<Identity>,
+    visited: HashSet<Identity>,
 }
 
-/// An entry of a directory.
-struct Entry {
-    name: String,
-    path: PathBuf,
-    facts: Metadata,
+impl Place {
+    fn new(path: &Path, kind: PlaceKind, context: &Context) -> Self {
+        let Context { levels, account, .. } = context.clone();
+        let (path, inboxes) = (path.to_path_buf(), Vec::new());
+        Self { path, levels, kind, account, inboxes, store: None, files: 0, bytes: 0 }
+    }
+
+    fn count(&mut self, path: &Path) {
+        self.files += 1;
+        self.bytes += path.metadata().map_or(0, |facts| facts.len());
+    }
 }
 
 impl Walk {
-    fn path(&mut self, path: &Path) {
-        match fs::metadata(path) {
-            Ok(facts) if facts.is_dir() => {
-                self.export = index::folders(path);
-                let exported = self.export.values();
-                let folder =
-                    |it: &ExportedFolder| (Spot::Exact(it.levels.clone()), it.facts.clone());
-                self.folders.extend(exported.map(folder));
-                self.directory(path, &facts, &[], false);
+    fn tree(&mut self, root: &Path, named: &[PathBuf]) {
+        match fs::metadata(root) {
+            Ok(facts) if !facts.is_dir() => {
+                let mut place = Place::new(root, PlaceKind::File, &Context::default());
+                place.count(root);
+                self.places.push(place);
             }
-            Ok(facts) => {
-                let spot = Spot::Loose(Vec::new());
-                let index = Index::beside(path).map(Arc::new);
-                let holder = self.holder();
-                self.add(path, &facts, holder, (spot.clone(), spot), None, index);
-                self.found.iter_mut().for_each(|found| found.file.named = true);
+            Ok(_) => match maildir::above(root) {
+                Some(maildir) => self.part_of(&maildir, root, named),
+                None => self.directory(root, Context::default()),
+            },
+            Err(error) => self.survey.ledger.leave_out(root, why(&error)),
+        }
+        while let Some((link, context)) = self.links.pop_front() {
+            self.link(&link, context);
+        }
+        let mut places = std::mem::take(&mut self.places);
+        if !self.survey.scope.merge {
+            self.keep_one_account(root, &mut places);
+        }
+        let mut layout = Layout::default();
+        for place in &places {
+            layout.note(&place.levels);
+            place.inboxes.iter().for_each(|levels| layout.note(levels));
+            if let Some(has_folders) = place.store {
+                layout.note_store(&place.levels, has_folders);
             }
-            Err(error) => self.leave_out(path, &error),
         }
-        self.layout.settle();
-        for Found { file, many, one } in self.found.drain(..) {
-            let (many, one) = (self.layout.folder(&many), self.layout.folder(&one));
-            self.survey.files.push(MailFile { many, one, ..file });
-        }
-        for (spot, facts) in self.folders.drain(..) {
-            self.survey.folders.push((self.layout.folder(&spot), facts));
-        }
-        self.layout = Layout::default();
+        layout.settle();
+        self.finish(Tree { places, layout, export: index::folders(root) });
     }
 
-    fn holder(&mut self) -> u32 {
-        self.holders += 1;
-        self.holders
-    }
-
-    fn leave_out(&mut self, path: &Path, error: &io::Error) {
-        self.survey.left_out.push(LeftOut { origin: path.display().to_string(), why: why(error) });
-    }
-
-    fn add(
-        &mut self,
-        path: &Path,
-        facts: &Metadata,
-        holder: u32,
-        (many, one): (Spot, Spot),
-        marks: Option<Marks>,
-        index: Option<Arc<Index>>,
-    ) {
-        let path = path.to_path_buf();
-        let (size, none) = (facts.len(), Vec::new());
-        let named = false;
-        let file = MailFile {
-            path,
-            size,
-            holder,
-            many: none.clone(),
-            one: none,
-            named,
-            marks,
-            exported: index.is_some(),
-            index,
-            numbers: None,
-        };
-        self.found.push(Found { file, many, one });
-    }
-
-    /// What a directory has in it, in an order that follows numbers.
-    fn entries(&mut self, path: &Path) -> Vec<Entry> {
-        let listed = match fs::read_dir(path) {
-            Ok(listed) => listed,
-            Err(error) => {
-                self.leave_out(path, &error);
-                return Vec::new();
+    /// Settles what depends on the names of the folders.
+    fn finish(&mut self, tree: Tree) {
+        let Survey { folders, bytes, ledger, scope, trees, .. } = &mut self.survey;
+        for (levels, path, why) in self.left_out.drain(..) {
+            let folder = tree.layout.folder(&Spot::Folder(levels.clone()));
+            match !levels.is_empty() && (scope.excludes_folder)(&folder) {
+                true => ledger.add(listing::files_at(&path), Item::Excluded(folder.join("/"))),
+                false => ledger.leave_out(&path, why),
             }
-        };
-        let mut entries = Vec::new();
-        for entry in listed {
-            let path = match entry {
-                Ok(entry) => entry.path(),
-                Err(error) => {
-                    self.leave_out(path, &error);
-                    continue;
-                }
-            };
-            // A link that leads nowhere holds nothing.
-            let Ok(facts) = fs::metadata(&path) else {
-                self.survey.passed_over += 1;
-                continue;
-            };
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            entries.push(Entry { name, path, facts });
         }
-        entries.sort_by_cached_key(|entry| (number(&entry.name), entry.name.clone()));
-        entries
+        let mut exported: Vec<&ExportedFolder> = tree.export.values().collect();
+        exported.sort_by_key(|folder| &folder.levels);
+        folders.extend(exported.into_iter().map(|it| (it.levels.clone(), it.facts.clone())));
+        for place in &tree.places {
+            ledger.tally.found += place.files;
+            *bytes += place.bytes;
+            if matches!(place.kind, PlaceKind::Maildir(_)) {
+                let (folder, numbers) =
+                    tree.folder_at(&place.path, Spot::Folder(place.levels.clone()));
+                let numbers = numbers.or_else(|| maildir::numbers(&place.path));
+                folders.push((folder, FolderFacts { numbers, ..FolderFacts::default() }));
+            }
+        }
+        folders.retain(|(folder, _)| !(scope.excludes_folder)(folder));
+        trees.push(tree);
     }
 
-    /// `package`: it lies in one of Apple's, whose inner directories are no folders.
-    fn directory(&mut self, path: &Path, facts: &Metadata, levels: &[String], package: bool) {
-        if !self.visited.insert((facts.dev(), facts.ino())) {
+    /// The rule that users are never mixed. If the path is itself a Maildir, it is the one that was
+    /// meant. Otherwise nobody can tell, and nothing is read.
+    fn keep_one_account(&mut self, root: &Path, places: &mut Vec<Place>) {
+        let has_mail =
+            |place: &&Place| place.files > 0 || place.path == root && place.store.is_some();
+        let accounts: BTreeSet<PathBuf> =
+            places.iter().filter(has_mail).filter_map(|place| place.account.clone()).collect();
+        if accounts.len() < 2 {
             return;
         }
-        self.layout.note(levels);
-        let entries = self.entries(path);
-        let names: HashSet<&str> = entries.iter().map(|entry| entry.name.as_str()).collect();
-        let is_maildir = names.contains("cur") || (names.contains("new") && names.contains("tmp"));
-        let is_spool = names.contains("cyrus.header") || names.contains("cyrus.index");
-        let unseen = names.contains(".mh_sequences").then(|| mh::unseen(path));
-        if is_maildir {
-            let has_folders = entries.iter().any(is_subfolder);
-            self.layout.note_store(levels, has_folders);
-            self.maildir(path, levels);
-        } else if is_spool {
-            self.layout.note_store(levels, false);
-        }
-        let index = Index::beside(path).map(Arc::new);
-        let holder = self.holder();
-        for entry in &entries {
-            let name = entry.name.as_str();
-            if entry.facts.is_dir() {
-                if !(is_maildir && ["cur", "new", "tmp"].contains(&name)) {
-                    self.below(entry, levels, package);
-                }
-                continue;
+        let is_meant = places.iter().any(|place| place.path == root && place.store.is_some());
+        let mut dropped: HashMap<PathBuf, u64> = HashMap::new();
+        places.retain(|place| {
+            let account = place.account.as_deref().filter(|_| is_meant).unwrap_or(root);
+            let is_kept = is_meant && account == root;
+            if !is_kept {
+                *dropped.entry(account.to_path_buf()).or_default() += place.files;
             }
-            let numbered = name.trim_end_matches('.').bytes().all(|it| it.is_ascii_digit());
-            let mine = Spot::Folder(levels.to_vec());
-            if !entry.facts.is_file() || is_maildir || is_own_file(name) {
-                self.survey.passed_over += 1;
-            } else if (is_spool || unseen.is_some()) && numbered {
-                let seen = unseen.as_ref().is_some_and(|unseen| !unseen.contains(&number(name)));
-                let marks = Some(Marks { seen, ..Marks::default() });
-                self.add(&entry.path, &entry.facts, holder, (mine.clone(), mine), marks, None);
-            } else if let Some(mail) = index.as_ref().and_then(|index| index.named(name)) {
-                let (marks, uid) = (Some(mail.marks.clone()), mail.uid);
-                let (spot, numbers) = self.exported(path, mine);
-                self.add(&entry.path, &entry.facts, holder, (spot.clone(), spot), marks, None);
-                self.number_last(numbers, uid);
-                self.exported_last();
-            } else {
-                self.file(entry, levels, &names);
-            }
+            is_kept
+        });
+        let mut dropped: Vec<_> = dropped.into_iter().filter(|(_, files)| *files > 0).collect();
+        dropped.sort();
+        for (account, files) in dropped {
+            let why = if is_meant { NESTED } else { "it contains several separate Maildirs" };
+            self.survey.ledger.add(files, Item::LeftOut(LeftOut::at(&account, why)));
+        }
+        if !is_meant {
+            self.survey.mixed.extend(accounts);
         }
     }
 
-    /// Where an export had the folder of this place, and its numbers; else what is known without it.
-    fn exported(&self, place: &Path, otherwise: Spot) -> (Spot, Option<Numbers>) {
-        match self.export.get(place) {
-            Some(folder) => (Spot::Exact(folder.levels.clone()), folder.facts.numbers),
-            None => (otherwise, None),
-        }
-    }
-
-    fn exported_last(&mut self) {
-        if let Some(found) = self.found.last_mut() {
-            found.file.exported = true;
-        }
-    }
-
-    fn number_last(&mut self, numbers: Option<Numbers>, uid: u32) {
-        if let Some(found) = self.found.last_mut() {
-            found.file.numbers = numbers.map(|numbers| (numbers, uid));
-        }
-    }
-
-    /// A file that no program's order explains.
-    fn file(&mut self, entry: &Entry, levels: &[String], names: &HashSet<&str>) {
-        let name = entry.name.as_str();
-        let below =
-            |name: &str| levels.iter().cloned().chain([name.to_owned()]).collect::<Vec<_>>();
-        let beside = |ending: &str| names.contains(format!("{name}{ending}").as_str());
-        let plain = name.strip_suffix(".gz").or_else(|| name.strip_suffix(".bz2")).unwrap_or(name);
-        let stem = plain.strip_suffix(".mbox").or_else(|| plain.strip_suffix(".mbx"));
-        let many = if plain == "mbox" && !levels.is_empty() {
-            Spot::Folder(levels.to_vec())
-        } else if let Some(stem) = stem {
-            self.layout.note(&below(stem));
-            Spot::Loose(below(stem))
-        } else if beside(".msf") || beside(".sbd") || !plain.contains('.') {
-            self.layout.note(&below(plain));
-            Spot::Folder(below(plain))
-        } else {
-            Spot::Loose(levels.to_vec())
+    /// The operator named `cur` or `new`, which is one level too low.
+    fn part_of(&mut self, maildir: &Path, part: &Path, named: &[PathBuf]) {
+        self.maildir(maildir, &[part.to_path_buf()], &Context::default());
+        let named: Vec<PathBuf> = named.iter().filter_map(|it| it.canonicalize().ok()).collect();
+        let is_omitted = |file: &Entry| {
+            let part = file.path.parent().unwrap_or(maildir);
+            maildir::PARTS.contains(&name_of(part).as_str()) && !named.iter().any(|it| it == part)
         };
-        let index =
-            beside(INDEX_ENDING).then(|| Index::beside(&entry.path)).flatten().map(Arc::new);
-        let (many, numbers) = self.exported(&entry.path, many);
-        let (one, holder) = (Spot::Loose(levels.to_vec()), self.holder());
-        self.add(&entry.path, &entry.facts, holder, (many, one), None, index);
-        self.number_last(numbers, 0);
+        if listing::count(maildir, &is_omitted).is_ok_and(|messages| messages > 0) {
+            let why = format!(
+                "only its directory {} was given, and it has more messages; import the whole Maildir",
+                name_of(part)
+            );
+            self.survey.ledger.add(0, Item::LeftOut(LeftOut::at(maildir, why)));
+        }
+    }
+
+    fn link(&mut self, link: &Path, context: Context) {
+        let target = link.canonicalize().unwrap_or_default();
+        let above: Vec<Identity> =
+            target.ancestors().filter_map(|it| Some(identity(&it.metadata().ok()?))).collect();
+        let Survey { scope, ledger, .. } = &mut self.survey;
+        let home = above.iter().find(|it| scope.homes.contains(it));
+        if home.is_some_and(|home| !self.own.contains(home)) {
+            ledger.add(1, Item::Foreign(link.display().to_string()));
+        } else if above.first().is_some_and(|target| self.visited.contains(target)) {
+            ledger.metadata(link);
+        } else if context.in_maildir && !scope.merge {
+            self.left_out.push((context.levels, link.to_path_buf(), LINKED.to_owned()));
+        } else {
+            self.directory(link, context);
+        }
+    }
+
+    fn directory(&mut self, path: &Path, context: Context) {
+        let levels = context.levels.clone();
+        if let Err(error) = self.try_directory(path, context) {
+            self.left_out.push((levels, path.to_path_buf(), why(&error)));
+        }
+    }
+
+    fn try_directory(&mut self, path: &Path, mut context: Context) -> io::Result<()> {
+        let id = identity(&path.metadata()?);
+        if self.survey.scope.homes.contains(&id) && !self.own.contains(&id) {
+            self.survey.ledger.add(0, Item::Foreign(path.display().to_string()));
+            return Ok(());
+        }
+        if !self.visited.insert(id) {
+            return Ok(());
+        }
+        let is_profile = path.join("prefs.js").is_file();
+        let mut place = Place::new(path, PlaceKind::Files { is_profile }, &context);
+        let (mut below, mut has_account_files) = (Vec::new(), false);
+        let Survey { scope, ledger, .. } = &mut self.survey;
+        listing::scan(path, |entry| {
+            has_account_files |= metadata::is_among(&entry.name, ACCOUNT_FILES);
+            if (scope.excludes_path)(&entry.path) {
+                ledger.exclude(&entry.path);
+            } else if entry.is_directory {
+                below.push(entry);
+            } else if let Some(why) = index::fault(&entry.path) {
+                ledger.leave_out(&entry.path, why);
+            } else if metadata::is_file(&entry.path, &entry.name, is_profile) {
+                ledger.metadata(&entry.path);
+            } else {
+                place.count(&entry.path);
+                let (Spot::Folder(levels) | Spot::Loose(levels)) =
+                    file_spot(&entry.path, &context.levels);
+                if levels.len() > context.levels.len()
+                    && levels.last().is_some_and(|it| is_inbox(it))
+                {
+                    place.inboxes.push(levels);
+                }
+            }
+            Ok(())
+        })?;
+        below.sort_by_cached_key(|entry| (listing::number(&entry.name), entry.name.clone()));
+
+        let is_maildir = maildir::is_one(path);
+        let has_folders = below.iter().any(is_subfolder);
+        place.store = (is_maildir || is_spool(path)).then_some(has_folders && is_maildir);
+        context.in_export |= index::is_export(path);
+        if starts_account(&place, &context, &below, has_folders || has_account_files) {
+            context.account = Some(path.to_path_buf());
+            place.account.clone_from(&context.account);
+        }
+        context.in_maildir = is_maildir;
+        context.in_domain = is_domain(&name_of(path))
+            && place.store.is_none()
+            && context.account.as_deref() != Some(path);
+        if is_maildir {
+            let is_part = |entry: &mut Entry| maildir::PARTS.contains(&entry.name.as_str());
+            let parts: Vec<PathBuf> = below.extract_if(.., is_part).map(|it| it.path).collect();
+            self.maildir(path, &parts, &context);
+        }
+        self.places.push(place);
+        for entry in below {
+            self.below(entry, context.clone(), is_profile);
+        }
+        Ok(())
     }
 
     /// A directory in another one.
-    fn below(&mut self, entry: &Entry, levels: &[String], package: bool) {
-        let Entry { name, path, facts } = entry;
-        // Apple keeps what was attached to mails here.
-        if package && name == "Attachments" {
-            return;
-        }
-        let mut levels = levels.to_vec();
-        if let Some(folders) = name.strip_prefix('.') {
-            // Maildir++: `.Archive.2023` beside `cur`. Other hidden directories are a program's own.
-            if is_subfolder(entry) {
-                levels.extend(folders.split('.').map(from_utf7));
-                self.directory(path, facts, &levels, false);
+    fn below(&mut self, entry: Entry, mut context: Context, in_profile: bool) {
+        let Entry { name, path, .. } = &entry;
+        let is_own = match name.as_str() {
+            // What is still being delivered is in `tmp`.
+            "tmp" if context.in_maildir => true,
+            // Apple keeps what was attached to mails here.
+            "Attachments" if context.in_package => true,
+            "Mail" | "ImapMail" => false,
+            _ if in_profile => {
+                listing::count(path, &|file| file.name.ends_with(".msf")).is_ok_and(|it| it == 0)
             }
-            return;
+            _ => metadata::is_directory(name) && !maildir::is_one(path),
+        };
+        if is_own {
+            return self.survey.ledger.metadata(path);
         }
-        let mailbox = name.strip_suffix(".mbox");
-        if let Some(folder) = mailbox.or_else(|| name.strip_suffix(".sbd")) {
-            levels.push(folder.to_owned());
-        } else if !package {
-            levels.push(from_utf7(name));
+        let package = name.strip_suffix(".mbox");
+        if is_subfolder(&entry) {
+            // Maildir++: `.Archive.2023` alongside `cur`.
+            context.levels.extend(name[1..].split('.').map(from_utf7));
+            context.in_package = false;
+        } else if name.starts_with('.') && name != ".maildir" {
+            let is_data = |file: &Entry| !metadata::is_file(&file.path, &file.name, false);
+            let why = match listing::count(path, &is_data) {
+                Ok(0) => return self.survey.ledger.metadata(path),
+                Ok(_) => HIDDEN.to_owned(),
+                Err(error) => why(&error),
+            };
+            context.levels.extend(name[1..].split('.').map(from_utf7));
+            return self.left_out.push((context.levels, entry.path, why));
+        } else if let Some(folder) = package.or_else(|| name.strip_suffix(".sbd")) {
+            context.levels.push(folder.to_owned());
+        } else if !context.in_package {
+            context.levels.push(from_utf7(name));
         }
-        self.directory(path, facts, &levels, package || mailbox.is_some());
+        context.in_package |= package.is_some() && !name.starts_with('.');
+        match entry.is_link {
+            true => self.links.push_back((entry.path, context)),
+            false => self.directory(path, context),
+        }
     }
 
-    /// The mails of a Maildir, in the order that its clients know. What is still being written lies in `tmp`.
-    fn maildir(&mut self, path: &Path, levels: &[String]) {
-        let (keywords, (numbers, uids)) = (maildir::keywords(path), maildir::uids(path));
-        let index = Index::beside(path);
-        let mut entries = self.entries(&path.join("cur"));
-        if path.join("new").is_dir() {
-            entries.extend(self.entries(&path.join("new")));
+    fn maildir(&mut self, path: &Path, parts: &[PathBuf], context: &Context) {
+        let mut place = Place::new(path, PlaceKind::File, context);
+        let mut listed = Vec::new();
+        for part in parts {
+            let changed = maildir::changed(part);
+            let (Survey { scope, ledger, .. }, left_out) = (&mut self.survey, &mut self.left_out);
+            let scanned = listing::scan(part, |entry| {
+                if (scope.excludes_path)(&entry.path) {
+                    ledger.exclude(&entry.path);
+                } else if maildir::is_message(&entry) {
+                    place.count(&entry.path);
+                } else if match entry.is_directory {
+                    true => {
+                        metadata::is_directory(&entry.name) || listing::files_at(&entry.path) == 0
+                    }
+                    false => metadata::is_file(&entry.path, &entry.name, false),
+                } {
+                    ledger.metadata(&entry.path);
+                } else {
+                    left_out.push((context.levels.clone(), entry.path, AMONG_MESSAGES.to_owned()));
+                }
+                Ok(())
+            });
+            match scanned {
+                Ok(()) => listed.push((part.clone(), changed)),
+                Err(error) => {
+                    self.left_out.push((context.levels.clone(), part.clone(), why(&error)))
+                }
+            }
         }
-        entries.sort_by_cached_key(|Entry { name, .. }| {
-            let uid = uids.get(maildir::unique(name)).copied().unwrap_or(u32::MAX);
-            (uid, number(name), name.clone())
-        });
-        let holder = self.holder();
-        let (spot, exported) = self.exported(path, Spot::Folder(levels.to_vec()));
-        let facts = FolderFacts { numbers: exported.or(numbers), ..FolderFacts::default() };
-        self.folders.push((spot.clone(), facts));
-        for Entry { name, path, facts } in entries {
-            if !facts.is_file() || name.starts_with('.') {
-                self.survey.passed_over += 1;
-                continue;
-            }
-            let mut marks = Marks::of_maildir(&name, &keywords);
-            marks.received = Timestamp::from_second(facts.mtime()).ok();
-            // There are no more letters than 26.
-            let uid = u32::try_from(number(&name)).unwrap_or_default();
-            if let Some(known) = index.as_ref().and_then(|index| index.with_uid(uid)) {
-                let more = known.marks.keywords.iter().filter(|it| !keywords.contains(it));
-                more.for_each(|keyword| marks.set(keyword));
-                marks.received = known.marks.received.or(marks.received);
-            }
-            self.add(&path, &facts, holder, (spot.clone(), spot.clone()), Some(marks), None);
-            // An export puts the UID in front of the name.
-            let own = exported.and_then(|_| u32::try_from(number(&name)).ok());
-            let uid = own.or_else(|| uids.get(maildir::unique(&name)).copied());
-            self.number_last(exported.or(numbers), uid.unwrap_or(0));
-            if index.is_some() {
-                self.exported_last();
-            }
+        self.places.push(Place { kind: PlaceKind::Maildir(listed), ..place });
+    }
+}
+
+impl Tree {
+    /// The folder that an export had at this path and its numbers, or else the folder of a spot.
+    pub(crate) fn folder_at(
+        &self,
+        path: &Path,
+        spot: Spot,
+    ) -> (Vec<String>, Option<maildir::Numbers>) {
+        match self.export.get(path) {
+            Some(folder) => (folder.levels.clone(), folder.facts.numbers),
+            None => (self.layout.folder(&spot), None),
         }
     }
 }
 
-/// A folder of Maildir++, which has the letters that its mails are in.
-fn is_subfolder(entry: &Entry) -> bool {
-    entry.name.starts_with('.') && entry.facts.is_dir() && entry.path.join("cur").is_dir()
-}
-
-/// Names that programs have for their own files beside mails.
-fn is_own_file(name: &str) -> bool {
-    let endings = [INDEX_ENDING, ".msf"];
-    let beginnings = [".", "cyrus.", "dovecot", "courierimap"];
-    endings.iter().any(|ending| name.ends_with(ending))
-        || beginnings.iter().any(|beginning| name.starts_with(beginning))
-        || ["maildirfolder", "maildirsize", "subscriptions"].contains(&name)
-}
-
-/// What a name begins with, so that 10 comes after 9.
-fn number(name: &str) -> u64 {
-    let digits = name.bytes().take_while(u8::is_ascii_digit).count();
-    name[..digits].parse().unwrap_or(u64::MAX)
-}
-
-/// The cause of an error with what helps.
-pub(crate) fn why(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::PermissionDenied => {
-            "permission denied; run the import as a user who can read it".to_owned()
-        }
-        io::ErrorKind::NotFound => "no such file or directory".to_owned(),
-        io::ErrorKind::UnexpectedEof => "the compressed file is truncated".to_owned(),
-        _ => error.to_string(),
+/// Whether a directory is the top of one user's mail, rather than a folder or a level above.
+/// `is_marked`: it has Maildir++ folders or a file of [`ACCOUNT_FILES`].
+fn starts_account(place: &Place, context: &Context, below: &[Entry], is_marked: bool) -> bool {
+    let (path, name) = (place.path.as_path(), name_of(&place.path));
+    if context.in_export {
+        return index::is_export(path);
     }
+    let Some(account) = &context.account else {
+        let is_usual = |name: &str| is_inbox(name) || metadata::is_among(name, "Sent Drafts");
+        let has_usual = below.iter().any(|it| is_usual(&it.name) && maildir::is_one(&it.path));
+        return place.store.is_some() || is_marked || has_usual;
+    };
+    let is_its_folder = path.parent() == Some(account)
+        && (is_inbox(&name) || (name.starts_with('.') && name != ".maildir"));
+    let is_home = context.in_domain || metadata::is_among(&name, "Maildir .maildir");
+    !is_its_folder && (is_marked || (place.store.is_some() && is_home))
+}
+
+/// Whether a directory is a folder of Cyrus.
+pub(crate) fn is_spool(path: &Path) -> bool {
+    path.join("cyrus.header").exists() || path.join("cyrus.index").exists()
+}
+
+/// Whether a directory is a folder of Maildir++.
+pub(crate) fn is_subfolder(entry: &Entry) -> bool {
+    entry.name.starts_with('.') && entry.name != ".maildir" && maildir::is_one(&entry.path)
 }

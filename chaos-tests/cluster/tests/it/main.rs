@@ -58,6 +58,7 @@ mod single_node;
 mod sites;
 mod sites_apart;
 mod snapshots;
+mod source_trees;
 mod sources;
 mod storm;
 mod survive_site;

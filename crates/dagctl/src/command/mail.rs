@@ -3,6 +3,7 @@
 mod accounts;
 pub mod export;
 mod import;
+mod sheet;
 mod trace;
 
 use std::path::Path;

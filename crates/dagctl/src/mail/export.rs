@@ -211,13 +211,13 @@ mod tests {
             let root = tempfile::tempdir().expect("a folder");
             let into = exported(root.path(), kind, name, &mails);
             let mut found = Vec::new();
-            for file in mail_files::survey(&[into]).files {
-                file.read(mail_files::Kind::Auto, 1 << 20, |item| {
-                    let mail_files::Item::Mail(mail) = item else { panic!("{item:?}") };
-                    found.push(*mail);
-                    true
-                });
-            }
+            mail_files::survey(&[into]).read(mail_files::Kind::Auto, 1 << 20, |item| {
+                match item {
+                    mail_files::Item::Mail(mail, _) => found.push(*mail),
+                    item => assert!(matches!(item, mail_files::Item::Metadata(_)), "{item:?}"),
+                }
+                true
+            });
             let contents: Vec<&[u8]> = found.iter().map(|mail| mail.content.as_slice()).collect();
             assert_eq!(contents, mails, "{kind:?}");
             for mail_files::Mail { marks, .. } in &found {

@@ -31,11 +31,6 @@ impl<'a> Folders<'a> {
         }
     }
 
-    /// All of them.
-    pub fn all(&self) -> &[Folder] {
-        &self.all
-    }
-
     /// The folder with these names from the top; the INBOX in any case.
     pub fn find(&self, wanted: &[String]) -> Option<&Folder> {
         let mut found: Option<&Folder> = None;

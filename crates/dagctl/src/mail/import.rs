@@ -5,6 +5,7 @@
 
 pub mod batch;
 pub mod brought;
+mod copies;
 pub mod exclusions;
 pub mod keywords;
 pub mod known;
@@ -12,31 +13,40 @@ pub mod mailbox;
 mod names;
 pub mod report;
 mod roles;
+pub mod table;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::io;
 use std::path::Path;
 use std::time::Instant;
 
 use dag_api::limits::MESSAGE_BYTES_MAX;
-use dag_client::v1::{Folder, SpecialUse};
+use dag_client::v1::{Folder, ListRecoverableItemsRequest, SpecialUse};
 use dag_client::{Client, Error};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use mail_files::{FolderFacts, Item, Kind, Mail, MailFile, Survey};
+use mail_files::{FolderFacts, Item, Kind, Ledger, Mail, Sorter, Survey, Tally};
 use tokio::sync::mpsc;
 
 use self::batch::{Batches, Goal, Sent, Wanted};
 use self::brought::Brought;
-use self::known::{Choice, Content, Known, content_of};
-use self::mailbox::Target;
+use self::copies::{Copies, Elsewhere};
+use self::known::{Choice, Content, Known, Settled, content_of};
+use self::mailbox::{Target, content};
 pub use self::report::Report;
+use self::report::{Files, Ignored, Mode};
 use crate::connect::failure;
 use crate::failure::{Failure, Result};
+use crate::mail::folders::levels;
 use crate::mail::progress::Progress;
 
 /// Mails that are read ahead.
 const READ_AHEAD: usize = 16;
 /// Batches that are on their way at the same time, each to another folder.
 const FLYING: usize = 4;
+/// Mails that are looked up in one pass over a folder, to be copied from there.
+const LOOKED_UP_TOGETHER: usize = 20_000;
+/// Ignored paths that a report names; more are only counted.
+const NAMED_MAX: usize = 1_000;
 
 /// How an import goes.
 pub struct Import<'a> {
@@ -50,8 +60,8 @@ pub struct Import<'a> {
     pub together: usize,
     /// What was deleted in the mailbox comes back.
     pub again: bool,
-    /// Nothing is changed.
-    pub plan: bool,
+    /// Only an import changes anything.
+    pub mode: Mode,
     /// The mailbox's id; none: it would be made.
     pub mailbox: Option<String>,
     /// Where it is noted what came.
@@ -59,19 +69,10 @@ pub struct Import<'a> {
 }
 
 /// What the reading thread hands over.
-struct Read {
-    holder: u32,
-    item: Item,
-    content: Content,
-}
-
-/// A mail that another folder of the mailbox has.
-struct Elsewhere {
-    content: Content,
-    /// Where the source has it.
-    folder: u32,
-    /// Where it came from, if it is not told yet what became of this mail.
-    origin: Option<String>,
+enum Read {
+    Item(Item, Content),
+    /// Everything has been read.
+    End(Tally),
 }
 
 /// An import on its way.
@@ -82,7 +83,7 @@ struct Work<'a> {
     brought: Brought,
     batches: Batches,
     report: Report,
-    elsewhere: Vec<Elsewhere>,
+    elsewhere: Sorter,
     /// Why nothing more can be stored.
     full: Option<String>,
     /// Distinguishes requests that are meant to store again what they stored before.
@@ -91,43 +92,43 @@ struct Work<'a> {
 
 impl Import<'_> {
     /// Brings in what a survey found. What cannot be read or stored ends nothing.
-    pub async fn run(&self, found: Survey, progress: &Progress) -> Result<Report> {
+    pub async fn run(&self, mut found: Survey, progress: &Progress) -> Result<Report> {
         let begun = Instant::now();
-        let mut known = Known::default();
+        let unreadable = |error| self.unreadable(&error);
         let target = match self.mailbox {
-            Some(_) => Target::read(self.client, self.address, &mut known, !self.again).await?,
+            Some(_) => Target::open(self.client, self.address).await.map_err(unreadable)?,
             None => Target::empty(self.client, self.address),
         };
         let mailbox = self.mailbox.as_deref().unwrap_or_default();
-        let brought = Brought::of(self.records, self.address, mailbox);
-        if !self.again {
-            known.came(brought.read());
-        }
-        if let Some(last) = last_holder(&found.files) {
-            known.ends_with(last);
-        }
         let mut work = Work {
             import: self,
             target,
-            known,
-            brought,
+            known: Known::default(),
+            brought: Brought::of(self.records, self.address, mailbox),
             batches: Batches::new(self.together),
-            report: Report { passed_over: found.passed_over, ..Report::default() },
-            elsewhere: Vec::new(),
+            report: Report::default(),
+            elsewhere: Sorter::default(),
             full: None,
             turn: if self.again { uuid::Uuid::new_v4().to_string() } else { String::new() },
         };
-        work.know(&found.folders);
-        found.left_out.into_iter().for_each(|it| work.report.fail(it.origin, it.why));
-        work.bring(read(found.files, self.kind), progress).await?;
-        work.copy().await?;
-        if !self.plan {
-            work.make_folders(found.folders).await?;
+        let folders = std::mem::take(&mut found.folders);
+        work.know(&folders);
+        if self.mailbox.is_some() {
+            work.read_mailbox().await?;
+        }
+        work.bring(read(found, self.kind), progress).await?;
+        work.settle().await?;
+        if self.mode == Mode::Import {
+            work.make_folders(folders).await?;
         }
         progress.end();
-        work.report.renumbered = work.target.renumbered();
+        work.target.finish(&mut work.report).await.map_err(|error| self.failed(&error))?;
         work.report.end(begun.elapsed(), work.target.made());
         Ok(work.report)
+    }
+
+    fn unreadable(&self, error: &Error) -> Failure {
+        failure(format!("Cannot read mailbox {}.", self.address), error)
     }
 
     fn failed(&self, error: &Error) -> Failure {
@@ -137,36 +138,91 @@ impl Import<'_> {
     }
 }
 
-/// The part of the source that all others come before.
-fn last_holder(files: &[MailFile]) -> Option<u32> {
-    let last = files.last()?.holder;
-    let behind = files.iter().rev().take_while(|file| file.holder == last).count();
-    let all = files.iter().filter(|file| file.holder == last).count();
-    (behind == all).then_some(last)
+/// The report of files that were settled without reading them.
+pub fn report_of(ledger: Ledger) -> Report {
+    let mut report = Report { files: files(ledger.tally), ..Report::default() };
+    ledger.items.into_iter().for_each(|item| note(&mut report, item));
+    report
+}
+
+fn files(Tally { found, read, ignored, skipped }: Tally) -> Files {
+    Files { found, read, ignored, skipped }
+}
+
+/// Enters an item into the books. A message that can be imported still needs its outcome.
+fn note(report: &mut Report, item: Item) {
+    let (why, name) = match item {
+        Item::Mail(..) => return report.in_source += 1,
+        Item::Skipped(it) => {
+            report.in_source += 1;
+            return report.skip(it.origin, it.why);
+        }
+        Item::LeftOut(it) => return report.fail(it.origin, it.why),
+        Item::Metadata(count) => return report.ignore(Ignored::Metadata, count),
+        Item::Deleted(count) => return report.ignore(Ignored::DeletedAtSource, count),
+        Item::Excluded(name) => (Ignored::Excluded, name),
+        Item::Foreign(name) => (Ignored::OtherNamespace, name),
+    };
+    match report.ignored.get(&why).is_some_and(|items| items.names.len() >= NAMED_MAX) {
+        true => report.ignore(why, 1),
+        false => report.ignore_folder(why, name),
+    }
 }
 
 /// Reads files in a thread of its own.
-fn read(files: Vec<MailFile>, kind: Kind) -> mpsc::Receiver<Read> {
+fn read(found: Survey, kind: Kind) -> mpsc::Receiver<Read> {
     let (sender, receiver) = mpsc::channel(READ_AHEAD);
     std::thread::spawn(move || {
-        for file in files {
-            let holder = file.holder;
-            file.read(kind, MESSAGE_BYTES_MAX, |item| {
-                let content = match &item {
-                    Item::Mail(mail) => content_of(&mail.content),
-                    _ => Content::default(),
-                };
-                sender.blocking_send(Read { holder, item, content }).is_ok()
-            });
-            if sender.is_closed() {
-                return;
-            }
-        }
+        let tally = found.read(kind, MESSAGE_BYTES_MAX, |item| {
+            let content = match &item {
+                Item::Mail(mail, _) => content_of(&mail.content),
+                _ => Content::default(),
+            };
+            sender.blocking_send(Read::Item(item, content)).is_ok()
+        });
+        let _ = sender.blocking_send(Read::End(tally));
     });
     receiver
 }
 
 impl<'a> Work<'a> {
+    /// Notes what the mailbox has and had, one page at a time.
+    async fn read_mailbox(&mut self) -> Result {
+        let Import { client, address, again, .. } = *self.import;
+        let unreadable = |error| self.import.unreadable(&error);
+        let folders = client.folders(address).await.map_err(unreadable)?;
+        for folder in &folders {
+            let path: Vec<String> =
+                levels(folder, &folders).into_iter().map(str::to_owned).collect();
+            let (number, mut token) = (self.target.number(&path), String::new());
+            loop {
+                let page = client.list(address, &folder.folder_id, None, &token).await;
+                let page = page.map_err(unreadable)?;
+                let mut contents = page.messages.iter().filter_map(|it| content(&it.blake3));
+                contents.try_for_each(|content| self.known.has(content, number))?;
+                token = page.next_page_token;
+                if token.is_empty() {
+                    break;
+                }
+            }
+        }
+        if again {
+            return Ok(());
+        }
+        let mut request = ListRecoverableItemsRequest::default();
+        loop {
+            let page =
+                client.recoverable_items(address, request.clone()).await.map_err(unreadable)?;
+            // An older node does not tell the content.
+            let mut contents = page.items.iter().filter_map(|item| content(&item.blake3));
+            contents.try_for_each(|content| self.known.had(content))?;
+            if page.next_page_token.is_empty() {
+                return Ok(self.brought.read().try_for_each(|content| self.known.came(content))?);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
     async fn bring(&mut self, mut reads: mpsc::Receiver<Read>, progress: &Progress) -> Result {
         let (mut flying, mut busy, mut more) = (FuturesUnordered::new(), Vec::new(), true);
         let mut last = Instant::now();
@@ -184,7 +240,7 @@ impl<'a> Work<'a> {
                     }
                     Err(error) => {
                         let why = format!("folder {}: {error}", self.target.path(batch.folder));
-                        batch.origins().for_each(|it| self.report.fail(it.to_owned(), why.clone()));
+                        batch.origins().for_each(|it| self.report.skip(it.to_owned(), why.clone()));
                     }
                 }
             }
@@ -193,11 +249,12 @@ impl<'a> Work<'a> {
             }
             tokio::select! {
                 read = reads.recv(), if more && !self.batches.is_waiting() => match read {
-                    Some(read) => self.take(read, progress),
-                    None => {
-                        more = false;
+                    Some(Read::Item(item, content)) => self.take(item, content, progress)?,
+                    Some(Read::End(tally)) => {
+                        (more, self.report.files) = (false, files(tally));
                         self.batches.close_all();
                     }
+                    None => return Err(anyhow::anyhow!("reading the files stopped early").into()),
                 },
                 Some(sent) = flying.next() => {
                     self.report.gap(std::mem::replace(&mut last, Instant::now()).elapsed());
@@ -214,47 +271,50 @@ impl<'a> Work<'a> {
         Goal { client, address, folder, keeps_uids, turn: self.turn.clone() }
     }
 
-    fn take(&mut self, read: Read, progress: &Progress) {
-        let Read { holder, item, content } = read;
-        match item {
-            Item::PassedOver => self.report.passed_over += 1,
-            Item::LeftOut(left_out) => self.report.fail(left_out.origin, left_out.why),
-            Item::Mail(mail) => {
-                progress.add(mail.weight);
-                self.report.in_source += 1;
-                self.choose(*mail, content, holder);
-            }
-        }
+    fn take(&mut self, item: Item, content: Content, progress: &Progress) -> io::Result<()> {
+        let Item::Mail(mail, holder) = item else {
+            note(&mut self.report, item);
+            return Ok(());
+        };
+        progress.add(mail.weight);
+        self.report.in_source += 1;
+        self.choose(*mail, content, holder)
     }
 
-    /// Decides what becomes of a mail in each of its folders. It counts once.
-    fn choose(&mut self, mail: Mail, content: Content, holder: u32) {
-        let size = mail.content.len();
-        let (mut stored, several) = (None, mail.folders.len() > 1);
+    /// Decides what becomes of a mail in each of its folders. The first one gives it its outcome, and
+    /// the others get copies.
+    fn choose(&mut self, mail: Mail, content: Content, holder: u32) -> io::Result<()> {
+        let (size, mut stored) = (mail.content.len(), None);
         for (place, path) in mail.folders.iter().enumerate() {
-            let (folder, counts) = (self.target.number(path), place == 0);
-            match self.known.choose(content, folder, holder, several) {
-                Choice::Store => {
-                    stored = Some(folder);
+            let (to, counts) = (self.target.number(path), place == 0);
+            match self.known.choose(content, to, holder)? {
+                Choice::Store(nth) if counts => {
+                    stored = Some((to, nth));
                     continue;
                 }
-                Choice::Elsewhere => {
-                    let origin = counts.then(|| mail.origin.clone());
-                    self.elsewhere.push(Elsewhere { content, folder, origin });
+                Choice::Store(nth) | Choice::Elsewhere(nth) => {
+                    let (origin, position) = (mail.origin.clone(), self.report.in_source);
+                    let mail = Elsewhere { from: 0, to, nth, position, content, counts, origin };
+                    mail.add_to(&mut self.elsewhere)?;
                 }
                 Choice::There => self.report.already_there += u64::from(counts),
                 Choice::Deleted => self.report.deleted += u64::from(counts),
             }
-            self.batches.add(folder, size, None);
+            self.batches.add(to, size, None);
         }
-        let Some(folder) = stored else { return };
-        if let Some(why) = &self.full {
-            self.report.fail(mail.origin, why.clone());
-        } else if self.import.plan {
-            self.report.store(&self.target.path(folder), size);
-        } else {
-            self.batches.add(folder, size, Some(Wanted::new(mail, content)));
+        let Some((folder, nth)) = stored else { return Ok(()) };
+        if mail.folders.len() > 1 {
+            self.known.stores(content, folder)?;
         }
+        match (self.import.mode, &self.full) {
+            (_, Some(why)) => self.report.skip(mail.origin, why.clone()),
+            (Mode::Verify, _) => self.report.skip(mail.origin, missing(&self.target.path(folder))),
+            (Mode::Plan, _) => self.report.store(&self.target.path(folder), size),
+            (Mode::Import, _) => {
+                self.batches.add(folder, size, Some(Wanted::new(mail, content).nth(nth)))
+            }
+        }
+        Ok(())
     }
 
     fn account(&mut self, sent: Sent) -> Result {
@@ -264,7 +324,8 @@ impl<'a> Work<'a> {
         sent.stored.into_iter().for_each(|(_, size)| self.report.store(&folder, size));
         self.report.already_there += sent.there;
         self.report.deleted += sent.gone;
-        sent.failed.into_iter().for_each(|(origin, why)| self.report.fail(origin, why));
+        self.report.adapted.extend(sent.adapted);
+        sent.failed.into_iter().for_each(|(origin, why)| self.report.skip(origin, why));
         self.full = self.full.take().or(sent.full);
         sent.stopped.map_or(Ok(()), |error| Err(self.import.failed(&error)))
     }
@@ -299,38 +360,68 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// Gives the mails that the source has in several folders their other places. What is elsewhere for another
-    /// reason was moved there by somebody.
-    async fn copy(&mut self) -> Result {
-        let mut wanted: BTreeMap<(u32, u32), Vec<Elsewhere>> = BTreeMap::new();
-        for mail in std::mem::take(&mut self.elsewhere) {
-            match self.known.belongs(mail.content) {
-                Some(place) if place != mail.folder => {
-                    wanted.entry((place, mail.folder)).or_default().push(mail);
-                }
-                _ => self.report.already_there += u64::from(mail.origin.is_some()),
+    /// Gives each mail that was elsewhere its outcome.
+    async fn settle(&mut self) -> Result {
+        let mut wanted = Sorter::default();
+        for mail in Elsewhere::all_of(std::mem::take(&mut self.elsewhere))? {
+            let mail = mail?;
+            match self.known.settle(mail.content)? {
+                Settled::Moved => self.report.already_there += u64::from(mail.counts),
+                Settled::Deleted => self.report.deleted += u64::from(mail.counts),
+                Settled::CopyFrom(from) => Elsewhere { from, ..mail }.add_to(&mut wanted)?,
             }
         }
-        for ((from, to), mails) in wanted {
-            let path = self.target.path(to);
-            let contents: Vec<Content> = mails.iter().map(|mail| mail.content).collect();
-            let copied = match self.import.plan {
-                true => Ok(contents.into_iter().map(|content| (content, true)).collect()),
-                false => self.target.copy(from, to, &contents).await,
-            };
-            let copied = copied.map_err(|error| self.import.failed(&error))?;
-            for (content, origin) in
-                mails.into_iter().filter_map(|it| Some((it.content, it.origin?)))
-            {
-                match copied.get(&content) {
-                    Some(true) => self.report.store(&path, 0),
-                    Some(false) => self.report.already_there += 1,
-                    None => self
-                        .report
-                        .fail(origin, "an identical message could not be stored".to_owned()),
+        let mut some: Vec<Elsewhere> = Vec::new();
+        for mail in Elsewhere::all_of(wanted)? {
+            let mail = mail?;
+            let is_other = some.first().is_some_and(|first| first.route() != mail.route());
+            if is_other || some.len() == LOOKED_UP_TOGETHER {
+                self.copy(std::mem::take(&mut some)).await?;
+            }
+            some.push(mail);
+        }
+        self.copy(some).await
+    }
+
+    /// Copies mails that have the same route.
+    async fn copy(&mut self, mails: Vec<Elsewhere>) -> Result {
+        let Some((from, to, nth)) = mails.first().map(Elsewhere::route) else { return Ok(()) };
+        let (path, mut done) = (self.target.path(to), HashMap::new());
+        let mut why = missing(&path);
+        match self.import.mode {
+            Mode::Verify => {}
+            Mode::Plan => done.extend(mails.iter().map(|mail| (mail.content, true))),
+            Mode::Import => {
+                let Import { client, address, .. } = *self.import;
+                let turn = if nth > 1 { format!("{} {nth}", self.turn) } else { self.turn.clone() };
+                let copied = async {
+                    let (from, to) =
+                        (self.target.folder(from).await?, self.target.folder(to).await?);
+                    Copies { client, address, from, to, turn }.make(&mails, &mut done).await
+                };
+                match copied.await {
+                    Ok(()) => {}
+                    Err(error) if error.problem().is_none() => {
+                        return Err(self.import.failed(&error));
+                    }
+                    Err(error) => why = format!("folder {path}: {error}"),
                 }
+                let _ = self.brought.add(done.iter().filter(|it| *it.1).map(|it| *it.0));
+            }
+        }
+        for Elsewhere { content, counts, origin, .. } in mails {
+            match (done.get(&content), counts) {
+                (Some(true), true) => self.report.store(&path, 0),
+                (Some(false), true) => self.report.already_there += 1,
+                (Some(_), false) => {}
+                (None, true) => self.report.skip(origin, why.clone()),
+                (None, false) => self.report.fail(origin, why.clone()),
             }
         }
         Ok(())
     }
+}
+
+fn missing(folder: &str) -> String {
+    format!("folder {folder} of the mailbox does not have it")
 }

@@ -1,7 +1,10 @@
-//! Accounts of an IMAP server, as somebody lists them or types one.
+//! The accounts of an IMAP server, as somebody lists them. No error here quotes a cell, because any
+//! cell may be a password.
 
+use std::collections::HashMap;
 use std::path::Path;
 
+use super::sheet::{self, Row, ends_in_domain, trimmed};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
@@ -15,96 +18,318 @@ pub struct Entry {
     pub address: String,
 }
 
+/// What a column's title says about it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Title {
+    Login,
+    Password,
+    /// The mailbox in Holdfast.
+    Address,
+    /// The login, the mailbox or both, depending on the other titles.
+    Email,
+    /// A login or a person's name.
+    Name,
+}
+
+/// In lower case, with letters only.
+const TITLES: [(Title, &str); 5] = [
+    (
+        Title::Login,
+        "login loginname user username userid account accountname source sourceuser sourcelogin \
+         oldlogin oldaddress oldemail userprincipalname benutzer benutzername anmeldename konto \
+         utilisateur identifiant usuario utente gebruiker gebruikersnaam",
+    ),
+    (
+        Title::Password,
+        "password passwd pass pw pwd sourcepassword oldpassword passwort kennwort motdepasse \
+         contraseña senha wachtwoord",
+    ),
+    (
+        Title::Address,
+        "address mailbox target targetaddress destination destinationaddress newaddress newemail \
+         to adresse postfach ziel zieladresse adres",
+    ),
+    (
+        Title::Email,
+        "email mail emailaddress mailaddress emailadresse mailadresse adresseemail courriel correo \
+         emailadres",
+    ),
+    (Title::Name, "name"),
+];
+
+const USE_TITLES: &str = "title the columns Login, Password and Address";
+
+/// Where the values of a row are.
+struct Columns {
+    login: usize,
+    password: Option<usize>,
+    address: Option<usize>,
+    /// How many cells a row may have.
+    width: usize,
+    is_titled: bool,
+}
+
 /// Reads a list. It has no passwords if a master user or a token logs in.
 pub fn read(list: &Path, with_passwords: bool) -> Result<Vec<Entry>> {
     let refused = || Failure::new(Exit::Failed, format!("Cannot use {}.", list.display()));
-    let text = mail_files::read_list(list).map_err(|error| refused().why(error))?;
+    let text = mail_files::read_sheet(list).map_err(|error| refused().why(error))?;
     accounts(&text, with_passwords).map_err(|why| refused().why(why))
 }
 
-/// What stands between the columns: what comes first in the first line that has any of them.
-fn separator(text: &str) -> u8 {
-    let mut lines = text.lines().filter(|line| !line.starts_with('#'));
-    let first = |signs: &'static [char]| {
-        move |line: &str| line.trim().find(signs).map(|at| line.trim().as_bytes()[at])
-    };
-    lines
-        .clone()
-        .find_map(first(&[',', ';', '\t']))
-        .or(lines.find_map(first(&[' '])))
-        .unwrap_or(b',')
+fn title(cell: &str) -> Option<Title> {
+    let word: String = cell.to_lowercase().chars().filter(|it| it.is_alphabetic()).collect();
+    TITLES.iter().find(|(_, words)| words.split(' ').any(|it| it == word)).map(|(title, _)| *title)
+}
+
+fn has_address(row: &Row) -> bool {
+    row.cells.iter().any(|cell| ends_in_domain(trimmed(cell)))
 }
 
 fn accounts(text: &str, with_passwords: bool) -> Result<Vec<Entry>, String> {
-    let mut rows = csv::ReaderBuilder::new()
-        .has_headers(false)
-        .flexible(true)
-        .delimiter(separator(text))
-        .comment(Some(b'#'))
-        .trim(csv::Trim::All)
-        .from_reader(text.as_bytes());
-    let mut accounts = Vec::new();
-    for row in rows.records() {
-        let row = row.map_err(|error| error.to_string())?;
-        let line = row.position().map_or(0, csv::Position::line);
-        let mut columns = row.iter().filter(|column| !column.is_empty());
-        let Some(user) = columns.next() else { continue };
-        let titles = ["login", "user", "username", "email", "address", "name"];
-        if accounts.is_empty() && titles.iter().any(|title| user.eq_ignore_ascii_case(title)) {
-            continue;
+    let all = sheet::rows(text)?;
+    // Every account has an address, so titles and headings come before the first one.
+    let is_before = |row: &&Row| !row.cells.iter().any(|cell| cell.contains('@'));
+    let known = |row: &Row| row.cells.iter().filter_map(|cell| title(cell)).count();
+    let is_heading = |row: &Row| matches!(&row.cells[..], [one] if one.contains(' '));
+    let before = all.iter().take_while(|row| {
+        is_before(row) || (is_heading(row) && !row.cell(0).contains([',', ';', '\t']))
+    });
+    let titles = before.clone().enumerate().filter(|(_, row)| known(row) > 0);
+    let titles = titles.min_by_key(|(_, row)| std::cmp::Reverse(known(row)));
+    let (columns, rows) = match titles {
+        Some((at, titles)) => {
+            let rows: Vec<&Row> =
+                all[at + 1..].iter().filter(|it| it.cells != titles.cells).collect();
+            (Columns::titled(titles, &rows, with_passwords)?, rows)
         }
-        let missing = || format!("line {line}: {user} has no password; expected LOGIN,PASSWORD");
-        let password = with_passwords.then(|| columns.next().ok_or_else(missing)).transpose()?;
-        let address = columns.next().unwrap_or(user);
-        if !address.contains('@') {
+        None => {
+            let headings = before.take_while(|row| is_heading(row) && is_before(row)).count();
+            (Columns::plain(with_passwords), all[headings..].iter().collect())
+        }
+    };
+    let mut domains: HashMap<String, usize> = HashMap::new();
+    for cell in rows.iter().flat_map(|row| &row.cells) {
+        if let Some((_, domain)) = trimmed(cell).split_once('@') {
+            *domains.entry(domain.to_lowercase()).or_default() += 1;
+        }
+    }
+    let (mut entries, mut earlier) = (Vec::new(), HashMap::new());
+    for row in rows {
+        let line = row.line;
+        let entry = columns.entry(row).map_err(|why| format!("line {line} {why}"))?;
+        if !with_passwords && !columns.is_titled && may_be_password(&entry, &domains) {
             return Err(format!(
-                "line {line}: {address} is not an email address; add the address as the last \
-                 column"
+                "line {line} has a second column that could be a password or an address; title the \
+                 columns Login and Address"
             ));
         }
-        let (login, password) = (user.to_owned(), password.map(str::to_owned));
-        accounts.push(Entry { login, password, address: address.to_owned() });
+        let key = (entry.login.clone(), entry.address.to_lowercase());
+        match earlier.insert(key, (line, entry.password.clone())) {
+            None => entries.push(entry),
+            Some((_, password)) if password == entry.password => {}
+            Some((first, _)) => {
+                return Err(format!(
+                    "line {line} has another password for the account of line {first}"
+                ));
+            }
+        }
     }
-    if accounts.is_empty() {
+    if entries.is_empty() {
         return Err("it contains no accounts".to_owned());
     }
-    Ok(accounts)
+    Ok(entries)
+}
+
+/// `ann@example.org,P@ss.word`: the address shares nothing with its login or with the other rows.
+fn may_be_password(entry: &Entry, domains: &HashMap<String, usize>) -> bool {
+    let parts = entry.login.split_once('@').zip(entry.address.split_once('@'));
+    parts.is_some_and(|((login, _), (local, domain))| {
+        !login.eq_ignore_ascii_case(local) && domains.get(&domain.to_lowercase()) == Some(&1)
+    })
+}
+
+impl Columns {
+    fn plain(with_passwords: bool) -> Self {
+        let address = 1 + usize::from(with_passwords);
+        let password = with_passwords.then_some(1);
+        Self { login: 0, password, address: Some(address), width: address + 1, is_titled: false }
+    }
+
+    fn titled(titles: &Row, rows: &[&Row], with_passwords: bool) -> Result<Self, String> {
+        let refused = |why: String| format!("line {} is a row of titles, and {why}", titles.line);
+        let found: Vec<Option<Title>> = titles.cells.iter().map(|cell| title(cell)).collect();
+        let column = |title| found.iter().position(|it| *it == Some(title));
+        let twice =
+            (0..found.len()).find_map(|at| Some((column(found[at]?)?, at)).filter(|it| it.0 != at));
+        if let Some((one, next)) = twice {
+            let (one, next) = (one + 1, next + 1);
+            return Err(refused(format!("columns {one} and {next} mean the same; rename one")));
+        }
+        let values = |at: usize| rows.iter().map(move |row| trimmed(row.cell(at)));
+        let has_addresses = |at: &usize| values(*at).any(ends_in_domain);
+        let (email, password) = (column(Title::Email), column(Title::Password));
+        // An `Address` next to an `Email` can be a street.
+        let address = column(Title::Address).filter(|at| email.is_none() || has_addresses(at));
+        let name = column(Title::Name).filter(|at| !values(*at).any(|name| name.contains(' ')));
+        let login = match (column(Title::Login), name, email) {
+            (Some(login), ..) => Some(login),
+            (None, Some(name), Some(email))
+                if name < email && password.is_none_or(|it| it < email) =>
+            {
+                let why = format!("column {} may or may not be the login; {USE_TITLES}", name + 1);
+                return Err(refused(why));
+            }
+            (None, name, email) => email.or(name).or(address),
+        };
+        let login = login.ok_or_else(|| refused(format!("none is for the login; {USE_TITLES}")))?;
+        if with_passwords && password.is_none() {
+            return Err(refused(format!(
+                "none is for the password; {USE_TITLES}, or use --master"
+            )));
+        }
+        let address = address.or(email).filter(|at| *at != login);
+        let unknown = (0..found.len()).filter(|at| found[*at].is_none()).find(has_addresses);
+        if let (None, Some(at)) = (address, unknown) {
+            return Err(refused(format!(
+                "column {} has addresses under an unknown title; title it Address if the mail goes \
+                 there, or else remove it",
+                at + 1
+            )));
+        }
+        let password = password.filter(|_| with_passwords);
+        Ok(Self { login, password, address, width: found.len(), is_titled: true })
+    }
+
+    /// The account of a row, or the rest of a sentence that starts with its line.
+    fn entry(&self, row: &Row) -> Result<Entry, String> {
+        let expected = match (self.is_titled, self.password) {
+            (true, _) => String::new(),
+            (false, Some(_)) => format!("; write LOGIN,PASSWORD[,ADDRESS], or {USE_TITLES}"),
+            (false, None) => format!("; write LOGIN[,ADDRESS] without passwords, or {USE_TITLES}"),
+        };
+        let used = [Some(self.login), self.password, self.address].into_iter().flatten();
+        if used.map(|at| row.cell(at)).any(|cell| cell.contains(['\n', '\r'])) {
+            return Err("has a quotation mark that is not closed on that line".to_owned());
+        }
+        if row.cells.len() > self.width {
+            return Err(format!(
+                "has {} columns instead of at most {}; quote a cell that contains the \
+                 separator{expected}",
+                row.cells.len(),
+                self.width
+            ));
+        }
+        let login = trimmed(row.cell(self.login));
+        if login.is_empty() {
+            return Err(format!("has no login{expected}"));
+        }
+        let password = self.password.map(|at| row.cell(at));
+        if password == Some("") {
+            return Err(format!("has no password{expected}"));
+        }
+        let given =
+            self.address.map(|at| (at, trimmed(row.cell(at)))).filter(|it| !it.1.is_empty());
+        let (at, address) = given.unwrap_or((self.login, login));
+        // A domain without a dot is accepted only where a password cannot have slipped in.
+        let is_certain = self.is_titled || given.is_none();
+        let is_address =
+            ends_in_domain(address) || (is_certain && ends_in_domain(&format!("{address}.xx")));
+        if !is_address || address.starts_with('@') {
+            return Err(match given.is_some() || has_address(row) {
+                true => format!("has no email address in column {}{expected}", at + 1),
+                false => format!("has no email address{expected}"),
+            });
+        }
+        let (login, password) = (login.to_owned(), password.map(str::to_owned));
+        Ok(Entry { login, password, address: address.to_owned() })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(text: &str, master: bool) -> Result<Vec<[String; 3]>, String> {
-        let row = |it: Entry| [it.login, it.password.unwrap_or("secret".to_owned()), it.address];
-        Ok(accounts(text, !master)?.into_iter().map(row).collect())
+    fn listed(entries: Vec<Entry>) -> Vec<String> {
+        let line =
+            |it: Entry| format!("{}/{}/{}", it.login, it.password.unwrap_or_default(), it.address);
+        entries.into_iter().map(line).collect()
     }
 
     #[test]
-    fn lists_are_read_as_people_write_them() {
-        let ann = [["ann", "p,w", "ann@example.org"].map(str::to_owned)];
+    fn every_way_to_save_a_list_gives_the_same_accounts() {
+        let wanted = ["ann/p,ä;/ann@example.org", "ben@example.org/12#3/ben@example.org"];
+        let file = tempfile::NamedTempFile::new().expect("a file");
         for text in [
-            "ann,\"p,w\",ann@example.org\n",
-            "# all\r\nLogin;Password;Address\r\n\r\nann;p,w;ann@example.org\r\n",
-            "ann\tp,w\tann@example.org",
+            "ann,\"p,ä;\",ann@example.org\nben@example.org,12#3\n",
+            "# all\nLogin;Password;Address\n\nann;\"p,ä;\";ann@example.org\n;;\nben@example.org;12#3;",
+            "ann\tp,ä;\tann@example.org\nben@example.org\t12#3\t\t",
+            "ann  p,ä;  ann@example.org\nben@example.org 12#3\n",
+            "sep=|\nann | p,ä; | ann@example.org\u{a0}\nben@example.org | \"12#3\" \n",
+            "Our accounts, March\nann\tp,ä;\tann@example.org\nben@example.org\t12#3\n",
+            "Users,,\nAs of,2024\n,Kennwort,E-Mail-Adresse,Benutzername,Notiz\n\
+             ,\"p,ä;\",ann@example.org,ann,\"two\nlines\"\n,12#3,,ben@example.org\n",
+            "Login,Password,Address,Private address\nann,\"p,ä;\",ann@example.org\n\
+             ben@example.org,12#3,,ben@example.net\nben@example.org,12#3\n",
         ] {
-            assert_eq!(read(text, false).as_deref(), Ok(ann.as_slice()), "{text}");
+            let utf16 =
+                ["\u{feff}", text].concat().encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let windows = text.replace('\n', "\r\n").chars().map(|it| it as u8).collect();
+            let mac = ["\u{feff}", &text.replace('\n', "\r")].concat().into_bytes();
+            for bytes in [text.as_bytes().to_vec(), utf16, windows, mac] {
+                std::fs::write(file.path(), &bytes).expect("written");
+                let entries = read(file.path(), true).unwrap_or_else(|it| panic!("{text}: {it:?}"));
+                assert_eq!(listed(entries), wanted, "{}", bytes.escape_ascii());
+            }
         }
-        let two = read("ann@example.org secret\nben@example.org 12#3\n", false).expect("two");
-        assert_eq!(two[1], ["ben@example.org", "12#3", "ben@example.org"]);
-        let one = read("ann@example.org\n", true).expect("one");
-        assert_eq!(one, [["ann@example.org", "secret", "ann@example.org"].map(str::to_owned)]);
     }
 
     #[test]
-    fn a_line_that_cannot_be_used_is_named() {
-        for (text, why) in [
-            ("ann@example.org,x\nben@example.org\n", "line 2: ben@example.org has no password"),
-            ("ann,x\n", "line 1: ann is not an email address"),
-            ("\n# none\n", "no account"),
+    fn columns_follow_their_titles_and_values_stay_as_they_are() {
+        for (text, with_passwords, wanted) in [
+            ("Email,UserName,Password\na@x.org,ann,P@ssw0rd", true, "ann/P@ssw0rd/a@x.org"),
+            ("E-Mail;Passwort\na@x.org;007", true, "a@x.org/007/a@x.org"),
+            ("Name,Email,Password\nAnn B,a@x.org,p\"w", true, "a@x.org/p\"w/a@x.org"),
+            ("Email,Password,Address\na@x.org,pw,b@y.org", true, "a@x.org/pw/b@y.org"),
+            ("name,pw,a@x.org\nuser,pw,b@x.org", true, "name/pw/a@x.org user/pw/b@x.org"),
+            ("a@x.org,\" p\"\"w \"", true, "a@x.org/ p\"w /a@x.org"),
+            ("a@localhost,pw", true, "a@localhost/pw/a@localhost"),
+            (
+                "a@x.org\nb@x.org,b@y.org\nc,d@z.org",
+                false,
+                "a@x.org//a@x.org b@x.org//b@y.org c//d@z.org",
+            ),
+            ("Login,Password\na@x.org,pw", false, "a@x.org//a@x.org"),
         ] {
-            let refusal = read(text, false).expect_err(text);
-            assert!(refusal.contains(why), "{refusal}");
+            let entries =
+                accounts(text, with_passwords).unwrap_or_else(|why| panic!("{text}: {why}"));
+            assert_eq!(listed(entries).join(" "), wanted);
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_list_is_rejected_with_its_line_and_without_its_passwords() {
+        for (text, with_passwords, why) in [
+            ("a@x.org,Secret\r\n\r\nb@x.org\r\n", true, "line 3 has no password"),
+            ("a@x.org,,b@x.org", true, "line 1 has no password"),
+            ("ann,Secret\nb@x.org,Secret", true, "line 1 has no email address"),
+            ("ann\nb@x.org", false, "line 1 has no email address"),
+            ("a@x.org,ann,Secret@home", true, "line 1 has no email address in column 3"),
+            ("a@x.org,Secret@2024", false, "line 1 has no email address in column 2"),
+            ("a@x.org,Secret@my.home", false, "line 1 has a second column"),
+            ("ann,Secret,a@x.org", false, "line 1 has 3 columns"),
+            ("Login,Password\na@x.org,Sec,ret", true, "line 2 has 3 columns"),
+            ("a@x.org,pw\nb@x.org,\"Secret\nc@x.org,pw\n", true, "line 2 has a quotation mark"),
+            ("a@x.org,\"Secret\nb@x.org,Secret\"\n", true, "line 1 has a quotation mark"),
+            ("a@x.org,\"Sec\"ret", true, "line 1 has a quotation mark"),
+            ("a@x.org,Secret\na@x.org,Secret2", true, "line 2 has another password"),
+            ("Login,Password,Other\na@x.org,Secret,b@x.org", true, "column 3 has addresses"),
+            ("Login,User,Password\na@x.org,a,Secret", true, "columns 1 and 2 mean the same"),
+            ("Name,Password,Email\nann,Secret,a@x.org", true, "column 1 may or may not"),
+            ("Login,Salasana\na@x.org,Secret", true, "none is for the password"),
+            ("\n# none\n", true, "no accounts"),
+        ] {
+            let refusal = accounts(text, with_passwords).map(listed).expect_err(text);
+            assert!(refusal.contains(why) && !refusal.contains("Sec"), "{text}: {refusal}");
         }
     }
 }

@@ -3,10 +3,9 @@
 //!
 //! The file has the mailbox's id, and then a line for each mail.
 
-use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
 use super::known::Content;
@@ -27,18 +26,16 @@ impl Brought {
         Self { path, mailbox: mailbox.to_owned(), file: None }
     }
 
-    /// How often each mail came.
-    pub fn read(&self) -> HashMap<Content, u32> {
-        let mut counts = HashMap::new();
-        let Ok(file) = File::open(&self.path) else { return counts };
-        let mut lines = BufReader::new(file).lines().map_while(Result::ok);
-        // A mailbox that was made anew never had them.
-        if lines.next().as_deref() == Some(self.mailbox.as_str()) {
-            for content in lines.filter_map(|line| parse(&line)) {
-                *counts.entry(content).or_default() += 1;
-            }
-        }
-        counts
+    /// The lines after the first, if the file is about this mailbox: one that was made anew never had
+    /// those mails.
+    fn lines(&self) -> Option<impl Iterator<Item = String> + use<>> {
+        let mut lines = BufReader::new(File::open(&self.path).ok()?).lines().map_while(Result::ok);
+        (lines.next()? == self.mailbox).then_some(lines)
+    }
+
+    /// Each mail that came, as often as it came.
+    pub fn read(&self) -> impl Iterator<Item = Content> + use<> {
+        self.lines().into_iter().flatten().filter_map(|line| parse(&line))
     }
 
     /// These came.
@@ -51,14 +48,17 @@ impl Brought {
             if let Some(above) = self.path.parent() {
                 DirBuilder::new().recursive(true).mode(0o700).create(above)?;
             }
-            let first = fs::read_to_string(&self.path).unwrap_or_default();
-            if first.lines().next() != Some(self.mailbox.as_str()) {
+            if self.lines().is_none() {
                 fs::write(&self.path, format!("{}\n", self.mailbox))?;
-            } else if !first.ends_with('\n') {
+            }
+            let file = OpenOptions::new().read(true).append(true).open(&self.path)?;
+            let mut last = [0];
+            file.read_exact_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
+            if last != *b"\n" {
                 // A killed import did not finish its last line.
                 lines.insert(0, '\n');
             }
-            self.file = Some(OpenOptions::new().append(true).open(&self.path)?);
+            self.file = Some(file);
         }
         self.file.as_mut().map_or(Ok(()), |file| file.write_all(lines.as_bytes()))
     }
@@ -90,14 +90,14 @@ mod tests {
     fn what_came_is_known_until_the_mailbox_is_made_anew() {
         let scratch = tempfile::tempdir().expect("a folder");
         let of = |mailbox| Brought::of(&scratch.path().join("new"), "ann@example.org", mailbox);
-        assert_eq!(of("m1").read(), HashMap::new());
+        assert_eq!(of("m1").read().count(), 0);
         of("m1").add([[1; 16], [2; 16]].into_iter()).expect("written");
         let path = of("m1").path;
         fs::write(&path, fs::read_to_string(&path).expect("text") + "0303").expect("cut");
         of("m1").add([[1; 16]].into_iter()).expect("written");
-        assert_eq!(of("m1").read(), HashMap::from([([1; 16], 2), ([2; 16], 1)]));
-        assert_eq!(of("m2").read(), HashMap::new());
+        assert_eq!(Vec::from_iter(of("m1").read()), [[1; 16], [2; 16], [1; 16]]);
+        assert_eq!(of("m2").read().count(), 0);
         of("m2").add([[4; 16]].into_iter()).expect("written");
-        assert_eq!(of("m2").read(), HashMap::from([([4; 16], 1)]));
+        assert_eq!(Vec::from_iter(of("m2").read()), [[4; 16]]);
     }
 }

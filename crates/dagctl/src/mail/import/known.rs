@@ -1,7 +1,9 @@
 //! Which mails of a source a mailbox has. A mail is known by its content, so that it is there whichever way it
 //! came.
 
-use std::collections::HashMap;
+use std::io;
+
+use super::table::{Key, Table};
 
 /// The first half of a mail's BLAKE3.
 pub type Content = [u8; 16];
@@ -13,194 +15,185 @@ pub fn content_of(bytes: &[u8]) -> Content {
     content
 }
 
-/// What is to be done with a mail of the source.
+/// What is to be done with a mail of the source. The number says that it is the n-th identical one of its folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Choice {
     /// It is new.
-    Store,
+    Store(u32),
     /// The folder has it.
     There,
-    /// Another folder has it: see [`Known::belongs`].
-    Elsewhere,
+    /// Another folder has it: see [`Known::settle`].
+    Elsewhere(u32),
     /// The mailbox had it, and somebody deleted it.
     Deleted,
 }
 
-/// How often a mail is in a folder, and how often the source has it there.
-#[derive(Debug, Default, Clone, Copy)]
-struct Count {
-    there: u32,
-    /// The part of the source that is being counted.
-    holder: u32,
-    seen: u32,
+/// What became of a mail that was elsewhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Settled {
+    /// Somebody moved it to a folder in which the source does not have it.
+    Moved,
+    /// Somebody deleted it.
+    Deleted,
+    /// It is missing, and this folder has an identical one.
+    CopyFrom(u32),
 }
 
-/// What is known of the mails of a mailbox and of the source.
+/// What is known of the mails of a mailbox and of the source. Each mail of the mailbox stands for at most one of
+/// the source. Folders have numbers of the caller's.
 #[derive(Debug, Default)]
 pub struct Known {
-    counts: HashMap<(Content, u32), Count>,
-    /// A folder that has it.
-    places: HashMap<Content, u32>,
-    deleted: HashMap<Content, u32>,
-    /// The last part of the source.
-    last: Option<u32>,
+    /// By content: mails of the mailbox that stand for none of the source yet; mails that were deleted; mails that
+    /// the record of imports need not explain; and 1 + a folder that has one.
+    totals: Table,
+    /// By content and folder: mails that the folder has; the holder that is being read; how many that holder has
+    /// had; and the most that any holder had.
+    counts: Table,
+}
+
+fn key(content: Content, folder: u32) -> Key {
+    let spread = u64::from(folder).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (u128::from_le_bytes(content) ^ u128::from(spread)).to_le_bytes()
+}
+
+/// Takes one from a count, if it has any.
+fn take_one(count: &mut u32) -> bool {
+    count.checked_sub(1).map(|less| *count = less).is_some()
 }
 
 impl Known {
-    /// The mailbox has a mail in a folder. Folders have numbers of the caller's.
-    pub fn has(&mut self, content: Content, folder: u32) {
-        self.counts.entry((content, folder)).or_default().there += 1;
-        self.places.insert(content, folder);
+    /// The mailbox has a mail in a folder.
+    pub fn has(&mut self, content: Content, folder: u32) -> io::Result<()> {
+        self.counts.update(key(content, folder), |[there, ..]| *there += 1)?;
+        self.totals.update(content, |[free, _, explained, place]| {
+            (*free, *explained, *place) = (*free + 1, *explained + 1, folder + 1);
+        })
     }
 
     /// Somebody deleted a mail, and it could be brought back.
-    pub fn had(&mut self, content: Content) {
-        *self.deleted.entry(content).or_default() += 1;
+    pub fn had(&mut self, content: Content) -> io::Result<()> {
+        self.totals.update(content, |[_, deleted, explained, _]| {
+            (*deleted, *explained) = (*deleted + 1, *explained + 1);
+        })
     }
 
-    /// Nothing comes after this part of the source, so its mails need not be remembered: one mbox may have
-    /// millions.
-    pub fn ends_with(&mut self, holder: u32) {
-        self.last = Some(holder);
+    /// An earlier import brought a mail. If the mailbox neither has nor had it, it was deleted.
+    pub fn came(&mut self, content: Content) -> io::Result<()> {
+        self.totals.update(content, |[_, deleted, explained, _]| {
+            *deleted += u32::from(!take_one(explained));
+        })
     }
 
-    /// Earlier imports brought these, so often each. What is not there any more was deleted.
-    pub fn came(&mut self, mut contents: HashMap<Content, u32>) {
-        if contents.is_empty() {
-            return;
-        }
-        let there = self.counts.iter().map(|((content, _), count)| (content, count.there));
-        for (content, count) in there.chain(self.deleted.iter().map(|(it, count)| (it, *count))) {
-            if let Some(left) = contents.get_mut(content) {
-                *left = left.saturating_sub(count);
-            }
-        }
-        for (content, count) in contents.into_iter().filter(|(_, count)| *count > 0) {
-            *self.deleted.entry(content).or_default() += count;
-        }
+    /// This run stores a mail in a folder, from which it can be copied.
+    pub fn stores(&mut self, content: Content, folder: u32) -> io::Result<()> {
+        self.totals
+            .update(content, |[.., place]| *place = if *place == 0 { folder + 1 } else { *place })
     }
 
     /// Chooses for the next mail of the source. A mail that stands twice in one `holder` is two mails; from
-    /// several holders it is one. `several`: the source has this one in several folders.
-    pub fn choose(&mut self, content: Content, folder: u32, holder: u32, several: bool) -> Choice {
-        let is_known = self.places.contains_key(&content) || self.deleted.contains_key(&content);
-        if self.last == Some(holder) && !is_known && !several {
-            return Choice::Store;
-        }
-        let count = self.counts.entry((content, folder)).or_default();
-        if count.holder != holder {
-            (count.holder, count.seen) = (holder, 0);
-        }
-        count.seen += 1;
-        if count.seen <= count.there {
-            return Choice::There;
-        }
-        let is_first = count.there == 0;
-        if is_first && self.places.contains_key(&content) {
-            return Choice::Elsewhere;
-        }
-        if let Some(deleted) = self.deleted.get_mut(&content).filter(|deleted| **deleted > 0) {
-            *deleted -= 1;
-            return Choice::Deleted;
-        }
-        count.there += 1;
-        self.places.insert(content, folder);
-        Choice::Store
+    /// several holders it is one.
+    pub fn choose(&mut self, content: Content, folder: u32, holder: u32) -> io::Result<Choice> {
+        let new = self.counts.update(key(content, folder), |[there, current, seen, most]| {
+            *seen = if *current == holder { *seen + 1 } else { 1 };
+            *current = holder;
+            let is_new = *seen > *most;
+            *most = (*most).max(*seen);
+            is_new.then_some((*seen, *seen <= *there))
+        })?;
+        let Some((nth, is_there)) = new else { return Ok(Choice::There) };
+        self.totals.update(content, |[free, deleted, ..]| {
+            if is_there {
+                take_one(free);
+                Choice::There
+            } else if *free > 0 {
+                Choice::Elsewhere(nth)
+            } else if take_one(deleted) {
+                Choice::Deleted
+            } else {
+                Choice::Store(nth)
+            }
+        })
     }
 
-    /// Whether a mail that is elsewhere has to be in this folder as well: the source has it where it is, too. If
-    /// not, somebody moved it there.
-    pub fn belongs(&self, content: Content) -> Option<u32> {
-        let place = *self.places.get(&content)?;
-        let count = self.counts.get(&(content, place))?;
-        (count.seen > 0).then_some(place)
+    /// Decides for a mail that was elsewhere, once the whole source has been chosen for.
+    pub fn settle(&mut self, content: Content) -> io::Result<Settled> {
+        self.totals.update(content, |[free, deleted, _, place]| {
+            if take_one(free) {
+                Settled::Moved
+            } else if take_one(deleted) || *place == 0 {
+                Settled::Deleted
+            } else {
+                Settled::CopyFrom(*place - 1)
+            }
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Choice::{Deleted, Elsewhere, Store, There};
     use super::*;
 
     const A: Content = [1; 16];
-    const B: Content = [2; 16];
-    const C: Content = [3; 16];
-    const D: Content = [4; 16];
     const INBOX: u32 = 0;
     const WORK: u32 = 1;
 
+    /// A mailbox that has the mail in these folders, had it and was brought it so often.
+    fn known(folders: &[u32], had: usize, came: usize) -> Known {
+        let mut known = Known::default();
+        folders.iter().for_each(|folder| known.has(A, *folder).expect("noted"));
+        (0..had).for_each(|_| known.had(A).expect("noted"));
+        (0..came).for_each(|_| known.came(A).expect("noted"));
+        known
+    }
+
+    /// The choices for a source that has the mail in these folders and holders.
+    fn choices(known: &mut Known, source: &[(u32, u32)]) -> Vec<Choice> {
+        source
+            .iter()
+            .map(|(folder, holder)| known.choose(A, *folder, *holder).expect("chosen"))
+            .collect()
+    }
+
     #[test]
     fn a_mail_is_stored_once_from_several_files_and_twice_where_one_has_it_twice() {
-        let mut known = Known::default();
-        assert_eq!(known.choose(A, INBOX, 1, false), Choice::Store);
-        assert_eq!(known.choose(A, INBOX, 2, false), Choice::There);
-        assert_eq!(known.choose(A, INBOX, 2, false), Choice::Store);
-        assert_eq!(known.choose(A, INBOX, 3, false), Choice::There);
+        let source = [(INBOX, 1), (INBOX, 2), (INBOX, 2), (INBOX, 3)];
+        assert_eq!(choices(&mut known(&[], 0, 0), &source), [Store(1), There, Store(2), There]);
     }
 
     #[test]
     fn a_second_run_finds_everything_there() {
-        let mut known = Known::default();
-        known.has(A, INBOX);
-        known.has(A, INBOX);
-        assert_eq!([1, 1].map(|holder| known.choose(A, INBOX, holder, false)), [Choice::There; 2]);
-        assert_eq!(known.choose(A, INBOX, 1, false), Choice::Store);
+        let mut known = known(&[INBOX, INBOX], 0, 2);
+        assert_eq!(choices(&mut known, &[(INBOX, 1); 3]), [There, There, Store(3)]);
     }
 
     #[test]
     fn a_mail_in_two_folders_of_the_source_has_two_places_and_one_that_was_moved_has_not() {
-        let mut known = Known::default();
-        assert_eq!(known.choose(A, INBOX, 1, false), Choice::Store);
-        assert_eq!(known.choose(A, WORK, 2, false), Choice::Elsewhere);
-        assert_eq!(known.belongs(A), Some(INBOX));
-        let mut known = Known::default();
-        known.has(A, WORK);
-        assert_eq!(known.choose(A, INBOX, 1, false), Choice::Elsewhere);
-        assert_eq!(known.belongs(A), None);
+        let both = [(INBOX, 1), (WORK, 2)];
+        assert_eq!(choices(&mut known(&[], 0, 0), &both), [Store(1), Store(1)]);
+        for (folders, came, settled) in [
+            (&[WORK][..], 1, Settled::CopyFrom(WORK)),
+            (&[WORK], 2, Settled::Deleted),
+            (&[WORK, WORK], 2, Settled::Moved),
+        ] {
+            let mut known = known(folders, 0, came);
+            assert_eq!(choices(&mut known, &both), [Elsewhere(1), There]);
+            assert_eq!(known.settle(A).expect("settled"), settled);
+        }
     }
 
     #[test]
-    fn the_last_part_is_not_remembered_and_nothing_else_changes() {
-        let mut known = Known::default();
-        known.has(B, INBOX);
-        known.ends_with(2);
-        assert_eq!(known.choose(A, INBOX, 1, false), Choice::Store);
-        assert_eq!(
-            [A, A, B, B].map(|it| known.choose(it, INBOX, 2, false)),
-            [Choice::There, Choice::Store, Choice::There, Choice::Store]
-        );
-        assert_eq!(known.choose(D, INBOX, 2, true), Choice::Store);
-        assert_eq!(known.choose(D, WORK, 2, true), Choice::Elsewhere);
-        let size = known.counts.len();
-        assert_eq!([C, C].map(|it| known.choose(it, INBOX, 2, false)), [Choice::Store; 2]);
-        assert_eq!(known.counts.len(), size);
+    fn one_moved_mail_does_not_stand_for_two() {
+        let mut known = known(&[WORK], 0, 1);
+        assert_eq!(choices(&mut known, &[(INBOX, 1); 2]), [Elsewhere(1), Elsewhere(2)]);
+        let settled = [(); 2].map(|()| known.settle(A).expect("settled"));
+        assert_eq!(settled, [Settled::Moved, Settled::CopyFrom(WORK)]);
     }
 
     #[test]
     fn what_was_deleted_stays_away() {
-        let mut known = Known::default();
-        known.had(A);
-        assert_eq!(known.choose(A, INBOX, 1, false), Choice::Deleted);
-    }
-
-    #[test]
-    fn what_came_and_is_gone_was_deleted() {
-        let came = |times, known: &mut Known| known.came(HashMap::from([(A, times)]));
-        let mut known = Known::default();
-        came(1, &mut known);
-        assert_eq!(known.choose(A, INBOX, 1, false), Choice::Deleted);
-        let mut known = Known::default();
-        known.has(A, INBOX);
-        came(1, &mut known);
-        assert_eq!(
-            [1, 1].map(|it| known.choose(A, INBOX, it, false)),
-            [Choice::There, Choice::Store]
-        );
-        let mut known = Known::default();
-        known.had(A);
-        came(1, &mut known);
-        assert_eq!(
-            [1, 1].map(|it| known.choose(A, INBOX, it, false)),
-            [Choice::Deleted, Choice::Store]
-        );
+        for (had, came) in [(1, 0), (0, 1), (1, 1)] {
+            assert_eq!(choices(&mut known(&[], had, came), &[(INBOX, 1); 2]), [Deleted, Store(2)]);
+        }
     }
 }

@@ -2,24 +2,15 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use dag_client::v1::{
-    CopyMessagesRequest, Folder, ListRecoverableItemsRequest, MessageMeta, SpecialUse, UidSet,
-    UpdateFolderRequest,
-};
+use dag_client::v1::{Folder, SpecialUse, UpdateFolderRequest};
 use dag_client::{Client, Error, FieldMask, Reason};
 use mail_files::Numbers;
 
-use super::known::{Content, Known};
+use super::known::Content;
 use super::names::adapt;
 use super::report::Report;
 use super::roles::{Candidate, handovers};
-use crate::connect::failure;
-use crate::failure::Result;
-use crate::mail::folders::levels;
 use crate::mail::folders::{Folders, usual_use};
-
-/// Messages that one request may copy.
-const COPIED_TOGETHER: usize = 1_000;
 
 /// The mailbox. Folders have numbers here, whether they are there yet or not.
 pub struct Target<'a> {
@@ -69,44 +60,6 @@ impl<'a> Target<'a> {
         Ok(Self { folders, ..Self::empty(client, address) })
     }
 
-    /// Reads what the mailbox has. `deleted`: and what it had.
-    pub async fn read(
-        client: &'a Client,
-        address: &'a str,
-        known: &mut Known,
-        deleted: bool,
-    ) -> Result<Self> {
-        let failed = |error: &Error| failure(format!("Cannot read mailbox {address}."), error);
-        let mut target = Self::open(client, address).await.map_err(|error| failed(&error))?;
-        for folder in target.folders.all().to_vec() {
-            let path: Vec<String> =
-                levels(&folder, target.folders.all()).into_iter().map(str::to_owned).collect();
-            let number = target.number(&path);
-            let messages = client.list_all(address, &folder.folder_id).await;
-            for message in messages.map_err(|error| failed(&error))? {
-                content(&message.blake3).into_iter().for_each(|content| known.has(content, number));
-            }
-        }
-        if deleted {
-            target.read_deleted(known).await.map_err(|error| failed(&error))?;
-        }
-        Ok(target)
-    }
-
-    async fn read_deleted(&self, known: &mut Known) -> Result<(), Error> {
-        let mut request = ListRecoverableItemsRequest::default();
-        loop {
-            let page = self.client.recoverable_items(self.address, request.clone()).await?;
-            // An older node does not tell the content.
-            let contents = page.items.iter().filter_map(|item| content(&item.blake3));
-            contents.for_each(|content| known.had(content));
-            if page.next_page_token.is_empty() {
-                return Ok(());
-            }
-            request.page_token = page.next_page_token;
-        }
-    }
-
     /// The number of a folder with these names from the top, which are adapted if necessary.
     pub fn number(&mut self, path: &[String]) -> u32 {
         if let Some(number) = self.numbers.get(path) {
@@ -135,7 +88,7 @@ impl<'a> Target<'a> {
         self.paths[number as usize].join("/")
     }
 
-    /// The source says what a folder is for.
+    /// The source says what a folder is for. An export can say that it has no role.
     pub fn is_for(&mut self, number: u32, special_use: SpecialUse) {
         self.uses.insert(number, special_use);
     }
@@ -279,44 +232,5 @@ impl<'a> Target<'a> {
     /// How many folders were made.
     pub fn made(&self) -> u64 {
         self.folders.made
-    }
-
-    /// Gives messages of one folder a place in another one as well. Gives those that were found, and whether they
-    /// are new there.
-    pub async fn copy(
-        &mut self,
-        from: u32,
-        to: u32,
-        contents: &[Content],
-    ) -> Result<HashMap<Content, bool>, Error> {
-        let (source, target) = (self.folder(from).await?, self.folder(to).await?);
-        let listed = self.client.list_all(self.address, &source.folder_id).await?;
-        let uid = |message: &MessageMeta| Some((content(&message.blake3)?, message.uid));
-        let uids: HashMap<Content, u32> = listed.iter().filter_map(uid).collect();
-        let found = contents.iter().filter_map(|it| Some((*uids.get(it)?, *it)));
-        let mut wanted: Vec<(u32, Content)> = found.collect();
-        wanted.sort_unstable();
-        wanted.dedup();
-        let mut copied = HashMap::new();
-        for some in wanted.chunks(COPIED_TOGETHER) {
-            let mut hasher = blake3::Hasher::new();
-            for id in [&source.folder_id, &target.folder_id] {
-                hasher.update(id.as_bytes()).update(b" ");
-            }
-            some.iter().for_each(|(uid, _)| {
-                hasher.update(&uid.to_be_bytes());
-            });
-            let request = CopyMessagesRequest {
-                folder_id: source.folder_id.clone(),
-                expected_uid_validity: source.uid_validity,
-                uids: Some(some.iter().map(|(uid, _)| *uid).collect::<UidSet>()),
-                to_folder_id: target.folder_id.clone(),
-                request_id: format!("import-{}", &hasher.finalize().to_hex()[..32]),
-                ..CopyMessagesRequest::default()
-            };
-            let answer = self.client.copy(self.address, request).await?;
-            copied.extend(some.iter().map(|(_, content)| (*content, !answer.replayed)));
-        }
-        Ok(copied)
     }
 }
