@@ -222,6 +222,12 @@ pub async fn run(cli: Cli) -> Result {
     let done = if needs_others { waiting::tell(admin, form, work).await } else { work.await };
     match done {
         Ok(()) => Ok(()),
+        // An unanswered call leaves no doubt if it could not have changed anything.
+        Err(failure @ Failure { exit: exit::Exit::Unknown, gave_up: true, .. })
+            if Invocation::current().changes_nothing =>
+        {
+            Err(Failure { exit: exit::Exit::Failed, ..failure })
+        }
         Err(failure) => Err(identity::explain(failure, admin).await),
     }
 }

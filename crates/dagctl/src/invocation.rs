@@ -8,7 +8,7 @@ use clap::parser::ValueSource;
 use dag_admin::deadline::Deadline;
 
 /// The options that say which cluster is meant, and who asks it.
-const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certificate", "tls-key"];
+pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certificate", "tls-key"];
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.

@@ -11,7 +11,9 @@ use clap::error::ErrorKind;
 
 use crate::cli::Cli;
 use crate::exit::Exit;
+use crate::invocation::TARGET;
 use crate::output::warn;
+use crate::suggestion::quoted;
 
 /// Cmdlets of Exchange, the beginning of our command, and the parameters whose values follow it, in order.
 const CMDLETS: [(&str, &str, &[&str]); 31] = [
@@ -100,7 +102,7 @@ pub fn explain(error: &clap::Error) -> ExitCode {
 fn without_environment(text: &str, kind: ErrorKind) -> String {
     let mut text = text.to_owned();
     if kind == ErrorKind::MissingRequiredArgument {
-        for option in ["cluster", "nodes", "tls-authority", "tls-certificate", "tls-key"] {
+        for option in TARGET {
             let name =
                 if option.starts_with("tls") { "FILE".into() } else { option.to_uppercase() };
             text = text.replace(&format!(" --{option} <{name}>"), "");
@@ -111,9 +113,27 @@ fn without_environment(text: &str, kind: ErrorKind) -> String {
 
 /// The command that these words were meant to be, as this program takes it.
 fn meant(words: &[String]) -> Option<String> {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let (words, target) = without_target(words);
     let candidates = [cmdlet(&words), known_words(&words), turned(&words), joined(&words)];
-    candidates.into_iter().flatten().find(|line| is_understood(line)).map(|line| line.join(" "))
+    let line = candidates.into_iter().flatten().find(|line| is_understood(line))?;
+    let line = line.iter().map(String::as_str).chain(target);
+    Some(line.map(quoted).collect::<Vec<_>>().join(" "))
+}
+
+/// Separates the options that select the cluster, which every guess must keep.
+fn without_target(typed: &[String]) -> (Vec<&str>, Vec<&str>) {
+    let (mut words, mut target) = (Vec::new(), Vec::new());
+    let mut typed = typed.iter().map(String::as_str);
+    while let Some(word) = typed.next() {
+        let option = word.strip_prefix("--").and_then(|it| it.split('=').next());
+        if option.is_some_and(|option| TARGET.contains(&option)) {
+            target.push(word);
+            target.extend(if word.contains('=') { None } else { typed.next() });
+        } else {
+            words.push(word);
+        }
+    }
+    (words, target)
 }
 
 fn is_understood(line: &[String]) -> bool {
@@ -215,6 +235,15 @@ mod tests {
         ] {
             assert_eq!(of(theirs).as_deref(), Some(ours), "{theirs}");
         }
+    }
+
+    #[test]
+    fn a_guess_keeps_the_cluster() {
+        for theirs in ["--nodes n:1 drain a1 --tls-key=k", "drain --nodes n:1 a1 --tls-key=k"] {
+            assert_eq!(of(theirs).as_deref(), Some("node drain a1 --nodes n:1 --tls-key=k"));
+        }
+        let ours = of("Get-MailboxDatabaseCopyStatus --cluster it's");
+        assert_eq!(ours.as_deref(), Some(r"copies --cluster 'it'\''s'"));
     }
 
     #[test]

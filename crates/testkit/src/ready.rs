@@ -7,7 +7,7 @@ use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::{GetNodeRequest, GetNodeResponse};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Whether the node at this address answers `GetNode` now.
 pub async fn answers(admin: SocketAddr, tls: Option<&ClientTlsConfig>) -> bool {
@@ -24,7 +24,11 @@ async fn ask(admin: SocketAddr, tls: Option<&ClientTlsConfig>) -> anyhow::Result
         None => Endpoint::from_shared(format!("http://{admin}"))?,
         Some(tls) => Endpoint::from_shared(format!("https://{admin}"))?.tls_config(tls.clone())?,
     };
-    let channel = endpoint.connect_timeout(PATIENCE).timeout(PATIENCE).connect().await?;
-    let answer = DagAdminServiceClient::new(channel).get_node(GetNodeRequest {}).await?;
+    // The endpoint's own timeouts do not cover the TLS handshake.
+    let asked = async {
+        let channel = endpoint.connect().await?;
+        anyhow::Ok(DagAdminServiceClient::new(channel).get_node(GetNodeRequest {}).await?)
+    };
+    let answer = tokio::time::timeout(PATIENCE, asked).await??;
     Ok(answer.into_inner())
 }

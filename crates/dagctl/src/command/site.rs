@@ -295,7 +295,9 @@ async fn settled(
     loop {
         let answer = ask(request.clone(), admin).await?;
         let unsure = answer.checks.iter().find(|it| it.name == "sites-settled" && !it.passed);
-        let Some(unsure) = unsure.filter(|_| Instant::now() < end) else { return Ok(answer) };
+        let Some(unsure) = unsure.filter(|_| Instant::now() + LOOK < end) else {
+            return Ok(answer);
+        };
         if !std::mem::replace(&mut told, true) {
             form.say(format!("waiting for nodes to respond or time out: {}", unsure.value));
         }

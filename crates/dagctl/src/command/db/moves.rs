@@ -232,7 +232,7 @@ async fn move_when_ready(
             Ok(plan) => plan.checks.iter().find(|it| !it.passed && !it.skipped).map(|it| &it.name),
             Err(refused) => refused.check.as_ref(),
         };
-        let Some(check) = check.filter(|_| Instant::now() < end) else { return answer };
+        let Some(check) = check.filter(|_| Instant::now() + LOOK < end) else { return answer };
         let status = admin.get_status().await?;
         let Some(node) = copy_catching_up(order, Some(check), &status) else { return answer };
         if !std::mem::replace(&mut told, true) {

@@ -152,7 +152,7 @@ async fn plan(
             stream::iter(wanted.iter().map(plan)).buffered(AT_ONCE).try_collect().await?;
         let mut refusing = planned.iter().filter_map(|line| failing(&line.change));
         match refusing.find(passes) {
-            Some(check) if Instant::now() < end => {
+            Some(check) if Instant::now() + LOOK < end => {
                 if !std::mem::replace(&mut told, true) {
                     form.say(format!("waiting for gates: {}", check.value));
                 }

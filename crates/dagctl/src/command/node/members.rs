@@ -200,7 +200,7 @@ async fn carry(
     let answer = loop {
         let answer = admin.change(&doing, ATTEMPT, &request, Client::join_node).await;
         let is_early = |failure: &Failure| failure.check.as_deref() == Some("takeover-wait");
-        if !answer.as_ref().is_err_and(is_early) || Instant::now() >= end {
+        if !answer.as_ref().is_err_and(is_early) || Instant::now() + RETRY >= end {
             break answer?;
         }
         if !std::mem::replace(&mut told, true) {
