@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::ask::{self, Ending};
 use cluster::secured::{ANN, CALM, Secured};
+use dag_client::{Client, Options, Tls};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 /// Far above the timeouts in this file, and below the default of 30 seconds.
@@ -126,4 +127,24 @@ async fn a_long_command_ends_without_progress_and_goes_on_with_it() -> anyhow::R
         ensure!(ending.code != 0 && ending.words.contains("gave up after 2 s"), "{ending:?}");
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mail_client_connects_again_after_a_handshake_that_never_ends() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Secured::single("").await?;
+    let (node, files) = (cluster.node("n1")?.clients, cluster.files("operator"));
+    let proxy = tokio::net::TcpListener::bind((node.ip(), 0)).await?;
+    let endpoint = format!("https://{}", proxy.local_addr()?);
+    let forwarding = tokio::spawn(async move {
+        let _never_answered = proxy.accept().await?;
+        let (mut client, _) = proxy.accept().await?;
+        let mut node = tokio::net::TcpStream::connect(node).await?;
+        tokio::io::copy_bidirectional(&mut client, &mut node).await
+    });
+    let tls = Some(Tls::read(&files.authority, Some((&files.certificate, &files.key)))?);
+    let options = Options { tls, ..Options::default() };
+    let located = Client::connect([endpoint], options)?.locate(ANN).await;
+    forwarding.abort();
+    Ok(located.map(drop)?)
 }

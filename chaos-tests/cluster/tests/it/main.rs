@@ -11,6 +11,7 @@ mod bad_input;
 mod body_files;
 mod clocks;
 mod clones;
+mod command_tree;
 mod convergence;
 mod cut_off;
 mod damage;
