@@ -42,6 +42,7 @@
 //! | [`granter`] | the control leader: confirmation, grants, the takeover wait |
 //! | [`hearing`] | a control leader that nobody reaches gives its office up |
 //! | [`keeper`] | one node's part: feeds gate and granter in the right order, for every shell |
+//! | [`listening`] | a restarted node listens for a survivor before it asks for a lease |
 //! | [`mount`] | which entries `apply` still accepts under a mount |
 //! | [`step_fence`] | which step of an operation a node still carries out |
 #![no_std]
@@ -56,6 +57,7 @@ pub mod gate;
 pub mod granter;
 pub mod hearing;
 pub mod keeper;
+pub mod listening;
 pub mod message;
 pub mod mount;
 pub mod permit;

@@ -11,6 +11,7 @@ use active_manager::claim::MOVE_DELAY;
 use active_manager::eligibility;
 use dac::hearing::Unreached;
 use dac::keeper::{Action, Heard, Lease, Seen};
+use dac::listening::{self, Peer};
 use dac::{Closed, LeaseTimes};
 use dag_api::admin::v1::GateState;
 use dag_format::links;
@@ -283,30 +284,28 @@ fn look(node: &Node, gate: &NodeGate) -> (Option<Group>, Option<u64>) {
     (group, term)
 }
 
-/// Whether a node that has just restarted should not ask for its first lease yet. A silent node may have continued
-/// alone at an address that this one does not know. It calls once per renewal, and its lineage must arrive before a
-/// gate opens here: a gate that is open does not yield to a minority. A caller at a new address is heard only
-/// after [`MOVE_DELAY`], so the wait is that much longer once one has called.
+/// Collects what [`listening::awaits_survivor`] decides by.
 fn awaits_survivor(node: &Node) -> bool {
-    const RENEWALS: u64 = 3;
     let Ok(member) = node.member() else { return false };
-    let (running, to_call) = (node.running().0, RENEWALS * member.lease_times().renewal.0);
-    // The gate adopts a minority's lineage only after it has been closed for the time of a promise.
-    if running >= MOVE_DELAY.0 + member.lease_times().promise().0 || node.boot().counter <= 1 {
+    if node.boot().counter <= 1 {
         return false;
     }
+    let own = member.peers.lineage().epoch;
+    let peer = |id: NodeId| {
+        let Some(report) = node.reports.of(id) else {
+            let is_moving = node.store.addresses.claims.is_moving(id);
+            return if is_moving { Peer::Moving } else { Peer::Silent };
+        };
+        match report.gate.as_ref().filter(|gate| gate.state() == GateState::Open) {
+            Some(gate) if gate.lineage.as_ref().is_some_and(|it| it.epoch > own) => Peer::Survivor,
+            Some(_) => Peer::Serving,
+            None => Peer::Closed,
+        }
+    };
     let others = member.peers.members().into_iter();
     let others = others.filter(|(id, other)| *id != node.id() && !other.witness);
-    let reports: Vec<_> = others.map(|(id, _)| (id, node.reports.of(id))).collect();
-    let is_awaited = |id| running < to_call || node.store.addresses.claims.is_moving(id);
-    let gates = reports.iter().filter_map(|(_, report)| report.as_ref()?.gate.as_ref());
-    let open = gates.filter(|gate| gate.state() == GateState::Open);
-    let own = member.peers.lineage().epoch;
-    let (newer, serving): (Vec<_>, Vec<_>) =
-        open.partition(|gate| gate.lineage.as_ref().is_some_and(|it| it.epoch > own));
-    // Having heard the survivor does not end the wait: a node that has not heard it yet would confirm the lease.
-    let is_silent = reports.iter().any(|(id, report)| report.is_none() && is_awaited(*id));
-    (is_silent || !newer.is_empty()) && serving.is_empty()
+    let peers: Vec<Peer> = others.map(|(id, _)| peer(id)).collect();
+    listening::awaits_survivor(&member.lease_times(), MOVE_DELAY, node.running(), &peers)
 }
 
 impl Node {
