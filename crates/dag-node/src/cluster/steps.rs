@@ -16,7 +16,7 @@ use dag_api::admin::v1::take_step_request::What;
 use dag_api::{Problem, Reason};
 use dag_format::meta::TakenStep;
 use dag_types::{DatabaseId, ReplicaId};
-use replication::TransferError;
+use replication::{MembersError, TransferError};
 use storage::identity::NodeRoot;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
@@ -29,6 +29,8 @@ const LEVEL: Duration = Duration::from_secs(5);
 /// How long the joint change of a database's voters may take.
 const VOTERS: Duration = Duration::from_secs(8);
 const LOOK: Duration = Duration::from_millis(10);
+/// The check that fails when a step reaches a node whose copy does not lead.
+pub const NOT_ACTIVE: &str = "active";
 
 /// What came of a step, in words, or why it was not done.
 pub type Outcome = Result<String, Problem>;
@@ -194,8 +196,11 @@ impl Node {
         let voters = step.replicas.iter().copied().map(ReplicaId).collect();
         let changed = group.change_members(&members, &voters, by).await;
         changed.map_err(|error| {
-            let check = Problem::new(Reason::CheckFailed, error.to_string()).check("voters");
-            check.database(database)
+            let check = match error {
+                MembersError::NotLeader(_) => NOT_ACTIVE,
+                MembersError::Refused { .. } | MembersError::OutcomeUnknown { .. } => "voters",
+            };
+            Problem::new(Reason::CheckFailed, error.to_string()).check(check).database(database)
         })?;
         Ok(format!("{} copies vote", step.replicas.len()))
     }
@@ -208,7 +213,7 @@ fn runs(state: &ControlState, operation: u64) -> bool {
 
 fn not_transferred(database: DatabaseId, error: &TransferError) -> Problem {
     let check = match error {
-        TransferError::NotLeader(_) => "active",
+        TransferError::NotLeader(_) => NOT_ACTIVE,
         TransferError::NotAVoter { .. } => "voter",
         TransferError::Target(_) => "reachable",
         TransferError::MayNotCampaign => "may-campaign",

@@ -20,12 +20,11 @@ impl Leader {
     /// Exactly these nodes vote in the control group, each by the copy that the control log names.
     pub(super) async fn place_control_voters(&self, at: &Execution, nodes: &[u64]) -> StepResult {
         let voters: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
-        let reports = self.node.cluster_reports(STALE);
-        if self.node.control().is_some_and(|state| !can_form_majority(&state, &reports, &voters)) {
-            return Err(StepError::failed(
-                "the voters are unchanged, because too many of the requested ones were lost",
-            ));
-        }
+        // A machine that replaces a lost one may have started only a moment ago.
+        let are_heard = |lead: &Leadership, _: &GroupStatus| {
+            can_form_majority(&lead.state, &self.node.cluster_reports(STALE), &voters)
+        };
+        self.until(at, "a majority of the requested voters responds", PATIENCE, are_heard).await?;
         let order = PlaceControlVoters { nodes: nodes.to_vec(), term: at.term };
         self.order_at(at, Order::PlaceControlVoters(order)).await?;
         let vote = |lead: &Leadership, status: &GroupStatus| {
