@@ -379,7 +379,8 @@ pub fn due_by_itself(
     now: u64,
 ) -> Vec<(DatabaseId, NodeId)> {
     let mut building: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for seed in &state.seeds {
+    // The seeds of a database that is down wait for it, and must not hold up those of other databases.
+    for seed in state.seeds.iter().filter(|seed| reports.active(seed.database()).is_some()) {
         *building.entry(seed.node()).or_default() += 1;
     }
     let mut due = Vec::new();

@@ -159,6 +159,8 @@ fn a_failed_copy_is_built_by_itself_after_the_delay_and_not_on_a_busy_node() {
     };
     scene.run(Order::SeedCopy(order));
     assert_eq!(due(&scene, 5 + DELAY_MS), failed[1..PER_NODE]);
+    scene.copy("DB1", 1).status = CopyStatus::Failed;
+    assert_eq!(due(&scene, 5 + DELAY_MS), failed[1..], "a stalled seed leaves its place");
     scene.node(2).reachable = false;
     assert_eq!(due(&scene, 5 + DELAY_MS), []);
 }

@@ -83,10 +83,15 @@ fn look(node: &Arc<Node>, building: &mut BTreeMap<ReplicaId, Building>) {
             running.stop.store(true, Ordering::SeqCst);
         }
     }
-    for seed in wanted {
+    wanted.retain(|seed| {
         let shown = node.seeds.shown(seed.replica()).unwrap_or_default();
-        let over = shown.failed || shown.progress.phase >= Phase::Built;
-        if over || building.contains_key(&seed.replica()) {
+        !shown.failed && shown.progress.phase < Phase::Built
+    });
+    if wanted.len() > seed::PER_NODE {
+        wanted = prefer_feasible(node, wanted, building);
+    }
+    for seed in wanted {
+        if building.contains_key(&seed.replica()) {
             continue;
         }
         let waits = building.len() >= seed::PER_NODE;
@@ -95,6 +100,33 @@ fn look(node: &Arc<Node>, building: &mut BTreeMap<ReplicaId, Building>) {
             building.insert(seed.replica(), start(node, seed));
         }
     }
+}
+
+/// Puts the seeds that have a source first. If one of them is waiting, those without a source give up their places,
+/// and resume later.
+fn prefer_feasible<'a>(
+    node: &Node,
+    wanted: Vec<&'a SeedRecord>,
+    building: &BTreeMap<ReplicaId, Building>,
+) -> Vec<&'a SeedRecord> {
+    let (feasible, stalled): (Vec<_>, Vec<_>) =
+        wanted.into_iter().partition(|seed| seed.relocates() || source(node, seed, 0).is_some());
+    if feasible.iter().any(|seed| !building.contains_key(&seed.replica())) {
+        for running in stalled.iter().filter_map(|seed| building.get(&seed.replica())) {
+            running.stop.store(true, Ordering::SeqCst);
+        }
+    }
+    [feasible, stalled].concat()
+}
+
+/// The sources of a seed in turn, the best one first.
+fn source(node: &Node, seed: &SeedRecord, turn: usize) -> Option<NodeId> {
+    let state = node.control()?;
+    let record = state.database(seed.database())?;
+    let reports = node.cluster_reports(STALE);
+    let wish = (seed.from != 0).then_some(NodeId(seed.from));
+    let sources = seed::sources(&state, &reports, record, node.id(), wish);
+    (!sources.is_empty()).then(|| sources[turn % sources.len()])
 }
 
 fn start(node: &Arc<Node>, seed: &SeedRecord) -> Building {
@@ -190,7 +222,7 @@ impl Build {
             if target.is_built() {
                 return Ok(true);
             }
-            let Some(source) = self.source(turn) else {
+            let Some(source) = source(&self.node, seed, turn) else {
                 self.tell(&target, None, "no healthy copy is reachable to seed from");
                 tokio::time::sleep(PAUSE).await;
                 continue;
@@ -253,16 +285,6 @@ impl Build {
             self.node.disk_took().await;
         }
         Ok(false)
-    }
-
-    /// The sources in turn, the best one first.
-    fn source(&self, turn: usize) -> Option<NodeId> {
-        let state = self.node.control()?;
-        let record = state.database(self.seed.database())?;
-        let reports = self.node.cluster_reports(STALE);
-        let wish = (self.seed.from != 0).then_some(NodeId(self.seed.from));
-        let sources = seed::sources(&state, &reports, record, self.node.id(), wish);
-        (!sources.is_empty()).then(|| sources[turn % sources.len()])
     }
 
     async fn build_from(&self, target: &mut Target, source: NodeId) -> Result<Ended, SeedFault> {
