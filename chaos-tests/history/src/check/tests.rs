@@ -334,6 +334,13 @@ fn m5_finds_a_conditional_store_that_was_carried_out_in_spite_of_its_condition()
 }
 
 #[test]
+fn m5_accepts_a_jump_that_keeps_the_flags() {
+    let (mut story, jumped) = (sound(), 1 << 41);
+    story.read(&[message("a", 1, jumped, &["seen"]), message("c", 3, jumped, &[])], 4, jumped);
+    assert!(matches!(story.verdict(Rule::M5), Verdict::Held(_)));
+}
+
+#[test]
 fn m5_finds_a_store_that_was_lost_in_a_jump() {
     let (mut story, jumped) = (sound(), 1 << 41);
     story.store(1, "flagged", 8);
