@@ -52,6 +52,7 @@ pub enum Code {
     MaximaTooLow,
     NoMaximum,
     NodeBlocked,
+    NoRetention,
     BalancingOff,
     ShortMoveBlock,
     QueueLimitHigh,
@@ -78,7 +79,7 @@ impl Code {
 }
 
 /// Every code, its name, and what follows from it. `docs/lint.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 31] = [
+pub const CODES: [(Code, &str, &str); 32] = [
     (
         Code::FewControlVoters,
         "FEW_CONTROL_VOTERS",
@@ -157,6 +158,12 @@ pub const CODES: [(Code, &str, &str); 31] = [
     ),
     (Code::NoMaximum, "NO_MAXIMUM", "after failovers, one node may have to serve every database"),
     (Code::NodeBlocked, "NODE_BLOCKED", "no database is activated on that node automatically"),
+    (
+        Code::NoRetention,
+        "NO_RETENTION",
+        "mail that a user or a thief deletes from a new mailbox cannot be recovered, unless a \
+         snapshot has it",
+    ),
     (
         Code::BalancingOff,
         "BALANCING_OFF",

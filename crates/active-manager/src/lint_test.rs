@@ -22,7 +22,7 @@ fn tidy(shape: &str, names: &[&str]) -> Scene {
     for node in nodes {
         limit(&mut scene, node, 10);
     }
-    rush(&mut scene, Timeouts::WAN);
+    set(&mut scene, |settings| settings.retention_ms = Settings::RETENTION_MS);
     scene
 }
 
@@ -126,7 +126,7 @@ fn a_site_that_holds_the_control_majority_is_named_once() {
 
 #[test]
 fn every_other_code_has_a_world_that_shows_it_alone() {
-    let worlds: [(Code, fn(&mut Scene)); 19] = [
+    let worlds: [(Code, fn(&mut Scene)); 20] = [
         (Code::SharedHost, |scene| {
             let host = scene.control.nodes[0].peer_address.replace(":1", ":9");
             scene.control.nodes[1].peer_address = host;
@@ -175,6 +175,7 @@ fn every_other_code_has_a_world_that_shows_it_alone() {
         }),
         (Code::NoMaximum, |scene| limit(scene, 2, 0)),
         (Code::NodeBlocked, |scene| block(scene, 4)),
+        (Code::NoRetention, |scene| set(scene, |settings| settings.retention_ms = 0)),
         (Code::BalancingOff, |scene| set(scene, |settings| settings.auto_balance = false)),
         (Code::ShortMoveBlock, |scene| set(scene, |settings| settings.move_block_ms = 59_999)),
         (Code::QueueLimitHigh, |scene| set(scene, |settings| settings.replay_queue_max = 10_001)),
@@ -231,4 +232,10 @@ fn every_code_stands_in_its_row_and_in_the_document() {
         assert_eq!((*code as usize, code.name(), code.why()), (i, *name, *why));
         assert_eq!(row, alloc::format!("| `{name}` | {why} |"));
     }
+}
+
+#[test]
+fn only_a_dag_that_is_created_with_version_3_begins_with_a_retention_period() {
+    let retention = |version| Scene::of_version(version, SOUND, &[]).control.settings.retention_ms;
+    assert_eq!([retention(1), retention(2), retention(3)], [0, 0, 14 * 24 * 3_600_000]);
 }

@@ -44,6 +44,9 @@ impl DagVersion {
     /// From this one on a database may go on from a copy of an earlier generation.
     pub const OLD_COPIES_SERVE: Self = Self(3);
 
+    /// The first version with a default retention period for new mailboxes.
+    pub const DEFAULT_RETENTION: Self = Self(3);
+
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {
         Self(stored.max(Self::FIRST.0))

@@ -12,7 +12,7 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 20] = [
+const BULK: [&str; 23] = [
     "cert",
     "completion",
     "db verify",
@@ -23,7 +23,10 @@ const BULK: [&str; 20] = [
     "mail fetch",
     "mail import",
     "mail list",
+    "mail recover",
+    "mail recoverable",
     "mail restore",
+    "mailbox apply-retention",
     "mailbox create",
     "mailbox delete",
     "mailbox list",

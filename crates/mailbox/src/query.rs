@@ -14,6 +14,7 @@ mod relocation;
 mod search;
 mod trace;
 mod verify;
+mod whereabouts;
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -37,6 +38,7 @@ pub use relocation::{ChangedRows, Shipment, changed_rows};
 pub use search::{Search, search_messages};
 pub use trace::{TraceFilter, TracePosition, Traced, search_trace};
 pub use verify::{MailboxDigest, database_digest, mailbox_digests, recompute_digest};
+pub use whereabouts::{Whereabouts, folder_path, whereabouts};
 
 use crate::apply::{INBOX, modseq_of, normalise_name};
 use crate::keys::{self, table};

@@ -38,6 +38,7 @@ mod joins;
 mod json_fields;
 mod lint;
 mod lost_numbers;
+mod mail_recovered;
 mod mailboxes;
 mod members;
 mod monitoring;

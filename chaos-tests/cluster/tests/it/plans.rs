@@ -56,6 +56,7 @@ const INDEPENDENT: &[&[Case]] = &[
         ("mail import MESSAGE --to fay@example.org --create --db DB77", false),
         ("mail import MESSAGE --to fay@example.org --create --db DB1", true),
     ],
+    &[("mail recover ann@example.org --item 77", false)],
     &[("mail restore ann@example.org --from-snapshot SNAPSHOT --to Restored", true)],
     &[
         ("snapshot create DB1 --node b2", true),
@@ -113,6 +114,7 @@ const INDEPENDENT: &[&[Case]] = &[
 /// These change where databases are, so they run afterwards and one at a time.
 const IN_ORDER: &[Case] = &[
     ("copy reseed DB1@b2 --follow", true),
+    ("mailbox apply-retention", true),
     ("db create DB4 --copies b2", true),
     ("db set DB1 --survive node", true),
     ("node limit b2 --maximum-active 9", true),

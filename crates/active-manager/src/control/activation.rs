@@ -262,6 +262,9 @@ pub struct Settings {
     /// A site that is silent for so long is given up without a command; 0: by hand only.
     #[prost(uint64, tag = "9")]
     pub site_failover_ms: u64,
+    /// How long new mailboxes keep expunged messages; 0: they keep none.
+    #[prost(uint64, tag = "10")]
+    pub retention_ms: u64,
 }
 
 /// An executable that is run when something happens, on the control leader's node.
@@ -330,7 +333,10 @@ impl Settings {
         snapshot_every_ms: None,
         snapshots_kept: None,
         site_failover_ms: 0,
+        retention_ms: 0,
     };
+    /// The retention period that a new DAG begins with.
+    pub const RETENTION_MS: u64 = 14 * 24 * 3_600_000;
     /// A snapshot a day,
     pub const SNAPSHOT_EVERY_MS: u64 = 24 * 3_600_000;
     /// kept for 24, 48 and 72 hours.
@@ -365,6 +371,7 @@ impl Settings {
         if self.site_failover_ms > 0 {
             within("site_failover_ms", self.site_failover_ms, 10_000, DAY);
         }
+        within("retention_ms", self.retention_ms, 0, 3650 * DAY);
         within("snapshots_kept", self.snapshot_keep().into(), 1, 100);
         problems.extend(self.hooks.iter().filter_map(Hook::problem));
         if self.hooks.len() > Hook::MOST {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dag_types::{Boot, DagVersion, DatabaseId, Generation, LogId, NodeId, StateView, StoreId};
 use prost::Message;
 
+use super::activation::{SETTINGS, Settings};
 use super::command::{
     Command, CreateDag, CreateDatabase, Founder, NoteSnapshot, Order, RegisterBoot, SnapshotNote,
 };
@@ -154,6 +155,10 @@ fn create_dag<V: StateView>(
         change.put(number_key(NODES, node.node), node);
     }
     put_first_databases(change, command, &definition, &nodes, DagVersion::of(order.version));
+    if DagVersion::of(order.version) >= DagVersion::DEFAULT_RETENTION {
+        let settings = Settings { retention_ms: Settings::RETENTION_MS, ..Settings::DEFAULT };
+        change.put(SETTINGS, &settings);
+    }
     Ok(Verdict::Done(Outcome::DagCreated(DagCreated { replayed: false })))
 }
 

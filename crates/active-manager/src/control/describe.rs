@@ -124,6 +124,7 @@ fn settings(found: &mut Differences, before: &Settings, after: &Settings) {
     found.add("snapshot_every_ms", before.snapshot_every(), after.snapshot_every());
     found.add("snapshots_kept", before.snapshot_keep(), after.snapshot_keep());
     found.add("site_failover_ms", before.site_failover_ms, after.site_failover_ms);
+    found.add("retention_ms", before.retention_ms, after.retention_ms);
     found.add("hooks", hooks(before), hooks(after));
 }
 

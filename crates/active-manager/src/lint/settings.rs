@@ -16,6 +16,7 @@ impl Lint<'_> {
     pub(super) fn settings(&mut self) {
         self.maxima();
         self.blocked();
+        self.retention();
         self.balancing();
         self.queues();
         self.operations();
@@ -72,6 +73,15 @@ impl Lint<'_> {
                 let advice = format!("`dagctl node allow {}`", node.name);
                 self.of_node(Code::NodeBlocked, node, format!("blocked{by}"), advice);
             }
+        }
+    }
+
+    fn retention(&mut self) {
+        if self.state.settings.retention_ms == 0 {
+            let found = "new mailboxes have no retention period".into();
+            let advice = "`dagctl dag set --retention 14d`, and then `dagctl mailbox \
+                          apply-retention` for the existing ones";
+            self.of_dag(Code::NoRetention, "settings", found, advice);
         }
     }
 

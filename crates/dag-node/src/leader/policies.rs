@@ -66,6 +66,9 @@ impl Leader {
         if is_newer && state.dag.version() < DagVersion::MORE_HOOKS {
             return Err(status::older_nodes(state.dag.version(), DagVersion::MORE_HOOKS));
         }
+        if wish.retention_ms > Some(0) && state.dag.version() < DagVersion::DEFAULT_RETENTION {
+            return Err(status::older_nodes(state.dag.version(), DagVersion::DEFAULT_RETENTION));
+        }
         if wish.site_failover_ms > Some(0) {
             refuse(&[site::third_place(&state)], "site-failover")?;
         }
@@ -79,6 +82,7 @@ impl Leader {
             snapshot_every_ms: wish.snapshot_every_ms.or(before.snapshot_every_ms),
             snapshots_kept: wish.snapshots_kept.or(before.snapshots_kept),
             site_failover_ms: wish.site_failover_ms.unwrap_or(before.site_failover_ms),
+            retention_ms: wish.retention_ms.unwrap_or(before.retention_ms),
             hooks: hooks(before.hooks, wish),
         };
         let settings = Some(shown(&after));
@@ -162,5 +166,6 @@ fn shown(settings: &Settings) -> api::DagSettings {
         snapshot_every_ms: settings.snapshot_every(),
         snapshots_kept: settings.snapshot_keep(),
         site_failover_ms: settings.site_failover_ms,
+        retention_ms: Some(settings.retention_ms),
     }
 }

@@ -616,8 +616,8 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ListRecoverableItemsRequest>,
     ) -> Result<Response<api::ListRecoverableItemsResponse>, Status> {
-        let call = self.mail_call(&request, READ);
-        call.end(self.items(request.into_inner(), call.deadline).await).await
+        let (call, caller) = (self.mail_call(&request, READ), Caller::of(&request));
+        call.end(self.items(request.into_inner(), &caller, call.deadline).await).await
     }
 
     async fn restore_recoverable_items(

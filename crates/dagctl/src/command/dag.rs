@@ -156,6 +156,10 @@ pub struct SetArgs {
     /// that is only cut off accepts until its lease expires.
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     site_failover: Option<Duration>,
+    /// How long new mailboxes keep expunged messages, for example 14, 14d or 2w. 0 disables
+    /// retention
+    #[arg(long, value_name = "DAYS", value_parser = units::duration::days)]
+    retention: Option<u64>,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -172,6 +176,8 @@ struct SettingsLine {
     snapshots_kept: u32,
     /// 0: by hand only.
     site_failover_s: u64,
+    /// Of new mailboxes.
+    retention_s: u64,
     /// Event, executable, and after how many seconds it is killed.
     hooks: Vec<(String, String, u64)>,
 }
@@ -195,6 +201,7 @@ pub async fn set(args: SetArgs, admin: &Admin, form: Form) -> Result {
         snapshot_every_ms: args.snapshot_every.map(millis),
         snapshots_kept: args.snapshots_kept,
         site_failover_ms: args.site_failover.map(millis),
+        retention_ms: args.retention.map(|days| days.saturating_mul(86_400_000)),
         ..ChangeSettingsRequest::default()
     };
     change_settings(request, args.how, admin, form).await
@@ -219,7 +226,15 @@ async fn change_settings(
     let answer = admin
         .change("Cannot change the settings.", WRITE, &request, Client::change_settings)
         .await?;
-    form.print(&line(&answer.settings.unwrap_or_default()), show_settings)
+    let settings = answer.settings.unwrap_or_default();
+    form.print(&line(&settings), show_settings)?;
+    // A node of an earlier release ignores the field.
+    if request.retention_ms > Some(0) && settings.retention_ms.is_none() {
+        return Err(Failure::new(Exit::Failed, "The retention period was not set.")
+            .why("the control leader runs an earlier release; finish the upgrade first")
+            .next("dagctl dag version"));
+    }
+    Ok(())
 }
 
 fn line(settings: &DagSettings) -> SettingsLine {
@@ -232,6 +247,7 @@ fn line(settings: &DagSettings) -> SettingsLine {
         snapshot_every_s: settings.snapshot_every_ms / 1000,
         snapshots_kept: settings.snapshots_kept,
         site_failover_s: settings.site_failover_ms / 1000,
+        retention_s: settings.retention_ms() / 1000,
         hooks: settings
             .hooks
             .iter()
@@ -259,6 +275,7 @@ fn show_settings(line: &SettingsLine) -> String {
             ["snapshot-every".to_owned(), format!("{} s", line.snapshot_every_s)],
             ["snapshots-kept".to_owned(), line.snapshots_kept.to_string()],
             ["site-failover".to_owned(), failover],
+            ["retention".to_owned(), format!("{} d", line.retention_s / 86_400)],
         ]
         .into_iter()
         .chain(hooks),

@@ -3,6 +3,7 @@
 mod accounts;
 pub mod export;
 mod import;
+mod recoverable;
 mod sheet;
 mod trace;
 
@@ -59,6 +60,13 @@ pub enum MailCommand {
     Trace(TraceArgs),
     /// Export one folder or all folders to files, with flags and dates
     Export(ExportArgs),
+    /// List the expunged messages that can be recovered
+    Recoverable(recoverable::Selection),
+    /// Return expunged messages to their folders
+    ///
+    /// Recovered messages get new UIDs. Messages that are still in a folder are left out, so
+    /// running the same command again does not create duplicates.
+    Recover(recoverable::RecoverArgs),
     /// Restore messages from a snapshot
     ///
     /// Restored messages get new UIDs. Running the same restore again does not create duplicates.
@@ -118,6 +126,8 @@ pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {
             fetch(&client, &address, uid, folder).await
         }
         MailCommand::Trace(args) => trace::run(&args, admin, form).await,
+        MailCommand::Recoverable(selection) => recoverable::list(&selection, admin, form).await,
+        MailCommand::Recover(args) => recoverable::recover(&args, admin, form).await,
         MailCommand::Restore(args) => restore(args, admin, form).await,
         MailCommand::Export(args) => export::run(&args, admin, form).await,
     }

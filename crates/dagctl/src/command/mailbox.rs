@@ -4,6 +4,7 @@ mod address_list;
 pub mod create;
 mod lifecycle;
 pub mod plan;
+mod retention;
 
 use dag_api::admin::v1::{GetStatusResponse, ListMailboxesRequest, MailboxEntry};
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
@@ -42,6 +43,12 @@ pub enum MailboxCommand {
     /// KB, MB, GB and TB are powers of 1000; K, M, G, T, KiB, MiB, GiB and TiB are powers of 1024;
     /// a number without a unit means bytes.
     SetQuota(SetQuotaArgs),
+    /// Give the DAG's retention period to every mailbox that has none
+    ApplyRetention {
+        /// Show what would be done without changing anything
+        #[arg(long)]
+        plan: bool,
+    },
     /// Delete mailboxes. They can be undeleted for at least 30 days
     Delete {
         /// Addresses or IDs of the mailboxes
@@ -142,6 +149,7 @@ pub async fn run(command: MailboxCommand, admin: &Admin, form: Form) -> Result {
     use MailboxCommand as M;
     match command {
         M::List { db } => list(db, admin, form).await,
+        M::ApplyRetention { plan } => retention::apply(plan, admin, form).await,
         M::Show { address } => show_one(&address, admin, form).await,
         M::Create(args) => create::run(args, admin, form).await,
         M::SetQuota(args) => set_quota(&args, admin, form).await,

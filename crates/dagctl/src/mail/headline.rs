@@ -37,7 +37,7 @@ pub fn show(messages: &[MessageMeta]) -> String {
 }
 
 /// As much of a text as a column holds, on one line. What a mail brings never steers the terminal.
-fn short(text: &str) -> String {
+pub fn short(text: &str) -> String {
     let shown = |letter: char| if letter.is_control() { ' ' } else { letter };
     let mut letters = text.chars().map(shown);
     let mut short: String = letters.by_ref().take(COLUMN).collect();

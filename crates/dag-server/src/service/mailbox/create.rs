@@ -113,11 +113,18 @@ impl MailboxServer {
             Problem::new(Reason::RecordCorrupt, "the reservation has no mailbox id")
         })?;
         let step = api::CreateMailboxRequest {
+            settings: request.settings.clone().or_else(|| self.default_settings()),
             database_id: reserved.database,
             reserved_mailbox_id: mailbox.to_string(),
             ..request
         };
         Ok((mailbox, step))
+    }
+
+    /// The settings of a mailbox whose creator names none.
+    fn default_settings(&self) -> Option<api::MailboxSettings> {
+        let retention_ms = self.node.control()?.settings.retention_ms;
+        (retention_ms > 0).then(|| api::MailboxSettings { retention_ms, ..Default::default() })
     }
 
     async fn reserve(

@@ -4,24 +4,28 @@ use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_node::access::Caller;
 use dag_node::request::text::{PageToken, email_id, folder_id, page_size, parse_folder_id};
+use dag_node::store::machine::{ReadFault, View};
+use dag_types::Role;
 use mailbox::Outcome;
 use mailbox::command::{PurgeItems, RestoreItems, id_bytes};
-use mailbox::query::{self, Item};
+use mailbox::query::{self, Item, Page, Whereabouts};
 use tokio::time::Instant;
 
 use super::audit::object;
-use super::{Carried, MailboxServer, Place, Seen, live_mailbox, unexpected};
+use super::{Carried, MailboxServer, Place, Seen, live_mailbox, parse, unexpected};
 
 impl MailboxServer {
     pub(super) async fn items(
         &self,
         request: api::ListRecoverableItemsRequest,
+        caller: &Caller,
         deadline: Instant,
     ) -> Result<api::ListRecoverableItemsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let actor = super::actor(request.mailbox.as_ref());
         let page = PageToken::of_query(&["items", &place.mailbox.to_string()]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
+        let reads_mail = caller.role != Some(Role::Provisioner);
         let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
             let mailbox = match live_mailbox(view, place)? {
                 Ok(mailbox) => mailbox,
@@ -30,12 +34,14 @@ impl MailboxServer {
             if let Err(problem) = super::check_owner(place, &mailbox, &actor) {
                 return Ok(Err(problem));
             }
-            Ok(Ok(query::list_items(&view, place.mailbox, after, size)?))
+            let Page { items, next } = query::list_items(&view, place.mailbox, after, size)?;
+            let items = items.into_iter().map(|item| api_item(view, place, item, reads_mail));
+            Ok(Ok(Page { items: items.collect::<Result<_, _>>()?, next }))
         });
         let Seen { value, token, staleness } = read.await?;
         Ok(api::ListRecoverableItemsResponse {
             next_page_token: page.write(value.next),
-            items: value.items.into_iter().map(|item| api_item(place, item)).collect(),
+            items: value.items,
             token,
             staleness,
         })
@@ -97,8 +103,17 @@ impl MailboxServer {
     }
 }
 
-fn api_item(place: Place, item: Item) -> api::RecoverableItem {
-    api::RecoverableItem {
+fn api_item(
+    view: View<'_>,
+    place: Place,
+    item: Item,
+    reads_mail: bool,
+) -> Result<api::RecoverableItem, ReadFault> {
+    let email = query::get_email(&view, place.mailbox, item.email_id)?.filter(|_| reads_mail);
+    let whereabouts = query::whereabouts(&view, place.mailbox, item.email_id)?;
+    Ok(api::RecoverableItem {
+        envelope: email.as_ref().and_then(parse::envelope),
+        in_mailbox: matches!(whereabouts, Whereabouts::Stored(_)),
         item_id: item.id,
         email_id: email_id(place.mailbox, item.email_id),
         folder_id: folder_id(item.folder),
@@ -110,5 +125,5 @@ fn api_item(place: Place, item: Item) -> api::RecoverableItem {
         deleted_by: item.deleted_by,
         purge_time: item.purge.map(dag_api::convert::timestamp),
         blake3: item.blake3,
-    }
+    })
 }

@@ -6,8 +6,9 @@ use std::str::FromStr;
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
 use dag_node::request::text::{PageToken, email_id, folder_id, page_size};
+use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
-use mailbox::query::{self, TraceFilter, TracePosition, Traced};
+use mailbox::query::{self, TraceFilter, TracePosition, Traced, Whereabouts};
 use mailbox::records::{TraceKind, TracePlace};
 use tokio::time::Instant;
 
@@ -52,11 +53,20 @@ impl MailboxServer {
         let after = page.read::<Position>(&request.page_token)?.map(|Position(at)| at);
         let size = page_size(request.page_size);
         let read = self.read(database, request.read.as_ref(), deadline, move |view| {
-            Ok(Ok(query::search_trace(&view, &filter, after, size)?))
+            let (found, next) = query::search_trace(&view, &filter, after, size)?;
+            let mut events = Vec::new();
+            for traced in &found {
+                for place in &traced.record.places {
+                    let mut event = event(traced, place);
+                    add_present_state(view, place, &mut event)?;
+                    events.push(event);
+                }
+            }
+            Ok(Ok((events, next)))
         });
-        let Seen { value: (found, next), token, staleness } = read.await?;
+        let Seen { value: (events, next), token, staleness } = read.await?;
         Ok(api::SearchMessageTraceResponse {
-            events: found.iter().flat_map(events).collect(),
+            events,
             next_page_token: page.write(next.map(Position)),
             token,
             staleness,
@@ -80,9 +90,31 @@ fn filter(request: &api::SearchMessageTraceRequest) -> Result<TraceFilter, BadMe
     })
 }
 
-/// One event for each place that a command concerned.
-fn events(traced: &Traced) -> impl Iterator<Item = api::TraceEvent> {
-    traced.record.places.iter().map(|place| event(traced, place))
+/// Adds what the folders are called now, and where the message is.
+fn add_present_state(
+    view: View<'_>,
+    place: &TracePlace,
+    event: &mut api::TraceEvent,
+) -> Result<(), ReadFault> {
+    let Some(mailbox) = MailboxId::from_slice(&place.mailbox_id) else { return Ok(()) };
+    let to_mailbox = MailboxId::from_slice(&place.to_mailbox_id).unwrap_or(mailbox);
+    event.folder_path = query::folder_path(&view, mailbox, place.folder)?.unwrap_or_default();
+    event.to_folder_path =
+        query::folder_path(&view, to_mailbox, place.to_folder)?.unwrap_or_default();
+    if place.email == 0 {
+        return Ok(());
+    }
+    let state = match query::whereabouts(&view, mailbox, place.email)? {
+        Whereabouts::Stored(folders) => {
+            event.present_folders = folders;
+            api::MessageState::Stored
+        }
+        Whereabouts::Recoverable => api::MessageState::Recoverable,
+        Whereabouts::Removed => api::MessageState::Removed,
+        Whereabouts::MailboxGone => api::MessageState::MailboxGone,
+    };
+    event.set_state(state);
+    Ok(())
 }
 
 fn event(traced: &Traced, place: &TracePlace) -> api::TraceEvent {
@@ -111,6 +143,7 @@ fn event(traced: &Traced, place: &TracePlace) -> api::TraceEvent {
         to_mailbox_id: id(to_mailbox),
         to_folder_id: folder(place.to_folder),
         to_uids: Some(uid_set(&place.to_uids)),
+        ..api::TraceEvent::default()
     }
 }
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 use dag_api::Reason;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse, NodeStatus};
 use dag_api::mailbox::v1::{
-    ReadConsistency, ReadOptions, SearchMessageTraceRequest, TraceEvent, TraceEventKind, UidSet,
+    MessageState, ReadConsistency, ReadOptions, SearchMessageTraceRequest, TraceEvent,
+    TraceEventKind, UidSet,
 };
 use dag_client::{Client, Place, Timestamp};
 use dag_types::DatabaseId;
@@ -75,6 +76,12 @@ struct Line {
     log_part: u32,
     /// It was read from a copy that may be missing later events.
     possibly_stale: bool,
+    /// Empty if the folder no longer exists.
+    folder_path: String,
+    to_folder_path: String,
+    /// Where the message is now; null if the event concerns no single message.
+    state: Option<&'static str>,
+    present_folders: Vec<String>,
 }
 
 /// The nodes that a search can ask.
@@ -285,6 +292,12 @@ fn line(database: DatabaseId, event: &TraceEvent, possibly_stale: bool) -> Line 
         database: database.0,
         log_index: event.log_index,
         log_part: event.log_part,
+        folder_path: event.folder_path.clone(),
+        to_folder_path: event.to_folder_path.clone(),
+        state: Some(event.state())
+            .filter(|state| *state != MessageState::Unspecified)
+            .map(|state| state.as_str_name().trim_start_matches("MESSAGE_STATE_")),
+        present_folders: event.present_folders.clone(),
         possibly_stale,
     }
 }
@@ -314,19 +327,35 @@ fn uids(set: Option<&UidSet>) -> String {
 
 fn show(lines: &[Line]) -> String {
     let rows = lines.iter().map(|line| {
-        let place = format!("{} {}", line.folder, line.uids).trim().to_owned();
-        let more = if line.reason.is_empty() { line.to.clone() } else { line.reason.clone() };
+        let folder = if line.folder_path.is_empty() { &line.folder } else { &line.folder_path };
+        let place = format!("{folder} {}", line.uids).trim().to_owned();
+        let more = match line.to.split_once(' ') {
+            _ if !line.reason.is_empty() => line.reason.clone(),
+            Some((_, uids)) if !line.to_folder_path.is_empty() => {
+                format!("{} {uids}", line.to_folder_path)
+            }
+            _ => line.to.clone(),
+        };
+        let now = match line.state {
+            Some("STORED") => format!("in {}", line.present_folders.join(", ")),
+            Some("MAILBOX_GONE") => "mailbox deleted or moved".to_owned(),
+            state => state.unwrap_or_default().to_lowercase(),
+        };
         [
             line.time.clone().unwrap_or_default(),
             line.event.clone(),
             line.recipient.clone(),
             place,
             more,
+            now,
             line.delivery_id.clone(),
             line.message_id.clone(),
         ]
     });
-    table(["TIME", "EVENT", "RECIPIENT", "FOLDER, UID", "", "DELIVERY ID", "MESSAGE ID"], rows)
+    table(
+        ["TIME", "EVENT", "RECIPIENT", "FOLDER, UID", "", "NOW", "DELIVERY ID", "MESSAGE ID"],
+        rows,
+    )
 }
 
 #[cfg(test)]

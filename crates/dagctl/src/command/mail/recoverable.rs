@@ -1,0 +1,343 @@
+//! `dagctl mail recoverable` and `dagctl mail recover`: expunged messages within their retention period.
+
+use std::collections::HashSet;
+
+use dag_client::Client;
+use dag_client::v1::{
+    Folder, ListRecoverableItemsRequest, Mailbox, RecoverableItem, RestoreRecoverableItemsRequest,
+    SpecialUse,
+};
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::admin::Admin;
+use crate::change::{plan_result, typed_command};
+use crate::checks::CheckLine;
+use crate::connect::{cannot, connect};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::mail::folders::{Folders, path};
+use crate::mail::{headline, reader};
+use crate::output::{Form, bytes, table};
+
+/// Receives the messages of folders that no longer exist.
+const ORPHANS: &str = "Recovered";
+/// The most that one call lists or restores.
+const BATCH: usize = 1_000;
+
+/// Selects the expunged messages of a mailbox.
+#[derive(Debug, clap::Args)]
+pub struct Selection {
+    /// Address of the mailbox
+    address: String,
+    /// Only messages expunged at or after this time: an age such as 90m or 2d, or a date such as
+    /// "2026-12-24 09:30" (UTC unless it has an offset)
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    since: Option<Timestamp>,
+    /// Only messages expunged before this time, in the same form
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    before: Option<Timestamp>,
+    /// Only messages expunged from this folder
+    #[arg(long)]
+    folder: Option<String>,
+}
+
+/// Which messages are recovered, and where to.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+#[command(group = clap::ArgGroup::new("which")
+    .args(["since", "before", "folder", "item", "all"]).required(true).multiple(true))]
+pub struct RecoverArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Recover this item, as shown by `dagctl mail recoverable`, even if the mailbox has a copy of
+    /// it. Can be repeated
+    #[arg(long, value_name = "ITEM", value_delimiter = ',',
+        conflicts_with_all = ["since", "before", "folder", "all"])]
+    item: Vec<u64>,
+    /// Recover everything that is still kept
+    #[arg(long, conflicts_with_all = ["since", "before", "folder"])]
+    all: bool,
+    /// Destination folder, created if necessary [default: the original folder, or "Recovered" if
+    /// that was deleted]
+    #[arg(long, value_name = "FOLDER")]
+    to: Option<String>,
+    /// Show what would be recovered without changing anything
+    #[arg(long)]
+    plan: bool,
+}
+
+/// An expunged message.
+#[derive(Debug, Clone, Default, Serialize)]
+struct ItemLine {
+    item: u64,
+    #[serde(serialize_with = "as_text")]
+    expunged: Option<Timestamp>,
+    /// Null while the mailbox is on hold.
+    #[serde(serialize_with = "as_text")]
+    kept_until: Option<Timestamp>,
+    /// Null if the folder was deleted.
+    folder: Option<String>,
+    from: String,
+    subject: String,
+    size: u64,
+    email_id: String,
+    /// A copy of the message is still in a folder.
+    in_mailbox: bool,
+}
+
+fn as_text<S: serde::Serializer>(
+    time: &Option<Timestamp>,
+    serializer: S,
+) -> std::result::Result<S::Ok, S::Error> {
+    time.map(|time| time.to_string()).serialize(serializer)
+}
+
+/// The result of a recovery, or of its plan.
+#[derive(Debug, Serialize)]
+struct Recovery {
+    address: String,
+    /// How many of `items` were recovered.
+    recovered: usize,
+    /// Selected items that were left out, because the mailbox has or gets another copy.
+    already_there: usize,
+    items: Vec<ItemLine>,
+}
+
+/// Lists the selected messages, in the order in which they were expunged.
+pub async fn list(selection: &Selection, admin: &Admin, form: Form) -> Result {
+    let client = connect(admin).await?;
+    let (mailbox, lines) = select(&client, selection).await?;
+    let address = &selection.address;
+    form.print(&lines, |lines| match mailbox.settings.clone().unwrap_or_default() {
+        _ if !lines.is_empty() => show(lines),
+        settings if settings.retention_ms == 0 && !settings.litigation_hold => format!(
+            "{address} has no retention period, so it keeps no expunged messages. `dagctl \
+             snapshot list` shows the snapshots that may have them."
+        ),
+        _ => format!("No recoverable message of {address} matches."),
+    })
+}
+
+/// Returns the selected messages to their folders.
+pub async fn recover(args: &RecoverArgs, admin: &Admin, form: Form) -> Result {
+    let (client, address) = (connect(admin).await?, &args.selection.address);
+    let (mailbox, lines) = select(&client, &args.selection).await?;
+    let selected = lines.len();
+    let (items, already_there) = if args.item.is_empty() {
+        let items = without_duplicates(lines);
+        let already_there = selected - items.len();
+        (items, already_there)
+    } else {
+        (numbered(lines, &args.item, address)?, 0)
+    };
+    if selected == 0 {
+        let what = format!("No recoverable message of {address} matches.");
+        let next = format!("dagctl mail recoverable {address}");
+        return Err(Failure::new(Exit::Failed, what).next(next));
+    }
+    let mut recovery = Recovery { address: address.clone(), recovered: 0, already_there, items };
+    if recovery.items.is_empty() {
+        return form.print(&recovery, summary);
+    }
+    // Checked here as well as by the node, which could reject a later batch after storing the first.
+    let checks = quota_checks(&mailbox, &recovery.items);
+    if args.plan || checks.iter().any(CheckLine::fails) {
+        if args.plan {
+            form.print(&recovery, |recovery| show(&recovery.items))?;
+        }
+        let would = format!("get {} back", messages(recovery.items.len()));
+        return Err(plan_result(&checks, &format!("Mailbox {address}"), &would, &typed_command()));
+    }
+    let restored = restore(&client, args.to.as_deref(), &mut recovery).await;
+    form.print(&recovery, summary)?;
+    restored
+}
+
+async fn select(client: &Client, selection: &Selection) -> Result<(Mailbox, Vec<ItemLine>)> {
+    let address = selection.address.as_str();
+    let unreadable = || cannot(format!("read mailbox {address}"));
+    let mailbox = client.mailbox(address).await.map_err(unreadable())?;
+    let folders = client.folders(address).await.map_err(unreadable())?;
+    let whose = format!("Mailbox {address}");
+    let folder = selection.folder.as_ref().map(|name| reader::named(&folders, name, &whose));
+    let folder = folder.transpose()?;
+    let mut request = ListRecoverableItemsRequest { page_size: BATCH as u32, ..Default::default() };
+    let mut lines = Vec::new();
+    loop {
+        let page = client.recoverable_items(address, request.clone()).await;
+        let page = page.map_err(unreadable())?;
+        let items = page.items.into_iter();
+        let items = items.filter(|item| folder.is_none_or(|it| it.folder_id == item.folder_id));
+        lines.extend(items.map(|item| line(item, &folders)).filter(|line| {
+            selection.since.is_none_or(|since| line.expunged >= Some(since))
+                && selection.before.is_none_or(|before| line.expunged < Some(before))
+        }));
+        if page.next_page_token.is_empty() {
+            return Ok((mailbox, lines));
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+/// Many clients file or delete a message by copying it and expunging the original. So a message is recovered only if
+/// no folder has it, and only to the first folder that it left.
+fn without_duplicates(mut lines: Vec<ItemLine>) -> Vec<ItemLine> {
+    let mut seen = HashSet::new();
+    lines.retain(|line| !line.in_mailbox && seen.insert(line.email_id.clone()));
+    lines
+}
+
+fn numbered(mut lines: Vec<ItemLine>, numbers: &[u64], address: &str) -> Result<Vec<ItemLine>> {
+    lines.retain(|line| numbers.contains(&line.item));
+    match numbers.iter().find(|number| lines.iter().all(|line| line.item != **number)) {
+        None => Ok(lines),
+        Some(number) => {
+            let what = format!("Mailbox {address} has no recoverable item {number}.");
+            Err(Failure::new(Exit::Failed, what)
+                .why("it may have been recovered already, or its retention period has ended")
+                .next(format!("dagctl mail recoverable {address}")))
+        }
+    }
+}
+
+fn quota_checks(mailbox: &Mailbox, items: &[ItemLine]) -> Vec<CheckLine> {
+    let settings = mailbox.settings.clone().unwrap_or_default();
+    let size = mailbox.used_bytes + items.iter().map(|item| item.size).sum::<u64>();
+    let count = mailbox.messages + items.len() as u64;
+    let check = |name: &str, needed: u64, quota: u64, shown: fn(u64) -> String| {
+        let limit = format!("at most {}; `dagctl mailbox set-quota` raises it", shown(quota));
+        (quota > 0).then(|| CheckLine::new(name, shown(needed), &limit, needed <= quota))
+    };
+    let storage = check("storage-quota", size, settings.quota_bytes, bytes);
+    let messages = check("message-quota", count, settings.quota_messages, |it| it.to_string());
+    storage.into_iter().chain(messages).collect()
+}
+
+/// Counts in `recovery` what was restored, also if it fails. A repetition continues with the rest.
+async fn restore(client: &Client, to: Option<&str>, recovery: &mut Recovery) -> Result {
+    let address = recovery.address.as_str();
+    let (displaced, returning): (Vec<_>, Vec<_>) =
+        recovery.items.iter().partition(|item| to.is_some() || item.folder.is_none());
+    let mut destination = String::new();
+    if !displaced.is_empty() {
+        let name = to.unwrap_or(ORPHANS);
+        let levels: Vec<String> = name.split('/').map(str::to_owned).collect();
+        let made = async {
+            Folders::read(client, address).await?.make(&levels, SpecialUse::Unspecified).await
+        };
+        destination = made.await.map_err(cannot(format!("create folder {name}")))?.folder_id;
+    }
+    for (items, folder_id) in [(returning, String::new()), (displaced, destination)] {
+        for batch in items.chunks(BATCH) {
+            let request = RestoreRecoverableItemsRequest {
+                item_ids: batch.iter().map(|item| item.item).collect(),
+                folder_id: folder_id.clone(),
+                ..Default::default()
+            };
+            let restored = client.restore_items(address, request).await;
+            restored.map_err(cannot(format!("recover all selected messages of {address}")))?;
+            recovery.recovered += batch.len();
+        }
+    }
+    Ok(())
+}
+
+fn line(item: RecoverableItem, folders: &[Folder]) -> ItemLine {
+    let time = |at: dag_client::Timestamp| Timestamp::new(at.seconds, at.nanos).ok();
+    let folder = folders.iter().find(|folder| folder.folder_id == item.folder_id);
+    let envelope = item.envelope.unwrap_or_default();
+    ItemLine {
+        item: item.item_id,
+        expunged: item.delete_time.and_then(time),
+        kept_until: item.purge_time.and_then(time),
+        folder: folder.map(|folder| path(folder, folders)),
+        from: envelope.from.into_iter().next().map(|it| it.address).unwrap_or_default(),
+        subject: envelope.subject,
+        size: item.size,
+        email_id: item.email_id,
+        in_mailbox: item.in_mailbox,
+    }
+}
+
+fn show(lines: &[ItemLine]) -> String {
+    let rows = lines.iter().map(|line| {
+        [
+            line.item.to_string(),
+            line.expunged.map_or("-".into(), |at| format!("{at:.0}")),
+            line.kept_until.map_or("on hold".into(), |at| at.strftime("%F").to_string()),
+            line.folder.clone().unwrap_or("(deleted folder)".into()),
+            headline::short(&line.from),
+            headline::short(&line.subject),
+            bytes(line.size),
+            if line.in_mailbox { "still in the mailbox" } else { "" }.into(),
+        ]
+    });
+    table(["ITEM", "EXPUNGED", "KEPT UNTIL", "FOLDER", "FROM", "SUBJECT", "SIZE", ""], rows)
+}
+
+fn summary(recovery: &Recovery) -> String {
+    let Recovery { address, recovered, already_there, items } = recovery;
+    let mut text = format!("{address}: {} recovered", messages(*recovered));
+    if *recovered < items.len() {
+        text += &format!(", {} not recovered", items.len() - recovered);
+    }
+    if *already_there > 0 {
+        text += &format!(", {already_there} left out because the mailbox has another copy");
+    }
+    text
+}
+
+fn messages(count: usize) -> String {
+    format!("{count} message{}", if count == 1 { "" } else { "s" })
+}
+
+/// Parses an age, or a date with an optional time and offset.
+fn moment(text: &str) -> std::result::Result<Timestamp, String> {
+    let text = text.trim();
+    let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();
+    let ago = || {
+        let units::duration::Span(age) = text.parse().ok()?;
+        Some(Timestamp::now().checked_sub(age).unwrap_or(Timestamp::MIN))
+    };
+    text.parse().ok().or_else(ago).or_else(in_utc).ok_or_else(|| {
+        "expected an age such as 90m or 2d, or a date such as 2026-12-24, \"2026-12-24 09:30\" \
+         or 2026-12-24T09:30+01:00"
+            .into()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_an_age_or_a_date() {
+        for (text, expected) in [
+            ("2026-12-24", "2026-12-24T00:00:00Z"),
+            (" 2026-12-24 09:30", "2026-12-24T09:30:00Z"),
+            ("2026-12-24T09:30:05Z", "2026-12-24T09:30:05Z"),
+            ("2026-12-24T09:30+01:00", "2026-12-24T08:30:00Z"),
+        ] {
+            assert_eq!(moment(text).unwrap().to_string(), expected);
+        }
+        let age = Timestamp::now().as_second() - moment("2d").unwrap().as_second();
+        assert!(age.abs_diff(2 * 86_400) < 600, "{age}");
+        for text in ["", "7", "yesterday", "24.12.2026", "2026-13-01"] {
+            assert!(moment(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_message_is_recovered_once_and_only_if_no_folder_has_it() {
+        let line = |(item, email, in_mailbox): (u64, &str, bool)| ItemLine {
+            item,
+            email_id: email.into(),
+            in_mailbox,
+            ..ItemLine::default()
+        };
+        let lines = [(1, "a", false), (2, "b", true), (3, "a", false), (4, "c", false)].map(line);
+        let chosen: Vec<u64> = without_duplicates(lines.into()).iter().map(|it| it.item).collect();
+        assert_eq!(chosen, [1, 4]);
+    }
+}
