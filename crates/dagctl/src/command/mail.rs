@@ -35,7 +35,7 @@ pub enum MailCommand {
     /// Import mail from files or an IMAP server, with folders, flags and dates
     ///
     /// Running the same import again does not create duplicates.
-    Import(ImportArgs),
+    Import(Box<ImportArgs>),
     /// List the messages in a folder
     List {
         /// Address of the mailbox
