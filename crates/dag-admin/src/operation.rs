@@ -264,6 +264,18 @@ fn raise<K: Ord, V: Ord>(highest: &mut BTreeMap<K, V>, key: K, value: V) -> bool
     is_higher
 }
 
+/// The operations, as a node knows them that has heard of `operation`, if any has. The node that is asked first may
+/// not have applied the beginning of a new one yet.
+pub async fn list_including(operation: u64, admin: &Admin) -> Result<Vec<Operation>> {
+    let newest = |known: &Vec<Operation>| known.iter().map(|known| known.operation).max();
+    let first = list(admin).await?;
+    if newest(&first) >= Some(operation) {
+        return Ok(first);
+    }
+    let all = admin.ask_all(ATTEMPT, &ListOperationsRequest {}, Client::list_operations).await;
+    Ok(all.into_iter().map(|listing| listing.operations).max_by_key(newest).unwrap_or(first))
+}
+
 /// Whether an operation is not over. One that is not listed is forgotten, unless the node that
 /// answered does not know of it yet: numbers only grow.
 fn runs(known: &[Operation], operation: u64) -> bool {

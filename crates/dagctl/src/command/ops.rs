@@ -75,7 +75,7 @@ pub async fn run(ops: Ops, admin: &Admin, form: Form) -> Result {
 }
 
 async fn one(operation: u64, admin: &Admin) -> Result<Operation> {
-    let known = list(admin).await?;
+    let known = dag_admin::operation::list_including(operation, admin).await?;
     let newest = known.iter().map(|known| known.operation).max();
     known.into_iter().find(|known| known.operation == operation).ok_or_else(|| {
         let limit = newest.map_or("no operation has run yet".to_owned(), |newest| {
