@@ -92,9 +92,16 @@ fn header(text: &str) -> Option<Columns> {
         !is_comment(line) && Address::parse(first).is_ok()
     };
     let above = text.lines().take_while(|line| !is_data(line)).take(20);
-    let above = (1..).zip(above).filter(|(_, line)| !line.contains('@') && !is_comment(line));
-    // A title such as "Mail, March" looks like a header too, but the header is the last such line.
-    above.filter_map(|(number, line)| Columns::of(number, line)).last()
+    let mut header = None;
+    for (number, line) in (1..).zip(above).filter(|(_, line)| !is_comment(line)) {
+        if !line.contains('@') {
+            // A title such as "Mail, March" looks like a header too, but the header is the last such line.
+            header = Columns::of(number, line).or(header);
+        } else if header.is_some() {
+            break;
+        }
+    }
+    header
 }
 
 impl Columns {
