@@ -18,7 +18,7 @@ const AT_ONCE: usize = 8;
 const OFFLINE: [&str; 5] = ["cert", "completion", "demo", "help", "local"];
 
 /// Arguments for the commands that need more than the placeholders of their usage line, or other values.
-const ARGUMENTS: [(&str, &str); 16] = [
+const ARGUMENTS: [(&str, &str); 17] = [
     ("access grant", "operator=operator"),
     ("access revoke", "vera"),
     ("access block", "vera"),
@@ -29,6 +29,7 @@ const ARGUMENTS: [(&str, &str); 16] = [
     ("db move", "DB1 --to-site beta"),
     ("db reform", "DB1"),
     ("db set", "DB1 --survive node"),
+    ("mail recover", "<ADDRESS> --all"),
     ("mail trace", "--to <ADDRESS>"),
     ("mailbox move", "<ADDRESS> --to DB2"),
     ("mailbox set-quota", "<ADDRESS> --storage 1GB"),

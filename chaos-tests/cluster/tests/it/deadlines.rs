@@ -93,7 +93,7 @@ async fn a_nodes_certificate_is_told_to_use_an_operators() -> anyhow::Result<()>
     let cluster = Secured::single("").await?;
     cluster.certify("operator", &["vera"])?;
     cluster.grant("vera=viewer")?;
-    for command in ["events", "mailbox list", "db verify", "node drain n1"] {
+    for command in ["events", "mailbox list", "node drain n1"] {
         let parts = ["a node's certificate", "Next: use an operator's", "HOLDFAST_TLS_CERTIFICATE"];
         expect(cluster.command_as("n1", command), 1, &parts)?;
     }

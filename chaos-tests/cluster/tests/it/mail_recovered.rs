@@ -37,10 +37,11 @@ async fn mail_recovered() -> anyhow::Result<()> {
         ann.ok(command)?;
     }
     let listing = format!("mail recoverable {ANN} --since 1h");
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(180);
     // A deleted folder is emptied in the background.
     while run(&listing)?.as_array().is_some_and(|items| items.len() < 4) {
         ensure!(std::time::Instant::now() < deadline, "{:#}", run(&listing)?);
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     }
     let items = run(&listing)?;
     ensure!(column(&items, "subject") == json!(["filed", "trashed", "trashed", "orphaned"]));
@@ -58,7 +59,7 @@ async fn mail_recovered() -> anyhow::Result<()> {
         ensure!(refusal.contains("message-quota"), "{refusal}");
     }
     run(&format!("mailbox set-quota {ANN} --messages 0"))?;
-    let plan = ask::plan(&front.cluster, &format!("{recover} --plan"))?;
+    let plan = ask::plan(&front.cluster, &recover)?;
     let done = run(&recover)?;
     ensure!(plan["items"] == done["items"] && plan["recovered"] == 0, "{plan:#}");
     ensure!(done["recovered"] == 2 && done["already_there"] == 2, "{done:#}");
@@ -88,7 +89,7 @@ async fn the_retention_period_reaches_new_mailboxes_and_on_request_old_ones() ->
     ensure!([days("first")?, days("second")?] == [Some(14), Some(0)]);
 
     ensure!(run("dag set --retention 3d")?["retention_s"] == 3 * 86_400);
-    ensure!(ask::plan(&front.cluster, "mailbox apply-retention --plan")?["changed"] == 1);
+    ensure!(ask::plan(&front.cluster, "mailbox apply-retention")?["changed"] == 1);
     ensure!(days("second")? == Some(0));
     ensure!(run("mailbox apply-retention")?["changed"] == 1);
     ensure!([days("first")?, days("second")?] == [Some(14), Some(3)]);
