@@ -29,8 +29,9 @@ const LEVEL: Duration = Duration::from_secs(5);
 /// How long the joint change of a database's voters may take.
 const VOTERS: Duration = Duration::from_secs(8);
 const LOOK: Duration = Duration::from_millis(10);
-/// The check that fails when a step reaches a node whose copy does not lead.
-pub const NOT_ACTIVE: &str = "active";
+/// Why a step fails on a node whose copy no longer leads. The step is not passed on to the new leader, because only
+/// this node's fence knows that it was taken.
+const INTERRUPTED: &str = "an election in the database interrupted the move; repeat the command";
 
 /// What came of a step, in words, or why it was not done.
 pub type Outcome = Result<String, Problem>;
@@ -196,11 +197,11 @@ impl Node {
         let voters = step.replicas.iter().copied().map(ReplicaId).collect();
         let changed = group.change_members(&members, &voters, by).await;
         changed.map_err(|error| {
-            let check = match error {
-                MembersError::NotLeader(_) => NOT_ACTIVE,
-                MembersError::Refused { .. } | MembersError::OutcomeUnknown { .. } => "voters",
+            let text = match error {
+                MembersError::NotLeader(_) => INTERRUPTED.to_owned(),
+                error => error.to_string(),
             };
-            Problem::new(Reason::CheckFailed, error.to_string()).check(check).database(database)
+            Problem::new(Reason::CheckFailed, text).check("voters").database(database)
         })?;
         Ok(format!("{} copies vote", step.replicas.len()))
     }
@@ -213,14 +214,18 @@ fn runs(state: &ControlState, operation: u64) -> bool {
 
 fn not_transferred(database: DatabaseId, error: &TransferError) -> Problem {
     let check = match error {
-        TransferError::NotLeader(_) => NOT_ACTIVE,
+        TransferError::NotLeader(_) => "active",
         TransferError::NotAVoter { .. } => "voter",
         TransferError::Target(_) => "reachable",
         TransferError::MayNotCampaign => "may-campaign",
         TransferError::Behind { .. } => "level",
         TransferError::Repaired { .. } => "transfer",
     };
-    Problem::new(Reason::CheckFailed, error.to_string()).check(check).database(database)
+    let text = match error {
+        TransferError::NotLeader(_) => INTERRUPTED.to_owned(),
+        error => error.to_string(),
+    };
+    Problem::new(Reason::CheckFailed, text).check(check).database(database)
 }
 
 /// Does the work beside the caller, who may go away. The journal knows first.

@@ -28,7 +28,6 @@ use super::operation::{Execution, Plan, StepResult, Steps, begun_by, list};
 use super::orders::{Leadership, peer_error, refuse, show_checks, unreadable};
 use super::{Caller, Leader};
 use crate::cluster::peer_calls::HEARING;
-use crate::cluster::steps::NOT_ACTIVE;
 use crate::request::named::{named, site_named};
 
 /// How long the end of an operation is awaited that an equal request began.
@@ -131,12 +130,6 @@ impl Move {
 
     pub(super) fn course(&self, known: &Operation) -> Next {
         self.steps().next(known)
-    }
-
-    fn interrupted(&self) -> Problem {
-        let text = format!("an election in {} interrupted the move; repeat the command", self.name);
-        let problem = Problem::new(Reason::CheckFailed, text).check(NOT_ACTIVE);
-        problem.database(DatabaseId(self.database))
     }
 
     fn gone(&self) -> Problem {
@@ -287,7 +280,7 @@ impl Leader {
         let (database_id, nodes) = (planned.database, nodes.to_vec());
         let replicas = nodes.iter().filter_map(|node| replica(lead, planned, *node)).collect();
         let what = What::Voters(api::VotersStep { database_id, replicas });
-        let outcome = self.send_to_active(at, planned, step, what).await?;
+        let outcome = self.send_step(at, planned.from, step, what).await?;
         let order = PlaceVoters { database: planned.database, nodes };
         self.order(Order::PlaceVoters(order), &at.caller).await?;
         Ok(outcome)
@@ -304,7 +297,7 @@ impl Leader {
         self.await_settled(to).await;
         let to_replica = replica(lead, planned, to.0).ok_or_else(|| planned.gone())?;
         let what = What::Transfer(api::TransferStep { database_id: planned.database, to_replica });
-        let sent = self.send_to_active(at, planned, step, what).await;
+        let sent = self.send_step(at, planned.from, step, what).await;
         // What the old active node said, or could not say, is no proof: what counts is who serves.
         let lost = sent.err().filter(|problem| problem.reason != Reason::OutcomeUnknown);
         let end = Instant::now() + if lost.is_some() { HANDED_OVER } else { MOUNT };
@@ -316,40 +309,6 @@ impl Leader {
             tokio::time::sleep(LOOK).await;
         }
         Ok(format!("mounted on node {to}"))
-    }
-
-    /// Sends a step to the node where the database is active, which an election may have changed since the plan.
-    /// A node answers a repeated step as it did the first time, so each is asked once.
-    async fn send_to_active(
-        &self,
-        at: &Execution,
-        planned: &Move,
-        step: u32,
-        what: What,
-    ) -> Result<String, Problem> {
-        let (mut node, mut asked) = (planned.from, Vec::new());
-        loop {
-            match self.send_step(at, node, step, what.clone()).await {
-                Err(problem) if problem.facts.check.as_deref() == Some(NOT_ACTIVE) => {}
-                answer => return answer,
-            }
-            asked.push(node);
-            let active = self.await_active(DatabaseId(planned.database)).await;
-            let active = active.map(|node| node.0).filter(|node| !asked.contains(node));
-            node = active.ok_or_else(|| planned.interrupted())?;
-        }
-    }
-
-    /// The node where a database is mounted, once an election is over.
-    async fn await_active(&self, database: DatabaseId) -> Option<NodeId> {
-        let end = Instant::now() + MOUNT;
-        loop {
-            let active = self.node.ask_all(HEARING).await.active(database);
-            if active.is_some() || Instant::now() >= end {
-                return active;
-            }
-            tokio::time::sleep(10 * LOOK).await;
-        }
     }
 
     async fn send_step(
