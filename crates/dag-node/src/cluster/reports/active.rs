@@ -86,8 +86,13 @@ fn is_active(own: &GroupStatus) -> bool {
     own.role == Role::Leader && serves && own.is_followed(FOLLOWED)
 }
 
-/// Whether a node has reported that it leads in this term or a later one, but is not active.
+/// Whether a node has reported that it may not serve, or that it leads in this term or a later one but is not active.
 fn denies(report: &Report, database: DatabaseId, term: u64) -> bool {
+    let is_closed = report.gate.as_ref().is_some_and(|gate| gate.state() == api::GateState::Closed);
+    // The control group opens the gates, so it works behind closed ones.
+    if is_closed && database != DatabaseId::CONTROL {
+        return true;
+    }
     report.copies.iter().any(|copy| {
         (copy.database_id, copy.status()) == (database.0, api::CopyStatus::Mounting)
             && copy.term >= term
