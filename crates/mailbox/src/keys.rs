@@ -283,6 +283,11 @@ pub(crate) fn merged(mailbox: MailboxId, parts: &[&[u8]]) -> Bytes {
     key(table::MERGED, [&mailbox.0, &first_half(blake3::hash(&parts.concat()).as_bytes())])
 }
 
+/// When an appended email that a merge stored was first received, as the `id` of a `MergedRecord`.
+pub fn first_received(mailbox: MailboxId, email: u64) -> Bytes {
+    merged(mailbox, &[b"first received", &email.to_be_bytes()])
+}
+
 /// A chunk of a body. A body that came with its message is one chunk, number 0; a staged one is as
 /// many as [`body_chunks`](crate::records::body_chunks) says.
 pub fn body(digest: &BodyDigest, chunk: u32) -> Bytes {

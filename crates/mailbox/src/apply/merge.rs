@@ -10,8 +10,8 @@
 //! | came and was expunged | came too, and untouched | expunged here |
 //! | came and was expunged | unknown | remembered, so that no retry and no lagging copy stores it |
 //!
-//! The same email is known by its id in the common past, else by its delivery id, else by body and arrival. One whose
-//! content is gone is known by its delivery id or its request id.
+//! The same email is known by its id in the common past, else by its delivery id, else by body and first arrival.
+//! One whose content is gone is known by its delivery id or its request id.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -140,6 +140,12 @@ fn branch_of(old: &MergeEmail) -> Option<CommonPast> {
     (old.origin_ms != 0).then_some(old.common)
 }
 
+/// When the old email was first received by any branch. Commands from before version 11 do not follow it that far.
+fn first_received(old: &MergeEmail) -> Option<u64> {
+    let first = if old.first_received_ms == 0 { old.received_ms } else { old.first_received_ms };
+    (old.origin_ms != 0).then_some(first)
+}
+
 /// A mailbox that takes something from an old copy.
 struct Merge<'t, 'v, V: MailboxView> {
     transaction: &'t mut Transaction<'v, V>,
@@ -264,14 +270,30 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         let most = limits::MESSAGES_PER_COMMAND.max as usize;
         for (key, email) in self.transaction.scan::<EmailRecord>(&from, &to, most)? {
             let beside = |it: &Placement| old.placements.iter().any(|old| old.folder == it.folder);
+            let id = keys::last_u64(&key);
             let same = email.blake3 == old.blake3
                 && email.delivery_id.is_empty()
-                && (email.received_ms == old.received_ms || email.placements.iter().any(beside));
-            if same && self.claim(keys::last_u64(&key), branch_of(old))? {
-                return Ok(Some((keys::last_u64(&key), email)));
+                && (email.received_ms == old.received_ms
+                    || email.placements.iter().any(beside)
+                    || self.first_arrived_together(old, id, &email)?);
+            if same && self.claim(id, branch_of(old))? {
+                return Ok(Some((id, email)));
             }
         }
         Ok(None)
+    }
+
+    /// Whether two emails go back to one arrival, although merges have stored one or both of them again since.
+    fn first_arrived_together(
+        &mut self,
+        old: &MergeEmail,
+        id: u64,
+        email: &EmailRecord,
+    ) -> Result<bool, V> {
+        let first =
+            self.transaction.get::<MergedRecord>(&keys::first_received(self.mailbox, id))?;
+        let here = first.map_or(email.received_ms, |first| first.id);
+        Ok(first_received(old) == Some(here))
     }
 
     /// An email here stands for one old email of each branch at most: what was appended twice is two, but another
@@ -376,6 +398,10 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
         match has_id {
             true => self.transaction.insert(key, &deliver::delivery_record(&at, &digest)),
             false => self.claim(at.email_id, branch_of(old)).map(drop)?,
+        }
+        if let Some(id) = first_received(old).filter(|_| old.delivery_id.is_empty()) {
+            let key = keys::first_received(self.mailbox, at.email_id);
+            self.transaction.insert(key, &MergedRecord { id, ..MergedRecord::default() });
         }
         Ok(at.email_id)
     }

@@ -93,6 +93,10 @@ pub struct MergeEmail {
     /// [`MergeExpunge`] finds it.
     #[prost(uint64, tag = "12")]
     pub origin_ms: u64,
+    /// When the branch that it was first appended to took it, if the old copy has it from a merge; otherwise 0. It
+    /// is set only together with `origin_ms`.
+    #[prost(uint64, tag = "13")]
+    pub first_received_ms: u64,
     /// Sent only after the answer that it is needed.
     #[prost(message, optional, tag = "15")]
     pub content: Option<Content>,

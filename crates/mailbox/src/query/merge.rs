@@ -16,7 +16,7 @@ use crate::command::{
 use crate::keys::{self, table};
 use crate::records::{
     BodyRecord, ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, FolderRecord, GoneFolder,
-    KeywordTable, LostNumbers, MailboxRecord, Marker, MessageRecord, RequestRecord,
+    KeywordTable, LostNumbers, MailboxRecord, Marker, MergedRecord, MessageRecord, RequestRecord,
 };
 use crate::response::{History, Loss, Merged, Outcome, Presence, Response};
 use crate::transaction::decode;
@@ -281,6 +281,7 @@ impl OldMailbox {
                 keywords: table.unwrap_or_default().names_of(message.keywords()),
             });
         }
+        let first = read::<MergedRecord, V>(view, &keys::first_received(self.id, id))?;
         Ok(Some(MergeEmail {
             mailbox_id: id_bytes(self.into),
             common: self.common,
@@ -294,6 +295,7 @@ impl OldMailbox {
             internal_date_ms: email.internal_date_ms,
             received_ms: email.received_ms,
             origin_ms: self.origin_ms,
+            first_received_ms: first.filter(|_| self.origin_ms != 0).map_or(0, |first| first.id),
             content: None,
         }))
     }

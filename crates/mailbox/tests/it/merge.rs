@@ -287,6 +287,39 @@ fn an_append_that_a_lost_branch_had_merged_too_comes_back_once() {
 }
 
 #[test]
+fn an_append_that_a_lost_branch_had_merged_and_then_moved_comes_back_once() {
+    let (mut dallas, mut los_angeles) = parted();
+    act(&mut dallas, append(ANNA, INBOX, "moved"));
+    let mut rebuilt = los_angeles.clone();
+    los_angeles.now_ms += 1_000;
+    merge(&dallas, &mut los_angeles);
+    let uid = *los_angeles.uids(ANNA, INBOX).last().unwrap();
+    act(&mut los_angeles, archive(uid));
+    lose(&mut rebuilt, 9);
+    rebuilt.now_ms += 2_000;
+    for copies in [[&dallas, &los_angeles], [&los_angeles, &dallas]] {
+        let mut serving = rebuilt.clone();
+        for copy in copies {
+            merge(copy, &mut serving);
+        }
+        assert_eq!(shown(&serving), shown(&los_angeles));
+    }
+    // Dallas continues from its old copy, which has the original.
+    lose(&mut dallas, 9);
+    merge(&los_angeles, &mut dallas);
+    assert_eq!(shown(&dallas), shown(&los_angeles));
+}
+
+#[test]
+fn equal_appends_to_different_folders_of_two_branches_are_both_kept() {
+    let (mut dallas, mut los_angeles) = parted();
+    act(&mut dallas, append(ANNA, INBOX, "equal"));
+    los_angeles.now_ms += 1_000;
+    act(&mut los_angeles, append(ANNA, ARCHIVE, "equal"));
+    assert_eq!(merge(&dallas, &mut los_angeles), (1, 0, 0));
+}
+
+#[test]
 fn a_chosen_branch_that_has_jumped_still_merges_the_other() {
     let (mut dallas, mut los_angeles) = parted();
     act(&mut dallas, deliver("dallas", &[ANNA], "dallas"));
