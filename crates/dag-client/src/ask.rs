@@ -206,7 +206,7 @@ impl Shared {
 
     /// An attempt of a change that is sent to this node now.
     pub(crate) fn change_at(&self, node: &Node) -> Sent {
-        Sent::Change(self.node_lineages.of(&node.endpoint))
+        Sent::Change(node.clone(), self.node_lineages.of(&node.endpoint))
     }
 
     /// Whether an answer arrived in time and belongs to the newest lineage.

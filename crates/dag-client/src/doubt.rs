@@ -54,7 +54,11 @@ impl Shared {
                 return false;
             }
         }
-        true
+        // A receiver may have been activated since it last responded, while the responder's site still serves. One
+        // that does not say so has failed, as in every ordinary failover.
+        let asking = doubts.receivers.iter().map(|node| self.lineage_of(node, subject.clone()));
+        let lineages = futures::future::join_all(asking).await;
+        lineages.into_iter().flatten().all(|now| self.lineage.judge(now) == Standing::Newest)
     }
 
     /// A rejection carries no lineage, so the node is asked afterwards. It can only have advanced since.

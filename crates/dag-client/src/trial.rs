@@ -16,16 +16,18 @@ use crate::options::Options;
 pub(crate) struct Doubts {
     /// The lineage in which each attempt's node had last responded when it was sent.
     pub(crate) lineages: Vec<Option<Lineage>>,
+    /// The nodes that those attempts were sent to.
+    pub(crate) receivers: Vec<Node>,
     /// The nodes that responded after such an attempt.
     pub(crate) responders: Vec<Node>,
 }
 
 /// What the current attempt asks for.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) enum Sent {
     Read,
-    /// With the lineage in which its node has last responded.
-    Change(Option<Lineage>),
+    /// With its node, and the lineage in which that has last responded.
+    Change(Node, Option<Lineage>),
 }
 
 #[derive(Clone)]
@@ -97,8 +99,12 @@ impl Trial {
 
     /// An attempt may have been carried out.
     pub(crate) fn maybe_done(&mut self, why: String) {
-        if let Sent::Change(lineage) = self.sent {
-            self.lock().lineages.push(lineage);
+        if let Sent::Change(node, lineage) = &self.sent {
+            let mut doubts = self.lock();
+            doubts.lineages.push(*lineage);
+            if doubts.receivers.iter().all(|known| known.endpoint != node.endpoint) {
+                doubts.receivers.push(node.clone());
+            }
         }
         self.maybe_done = true;
         self.last = why;

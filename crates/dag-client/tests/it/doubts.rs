@@ -57,6 +57,23 @@ async fn a_rejection_is_final_only_in_the_lineage_of_all_earlier_attempts() {
 }
 
 #[tokio::test]
+async fn a_rejection_from_a_site_that_was_given_up_is_not_final() {
+    for kind in [Change::Append, Change::Deliver, Change::DeliverInSession] {
+        let cluster = Cluster::start(2).await;
+        cluster.lock().add_mailbox("ann@x", DB_A);
+        let client = client(&cluster);
+        change(&client, kind, "first").await.unwrap();
+        // Node 0 is activated and may have stored the message. Node 1 does not know, and still serves.
+        cluster.lock().activate(2, &[1]);
+        cluster.lock().is_forked = true;
+        cluster.plant(0, [Fault::Break]);
+        cluster.plant(1, [refuse(Reason::OverQuota)]);
+        let error = change(&client, kind, "second").await.unwrap_err();
+        assert_eq!(error.problem().unwrap().reason, Reason::OutcomeUnknown, "{kind:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_rejected_read_is_always_final() {
     let cluster = Cluster::start(1).await;
     cluster.lock().add_mailbox("ann@x", DB_A);

@@ -60,6 +60,8 @@ pub struct State {
     pub chain: Vec<LineageLink>,
     /// Nodes that know the chain only up to here.
     pub behind: HashMap<usize, usize>,
+    /// Every node serves every database, as both sides of a fork do.
+    pub is_forked: bool,
     pub calls: Vec<(usize, &'static str)>,
     pub streams: usize,
     created: HashMap<String, (MailboxId, u64)>,
@@ -191,7 +193,7 @@ impl FakeNode {
     fn check_active(&self, database: u64) -> Result<(), Problem> {
         let state = self.state();
         let active = state.active.get(&database).copied();
-        if active == Some(self.index) {
+        if active == Some(self.index) || state.is_forked {
             return Ok(());
         }
         let problem = Problem::new(Reason::NotActiveCopy, "another node's copy is active")
