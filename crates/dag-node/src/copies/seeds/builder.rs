@@ -88,7 +88,13 @@ fn look(node: &Arc<Node>, building: &mut BTreeMap<ReplicaId, Building>) {
         !shown.failed && shown.progress.phase < Phase::Built
     });
     if wanted.len() > seed::PER_NODE {
-        wanted = prefer_feasible(node, wanted, building);
+        let is_feasible = |seed: &&SeedRecord| seed.relocates() || source(node, seed, 0).is_some();
+        let is_running = |seed: &&SeedRecord| building.contains_key(&seed.replica());
+        let (order, displaced) = prefer_feasible(wanted, is_feasible, is_running);
+        for running in displaced.iter().filter_map(|seed| building.get(&seed.replica())) {
+            running.stop.store(true, Ordering::SeqCst);
+        }
+        wanted = order;
     }
     for seed in wanted {
         if building.contains_key(&seed.replica()) {
@@ -103,20 +109,17 @@ fn look(node: &Arc<Node>, building: &mut BTreeMap<ReplicaId, Building>) {
 }
 
 /// Puts the seeds that have a source first. If one of them is waiting, those without a source give up their places,
-/// and resume later.
-fn prefer_feasible<'a>(
-    node: &Node,
-    wanted: Vec<&'a SeedRecord>,
-    building: &BTreeMap<ReplicaId, Building>,
-) -> Vec<&'a SeedRecord> {
-    let (feasible, stalled): (Vec<_>, Vec<_>) =
-        wanted.into_iter().partition(|seed| seed.relocates() || source(node, seed, 0).is_some());
-    if feasible.iter().any(|seed| !building.contains_key(&seed.replica())) {
-        for running in stalled.iter().filter_map(|seed| building.get(&seed.replica())) {
-            running.stop.store(true, Ordering::SeqCst);
-        }
-    }
-    [feasible, stalled].concat()
+/// and resume later; they are returned too.
+fn prefer_feasible<T: Copy>(
+    wanted: Vec<T>,
+    is_feasible: impl Fn(&T) -> bool,
+    is_running: impl Fn(&T) -> bool,
+) -> (Vec<T>, Vec<T>) {
+    let (feasible, stalled): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_feasible);
+    let is_one_waiting = !feasible.iter().all(&is_running);
+    let displaced = stalled.iter().copied().filter(|seed| is_one_waiting && is_running(seed));
+    let displaced = displaced.collect();
+    ([feasible, stalled].concat(), displaced)
 }
 
 /// The sources of a seed in turn, the best one first.
@@ -379,4 +382,19 @@ async fn receive(pipe: &mut Pipe) -> Result<Reply, LinkError> {
 
 fn broken(detail: &str) -> LinkError {
     LinkError::Broken { detail: detail.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::prefer_feasible;
+
+    #[test]
+    fn seeds_without_a_source_give_up_their_places_only_to_one_that_can_use_them() {
+        let share = |feasible: &[u8], running: &[u8]| {
+            prefer_feasible(vec![1, 2, 3], |it| feasible.contains(it), |it| running.contains(it))
+        };
+        assert_eq!(share(&[3], &[1, 2]), (vec![3, 1, 2], vec![1, 2]));
+        assert_eq!(share(&[2], &[1, 2]), (vec![2, 1, 3], vec![]));
+        assert_eq!(share(&[], &[1, 2]), (vec![1, 2, 3], vec![]));
+    }
 }
