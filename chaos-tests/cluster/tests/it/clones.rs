@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::ask;
 use cluster::correspondent::Correspondent;
+use cluster::secured::Secured;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -96,6 +97,28 @@ async fn node_cloned() -> anyhow::Result<()> {
     let is_calm = |status: &Value| status["healthy"] == true && !status.to_string().contains(CODE);
     ensure!(layout(&ask::wait_for(&mail.front.cluster, "calm", CALM, is_calm)?) == before);
     mail.expect_all()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_with_its_own_certificate_is_reported_and_cannot_be_reconnected()
+-> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
+    cluster.certify("front-end", &["mx"])?;
+    cluster.grant("clients/mx=mail")?;
+    let before = layout(&ask::status(&cluster)?);
+    let clone = [clone_of(&mut cluster, "n3")?];
+    cluster.restart(&clone).await?;
+    let is_reported = |status: &Value| status["warnings"].to_string().contains(CODE);
+    ask::wait_for(&cluster, "the clone is reported", CALM, is_reported)?;
+    let alone = format!("node reconnect {}", at(&cluster, &clone)?);
+    let output = cluster.command_as("operator", &alone).output()?;
+    let is_named = String::from_utf8_lossy(&output.stderr).contains("node-responds");
+    ensure!(output.status.code() == Some(4) && is_named, "{output:?}");
+    cluster.kill_all(&clone)?;
+    let is_calm = |status: &Value| status["healthy"] == true && !is_reported(status);
+    ensure!(layout(&ask::wait_for(&cluster, "calm", CALM, is_calm)?) == before);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,8 +23,8 @@ pub fn of_call(caller: &Identity, what: &str, allowed: Roles, why: Refusal) -> P
         ),
         Refusal::NotMember => (
             Reason::NodeNotMember,
-            "its certificate lists no member's address: the node was removed, or has moved and \
-             needs `dagctl node reconnect`"
+            "its certificate lists no member's address: the node was removed, is a clone, or has \
+             moved and needs `dagctl node reconnect`"
                 .to_owned(),
         ),
         Refusal::NodeMismatch(node) => (

@@ -25,6 +25,9 @@ const PATIENCE: Duration = Duration::from_millis(900);
 /// A front end that has had no connection for this long is assumed to be gone.
 const RETIRED: Duration = Duration::from_secs(86_400);
 
+/// A rejected process that has had no connection for this long is assumed to have stopped.
+const STOPPED: Duration = Duration::from_secs(5);
+
 /// All callers.
 #[derive(Default)]
 pub struct Callers(Mutex<BTreeMap<Arc<Identity>, Arc<Seen>>>);
@@ -93,6 +96,18 @@ impl Callers {
             *newest = expiry.max(*newest);
         }
         expiries
+    }
+
+    /// The running processes that were rejected when they asked for this node's report, as nodes do every second.
+    pub fn rejected_askers(&self) -> Vec<Arc<Identity>> {
+        let Some(asking) = Method::ALL.iter().find(|method| method.name() == "ListCopies") else {
+            return Vec::new();
+        };
+        let is_rejected = |seen: &&Arc<Seen>| {
+            seen.calls[asking.index][1].load(Relaxed) > 0 && seen.idle() < STOPPED
+        };
+        let all = self.0.lock().expect(UNPOISONED);
+        all.values().filter(is_rejected).map(|seen| seen.identity.clone()).collect()
     }
 
     /// Notes a new connection; [`Seen::disconnect`] its end.

@@ -106,7 +106,12 @@ async fn check_own_address(node: &Node, member: &Member) {
 
 /// The boot of a member's store that responds at the member's known address, if any.
 async fn responder(node: &Node, known: &peers::Member) -> Option<Boot> {
-    let mut client = node.admin_client_at(&known.admin_address).ok()?;
+    identify(node, known).await.ok().flatten()
+}
+
+/// The same, or the rejection by a node that responds there but does not accept this node's certificate.
+async fn identify(node: &Node, known: &peers::Member) -> Result<Option<Boot>, Problem> {
+    let Ok(mut client) = node.admin_client_at(&known.admin_address) else { return Ok(None) };
     let asking = async {
         // The first call may only discover that a kept connection is dead.
         match client.get_node(api::GetNodeRequest {}).await {
@@ -114,9 +119,16 @@ async fn responder(node: &Node, known: &peers::Member) -> Option<Boot> {
             Err(_) => client.get_node(api::GetNodeRequest {}).await,
         }
     };
-    let found = tokio::time::timeout(PATIENCE, asking).await.ok()?.ok()?.into_inner().node?;
-    (found.store_id[..] == known.store.0)
-        .then_some(Boot { counter: found.boot_counter, id: found.boot_id })
+    let found = match tokio::time::timeout(PATIENCE, asking).await {
+        Ok(Ok(response)) => response.into_inner().node,
+        Ok(Err(status)) => match Problem::from_status(&status) {
+            Some(problem) if problem.reason.is_about_caller() => return Err(problem),
+            _ => None,
+        },
+        Err(_) => None,
+    };
+    let found = found.filter(|found| found.store_id[..] == known.store.0);
+    Ok(found.map(|found| Boot { counter: found.boot_counter, id: found.boot_id }))
 }
 
 /// Lets every member, including the original, report this duplicate. The responses are ignored.
@@ -262,18 +274,23 @@ impl Node {
             if said.store_id[..] != known.store.0 || said.peer_address == known.peer_address {
                 return None;
             }
-            let responder = responder(self, &known).await?;
-            (!is_same_boot(responder, boot_of(&said))).then(|| {
-                let text = format!(
-                    "node-responds: {} still responds at {}, so the process at {} is a duplicate \
-                     of it",
-                    known.name, known.admin_address, said.admin_address
-                );
-                Problem::new(Reason::CheckFailed, text).check("node-responds").next(
-                    "stop one of the two processes, or isolate the clones from the original's \
-                     network, then run `dagctl node reconnect` again",
-                )
-            })
+            let (name, at, other) = (&known.name, &known.admin_address, &said.admin_address);
+            let text = match identify(self, &known).await {
+                Ok(Some(boot)) if !is_same_boot(boot, boot_of(&said)) => format!(
+                    "{name} still responds at {at}, so the process at {other} is a duplicate of it"
+                ),
+                // Another node of the list may have been given that address.
+                Err(_) if given.iter().all(|listed| listed.admin_address != *at) => format!(
+                    "a node still responds at {at}, the known address of {name}, and rejects this \
+                     node's certificate, so the process at {other} may be a duplicate of it"
+                ),
+                _ => return None,
+            };
+            let problem = Problem::new(Reason::CheckFailed, format!("node-responds: {text}"));
+            Some(problem.check("node-responds").next(
+                "stop one of the two processes, or isolate the clones from the original's \
+                 network, then run `dagctl node reconnect` again with every node",
+            ))
         };
         let refusals = join_all(given.iter().cloned().map(check)).await;
         if let Some(refusal) = refusals.into_iter().flatten().next() {
