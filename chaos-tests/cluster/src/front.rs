@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{IpAddr, Shutdown, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use testkit::process::{Lifetime, start};
@@ -191,6 +191,25 @@ impl Wire {
         )?;
         ensure!(codes == "250 250 250 250", "{codes}");
         Ok(())
+    }
+
+    /// The same on a new connection, when the database has just become available again. The gateway may defer the
+    /// recipient until its next probe.
+    pub fn deliver_after_outage(
+        host: IpAddr,
+        id: &str,
+        to: &str,
+        mail: &str,
+    ) -> anyhow::Result<()> {
+        let end = Instant::now() + Duration::from_secs(10);
+        loop {
+            match Self::lmtp(host)?.deliver(id, to, mail) {
+                Err(codes) if codes.to_string() == "250 250 451 503" && Instant::now() < end => {
+                    std::thread::sleep(Duration::from_millis(200));
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Sends an IMAP command; gives its responses, the last one without its tag. Another implementation reads them too.

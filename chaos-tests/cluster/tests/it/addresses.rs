@@ -47,7 +47,11 @@ async fn a_node_with_a_new_address_is_found_by_itself() -> anyhow::Result<()> {
     let moved = ask::active(&cluster, "DB1")?;
     renumber(&mut cluster, std::slice::from_ref(&moved))?;
     cluster.restart(std::slice::from_ref(&moved)).await?;
-    ask::wait_healthy(&cluster, CALM)?;
+    // For a moment, the reports from its old address still make it look healthy.
+    let address = cluster.node(&moved)?.clients.to_string();
+    ask::wait_for(&cluster, "healthy at the new address", CALM, |status| {
+        status["healthy"] == true && status["nodes"].to_string().contains(&address)
+    })?;
     cluster.dagctl(["db", "move", "DB1", "--to", &moved])?;
     deliver(&cluster, MAILS).await?;
     // All of them start once more, and still know it.

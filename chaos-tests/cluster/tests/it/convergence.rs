@@ -54,8 +54,9 @@ fn use_site(front: &mut Front, site: Site) -> anyhow::Result<()> {
 
 /// Each subject is also the queue id.
 fn deliver(front: &Front, subjects: &[&str]) -> anyhow::Result<()> {
-    let mut lmtp = Wire::lmtp(front.host)?;
-    subjects.iter().try_for_each(|it| lmtp.deliver(it, ANN, &format!("Subject: {it}\r\n")))
+    subjects.iter().try_for_each(|it| {
+        Wire::deliver_after_outage(front.host, it, ANN, &format!("Subject: {it}\r\n"))
+    })
 }
 
 /// A QRESYNC session, and the responses to its SELECT.

@@ -63,7 +63,7 @@ impl Inbox {
 
 fn deliver(front: &Front, subject: &str) -> anyhow::Result<()> {
     let mail = format!("Subject: {subject}\r\n");
-    Wire::lmtp(front.host)?.deliver(&subject.replace(' ', "-"), ANN, &mail)
+    Wire::deliver_after_outage(front.host, &subject.replace(' ', "-"), ANN, &mail)
 }
 
 /// A gateway before a healthy DAG whose copies all have the message "first".
@@ -248,8 +248,10 @@ async fn with_one_server_in_each_site_the_first_serves_after_the_second_is_lost(
     ask::wait_for(&front.cluster, "main rejoins", PATIENCE, |status| !is_given_up(status))?;
 
     let command = "site activate main --lost far";
-    let explained = ask::refused(&front.cluster, "gate explain")?;
-    ensure!(explained.contains(command), "{explained}");
+    // The advice appears when the lease of n2 has expired.
+    ask::wait_for(&front.cluster, "gate explain advises the activation", PATIENCE, |_| {
+        ask::refused(&front.cluster, "gate explain").is_ok_and(|text| text.contains(command))
+    })?;
     let done = ask::json(&front.cluster, &format!("{command} --timeout 90"))?;
     ensure!(done["active"] == true, "{done:#}");
     deliver(&front, "third")?;
