@@ -63,6 +63,8 @@ const BRIEF_BYTES: usize = 64 << 10;
 /// As many on a passive copy, which has no requests to take meanwhile, if its last batch took at most so long.
 const PASSIVE_COMMANDS: usize = 64;
 const PASSIVE_TOOK: Duration = Duration::from_millis(5);
+/// After a batch that took longer, the next one may have to read the disk too, which would hold up every group.
+const SLOW_TOOK: Duration = Duration::from_millis(25);
 
 /// At the end of a digest mark's number: copies keep their state as it is there for a while.
 /// Numbers are random otherwise, and their order decides which ones a copy remembers.
@@ -517,8 +519,11 @@ impl<R: AsyncRuntime> StateMachine<R> {
         let began = Instant::now();
         let copy = self.copy.clone();
         let is_passive = !entries.is_empty() && responders.iter().all(Option::is_none);
-        let most =
-            if is_passive && self.took <= PASSIVE_TOOK { PASSIVE_COMMANDS } else { BRIEF_COMMANDS };
+        let most = match self.took {
+            took if took > SLOW_TOOK => 0,
+            took if is_passive && took <= PASSIVE_TOOK => PASSIVE_COMMANDS,
+            _ => BRIEF_COMMANDS,
+        };
         if is_passive {
             copy.store.log().uncache_before(entries[0].log_id.index);
         }

@@ -16,8 +16,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, Env, InfoLogger, LogLevel, Options,
-    WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, InfoLogger, LogLevel,
+    LruCacheOptions, Options, WriteBufferManager,
 };
 
 use super::{Family, StateError, checksums, fault};
@@ -76,7 +76,7 @@ impl SharedResources {
         Ok(Self {
             inner: Arc::new(Inner {
                 budget,
-                cache: Cache::new_lru_cache(budget.block_cache_bytes),
+                cache: block_cache(budget.block_cache_bytes),
                 write_buffers: WriteBufferManager::new_write_buffer_manager(
                     budget.unflushed_bytes.saturating_mul(2),
                     false,
@@ -137,6 +137,12 @@ impl SharedResources {
         table.set_cache_index_and_filter_blocks_with_high_priority(true);
         // The youngest files are asked with every such read; pinned, they are not looked for first.
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        // A file's whole filter grows with its keys. Once it no longer stays in the cache, every
+        // lookup reads a megabyte; in partitions, it reads 4 KiB.
+        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table.set_partition_filters(true);
+        table.set_metadata_block_size(4 * KIB);
+        table.set_pin_top_level_index_and_filter(true);
         table.set_bloom_filter(10.0, false);
         table.set_optimize_filters_for_memory(true);
         table.set_block_size(match family {
@@ -153,6 +159,17 @@ impl SharedResources {
         options.set_max_write_buffer_number(16);
         options.set_arena_block_size(ARENA_BLOCK);
     }
+}
+
+/// The files of earlier releases have whole filters, and each must fit into one shard of the cache.
+const SHARD_BYTES_MIN: usize = 8 * MIB;
+const SHARD_BITS_MAX: u32 = 6;
+
+fn block_cache(bytes: usize) -> Cache {
+    let mut options = LruCacheOptions::default();
+    options.set_capacity(bytes);
+    options.set_num_shard_bits((bytes / SHARD_BYTES_MIN).ilog2().min(SHARD_BITS_MAX) as i32);
+    Cache::new_lru_cache_opts(&options)
 }
 
 /// Memory is taken from the allocator in pieces of this size, the first with the first write; a
