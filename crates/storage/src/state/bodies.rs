@@ -32,11 +32,13 @@ use self::ledger::Ledger;
 use self::view::BodyView;
 use super::{Row, StateEngine, StateError, StateRead, StateStore, Tidied};
 use crate::body_file::{BodyFault, BodyFile, BodyFolder};
-use crate::disk::{FileLoss, expect_file, link_or_copy};
+use crate::disk::{BLOCK, FileLoss, OpenMode, expect_file, link_or_copy};
 use crate::volume::Volume;
 
 /// Bytes that are written and synced at a time when bodies are moved.
 const PIECE_BYTES: usize = 4 << 20;
+/// A shorter body stays a row, where it costs the engine little more than its pointer would.
+const FILED_BYTES_MIN: usize = 1 << 10;
 
 /// Opens the states of another engine with their body files.
 pub struct BodyEngine {
@@ -76,14 +78,19 @@ impl StateEngine for BodyEngine {
         let rows = self.rows.open(path)?;
         let files = rows::files(&*rows)?;
         let folder = BodyFolder { disk: &**self.volume.disk(), path };
+        let io = |error| StateError::io("open", &error);
         for (number, needed) in &files {
             let found = folder.file_bytes(*number).map_err(fault("open"))?;
             if found < *needed {
                 let detail = format!("the file has {found} of {needed} bytes");
                 return Err(fault("open")(folder.damaged(*number, detail)));
             }
+            // An interrupted append may lie in a cache, and a checkpoint's files must not change with a power cut.
+            if found > needed.next_multiple_of(BLOCK as u64) {
+                let file = folder.disk.open(&folder.path_of(*number), OpenMode::Read);
+                file.and_then(|file| file.sync()).map_err(io)?;
+            }
         }
-        let io = |error| StateError::io("open", &error);
         for number in folder.list().map_err(io)? {
             if !files.contains_key(&number) {
                 folder.remove(number).map_err(io)?;
@@ -105,7 +112,7 @@ struct BodyState {
     path: Arc<Path>,
     next_number: AtomicU64,
     /// Held through a flush and a checkpoint.
-    flushing: Mutex<Retired>,
+    flushing: Mutex<Flushing>,
     /// Held while the engine is written to.
     ledger: Mutex<Ledger>,
     offers: Mutex<Offers>,
@@ -116,8 +123,14 @@ struct BodyState {
     ended: AtomicBool,
 }
 
-/// Files that the flushed state does not name, oldest first, with the views that may still read them.
-type Retired = VecDeque<(Weak<()>, Vec<u64>)>;
+/// What only a flush may change.
+#[derive(Default)]
+struct Flushing {
+    /// Files that the flushed state does not name, oldest first, with the views that may still read them.
+    retired: VecDeque<(Weak<()>, Vec<u64>)>,
+    /// The file that flushes append bodies to. Once it is dropped, it never changes again.
+    growing: Option<BodyFile>,
+}
 
 /// What the log thread left for the next write; it never waits for the engine.
 #[derive(Default)]
@@ -157,29 +170,47 @@ impl BodyState {
         }
     }
 
-    /// Moves bodies into a new file, wherever they are now. One that is written or deleted meanwhile stays so.
+    /// Moves bodies into a new file, wherever they are now.
     fn relocate(&self, keys: &[Bytes]) -> Result<(), StateError> {
-        if keys.is_empty() {
-            return Ok(());
-        }
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        self.ledger()?.begin_move(keys, number);
-        let written = self.write_file(keys, number);
-        let moved = written.as_deref().unwrap_or_default();
-        if !self.ledger()?.finish_move(&*self.rows, number, moved)? {
-            // The next opening removes what stays.
-            let _ = self.folder().remove(number);
-        }
-        written.map(drop)
+        self.move_bodies(keys, None).map(drop)
     }
 
-    fn write_file(
+    /// Appends bodies to a file, or to a new one, and returns the file if the state names it. A body that is written
+    /// or deleted meanwhile stays so.
+    fn move_bodies(
         &self,
         keys: &[Bytes],
-        number: u64,
+        file: Option<BodyFile>,
+    ) -> Result<Option<BodyFile>, StateError> {
+        if keys.is_empty() {
+            return Ok(file);
+        }
+        let is_new = file.is_none();
+        let file = match file {
+            Some(file) => file,
+            None => {
+                let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+                let created = self.folder().create(number);
+                created.map_err(|error| StateError::io("move bodies of", &error))?
+            }
+        };
+        self.ledger()?.begin_move(keys, file.number());
+        let written = self.append(keys, &file);
+        let moved = written.as_deref().unwrap_or_default();
+        let is_named = self.ledger()?.finish_move(&*self.rows, file.number(), moved)? || !is_new;
+        if !is_named {
+            // The next opening removes what stays.
+            let _ = self.folder().remove(file.number());
+        }
+        written.map(|_| is_named.then_some(file))
+    }
+
+    fn append(
+        &self,
+        keys: &[Bytes],
+        file: &BodyFile,
     ) -> Result<Vec<(Bytes, BodyPointer)>, StateError> {
-        let io = |error| StateError::io("move bodies of", &error);
-        let (view, file) = (self.view(), self.folder().create(number).map_err(io)?);
+        let (view, io) = (self.view(), |error| StateError::io("move bodies of", &error));
         let (mut keys, mut moved) = (keys.iter(), Vec::new());
         while keys.len() > 0 && !self.ended.load(Ordering::Relaxed) {
             let (mut piece, mut bytes) = (Vec::new(), 0);
@@ -197,16 +228,20 @@ impl BodyState {
         Ok(moved)
     }
 
-    /// Flushes. Large bodies that came by no log, as in a delta, go to a body file instead of the engine's files.
-    fn flush_locked(&self, retired: &mut Retired) -> Result<(), StateError> {
-        let large = self.ledger()?.begin_flush(self.volume.options().bodies.batch_bytes_min);
+    /// Flushes. Bodies that the log did not put into a body file go to one now, so that the engine's files, which are
+    /// rewritten again and again, never hold them.
+    fn flush_locked(&self, flushing: &mut Flushing) -> Result<(), StateError> {
+        let rules = self.volume.options().bodies;
+        let unfiled = self.ledger()?.begin_flush(rules.batch_bytes_min.min(FILED_BYTES_MIN));
         if self.volume.dag_version() >= DagVersion::BODY_FILES {
-            self.relocate(&large)?;
+            let has_room = |file: &BodyFile| file.open_bytes() < Some(rules.file_bytes);
+            let file = flushing.growing.take().filter(has_room);
+            flushing.growing = self.move_bodies(&unfiled, file)?;
         }
         let before = self.pointed_bytes.load(Ordering::Acquire);
         self.rows.flush()?;
         self.pointed_bytes.fetch_sub(before, Ordering::AcqRel);
-        self.remove_unread(retired)
+        self.remove_unread(flushing)
     }
 
     /// What reads a range: a view where it has bodies, so that pointers and rows are of one moment.
@@ -281,13 +316,14 @@ impl StateStore for BodyState {
     }
 
     fn checkpoint(&self, path: &Path) -> Result<(), StateError> {
-        let mut retired = lock(&self.flushing);
-        self.flush_locked(&mut retired)?;
+        let mut flushing = lock(&self.flushing);
+        self.flush_locked(&mut flushing)?;
+        flushing.growing = None;
         self.rows.checkpoint(path)?;
         let numbers: Vec<u64> = self.ledger()?.files.keys().copied().collect();
         // The view keeps the files, and flushes need not wait for thousands of links.
         let _view = self.view();
-        drop(retired);
+        drop(flushing);
         if numbers.is_empty() {
             return Ok(());
         }

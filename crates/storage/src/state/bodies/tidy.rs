@@ -18,7 +18,7 @@ use dag_format::body::BodyPointer;
 use dag_types::Mutant;
 
 use super::rows::{self, POINTERS};
-use super::{BodyState, Retired, fault, lock};
+use super::{BodyState, Flushing, fault, lock};
 use crate::body_file::BodyRules;
 use crate::disk::OpenMode;
 use crate::state::{StateError, Tidied};
@@ -79,6 +79,7 @@ impl BodyState {
         }
         chosen.sort_unstable();
         self.seal(&chosen);
+        lock(&self.flushing).growing.take_if(|file| chosen.contains(&file.number()));
         self.ledger()?.drop_offers(&chosen);
         self.move_out_of(&chosen)?;
         let empty = self.survey(&chosen)?.into_iter().filter(|usage| usage.live_bytes == 0);
@@ -142,16 +143,17 @@ impl BodyState {
     }
 
     fn retire(&self, numbers: Vec<u64>) -> Result<(), StateError> {
-        let mut retired = lock(&self.flushing);
+        let mut flushing = lock(&self.flushing);
         self.ledger()?.forget_files(&*self.rows, &numbers)?;
-        self.flush_locked(&mut retired)?;
+        self.flush_locked(&mut flushing)?;
         let readers = Arc::downgrade(&mem::take(&mut *lock(&self.readers)));
-        retired.push_back((readers, numbers));
-        self.remove_unread(&mut retired)
+        flushing.retired.push_back((readers, numbers));
+        self.remove_unread(&mut flushing)
     }
 
     /// Removes the retired files that no view can read any more.
-    pub(super) fn remove_unread(&self, retired: &mut Retired) -> Result<(), StateError> {
+    pub(super) fn remove_unread(&self, flushing: &mut Flushing) -> Result<(), StateError> {
+        let retired = &mut flushing.retired;
         let (folder, io) = (self.folder(), |error| StateError::io("tidy", &error));
         while let Some((readers, numbers)) = retired.front()
             && readers.strong_count() == 0

@@ -164,6 +164,30 @@ fn a_body_is_on_the_disk_once_whether_it_is_applied_before_or_after_its_sync() {
 }
 
 #[test]
+fn small_bodies_of_many_flushes_share_a_file_that_is_never_rewritten() {
+    let mut store = Store::new(1);
+    for _ in 0..10 {
+        store.deliver(1_500, false);
+        store.flush_and_purge();
+        assert_eq!(store.state.tidy_if_due(), Ok(None));
+    }
+    assert_eq!((store.files(FOLDER).len(), store.files(STATE).len()), (0, 1));
+    store.crash_and_open();
+    assert!(rows(&*store.state) == store.model);
+}
+
+#[test]
+fn a_checkpoint_ends_the_growth_of_the_file_that_it_shares() {
+    let mut store = Store::new(1);
+    store.deliver(1_500, false);
+    store.state.checkpoint(Path::new("/checkpoint")).unwrap();
+    let before = store.bytes_in("/checkpoint");
+    store.deliver(1_500, false);
+    store.state.flush().unwrap();
+    assert_eq!((store.bytes_in("/checkpoint"), store.files(STATE).len()), (before, 2));
+}
+
+#[test]
 fn no_body_file_is_written_before_the_version_is_raised() {
     let mut store = Store::of_version(1, DagVersion::FIRST);
     store.deliver(50_000, false);
