@@ -132,7 +132,8 @@ impl CopyLog {
     /// Opens a log: reads it, checks it, cuts a torn tail.
     pub fn open(place: LogPlace, expected: LogExpectations) -> Result<Self, LogOpenFault> {
         let disk = place.volume.disk().clone();
-        let found = recover::recover(&*disk, &place.folder, place.session)?;
+        let unflushed = expected.flushed.map_or(0, |(id, _)| id.index + 1);
+        let found = recover::recover(&*disk, &place.folder, place.session, unflushed)?;
         check_expectations(&found, expected)?;
         let io = |operation| move |fault: io::Error| LogOpenFault::from_io(operation, &fault);
         segment::remove_passing(&*disk, &place.folder).map_err(io("clean up the log directory"))?;

@@ -50,11 +50,13 @@ pub(super) fn chain_holds(found: Chain, expected: Chain) -> bool {
     found == expected || Mutant::ChainNotChecked.planted()
 }
 
-/// Reads the log in a folder; `session` is the opening that reads it.
+/// Reads the log in a folder; `session` is the opening that reads it. `unflushed` is the first entry that the state
+/// does not have on disk.
 pub(super) fn recover(
     disk: &dyn Disk,
     folder: &Path,
     session: u64,
+    unflushed: u64,
 ) -> Result<Recovered, LogOpenFault> {
     let numbers = numbers(disk, folder)?;
     let mut replay = Replay::new(session);
@@ -71,7 +73,7 @@ pub(super) fn recover(
     }
     replay.check_tail(folder)?;
     let bodies = BodyFolder { disk, path: folder };
-    replay.check_split_entries(bodies, &segments)?;
+    replay.check_split_entries(bodies, &segments, unflushed)?;
     let body_files = body_files(bodies, &replay.body_files)
         .map_err(|fault| LogOpenFault::from_io("sync a body file", &fault))?;
     let next = tidy_behind_tail(disk, folder, replay.number, &mut segments)
@@ -414,13 +416,17 @@ impl Replay {
     }
 
     /// Checks bodies and chain of the split entries. It comes last: purged ones have no bodies any more.
+    ///
+    /// Flushed entries are left to the scrub, so that a start does not cost the bytes of the kept log. Their bodies
+    /// are still checked whenever they are read.
     fn check_split_entries(
         &self,
         folder: BodyFolder<'_>,
         segments: &BTreeMap<u64, Segment>,
+        unflushed: u64,
     ) -> Result<(), LogOpenFault> {
         let (mut sources, mut bytes) = (Vec::new(), 0);
-        for index in self.index.first()..self.index.end() {
+        for index in self.index.first().max(unflushed)..self.index.end() {
             let slot = self.index.get(index).expect("the index has no gap");
             if slot.record_bytes as usize != entry_record_bytes(slot.bytes as usize, &[]) {
                 sources.push(Source::Disk(Stored::new(index, slot, &segments[&slot.segment])));

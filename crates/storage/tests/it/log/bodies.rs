@@ -167,7 +167,8 @@ fn a_body_is_on_the_disk_once_whether_it_is_applied_before_or_after_its_sync() {
 fn small_bodies_of_many_flushes_share_a_file_that_is_never_rewritten() {
     let mut store = Store::new(1);
     for _ in 0..10 {
-        store.deliver(1_500, false);
+        store.deliver(1_900, false);
+        store.deliver(1_900, false);
         store.flush_and_purge();
         assert_eq!(store.state.tidy_if_due(), Ok(None));
     }
@@ -242,6 +243,18 @@ fn a_body_file_that_is_cut_flipped_or_missing_is_damage_to_log_and_state() {
         let opened = store.rig.open(LogExpectations::default());
         assert!(matches!(opened, Err(LogOpenFault::BodyDamaged { .. })), "{damage}: {opened:?}");
     }
+}
+
+#[test]
+fn a_start_reads_no_flushed_body_and_a_later_read_still_finds_its_damage() {
+    let mut store = Store::new(1);
+    store.deliver(5_000, false);
+    store.state.flush().unwrap();
+    store.rig.flush_through(0);
+    store.rig.disk.flip_bit(&store.files(FOLDER)[0], 4_000, 3).unwrap();
+    store.crash_and_open();
+    let read = store.rig.log().read(0, 1, usize::MAX);
+    assert!(matches!(read, Err(LogFault::BodyDamaged { .. })), "{read:?}");
 }
 
 #[test]
