@@ -11,6 +11,7 @@
 //! `storage`. Here stand the order of things, the limits, and the words for people.
 
 mod bulk;
+mod capacity;
 mod clock;
 mod guard;
 mod hook;

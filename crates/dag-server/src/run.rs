@@ -243,6 +243,9 @@ async fn serve(
         boot = node.boot().counter,
         insecure = settings.insecure,
         tls = machine.tls.is_some(),
+        worker_threads = settings.worker_threads,
+        cache = %settings.budget.cache,
+        memory = %settings.budget.memory,
         "started"
     );
     for (code, text) in machine.protection().warnings {

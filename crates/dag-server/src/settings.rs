@@ -18,6 +18,7 @@ use dag_types::NodeId;
 use serde::Deserialize;
 use thiserror::Error;
 
+use crate::capacity::Capacity;
 use crate::logging::LogFormat;
 use crate::tls::Tls;
 use crate::tls::files::TlsSettings;
@@ -147,13 +148,23 @@ impl Settings {
         let text = text(bytes).map_err(|detail| Error::Parse { path: path.into(), detail })?;
         let settings: Self = toml::from_str(&text)
             .map_err(|e| Error::Parse { path: path.into(), detail: e.to_string() })?;
-        let settings = Self { file: path.into(), ..settings };
+        let mut settings = Self { file: path.into(), ..settings };
+        settings.fit(Capacity::detect(), &text.parse().unwrap_or_default());
         let mut problems = settings.problems();
         problems.extend(settings.open_tls().err().unwrap_or_default());
         match problems {
             problems if problems.is_empty() => Ok(settings),
             problems => Err(Error::Invalid { path: path.into(), problems }),
         }
+    }
+
+    /// Gives the keys that `file` does not have the values that suit the machine.
+    fn fit(&mut self, capacity: Capacity, file: &toml::Table) {
+        if !file.contains_key("worker_threads") {
+            self.worker_threads = capacity.worker_threads();
+        }
+        let budget = file.get("budget");
+        capacity.fit(&mut self.budget, |key| budget.is_some_and(|it| it.get(key).is_some()));
     }
 
     /// This node's number.

@@ -25,6 +25,18 @@ fn the_shortest_file_is_complete() {
 }
 
 #[test]
+fn a_key_that_is_set_keeps_its_value_on_any_machine() {
+    let fitted = |text: &str| {
+        let mut settings = parse(text).unwrap();
+        settings.fit(Capacity { cores: 16, memory: 64 << 30 }, &text.parse().unwrap());
+        (settings.worker_threads, settings.budget.cache)
+    };
+    assert_eq!(fitted(LEAST), (8, Size::mib(8 << 10)));
+    let set = format!("worker_threads = 0\nbudget.cache = \"64MiB\"\n{LEAST}");
+    assert_eq!(fitted(&set), (0, Size::mib(64)));
+}
+
+#[test]
 fn an_unknown_key_is_refused_by_name() {
     for (place, text) in [
         ("node", format!("databases = 3\n{LEAST}")),

@@ -12,6 +12,7 @@ use storage::resources::{open_files_per_copy, raise_open_files};
 use storage::state::rocks::{SharedResources, StateBudget};
 use storage::volume::{Volume, VolumeOptions};
 
+use crate::capacity::Capacity;
 use crate::settings::Settings;
 
 /// Copies that open files are reckoned for; with more of them, files are opened more often.
@@ -33,7 +34,7 @@ pub fn open(settings: &Settings) -> Result<Store, StoreError> {
         block_cache_bytes: settings.budget.cache.0 as usize,
         unflushed_bytes: memory as usize,
         open_files_per_copy: files_per_copy()?,
-        ..StateBudget::default()
+        compaction_threads: Capacity::detect().compaction_threads(),
     });
     let parts = StoreParts {
         volume,

@@ -160,10 +160,11 @@ impl CopyLog {
     }
 
     fn attach(place: LogPlace, memory: Memory, writer: Writer) -> Self {
+        let device = writer.segment.file.id().map(|id| id.device);
         let shared = Arc::new(Shared {
             key: place.volume.new_key(),
             shelf: place.cache.shelf(),
-            volume: place.volume,
+            volume: place.volume.of_device(device),
             cache: place.cache,
             folder: place.folder,
             observer: place.observer,

@@ -1,4 +1,5 @@
-//! A volume: one log thread that writes for all logs on it and syncs once for all of them.
+//! A volume: one log thread that writes for all logs on it and syncs once for all of them. Logs on another device
+//! get a thread of their own, so that a slow disk delays only its own databases.
 //!
 //! [`VolumeDriver`] carries out what the [`Scheduler`](crate::log::scheduler::Scheduler) says, one
 //! action at a time. In production a thread drives it, and a second thread makes and gives up
@@ -69,15 +70,38 @@ pub struct Volume {
 struct Inner {
     disk: Arc<dyn Disk>,
     options: VolumeOptions,
-    next_key: AtomicU64,
-    dag_version: AtomicU32,
+    common: Arc<Common>,
+    /// `None` in a simulation, and in the volumes of further devices.
+    devices: Mutex<Option<Devices>>,
     inbox: Mutex<Inbox>,
     bell: Condvar,
     chores: Mutex<Chores>,
     chore_bell: Condvar,
     threads: Mutex<Vec<JoinHandle<()>>>,
     waker: Mutex<Option<Arc<dyn Fn() + Send + Sync>>>,
+}
+
+/// What the volumes of all devices share.
+struct Common {
+    next_key: AtomicU64,
+    dag_version: AtomicU32,
     syncs: Durations,
+}
+
+/// The volumes by device. The first device has `None`: the volume that holds this table serves it.
+struct Devices {
+    clock: SteadyClock,
+    volumes: BTreeMap<u64, Option<Volume>>,
+}
+
+impl Default for Common {
+    fn default() -> Self {
+        Self {
+            next_key: AtomicU64::new(1),
+            dag_version: AtomicU32::new(DagVersion::FIRST.0),
+            syncs: Durations::default(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -137,7 +161,32 @@ impl Volume {
         options: VolumeOptions,
         clock: SteadyClock,
     ) -> io::Result<Self> {
-        let volume = Self::new(disk, options);
+        let volume = Self::new(disk, options, Arc::default()).with_threads(clock.clone())?;
+        *volume.devices() = Some(Devices { clock, volumes: BTreeMap::new() });
+        Ok(volume)
+    }
+
+    /// The volume that writes the logs on a device.
+    pub(crate) fn of_device(&self, device: Option<u64>) -> Self {
+        let mut devices = self.devices();
+        let (Some(Devices { clock, volumes }), Some(device)) = (devices.as_mut(), device) else {
+            return self.clone();
+        };
+        let is_first = volumes.is_empty();
+        let start = || {
+            let Inner { disk, options, common, .. } = &*self.inner;
+            let volume = Self::new(disk.clone(), options.clone(), common.clone());
+            let started = volume.with_threads(clock.clone()).inspect_err(|error| {
+                tracing::warn!(device, %error, "cannot start a log thread; the device shares one");
+            });
+            started.ok()
+        };
+        let volume = volumes.entry(device).or_insert_with(|| if is_first { None } else { start() });
+        volume.as_ref().unwrap_or(self).clone()
+    }
+
+    fn with_threads(self, clock: SteadyClock) -> io::Result<Self> {
+        let volume = self;
         let mut driver = VolumeDriver::new(volume.clone(), false);
         let inner = volume.inner.clone();
         let log = std::thread::Builder::new().name("log".into()).spawn(move || {
@@ -153,24 +202,23 @@ impl Volume {
 
     /// A volume that does something only when its driver is pumped.
     pub fn simulated(disk: Arc<dyn Disk>, options: VolumeOptions) -> (Self, VolumeDriver) {
-        let volume = Self::new(disk, options);
+        let volume = Self::new(disk, options, Arc::default());
         let driver = VolumeDriver::new(volume.clone(), true);
         (volume, driver)
     }
 
-    fn new(disk: Arc<dyn Disk>, options: VolumeOptions) -> Self {
+    fn new(disk: Arc<dyn Disk>, options: VolumeOptions, common: Arc<Common>) -> Self {
         let inner = Inner {
             disk,
             options,
-            next_key: AtomicU64::new(1),
-            dag_version: AtomicU32::new(DagVersion::FIRST.0),
+            common,
+            devices: Mutex::default(),
             inbox: Mutex::default(),
             bell: Condvar::new(),
             chores: Mutex::default(),
             chore_bell: Condvar::new(),
             threads: Mutex::default(),
             waker: Mutex::default(),
-            syncs: Durations::default(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -183,6 +231,8 @@ impl Volume {
     /// Finishes what was asked for, ends the threads, and fails what comes later. Logs are closed
     /// first by whoever wants their last claims written.
     pub fn stop(&self) {
+        let others = self.devices().take().into_iter().flat_map(|it| it.volumes.into_values());
+        others.flatten().for_each(|volume| volume.stop());
         self.inner.inbox().stopping = true;
         self.inner.ring();
         let threads = std::mem::take(&mut *self.threads());
@@ -205,18 +255,18 @@ impl Volume {
 
     /// The version whose formats may be written.
     pub fn dag_version(&self) -> DagVersion {
-        DagVersion(self.inner.dag_version.load(Ordering::Relaxed))
+        DagVersion(self.inner.common.dag_version.load(Ordering::Relaxed))
     }
 
     /// Allows the formats of a version that all nodes read, and that this node's root requires.
     pub fn raise_dag_version(&self, version: DagVersion) {
-        self.inner.dag_version.fetch_max(version.0, Ordering::Relaxed);
+        self.inner.common.dag_version.fetch_max(version.0, Ordering::Relaxed);
     }
 
     /// How long its syncs took: each makes the newest entries of all logs durable. In a simulation these
     /// are the machine's own times, and nothing goes by them.
     pub fn syncs(&self) -> &Durations {
-        &self.inner.syncs
+        &self.inner.common.syncs
     }
 
     /// Bytes that may still be written, for refusing writes before the volume is full.
@@ -230,7 +280,7 @@ impl Volume {
     }
 
     pub(crate) fn new_key(&self) -> LogKey {
-        LogKey(self.inner.next_key.fetch_add(1, Ordering::Relaxed))
+        LogKey(self.inner.common.next_key.fetch_add(1, Ordering::Relaxed))
     }
 
     pub(crate) fn attach(&self, log: LogKey, shared: Arc<Shared>) {
@@ -254,6 +304,10 @@ impl Volume {
         self.chores().waiting.push_back(chore);
         self.inner.chore_bell.notify_one();
         self.inner.wake();
+    }
+
+    fn devices(&self) -> MutexGuard<'_, Option<Devices>> {
+        self.inner.devices.lock().expect("no panic while the devices are locked")
     }
 
     fn chores(&self) -> MutexGuard<'_, Chores> {
@@ -547,4 +601,24 @@ impl Drop for VolumeDriver {
 /// The same fault once more, for the next log that it hit.
 fn copy_of(fault: &io::Error) -> io::Error {
     io::Error::new(fault.kind(), fault.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::RealDisk;
+
+    #[test]
+    fn each_device_has_one_log_thread_and_all_have_one_version() {
+        let (disk, clock) = (Arc::new(RealDisk::default()), Arc::new(|| Millis(0)));
+        let volume = Volume::start(disk, VolumeOptions::default(), clock).unwrap();
+        let [first, second, again] = [7, 8, 8].map(|device| volume.of_device(Some(device)));
+        assert!(Arc::ptr_eq(&first.inner, &volume.inner));
+        assert!(!Arc::ptr_eq(&second.inner, &volume.inner));
+        assert!(Arc::ptr_eq(&second.inner, &again.inner));
+        volume.raise_dag_version(DagVersion::BODY_FILES);
+        assert_eq!(second.dag_version(), DagVersion::BODY_FILES);
+        volume.stop();
+        assert!(second.threads().is_empty());
+    }
 }
