@@ -8,6 +8,7 @@
 //!  <root>/addresses            where the nodes are now (addresses.rs)
 //!  <root>/acknowledged         what copies of other nodes acknowledged (turned_back.rs)
 //!  <root>/marks                up to when the copies here have everything (marks.rs)
+//!  <root>/scrub                how far each copy has been read (scrub.rs)
 //!  <root>/takeover             what this node forms a control group of (control_copy.rs)
 //! ```
 //! Everything here blocks and is called from blocking threads, but for [`close`].

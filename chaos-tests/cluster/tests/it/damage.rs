@@ -221,6 +221,35 @@ async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow:
     expect_mails(&cluster, 200).await
 }
 
+/// A pass takes several times as long as the node ever runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_restarts_often_is_still_scrubbed_and_remembers_it() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let scratch = Scratch::shape("single-node").set("scrub.rate=256KiB").set("scrub.every=8s");
+    let mut cluster = scratch.formed().await?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    deliver(&cluster, 0..100).await?;
+    let names = cluster.names();
+    let verified = |status: &serde_json::Value| {
+        let mut copies = status["copies"].as_array().into_iter().flatten();
+        copies.find(|copy| copy["database"] == "DB1")?["scrub"]["sound_at_ms"].as_u64()
+    };
+    let mut first = None;
+    for _ in 0..40 {
+        ensure!(cluster.stop(&names[0])?, "the node had to be killed");
+        cluster.restart(&names).await?;
+        let status = ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+        if first.is_some() {
+            ensure!(verified(&status) >= first, "it is forgotten: {status}");
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        first = verified(&ask::status(&cluster)?);
+    }
+    anyhow::bail!("no pass ended")
+}
+
 fn name(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }

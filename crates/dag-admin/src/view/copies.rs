@@ -56,7 +56,7 @@ pub struct ScrubLine {
     pub reading: bool,
     /// Bytes of the pass under way.
     pub read_bytes: u64,
-    /// When the last pass ended that found nothing, since 1970; null: none since the node started.
+    /// When the last pass ended that found nothing, since 1970; null: none yet.
     pub sound_at_ms: Option<u64>,
 }
 

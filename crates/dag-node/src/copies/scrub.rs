@@ -5,100 +5,57 @@
 //! nobody notices (`[scrub]` in its settings). What does not hold is named, and the copy is Failed as
 //! if somebody had met it: it leads no more, and a new copy is built by itself.
 //!
-//! A copy that this process built is read at once: nothing of it was ever read from this disk.
+//! A copy that was built here is read at once: nothing of it was ever read from this disk.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod progress;
+
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dag_types::{DatabaseId, Millis, ReplicaId};
 use replication::OpenCopy;
 use seeding::limit::RateLimit;
-use seeding::scrub::{Cursor, Finding, Scrub, ScrubPlace, ScrubStep};
+use seeding::scrub::{Finding, Scrub, ScrubPlace, ScrubStep};
 
 use crate::node::Node;
+pub use progress::{Scrubbed, Scrubs};
 
 /// Between two looks at which copies are due.
 const LOOK: Duration = Duration::from_millis(500);
 /// The longest pause between two pieces.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-
-/// How far each copy was read.
-#[derive(Debug, Default)]
-pub struct Scrubs {
-    copies: Mutex<BTreeMap<DatabaseId, Scrubbed>>,
-    /// Built by this process, and never read.
-    built: Mutex<BTreeSet<ReplicaId>>,
-}
-
-/// How far one copy was read, in this process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Scrubbed {
-    /// Which copy.
-    pub replica: ReplicaId,
-    /// Bytes of the pass under way; none: there is none.
-    pub reading: Option<u64>,
-    /// When the last pass ended that found nothing, since 1970.
-    pub sound_at: Option<Millis>,
-    /// By BOOTTIME: when the last pass ended, or when the copy was met first.
-    since: Millis,
-}
-
-impl Scrubs {
-    /// How far the copy of a database was read.
-    pub fn of(&self, database: DatabaseId) -> Option<Scrubbed> {
-        self.held().get(&database).copied()
-    }
-
-    /// A copy was built here: it is read as soon as it is in service.
-    pub fn built(&self, replica: ReplicaId) {
-        self.never_read().insert(replica);
-    }
-
-    /// Whether a pass over this copy is due. A copy that is met first waits like one that was read.
-    fn is_due(&self, database: DatabaseId, replica: ReplicaId, every: Millis, now: Millis) -> bool {
-        let new = Scrubbed { replica, reading: None, sound_at: None, since: now };
-        let mut held = self.held();
-        let known = held.entry(database).or_insert(new);
-        if known.replica != replica {
-            *known = new;
-        }
-        self.never_read().contains(&replica) || now.saturating_sub(known.since) >= every
-    }
-
-    fn note(&self, database: DatabaseId, change: impl FnOnce(&mut Scrubbed)) {
-        if let Some(known) = self.held().get_mut(&database) {
-            change(known);
-        }
-    }
-
-    fn held(&self) -> std::sync::MutexGuard<'_, BTreeMap<DatabaseId, Scrubbed>> {
-        self.copies.lock().expect(UNPOISONED)
-    }
-
-    fn never_read(&self) -> std::sync::MutexGuard<'_, BTreeSet<ReplicaId>> {
-        self.built.lock().expect(UNPOISONED)
-    }
-}
-
-const UNPOISONED: &str = "nothing panics while the passes are held";
+/// A crash repeats at most this much of a pass.
+const SAVE_EVERY: Millis = Millis(10_000);
+/// The progress, in the node's root.
+const FILE: &str = "scrub";
 
 /// Reads copies until the node is stopped, unless its settings say that nothing is read; blocks its thread.
 pub async fn run(node: Arc<Node>) {
+    match node.store.read_record(FILE) {
+        Ok(saved) => node.scrubs.restore(saved.unwrap_or_default()),
+        Err(error) => tracing::warn!(%error, "cannot read the scrub's progress; starting afresh"),
+    }
+    let every = Millis(node.settings.scrub.every.0.as_millis() as u64);
     while node.settings.scrub.rate.0 > 0 && node.pause(LOOK).await {
-        round(&node).await;
+        // The choice is made anew after each pass, and a copy is read at most once for each look.
+        let mut passes: Vec<Pass> =
+            node.store.copies().into_keys().filter_map(|it| Pass::of(&node, it)).collect();
+        while let Some(next) = node.scrubs.next(passes.iter().map(Pass::copy), every, node.wall()) {
+            passes.remove(next).run(&node).await;
+            save(&node);
+        }
+        save(&node);
     }
 }
 
-/// Reads every copy that is due.
-async fn round(node: &Arc<Node>) {
-    let every = Millis(node.settings.scrub.every.0.as_millis() as u64);
-    for database in node.store.copies().into_keys() {
-        let Some(pass) = Pass::of(node, database) else { continue };
-        if node.scrubs.is_due(database, pass.replica, every, node.boottime()) {
-            pass.run(node).await;
-        }
+/// Saves the progress if it has changed. A failure only makes the next start repeat some of the work.
+fn save(node: &Node) {
+    let exists = |database| node.control().is_none_or(|state| state.database(database).is_some());
+    if let Some(progress) = node.scrubs.take_unsaved(exists)
+        && let Err(error) = node.store.write_record(FILE, &progress)
+    {
+        tracing::warn!(%error, "failed to save the scrub's progress");
     }
 }
 
@@ -117,17 +74,27 @@ impl Pass {
         Some(Self { database, replica: group.replica(), log })
     }
 
-    /// Reads the copy to its end, unless it goes away meanwhile.
+    fn copy(&self) -> (DatabaseId, ReplicaId) {
+        (self.database, self.replica)
+    }
+
+    /// Reads the copy to its end, from where an earlier pass was interrupted, unless it goes away meanwhile.
     async fn run(&self, node: &Arc<Node>) {
         let limit = RateLimit::new(Some(node.settings.scrub.rate.0), node.boottime());
-        let mut scrub = Scrub::new(Cursor::start(), limit);
+        let (cursor, read_before) = node.scrubs.position(self.database);
+        let (mut scrub, mut saved) = (Scrub::new(cursor, limit), node.boottime());
         while let Some(copy) = self.still(node) {
             let step = self.step(node, &mut scrub, &copy);
             node.disk_took().await;
             match step {
                 Ok(ScrubStep::Read(_)) => {
-                    let read = scrub.read_bytes();
-                    node.scrubs.note(self.database, |known| known.reading = Some(read));
+                    drop(copy);
+                    let read = read_before + scrub.read_bytes();
+                    node.scrubs.advance(self.database, scrub.cursor(), read);
+                    if node.boottime().saturating_sub(saved) >= SAVE_EVERY {
+                        save(node);
+                        saved = node.boottime();
+                    }
                 }
                 Ok(ScrubStep::Later(at)) => {
                     drop(copy);
@@ -138,7 +105,9 @@ impl Pass {
                     drop(copy);
                     return self.failed(node, &found);
                 }
-                Ok(ScrubStep::Done) => return self.ended(node, Some(scrub.read_bytes())),
+                Ok(ScrubStep::Done) => {
+                    return self.ended(node, Some(read_before + scrub.read_bytes()));
+                }
                 Err(error) => {
                     // A disk that cannot be read here fails the copy where it is needed.
                     tracing::warn!(db = %self.database, error, "scrub failed to read a copy");
@@ -146,7 +115,6 @@ impl Pass {
                 }
             }
         }
-        self.ended(node, None);
     }
 
     /// The copy, while it is the same one and the node is not being stopped.
@@ -175,18 +143,10 @@ impl Pass {
     }
 
     fn ended(&self, node: &Node, sound: Option<u64>) {
-        let now = node.boottime();
         if let Some(bytes) = sound {
             tracing::info!(db = %self.database, bytes, "scrub finished and found no corruption");
         }
-        node.scrubs.never_read().remove(&self.replica);
-        node.scrubs.note(self.database, |known| {
-            known.reading = None;
-            known.since = now;
-            if sound.is_some() {
-                known.sound_at = Some(node.wall());
-            }
-        });
+        node.scrubs.end(self.database, sound.is_some(), node.wall());
     }
 }
 
@@ -208,28 +168,6 @@ fn name_of(file: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const DATABASE: DatabaseId = DatabaseId(16);
-
-    #[test]
-    fn a_copy_is_read_after_it_stood_for_so_long_and_a_new_one_begins_from_the_beginning() {
-        let scrubs = Scrubs::default();
-        let due =
-            |replica, now| scrubs.is_due(DATABASE, ReplicaId(replica), Millis(100), Millis(now));
-        assert!(!due(1, 50), "met first");
-        assert!(!due(1, 149));
-        assert!(due(1, 150));
-        assert!(!due(2, 160), "another copy in its place");
-        assert!(due(2, 260));
-        scrubs.note(DATABASE, |known| known.since = Millis(300));
-        assert!(!due(2, 399));
-        assert!(due(2, 400));
-        scrubs.built(ReplicaId(3));
-        assert!(!due(2, 399), "the old one serves until the new one has its place");
-        assert!(due(3, 401), "built here");
-        scrubs.never_read().clear();
-        assert!(!due(3, 402), "and read");
-    }
 
     #[test]
     fn what_does_not_hold_is_named_with_its_place() {

@@ -36,13 +36,18 @@ pub async fn run(
     form.print(&lines, |lines| format!("{}{logs}\n\n{}", show(lines), folders(lines)))
 }
 
-/// Where copies lie.
+/// Where copies lie, and when the scrub last read them in full.
 fn folders(lines: &[CopyLine]) -> String {
     let rows = lines.iter().map(|line| {
         let copy = format!("{}\\{}", line.database, line.node);
-        [copy, line.folder.clone().unwrap_or_else(|| "?".to_owned())]
+        let verified = line.scrub.as_ref().map(|scrub| {
+            scrub.sound_at_ms.and_then(dag_admin::time::time).unwrap_or_else(|| "not yet".into())
+        });
+        let [verified, folder] =
+            [verified, line.folder.clone()].map(|it| it.unwrap_or_else(|| "?".to_owned()));
+        [copy, verified, folder]
     });
-    table(["COPY", "FOLDER"], rows)
+    table(["COPY", "VERIFIED", "FOLDER"], rows)
 }
 
 /// Copies as a table.
