@@ -4,6 +4,9 @@
 //! of its recipients, under the same delivery id. A recipient whose mailbox has moved meanwhile is
 //! looked up again and gets the message where it is now. Each mailbox remembers the delivery id, so
 //! no recipient gets the message twice.
+//!
+//! The place of an address may come from a cache, and only the database knows whether a mailbox still has that
+//! address. So every distinct address is sent, even if several seem to lead to one mailbox.
 
 use std::collections::{HashMap, HashSet};
 
@@ -145,6 +148,7 @@ pub(crate) async fn deliver(
     let mut work = Work { shared, delivery, filing, blake3, way, trial, results, sent };
     work.run().await;
     work.conclude().await;
+    work.unify_aliases();
     let addresses = work.delivery.recipients.into_iter();
     let reports = addresses.zip(work.results).map(|(address, result)| RecipientReport {
         address,
@@ -206,6 +210,21 @@ impl Work<'_> {
         futures::future::join_all(concluding).await;
     }
 
+    /// The database reports a mailbox's further addresses as duplicates, although this delivery stored the message.
+    fn unify_aliases(&mut self) {
+        if self.results.len() < 2 {
+            return;
+        }
+        let is_new = |stored: &&Stored| stored.result.code() == DeliverCode::Stored;
+        let new = self.results.iter().flatten().flatten().filter(is_new);
+        let mailboxes: HashSet<MailboxId> = new.map(|stored| stored.mailbox).collect();
+        for stored in self.results.iter_mut().flatten().flatten() {
+            if mailboxes.contains(&stored.mailbox) {
+                stored.result.set_code(DeliverCode::Stored);
+            }
+        }
+    }
+
     /// Positions of recipients without a result.
     fn open(&self) -> impl Iterator<Item = usize> + '_ {
         self.results.iter().enumerate().filter(|(_, result)| result.is_none()).map(|(at, _)| at)
@@ -221,15 +240,24 @@ impl Work<'_> {
             (at, shared.locate(&name, fresh, &mut trial).await)
         });
         let found: Vec<_> = lookups.buffer_unordered(LOOKUPS_AT_ONCE).collect().await;
-        let mut by_database: HashMap<DatabaseId, Vec<(usize, Place)>> = HashMap::new();
+        // A request that names a folder takes one address, so a mailbox's further addresses get their own.
+        let has_folder = self.filing.as_ref().is_some_and(|filing| !filing.folder_id.is_empty());
+        let mut first_addresses = HashMap::new();
+        let mut by_database: HashMap<_, Vec<(usize, Place)>> = HashMap::new();
         for (at, place) in found {
             match place {
-                Ok(place) => by_database.entry(place.database).or_default().push((at, place)),
+                Ok(place) => {
+                    let address = has_folder.then(|| self.address(at));
+                    let alias = address.filter(|address| {
+                        first_addresses.entry(place.mailbox).or_insert(address.clone()) != address
+                    });
+                    by_database.entry((place.database, alias)).or_default().push((at, place));
+                }
                 Err(error) => self.results[at] = Some(Err(error)),
             }
         }
         let mut shares = Vec::new();
-        for (database, mut members) in by_database {
+        for ((database, _), mut members) in by_database {
             members.sort_unstable_by_key(|(at, _)| *at);
             for members in members.chunks(limits::RECIPIENTS_MAX) {
                 shares.push(Share { database, members: members.to_vec() });
@@ -255,10 +283,17 @@ impl Work<'_> {
         }
     }
 
-    /// Two addresses of one mailbox are one recipient: its mailbox takes the message once.
+    /// The address of a recipient, in the form in which addresses are compared.
+    fn address(&self, at: usize) -> String {
+        self.delivery.recipients[at].to_ascii_lowercase()
+    }
+
     fn header(&self, share: &Share) -> DeliverHeader {
         let mut seen = HashSet::new();
-        let members = share.members.iter().filter(|(_, place)| seen.insert(place.mailbox));
+        let members = share
+            .members
+            .iter()
+            .filter(|(at, place)| seen.insert((place.mailbox, self.address(*at))));
         let recipients = members.map(|(at, place)| Recipient {
             mailbox_id: place.mailbox.to_string(),
             address: self.delivery.recipients[*at].clone(),
@@ -290,13 +325,13 @@ impl Work<'_> {
             }
         };
         let token = delivered.token.unwrap_or_default();
-        let by_mailbox: HashMap<_, _> = delivered
+        let by_recipient: HashMap<_, _> = delivered
             .results
             .into_iter()
-            .map(|result| (result.mailbox_id.clone(), result))
+            .map(|it| ((it.mailbox_id.clone(), it.address.to_ascii_lowercase()), it))
             .collect();
         for (at, place) in share.members {
-            let result = by_mailbox.get(&place.mailbox.to_string());
+            let result = by_recipient.get(&(place.mailbox.to_string(), self.address(at)));
             self.results[at] = self.read(place, result, &token, fresh);
         }
     }

@@ -84,6 +84,15 @@ fn recipients_are_found_before_a_login_and_without_a_domain(
     ensure!(send(lmtp, "8", "", &["any+x@example.net"], "Subject: caught")? == "250");
     expect_count(&mut cat, "INBOX", 2)?;
 
+    // The gateway has cached the alias when it goes to another mailbox.
+    let alias = |verb, owner| front.cluster.dagctl(["mailbox", verb, owner, "sales@example.org"]);
+    alias("add-address", ANN)?;
+    let mut ann = front.login("ann")?;
+    ensure!(send(lmtp, "10", "", &[ANN, "sales"], "Subject: one mailbox")? == "250 250");
+    alias("remove-address", ANN).and(alias("add-address", "cat@example.org"))?;
+    ensure!(send(lmtp, "11", "", &[ANN, "sales"], "Subject: two mailboxes")? == "250 250");
+    expect_count(&mut ann, "INBOX", 5).and(expect_count(&mut cat, "INBOX", 3))?;
+
     front.cluster.dagctl(["mailbox", "set-quota", "cat@example.org", "--append-limit", "1KB"])?;
     ensure!(send(lmtp, "9", "", &["cat", ANN], &"x".repeat(1_001))? == "552 250");
     Ok(())

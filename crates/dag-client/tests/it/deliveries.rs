@@ -1,4 +1,4 @@
-use dag_client::v1::DeliverCode;
+use dag_client::v1::{DeliverCode, Filing};
 use dag_client::{Delivery, Problem, Reason};
 
 use crate::fake::{Cluster, DB_A, DB_B, Fault};
@@ -64,6 +64,26 @@ async fn a_recipient_that_moved_is_followed_and_the_others_are_not_disturbed() {
     let delivers = cluster.lock().count("deliver");
     assert!(client.deliver(both("d3")).await.unwrap().all_stored());
     assert_eq!(cluster.lock().count("deliver"), delivers + 2, "one call per database");
+}
+
+#[tokio::test]
+async fn an_alias_that_went_to_another_mailbox_gets_its_own_copy() {
+    for folder_id in ["", "f1"] {
+        let cluster = Cluster::start(1).await;
+        let ann = cluster.lock().add_mailbox("ann@x", DB_A);
+        let bob = cluster.lock().add_mailbox("bob@x", DB_A);
+        let client = client(&cluster);
+        for (id, owner, copies) in [("d1", ann, [1, 0]), ("d2", bob, [2, 1])] {
+            cluster.lock().places.insert("sales@x".into(), (owner, DB_A));
+            let delivery = Delivery::new(id, ["ann@x", "sales@x"], content(10));
+            let filing = Filing { folder_id: folder_id.into(), ..Filing::default() };
+            let report = client.deliver_filed(delivery, filing).await.unwrap();
+            let stored = report.recipients.into_iter().map(|it| it.result.unwrap());
+            let stored: Vec<_> = stored.map(|it| (it.mailbox, it.result.code())).collect();
+            assert_eq!(stored, [(ann, DeliverCode::Stored), (owner, DeliverCode::Stored)]);
+            assert_eq!(["ann@x", "bob@x"].map(|it| cluster.lock().messages(it).len()), copies);
+        }
+    }
 }
 
 #[tokio::test]

@@ -251,8 +251,12 @@ impl FakeNode {
                 folder_id: INBOX.into(),
                 ..DeliverResult::default()
             };
+            let owner = state.places.get(&recipient.address.to_ascii_lowercase()).copied();
             match state.lives(mailbox, header.database_id) {
                 Err(code) => result.set_code(code),
+                Ok(()) if owner.is_some_and(|(id, _)| id.to_string() != *mailbox) => {
+                    result.set_code(DeliverCode::NoMailbox);
+                }
                 Ok(()) => {
                     let (uid, before) = state.store(mailbox, &header.delivery_id, content, 0);
                     result.uid = uid;

@@ -78,17 +78,14 @@ async fn destinations(
     recipients: &[Recipient],
     is_spam: bool,
 ) -> Vec<Result<Destination>> {
-    let mut first_addresses = HashMap::new();
     let mut lookups = Vec::new();
     for recipient in recipients {
-        let first = first_addresses.entry(recipient.place.mailbox).or_insert(&recipient.address);
-        let is_alias = !first.eq_ignore_ascii_case(&recipient.address);
         let folder = if is_spam {
             Some(Wanted::Junk(true))
         } else {
             recipient.detail.clone().map(Wanted::Path)
         };
-        lookups.push(destination(gateway, recipient, folder, is_alias));
+        lookups.push(destination(gateway, recipient, folder));
     }
     stream::iter(lookups).buffered(REQUESTS_AT_ONCE).collect().await
 }
@@ -98,16 +95,13 @@ async fn destination(
     gateway: &Gateway,
     recipient: &Recipient,
     folder: Option<Wanted>,
-    is_alias: bool,
 ) -> Result<Destination> {
-    let mut place = recipient.place;
-    // The address may have gone to another mailbox. There a folder's id means something else, and the copy for a
-    // former alias would be of no use.
-    if folder.is_some() || is_alias {
-        let found = gateway.outages.look_up(gateway.client.locate(&recipient.address)).await?;
-        place = found.map_err(Error::of_lookup)?;
-    }
-    let Some(folder) = folder else { return Ok(Destination { place, folder_id: String::new() }) };
+    let Some(folder) = folder else {
+        return Ok(Destination { place: recipient.place, folder_id: String::new() });
+    };
+    // The address may have gone to another mailbox, where a folder's id means something else.
+    let found = gateway.outages.look_up(gateway.client.locate(&recipient.address)).await?;
+    let place = found.map_err(Error::of_lookup)?;
     let is_junk = matches!(folder, Wanted::Junk(_));
     let request = LocateFolderRequest { mailbox: None, folder: Some(folder) };
     let lookup = gateway.client.locate_folder(place.mailbox, request);
