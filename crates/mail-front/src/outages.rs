@@ -48,6 +48,8 @@ enum Subject {
 pub struct Outages {
     client: Client,
     monitors: Arc<Mutex<HashMap<Subject, Arc<Monitor>>>>,
+    /// Has no probes, and only ever stalls.
+    creations: Arc<Monitor>,
     unavailable: Gauge,
 }
 
@@ -70,7 +72,8 @@ struct Monitor {
 
 impl Outages {
     pub fn new(client: Client, unavailable: Gauge) -> Self {
-        Self { client, monitors: Arc::default(), unavailable }
+        let creations = Arc::new(Monitor::new(Subject::Creation, Gauge::default()));
+        Self { client, monitors: Arc::default(), creations, unavailable }
     }
 
     /// Fails if the mailbox's database is down.
@@ -83,10 +86,16 @@ impl Outages {
         self.monitor(None).read(lookup).await
     }
 
-    /// Waits for the creation of a mailbox, whose database is not known yet.
+    /// Waits for the creation of a mailbox, whose database is not known yet. After one has run into the limit, only
+    /// one at a time waits that long, as for a stalled database.
     pub async fn create<T>(&self, creation: impl Future<Output = T>) -> Result<T, Outage> {
         let outage = Outage { subject: Subject::Creation, has_interrupted_delivery: false };
-        timeout(LIMIT, self.look_up(creation)).await.unwrap_or(Err(outage))
+        let creation = async {
+            let result = self.look_up(creation).await;
+            let has_response = result.is_ok();
+            (result, has_response)
+        };
+        self.creations.deliver(0, creation).await.unwrap_or(Err(outage))
     }
 
     /// Waits for a request to the mailbox's database that stores no message.

@@ -108,6 +108,7 @@ async fn a_database_that_stays_down_holds_up_no_other() -> anyhow::Result<()> {
         ask::active(&cluster, database)?;
         cluster.dagctl(["mailbox", "create", user, "--db", database])?;
     }
+    cluster.dagctl(["mailbox", "create", "dan@example.org", "--db", "DB1"])?;
     // Longer than the test's own read timeout, so that a delivery that waits fails the test.
     let mut front = Front::before(cluster, "patience_seconds = 600")?;
     let mut lmtp = Wire::lmtp(front.host)?;
@@ -126,6 +127,8 @@ async fn a_database_that_stays_down_holds_up_no_other() -> anyhow::Result<()> {
     };
     eventually(&mut lmtp, "250 451 250 250")?;
     lmtp.deliver("2", ANN, "Subject: 2")?;
+    // A new user gets a database that is up, although the other one has fewer mailboxes.
+    lmtp.deliver("3", "cat@example.org", "Subject: 3")?;
     let metrics = testkit::http::get((front.host, WEB).into(), "/metrics")?.1;
     ensure!(metrics.contains("holdfast_front_unavailable_databases 1"), "{metrics}");
 

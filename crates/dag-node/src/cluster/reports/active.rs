@@ -14,6 +14,8 @@ use crate::node::Node;
 
 /// A leader that has not mounted its database after this time is not about to.
 const MOUNT_MS: u64 = 2_000;
+/// Longer than the news of a new active copy takes to arrive.
+const INTERRUPTION_MS: u128 = 3_000;
 
 impl Node {
     /// The node where a database is active, or that leads the control group, if that has been confirmed recently.
@@ -35,6 +37,12 @@ impl Node {
             (may_serve && is_confirmed).then_some(leader)
         });
         heard.or_else(|| self.reports.active(database))
+    }
+
+    /// Whether a database has had no active copy for some seconds.
+    pub fn is_interrupted(&self, database: DatabaseId) -> bool {
+        self.current_active(database).is_none()
+            && self.reports.last_active(database).1.as_millis() >= INTERRUPTION_MS
     }
 
     /// Keeps track of when each database was last active, given the status of this node's groups.

@@ -24,7 +24,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::folder::api_folder;
-use super::locate::stored_form;
+use super::locate::{by_address, forms, stored_form};
 use super::{MailboxServer, Place, Seen, check_is_mailbox_database, check_request_id, unexpected};
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
@@ -148,12 +148,30 @@ impl MailboxServer {
             address: request.address.clone(),
             mailbox: Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes()),
             database: request.database_id,
-            candidates,
+            candidates: self.available(candidates, request, deadline).await?,
         });
         match self.directory(&request.request_id, order, deadline).await? {
             DirectoryOutcome::Reserved(reserved) => Ok(reserved),
             _ => Err(unexpected(DIRECTORY)),
         }
+    }
+
+    /// Leaves out the databases that are down, if the choice is still open and others remain.
+    async fn available(
+        &self,
+        all: Vec<u64>,
+        request: &api::CreateMailboxRequest,
+        deadline: Instant,
+    ) -> Result<Vec<u64>, Problem> {
+        let is_up = |database: &u64| !self.node.is_interrupted(DatabaseId(*database));
+        let up: Vec<u64> = all.iter().copied().filter(is_up).collect();
+        if request.database_id != 0 || up.is_empty() || up.len() == all.len() {
+            return Ok(all);
+        }
+        // The mailbox of an unfinished reservation may exist already, so it must not get a second database.
+        let reading = self.node.read(DIRECTORY, deadline).await?;
+        let known = by_address(&*reading.view, &forms(&request.address)?)?;
+        Ok(if known.is_some_and(|(record, _)| !record.confirmed) { all } else { up })
     }
 
     /// Whether it was confirmed before.
