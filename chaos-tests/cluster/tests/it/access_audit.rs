@@ -4,7 +4,9 @@ use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::damage::in_log;
 use cluster::secured::{ANN, CALM, Secured};
-use dag_client::v1::{ListRecoverableItemsRequest, PurgeRecoverableItemsRequest, UidSet};
+use dag_client::v1::{
+    ListRecoverableItemsRequest, PurgeRecoverableItemsRequest, RecoverableItem, UidSet,
+};
 use dag_client::{Delivery, Expunge};
 use serde_json::Value;
 use testkit::scratch::Scratch;
@@ -34,7 +36,8 @@ async fn a_hold_its_end_and_a_purge_are_told_with_names() -> anyhow::Result<()> 
     )?;
     let (imap, panel) =
         (cluster.client_as("imap")?, cluster.client_as("panel")?.because("cleaning"));
-    imap.deliver(Delivery::new("1", [ANN], "x")).await?;
+    imap.deliver(Delivery::new("1", [ANN], "From: bob@example.net\r\nSubject: Private\r\n\r\n"))
+        .await?;
     let expunge = Expunge {
         folder_id: imap.inbox(ANN).await?.folder_id,
         uids: UidSet::range(1, 1),
@@ -42,6 +45,12 @@ async fn a_hold_its_end_and_a_purge_are_told_with_names() -> anyhow::Result<()> 
     };
     imap.expunge(ANN, expunge).await?;
     let items = imap.recoverable_items(ANN, ListRecoverableItemsRequest::default()).await?.items;
+    // A provisioner restores messages without learning who wrote them, or about what.
+    ensure!(items[0].envelope.as_ref().is_some_and(|it| it.subject == "Private"));
+    let hidden = panel.recoverable_items(ANN, ListRecoverableItemsRequest::default()).await?.items;
+    ensure!(hidden == [RecoverableItem { envelope: None, ..items[0].clone() }], "{hidden:?}");
+    let listed = cluster.json_as("pat", &format!("mail recoverable {ANN}"))?;
+    ensure!(listed[0]["item"] == items[0].item_id && listed[0]["subject"] == "", "{listed}");
     let purge =
         PurgeRecoverableItemsRequest { item_ids: vec![items[0].item_id], ..Default::default() };
     ensure!(panel.purge_items(ANN, purge.clone()).await.is_err(), "it is on hold");
