@@ -141,6 +141,35 @@ mod tests {
         }
     }
 
+    mod fuzz {
+        use super::*;
+
+        #[test]
+        fn no_response_with_a_restriction_lets_a_user_in() {
+            let samples =
+                ["OK\t1\tuser=ann\tresp=dj0x\tuserdb_a=1", "CONT\t1\tcj0x", "FAIL\t1\ttemp"];
+            let target = fuzzing::Target {
+                name: "dovecot-reply",
+                samples: samples.map(Vec::from).into(),
+                words: &[b"\t", b"=", b"\tproxy", b"\tnologin", b"\tuser=", "ä".as_bytes()],
+                longest: 100,
+            };
+            let rules = Rules::new(&toml::from_str("").unwrap()).unwrap();
+            fuzzing::run(target, |bytes| {
+                let line = String::from_utf8_lossy(bytes);
+                let step = parse(&line, &rules, |_| ());
+                if matches!(step, Ok(Step::Done(..))) {
+                    let mut names = line.split('\t').flat_map(|word| word.split('=').next());
+                    assert!(line.trim_start_matches('\t').starts_with("OK\t"));
+                    assert!(!names.any(|name| ["proxy", "nologin"].contains(&name)));
+                }
+                let kinds =
+                    step.as_ref().map(std::mem::discriminant).map_err(std::mem::discriminant);
+                fuzzing::answer(&kinds)
+            });
+        }
+    }
+
     #[test]
     fn a_restriction_cannot_be_configured_away() {
         assert!(Rules::new(&toml::from_str("ignored_fields = ['proxy']").unwrap()).is_err());

@@ -86,6 +86,27 @@ mod tests {
         }
     }
 
+    mod fuzz {
+        use super::DeliveryId;
+
+        #[test]
+        fn any_header_gives_an_id_that_the_store_accepts() {
+            let sample =
+                "Return-Path: <a>\r\nReceived: from a (b (c))\r\n\tby mx id 4Q; date\r\n\r\n";
+            let target = fuzzing::Target {
+                name: "delivery-id",
+                samples: vec![sample.into()],
+                words: &[b"(", b")", b" id ", b" by ", b";", b"\r\n ", "ä".as_bytes()],
+                longest: 700,
+            };
+            fuzzing::run(target, |header| {
+                let id = DeliveryId::new(None, Some("mx"), header);
+                assert!(dag_api::limits::is_delivery_id(&id.text), "{id:?}");
+                fuzzing::answer(&(id.text.len(), id.is_of_transfer))
+            });
+        }
+    }
+
     #[test]
     fn without_a_queue_id_mails_still_have_ids_of_their_own() {
         let id = |message: &str| DeliveryId::new(None, None, message.as_bytes());
