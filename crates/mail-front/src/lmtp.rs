@@ -14,6 +14,7 @@ use dag_api::limits::MESSAGE_BYTES_MAX;
 use crate::connection::Connection;
 use crate::delivery::Envelope;
 use crate::gateway::Gateway;
+use crate::settings::Service;
 use command::Command;
 use dots::Unstuffer;
 use reply::Reply;
@@ -33,10 +34,16 @@ struct Session<'a> {
 
 pub async fn serve(gateway: &Gateway, connection: &mut Connection) -> io::Result<()> {
     if !gateway.settings.lmtp.senders.contains(connection.peer) {
-        tracing::warn!(
-            peer = %connection.peer,
-            "rejected a client that is not listed in lmtp.senders"
-        );
+        // A load balancer has its own address only in its health checks.
+        let balancers = &gateway.settings.proxy_protocol;
+        if !(balancers.listeners.contains(&Service::Lmtp)
+            && balancers.from.contains(connection.peer))
+        {
+            tracing::warn!(
+                peer = %connection.peer,
+                "rejected a client that is not listed in lmtp.senders"
+            );
+        }
         let why = format!("{} is not listed in lmtp.senders", connection.peer);
         connection.line(Reply::new(421, (7, 1), why));
         return Ok(());
