@@ -16,7 +16,10 @@ use tokio::time::Instant;
 use crate::node::Node;
 
 /// Between two looks.
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Rows expire all the time, so only every so many looks remove them. A deleted folder does not wait for that,
+/// because its messages cannot be recovered before they are swept.
+const LOOKS_PER_EXPIRY: u64 = 30;
 /// How long one sweep may take.
 const STEP: Duration = Duration::from_secs(5);
 /// Sweeps of one database in one look; what is left comes at the next.
@@ -24,11 +27,14 @@ const ROUNDS: usize = 20;
 
 /// Sweeps the databases that are mounted here, until the node is stopped.
 pub async fn run(node: Arc<Node>) {
+    let mut looks = 0_u64;
     while node.pause(INTERVAL).await {
+        looks += 1;
         let (Ok(member), Some(control)) = (node.member(), node.control()) else { continue };
         for database in control.databases.iter().filter(|db| db.is_mailbox_database()) {
             if let Some(group) = member.registry.get(database.id())
                 && group.serving().is_ok()
+                && (looks.is_multiple_of(LOOKS_PER_EXPIRY) || has_deleted_folder(&group))
             {
                 sweep(&node, &group).await;
             }
@@ -54,6 +60,11 @@ async fn sweep(node: &Node, group: &Group) {
             _ => return,
         }
     }
+}
+
+fn has_deleted_folder(group: &Group) -> bool {
+    let rows = group.view().scan(&[table::DEAD_FOLDER], &[table::DEAD_FOLDER + 1], 1);
+    rows.is_ok_and(|rows| !rows.is_empty())
 }
 
 /// Due rows are ordered by their time, so the first one tells.
