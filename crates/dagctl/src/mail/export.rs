@@ -44,7 +44,7 @@ pub fn flag_names(message: &MessageMeta) -> Vec<String> {
     flag_names_with(message, &message.keywords)
 }
 
-fn flag_names_with(message: &MessageMeta, keywords: &[String]) -> Vec<String> {
+pub fn flag_names_with(message: &MessageMeta, keywords: &[String]) -> Vec<String> {
     let set = FLAGS.iter().filter(|(flag, ..)| message.system_flags & *flag as u32 != 0);
     let names = set.map(|(_, name, _)| (*name).to_owned());
     names.chain(keywords.iter().cloned()).collect()

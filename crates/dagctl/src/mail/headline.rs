@@ -2,7 +2,7 @@
 
 use dag_client::v1::MessageMeta;
 
-use crate::mail::export::{flag_names, internal_date};
+use crate::mail::export::{flag_names_with, internal_date};
 use crate::output::{bytes, table};
 
 /// Letters of a column in a table.
@@ -29,7 +29,7 @@ pub fn show(messages: &[MessageMeta]) -> String {
             short(&from(message)),
             short(&subject(message)),
             bytes(message.size),
-            flag_names(message).join(" "),
+            flag_names_with(message, message.keywords_as_spelled()).join(" "),
             message.email_id.clone(),
         ]
     });
