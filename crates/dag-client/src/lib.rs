@@ -59,7 +59,7 @@ pub use dag_api::mailbox::v1;
 pub use dag_api::{Problem, Reason};
 pub use deliver::{Delivery, DeliveryReport, RecipientReport, Stored};
 pub use error::{Error, Outcome};
-pub use message::{Append, Expunge, Fetched, FlagChange, Page, SystemFlags};
+pub use message::{Append, AppendSeveral, Expunge, Fetched, FlagChange, Page, SystemFlags};
 pub use notifications::{Notifications, Subscription};
 pub use options::{Jitter, Options};
 pub use places::{MailboxName, Place};

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dag_api::mailbox::v1::append_messages_response::Outcome as Answered;
 use dag_api::mailbox::v1::{
-    AppendHeader, AppendMessageRequest, AppendMessagesRequest, Appended, ExpungeMessagesRequest,
-    ExpungeMessagesResponse, FetchMessageRequest, FetchMessageResponse, FlagOperation,
-    ListMessagesRequest, ListMessagesResponse, MessageMeta, StoreFlagsRequest, StoreFlagsResponse,
-    UidSet,
+    AppendHeader, AppendMessageRequest, AppendMessagesRequest, AppendParts, Appended,
+    ExpungeMessagesRequest, ExpungeMessagesResponse, FetchMessageRequest, FetchMessageResponse,
+    FlagOperation, ListMessagesRequest, ListMessagesResponse, MessageMeta, StoreFlagsRequest,
+    StoreFlagsResponse, UidSet,
 };
 use dag_api::{Problem, Reason, limits};
 use prost_types::Timestamp;
@@ -44,6 +44,19 @@ pub struct Append {
     /// Refused where the folder's is another; 0: any.
     pub expected_uid_validity: u32,
     /// None: made for this call. Give one to repeat over a restart of the caller.
+    pub request_id: Option<String>,
+}
+
+/// Several messages to be put into a folder, all or none.
+#[derive(Debug, Clone, Default)]
+pub struct AppendSeveral {
+    /// The folder, and the size, flags and date of each message.
+    pub parts: AppendParts,
+    /// The messages, one after the other; at most 64 MiB.
+    pub content: Bytes,
+    /// The call is rejected if the folder has another UIDVALIDITY. 0 skips the check.
+    pub expected_uid_validity: u32,
+    /// By default, one is made for this call. Give one to repeat it after a restart of the caller.
     pub request_id: Option<String>,
 }
 
@@ -127,10 +140,50 @@ impl Client {
                 internal_date: append.internal_date,
                 attempt_ms: self.shared.options.attempt.as_millis() as u32,
                 uid,
+                parts: None,
             };
             append_once(attempt, header, append.content.clone())
         };
         self.upload(&name.into(), append.content.len(), call).await
+    }
+
+    /// Like [`Self::append_batch`], for more than fits into one frame. The response describes the first message, and
+    /// the others have the following UIDs. A node before version 0.3 causes [`Reason::TooLarge`].
+    pub async fn append_several(
+        &self,
+        name: impl Into<MailboxName>,
+        append: AppendSeveral,
+    ) -> Result<Appended, Error> {
+        check_size(&append.content)?;
+        let (size, blake3) = (append.content.len(), digest(&append.content));
+        let request_id = append.request_id.clone().unwrap_or_else(new_id);
+        let call = |attempt: Attempt, place: Place| {
+            let header = AppendHeader {
+                mailbox: self.reference(None, place),
+                expected_uid_validity: append.expected_uid_validity,
+                request_id: request_id.clone(),
+                size: size as u64,
+                blake3: blake3.clone(),
+                attempt_ms: self.shared.options.attempt.as_millis() as u32,
+                parts: Some(append.parts.clone()),
+                ..AppendHeader::default()
+            };
+            append_once(attempt, header, append.content.clone())
+        };
+        // Such a node ignores the parts, and misses the folder of a single message.
+        let is_from_old_node = |problem: &Problem| {
+            problem.reason == Reason::InvalidRequest
+                && problem.facts.check.as_deref() == Some("folder_id")
+                && !append.parts.folder_id.is_empty()
+        };
+        match self.upload(&name.into(), size, call).await {
+            Err(Error::Failed(problem)) if is_from_old_node(&problem) => {
+                let text = "before version 0.3, a node appends at most 1 MiB of messages together";
+                let limit = limits::SINGLE_FRAME_BYTES_MAX as u64;
+                Err(Problem::new(Reason::TooLarge, text).limit(size as u64, limit).into())
+            }
+            result => result,
+        }
     }
 
     /// One page of a folder, ascending by UID; an empty token asks for the first.

@@ -61,6 +61,17 @@ impl<'a> Account<'a> {
         listed.await.map_err(Error::of_read)
     }
 
+    /// The same, and one subfolder if there are any.
+    pub async fn folders_around(&self, path: &str) -> Result<Folders> {
+        let request = api::ListFoldersRequest {
+            read: self.read.clone(),
+            path: path.into(),
+            with_first_subfolder: true,
+            ..Default::default()
+        };
+        folders::list_as(self.client, self.place, request).await.map_err(Error::of_read)
+    }
+
     pub async fn folder(&self, path: &str) -> Result<Option<Folder>> {
         Ok(folders::find(&self.folders_along(path).await?, path).map(|(_, folder)| folder.clone()))
     }
@@ -120,6 +131,23 @@ impl<'a> Account<'a> {
                 return Ok(all);
             }
         }
+    }
+
+    /// The unseen messages among those that one call examines, which start after this UID.
+    pub async fn some_unseen(&self, folder: &Folder, after_uid: u32) -> Result<Ranges> {
+        let seen = api::Query { condition: Some(Condition::Flags(api::SystemFlag::Seen as u32)) };
+        let request = api::QueryMessagesRequest {
+            folder_id: folder.folder_id.clone(),
+            expected_uid_validity: folder.uid_validity,
+            query: Some(api::Query {
+                condition: Some(Condition::NoneOf(api::Queries { queries: vec![seen] })),
+            }),
+            after_uid,
+            read: self.read.clone(),
+            ..Default::default()
+        };
+        let page = self.client.query(self.place.mailbox, request).await.map_err(Error::of_read)?;
+        Ok(ranges(&page.uids))
     }
 
     pub async fn next_page(&self, pages: &mut Pages) -> Result<Option<api::FetchMessagesResponse>> {

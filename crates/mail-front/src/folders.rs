@@ -37,8 +37,17 @@ pub async fn list_along(
     read: Option<ReadOptions>,
     path: &str,
 ) -> Result<Folders, Error> {
-    let mut request =
-        ListFoldersRequest { page_size: 1_000, read, path: path.into(), ..Default::default() };
+    list_as(client, place, ListFoldersRequest { read, path: path.into(), ..Default::default() })
+        .await
+}
+
+/// All pages of a listing.
+pub async fn list_as(
+    client: &Client,
+    place: Place,
+    request: ListFoldersRequest,
+) -> Result<Folders, Error> {
+    let mut request = ListFoldersRequest { page_size: 1_000, ..request };
     let mut by_id = HashMap::new();
     loop {
         let page = client.list_folders(place.mailbox, request.clone()).await?;
@@ -65,6 +74,13 @@ pub fn composed(name: &str) -> String {
 pub fn find<'f>(folders: &'f Folders, path: &str) -> Option<(&'f String, &'f Folder)> {
     let is_equivalent = |(stored, _): &(&String, &Folder)| stored.nfc().eq(path.nfc());
     folders.get_key_value(path).or_else(|| folders.iter().find(is_equivalent))
+}
+
+/// Whether the oldest folders, among which the usual ones normally are, have all of their uses.
+pub async fn has_usual(client: &Client, place: Place) -> Result<bool, Error> {
+    let request = ListFoldersRequest { page_size: 50, ..Default::default() };
+    let oldest = client.list_folders(place.mailbox, request).await?.folders;
+    Ok(USUAL.iter().all(|(usual, _)| oldest.iter().any(|folder| folder.special_use() == *usual)))
 }
 
 /// The id of the folder of a special use. One of the usual name takes the use, or is made.

@@ -67,6 +67,8 @@ pub const TIME_IS_CORRECTED: u32 = 11;
 pub const BRANCHES_CONVERGE: u32 = 11;
 /// From this version on keywords keep their first spelling, and those that no message has make room for new ones.
 pub const KEYWORDS_ARE_KEPT: u32 = 11;
+/// From this version on a multiple append can refer to staged bodies of any size, so it need not fit into one entry.
+pub const SMALL_BODIES_ARE_STAGED: u32 = 11;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -243,6 +245,11 @@ impl Operation {
     fn version(&self) -> u32 {
         if matches!(self, Self::CorrectTime(_)) {
             return TIME_IS_CORRECTED;
+        }
+        if matches!(self, Self::AppendMany(_))
+            && self.contents().any(|it| it.staged && it.size <= limits::BODY_CHUNK_BYTES.max)
+        {
+            return SMALL_BODIES_ARE_STAGED;
         }
         if matches!(self, Self::MergeExpunge(_) | Self::JumpDatabase(_) | Self::JumpMailbox(_))
             || matches!(self, Self::MergeEmail(old) if old.origin_ms != 0)
@@ -684,6 +691,11 @@ impl Content {
         if self.body.len() as u64 <= limits::BODY_CHUNK_BYTES.max {
             return Vec::new();
         }
+        self.stage_any_size()
+    }
+
+    /// The same for a message of a multiple append, which may be small; see [`SMALL_BODIES_ARE_STAGED`].
+    pub fn stage_any_size(&mut self) -> Vec<StageChunk> {
         let body = core::mem::take(&mut self.body);
         self.staged = true;
         let chunk = |chunk| {

@@ -233,6 +233,22 @@ pub fn find_folder<V: MailboxView>(
     }
 }
 
+/// The subfolder whose name sorts first.
+pub fn first_subfolder<V: MailboxView>(
+    view: &V,
+    mailbox: MailboxId,
+    parent: u32,
+) -> Result<Option<Folder>, V::Error> {
+    let prefix = keys::of_folder(table::FOLDER_NAME, mailbox, parent);
+    let Some((key, _)) = view.scan(&prefix, &keys::end_of(&prefix), 1)?.into_iter().next() else {
+        return Ok(None);
+    };
+    match read::<FolderName, V>(view, &key)? {
+        Some(found) => get_folder(view, mailbox, found.folder),
+        None => Ok(None),
+    }
+}
+
 /// Folders in the order of their ids.
 pub fn list_folders<V: MailboxView>(
     view: &V,

@@ -70,6 +70,13 @@ async fn thousands_of_messages_change_as_one_and_a_large_one_comes_back() -> any
     // RFC 9051 6.4.6: each change is reported once, and a silent one not at all.
     ensure!(ann.command("STORE 2:2201 +FLAGS \\Seen")?.len() == 2_201);
     ensure!(ann.command("STORE 2:2201 -FLAGS.SILENT \\Seen")?.len() == 1);
+    // RFC 3501 6.3.1: the first unseen message is an old one, a new one, or none.
+    ann.ok("STORE 1 +FLAGS.SILENT \\Seen")?;
+    ann.expect("SELECT INBOX", "[UNSEEN 2]")?;
+    ann.ok("STORE 1:5000 +FLAGS.SILENT \\Seen")?;
+    ann.expect("SELECT INBOX", "[UNSEEN 5001]")?;
+    ann.ok("STORE 5001:* +FLAGS.SILENT \\Seen")?;
+    ensure!(!ann.ok("SELECT INBOX")?.contains("UNSEEN"));
     other.ok("NOOP")?;
     ann.ok("STORE 2:* +FLAGS.SILENT \\Deleted")?;
     ensure!(other.command("NOOP")?.len() == 5_120);

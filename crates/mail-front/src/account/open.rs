@@ -52,15 +52,23 @@ impl<'a> Account<'a> {
             _slot: slot,
         };
         if !is_reading_room {
-            let all = account.folders().await?;
-            for usual in folders::USUAL {
-                if let Err(error) = folders::ensure(client, place, &all, usual).await {
-                    tracing::warn!(%error, "cannot create a default folder");
-                    break;
-                }
-            }
+            account.ensure_usual_folders().await?;
             account.read_size_limit().await;
         }
         Ok(account)
+    }
+
+    async fn ensure_usual_folders(&self) -> Result<()> {
+        if folders::has_usual(self.client, self.place).await.map_err(Error::of_read)? {
+            return Ok(());
+        }
+        let all = self.folders().await?;
+        for usual in folders::USUAL {
+            if let Err(error) = folders::ensure(self.client, self.place, &all, usual).await {
+                tracing::warn!(%error, "cannot create a default folder");
+                break;
+            }
+        }
+        Ok(())
     }
 }

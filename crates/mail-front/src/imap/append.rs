@@ -1,15 +1,15 @@
 //! APPEND: stores the messages that have been received, all or none (RFC 3502).
 
 use bytes::Bytes;
-use dag_api::limits::{MESSAGES_PER_CALL_MAX, SINGLE_FRAME_BYTES_MAX};
-use dag_client::Timestamp;
-use dag_client::v1::{AppendBatchItem, AppendBatchRequest};
+use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
+use dag_client::v1::{AppendBatchItem, AppendBatchRequest, AppendPart, AppendParts};
 use dag_client::v1::{Filing, FlagOperation, Folder, StoreFlagsRequest, UidSet};
+use dag_client::{AppendSeveral, Timestamp};
 use imap_state::Ranges;
 
 use super::code::Code;
 use super::command::{Append, Flags};
-use super::failure::{Failure, Result};
+use super::failure::Result;
 use super::session::Session;
 use super::upload::Message;
 use crate::delivery;
@@ -24,52 +24,64 @@ impl Session<'_> {
             Ok(folder) => (folder, None),
             Err(refusal) => (Folder::default(), Some(refusal)),
         };
-        let messages = self.receive(append.line, refusal).await?;
+        let (messages, content) = self.receive(append.line, refusal).await?;
         if self.account.delivers {
             return self.deliver_all(folder, messages).await;
         }
-        let (mut uids, mut rest) = (Ranges::default(), &messages[..]);
-        while !rest.is_empty() {
-            let batch;
-            (batch, rest) = rest.split_at(batch_length(rest));
-            let stored = self.append_batch(&folder, batch).await;
-            if let Err(Failure::No(..)) = &stored {
-                self.take_back(&folder, &uids).await?;
-            }
-            uids = uids.union(&stored?);
-        }
+        let count = messages.len() as u32;
+        let first = self.append_atomically(&folder, messages, content).await?;
+        let uids = Ranges::new([(first, first + (count - 1))]);
         Ok(Some(Code::AppendUid { uid_validity: folder.uid_validity, uids }))
     }
 
-    /// One atomic call. Gives the new UIDs.
-    async fn append_batch(&self, folder: &Folder, batch: &[Message]) -> Result<Ranges> {
+    /// Makes one call, and returns the first of the new UIDs. `content` is that of all messages.
+    async fn append_atomically(
+        &self,
+        folder: &Folder,
+        messages: Vec<Message>,
+        content: Bytes,
+    ) -> Result<u32> {
         let (client, mailbox) = (self.account.client, self.account.place.mailbox);
         let (folder_id, expected_uid_validity) = (folder.folder_id.clone(), folder.uid_validity);
-        if let [message] = batch {
+        if let [message] = &messages[..] {
             let message = dag_client::Append {
                 folder_id,
                 expected_uid_validity,
-                content: message.content.clone(),
+                content,
                 system_flags: message.flags.system,
                 keywords: message.flags.keywords.clone(),
                 internal_date: internal_date(message),
                 request_id: None,
             };
-            let uid = client.append(mailbox, message).await?.uid;
-            return Ok(Ranges::new([(uid, uid)]));
+            return Ok(client.append(mailbox, message).await?.uid);
         }
-        let item = |message: &Message| AppendBatchItem {
-            content: message.content.clone(),
+        // Nodes before version 0.3 have only this call.
+        if content.len() <= SINGLE_FRAME_BYTES_MAX {
+            let item = |message: Message| AppendBatchItem {
+                internal_date: internal_date(&message),
+                content: message.content,
+                system_flags: message.flags.system,
+                keywords: message.flags.keywords,
+                uid: 0,
+            };
+            let messages = messages.into_iter().map(item).collect();
+            let request = AppendBatchRequest {
+                folder_id,
+                expected_uid_validity,
+                messages,
+                ..Default::default()
+            };
+            return Ok(client.append_batch(mailbox, request).await?.first_uid);
+        }
+        let part = |message: Message| AppendPart {
+            internal_date: internal_date(&message),
+            size: message.content.len() as u64,
             system_flags: message.flags.system,
-            keywords: message.flags.keywords.clone(),
-            internal_date: internal_date(message),
-            uid: 0,
+            keywords: message.flags.keywords,
         };
-        let messages = batch.iter().map(item).collect();
-        let request =
-            AppendBatchRequest { folder_id, expected_uid_validity, messages, ..Default::default() };
-        let first = client.append_batch(mailbox, request).await?.first_uid;
-        Ok(Ranges::new([(first, first + (batch.len() as u32 - 1))]))
+        let parts = AppendParts { folder_id, messages: messages.into_iter().map(part).collect() };
+        let append = AppendSeveral { parts, content, expected_uid_validity, request_id: None };
+        Ok(client.append_several(mailbox, append).await?.uid)
     }
 
     /// Deliveries are not taken back: the mail server repeats the command, and each is stored once.
@@ -114,16 +126,6 @@ impl Session<'_> {
             uids: [at.uid].into_iter().collect(),
         }))
     }
-}
-
-/// How many of these messages fit into one call; a large one goes alone.
-fn batch_length(messages: &[Message]) -> usize {
-    let mut bytes = 0;
-    let fitting = messages.iter().take(MESSAGES_PER_CALL_MAX as usize).take_while(|message| {
-        bytes += message.content.len();
-        bytes <= SINGLE_FRAME_BYTES_MAX
-    });
-    fitting.count().max(1)
 }
 
 /// The store knows no time before 1970, and takes its very beginning for none.

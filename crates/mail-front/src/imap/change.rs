@@ -195,7 +195,7 @@ impl Session<'_> {
     }
 
     /// Removes the messages that this command has added, so that it may end with NO.
-    pub async fn take_back(&mut self, folder: &Folder, uids: &Ranges) -> Result<()> {
+    async fn take_back(&mut self, folder: &Folder, uids: &Ranges) -> Result<()> {
         self.has_changed = true;
         self.remove(folder, uids, false).await?;
         self.has_changed = false;

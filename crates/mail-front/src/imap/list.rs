@@ -37,7 +37,12 @@ impl Session<'_> {
             .iter()
             .map(|it| composed(&self.path(&format!("{}{it}", list.reference))))
             .collect();
-        let folders = self.account.folders().await?;
+        let folders = match &patterns[..] {
+            [path] if !list.only_subscribed && !path.contains(['*', '%']) => {
+                self.account.folders_around(path).await?
+            }
+            _ => self.account.folders().await?,
+        };
         let subscribed = self.subscribed(&folders, list.only_subscribed).await?;
         let with_children: BTreeSet<&str> =
             folders.keys().flat_map(|path| ancestors(path)).collect();

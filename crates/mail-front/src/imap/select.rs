@@ -1,6 +1,6 @@
 //! Selecting a folder, and telling the client what happens in it.
 
-use dag_client::v1::{MessageMeta, MessageView, SyncFolderResponse};
+use dag_client::v1::{Folder, MessageMeta, MessageView, SyncFolderResponse};
 use imap_state::{LAST, Ranges, Update};
 
 use super::code::Code;
@@ -10,6 +10,9 @@ use super::session::{Selected, Session};
 use super::write;
 use crate::account::{Pages, ranges};
 use crate::folders;
+
+/// Unseen messages are usually among so many of the newest.
+const NEWEST_MESSAGES: usize = 1_000;
 
 impl Session<'_> {
     pub async fn select(&mut self, select: Select) -> Result {
@@ -43,6 +46,7 @@ impl Session<'_> {
         let exists = selected.view.update(&update(&state)).unwrap_or(0);
         (self.selected, self.is_current) = (Some(selected), true);
         self.has_condstore |= select.condstore;
+        let first_unseen = self.first_unseen(&folder).await?;
         self.follow_keywords(&state).await?;
         self.connection.line(format!("* {exists} EXISTS"));
         self.connection.line(if self.is_rev2 {
@@ -50,6 +54,9 @@ impl Session<'_> {
         } else {
             "* 0 RECENT".into()
         });
+        if let Some(number) = first_unseen {
+            self.connection.line(format_args!("* OK [UNSEEN {number}] first"));
+        }
         self.connection.line(format!(
             "* OK [UIDVALIDITY {}] valid\r\n* OK [UIDNEXT {}] next",
             folder.uid_validity, folder.uid_next
@@ -77,6 +84,24 @@ impl Session<'_> {
             self.tell_flags_of(changed, since, &[]).await?;
         }
         Ok(Some(if read_only { Code::ReadOnly } else { Code::ReadWrite }))
+    }
+
+    /// The number of the first unseen message, which only IMAP4rev1 reports (RFC 3501 6.3.1). To keep the cost of a
+    /// SELECT bounded, only the newest and the oldest messages of a large folder are searched.
+    async fn first_unseen(&mut self, folder: &Folder) -> Result<Option<u32>> {
+        if self.is_rev2 || folder.unseen == 0 {
+            return Ok(None);
+        }
+        if folder.unseen == folder.exists {
+            return Ok(Some(1));
+        }
+        let older = self.selected()?.view.uids().iter().nth_back(NEWEST_MESSAGES);
+        let mut unseen = self.account.some_unseen(folder, older.unwrap_or(0)).await?;
+        if older.is_some() && unseen.len() < folder.unseen {
+            unseen = self.account.some_unseen(folder, 0).await?;
+        }
+        let view = &self.selected()?.view;
+        Ok(unseen.iter().next().and_then(|uid| view.number(uid)))
     }
 
     /// Narrows messages down to those that may have changed since a MODSEQ, and tells which of `known` have vanished.

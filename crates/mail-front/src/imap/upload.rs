@@ -4,7 +4,7 @@
 //! is read and dropped, so that no message text is taken for a command.
 
 use bytes::Bytes;
-use dag_api::limits::MESSAGE_BYTES_MAX;
+use dag_api::limits::{MESSAGE_BYTES_MAX, MESSAGES_PER_CALL_MAX};
 use dag_client::Spool;
 use dag_client::v1::MessageView;
 use imap_state::Ranges;
@@ -17,10 +17,12 @@ use super::reader::USER_BYTES;
 use super::session::{Session, with_inbox};
 use crate::account::{self, Download, Pages, Refusal};
 
-/// Messages in one command, and URLs in one command.
-const PARTS_MAX: usize = 5_000;
-/// Bytes of all messages in one command. A larger literal is not even read.
-const TOTAL_BYTES_MAX: u64 = 4 * MESSAGE_BYTES_MAX;
+/// The most that the store appends atomically.
+const MESSAGES_MAX: usize = MESSAGES_PER_CALL_MAX as usize;
+const TOTAL_BYTES_MAX: u64 = MESSAGE_BYTES_MAX;
+/// A larger literal is not even read and dropped.
+const LITERAL_BYTES_MAX: u64 = 4 * MESSAGE_BYTES_MAX;
+const URLS_MAX: usize = 5_000;
 const URL_BYTES_MAX: u64 = 32 << 10;
 
 /// A message that has been received.
@@ -56,8 +58,8 @@ impl Upload {
         if self.current_size() == Some(0) {
             return Err(empty());
         }
-        if self.messages.len() == PARTS_MAX {
-            return Err(too_many("messages"));
+        if self.messages.len() == MESSAGES_MAX {
+            return Err(too_many(MESSAGES_MAX, "messages"));
         }
         self.messages.push((self.size, Message { flags, date, content: Bytes::new() }));
         Ok(())
@@ -68,28 +70,29 @@ impl Upload {
         self.spool.write(bytes).await.map_err(cannot_spool)
     }
 
-    async fn finish(self) -> Result<Vec<Message>> {
+    async fn finish(self) -> Result<(Vec<Message>, Bytes)> {
         let is_empty = self.current_size() == Some(0);
         if let Some(refusal) = self.refusal.or(is_empty.then(empty)) {
             return Err(refusal);
         }
-        let mut all = self.spool.finish().await.map_err(cannot_spool)?;
-        let mut messages = Vec::new();
+        let all = self.spool.finish().await.map_err(cannot_spool)?;
+        let (mut rest, mut messages) = (all.clone(), Vec::new());
         for (start, message) in self.messages.into_iter().rev() {
-            messages.push(Message { content: all.split_off(start as usize), ..message });
+            messages.push(Message { content: rest.split_off(start as usize), ..message });
         }
         messages.reverse();
-        Ok(messages)
+        Ok((messages, all))
     }
 }
 
 impl Session<'_> {
-    /// Reads the rest of the command. If it is refused already, the result is that refusal.
+    /// Reads the rest of the command, and returns its messages and their contents in one piece. If it is refused
+    /// already, the result is that refusal.
     pub async fn receive(
         &mut self,
         mut line: AppendLine,
         refusal: Option<Failure>,
-    ) -> Result<Vec<Message>> {
+    ) -> Result<(Vec<Message>, Bytes)> {
         let (mut upload, mut text_bytes) = (Upload { refusal, ..Upload::default() }, 0);
         loop {
             let literal = line.steps.last().and_then(Step::literal);
@@ -160,7 +163,7 @@ impl Session<'_> {
         if literal.waits {
             upload.refusal.take().map_or(Ok(()), Err)?;
             self.connection.line("+ go ahead");
-        } else if literal.size > TOTAL_BYTES_MAX {
+        } else if literal.size > LITERAL_BYTES_MAX {
             return Err(Failure::Bye("[TOOBIG] the message exceeds the limit of 64 MiB".into()));
         }
         Ok(())
@@ -193,8 +196,8 @@ impl Session<'_> {
 
     async fn add_url(&mut self, upload: &mut Upload, text: &[u8]) -> Result<()> {
         upload.urls += 1;
-        if upload.urls > PARTS_MAX {
-            return Err(too_many("URLs"));
+        if upload.urls > URLS_MAX {
+            return Err(too_many(URLS_MAX, "URLs"));
         }
         let bad = |why: &str| Failure::no(Code::BadUrl(text.to_vec()), why);
         let gone_is_bad = |error| match error {
@@ -231,8 +234,8 @@ fn empty() -> Failure {
     Failure::no(Code::Cannot, "the message is empty")
 }
 
-fn too_many(what: &str) -> Failure {
-    Failure::No(Code::Limit, format!("one APPEND takes at most {PARTS_MAX} {what}"))
+fn too_many(limit: usize, what: &str) -> Failure {
+    Failure::No(Code::Limit, format!("one APPEND takes at most {limit} {what}"))
 }
 
 fn cannot_spool(error: std::io::Error) -> Failure {

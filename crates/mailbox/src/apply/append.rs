@@ -32,7 +32,7 @@ impl<'c> Item<'c> {
         names: &[String],
         version: u32,
     ) -> Result<Self, Rejection> {
-        let digest = message::check_content(content)?;
+        let digest = message::check_content(content, version)?;
         flags::check(system_flags)?;
         let keywords = keywords::as_stored(names, version)?;
         Ok(Self { content, digest, internal_date_ms, flags: system_flags, keywords, uid: 0 })

@@ -23,7 +23,7 @@ pub(super) fn deliver<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     command: &Deliver,
 ) -> Result<Delivered, Stop<V::Error>> {
-    let digest = check(command)?;
+    let digest = check(command, transaction.version)?;
     let id = keys::hash_id(&command.delivery_id);
     let mut results = Vec::with_capacity(command.recipients.len());
     let mut stored = 0;
@@ -47,7 +47,7 @@ pub(super) fn deliver<V: MailboxView>(
     Ok(Delivered { results })
 }
 
-fn check(command: &Deliver) -> Result<BodyDigest, Rejection> {
+fn check(command: &Deliver, version: u32) -> Result<BodyDigest, Rejection> {
     if command.delivery_id.is_empty() {
         return Err(Rejection::new(Reason::FieldMissing).about("delivery_id"));
     }
@@ -58,7 +58,7 @@ fn check(command: &Deliver) -> Result<BodyDigest, Rejection> {
     limits::RECIPIENTS_PER_DELIVERY.check(command.recipients.len())?;
     limits::ADDRESS_BYTES.check(command.sender.len())?;
     flags::check(command.system_flags)?;
-    message::check_content(&command.content)
+    message::check_content(&command.content, version)
 }
 
 fn code_of(reason: Reason) -> DeliverCode {

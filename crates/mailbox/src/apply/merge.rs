@@ -379,7 +379,8 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
     }
 
     fn store(&mut self, old: &MergeEmail, content: &Content, folder: u32) -> Result<u64, V> {
-        let (digest, key) = (message::check_content(content)?, self.delivery_key(old));
+        let digest = message::check_content(content, self.transaction.version)?;
+        let key = self.delivery_key(old);
         let has_id = !old.delivery_id.is_empty() && !self.has(&key)?;
         let new = NewMessage {
             content,

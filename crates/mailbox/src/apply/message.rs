@@ -7,7 +7,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use dag_types::{MailboxId, Mutant};
 
 use super::{email, exhausted, live_folder, live_mailbox, next_modseq, thread};
-use crate::command::Content;
+use crate::command::{Content, SMALL_BODIES_ARE_STAGED};
 use crate::flags;
 use crate::keys::{self, BodyDigest, Due};
 use crate::limits;
@@ -94,10 +94,12 @@ pub(super) struct NewMessage<'c> {
 }
 
 /// Refuses a content that cannot be what its header says, before anything is read.
-pub(super) fn check_content(content: &Content) -> Result<BodyDigest, Rejection> {
+pub(super) fn check_content(content: &Content, version: u32) -> Result<BodyDigest, Rejection> {
     if content.staged {
         limits::MESSAGE_BYTES.check(usize::try_from(content.size).unwrap_or(usize::MAX))?;
-        if !content.body.is_empty() || content.size <= limits::BODY_CHUNK_BYTES.max {
+        let floor =
+            if version >= SMALL_BODIES_ARE_STAGED { 0 } else { limits::BODY_CHUNK_BYTES.max };
+        if !content.body.is_empty() || content.size <= floor {
             return Err(Rejection::new(Reason::FieldInvalid).about("staged"));
         }
     } else {

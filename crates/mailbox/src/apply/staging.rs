@@ -105,7 +105,7 @@ pub(super) fn demand_staged<V: MailboxView>(
     operation: &Operation,
 ) -> Result<(), Stop<V::Error>> {
     for content in operation.contents().filter(|content| content.staged) {
-        let digest = super::message::check_content(content)?;
+        let digest = super::message::check_content(content, transaction.version)?;
         let body = transaction.get::<BodyRecord>(&keys::body_record(&digest))?;
         if !body.as_ref().is_some_and(BodyRecord::is_whole) {
             let have = body.map_or(0, |body| body.rows());

@@ -237,3 +237,24 @@ fn broken_chunks_are_refused_with_what_is_wrong() {
     small.content.body = Bytes::new();
     assert_eq!(world.refused(small).subject, "staged");
 }
+
+#[test]
+fn a_multiple_append_refers_to_small_staged_bodies_from_version_11_on() {
+    let mut world = anna_and_ben();
+    let mut append = append_many(ANNA, INBOX, &["one", "two", "one", "inline"]);
+    let chunks: Vec<StageChunk> =
+        append.messages[..3].iter_mut().flat_map(|it| it.content.stage_any_size()).collect();
+    assert_eq!(present(&mut world, &chunks[0]), 1);
+    assert_eq!(world.reason(append.clone()), Reason::BodyNotStaged);
+    assert_eq!(present(&mut world, &chunks[1]), 1);
+
+    let command = Command::new("old", Millis(0), append.clone().into());
+    assert_eq!(command.version, 11);
+    let old = world.apply(&Command { version: 10, ..command }).0;
+    assert!(matches!(old.outcome, Some(Outcome::Rejected(it)) if it.subject == "staged"));
+    assert_eq!(world.uids(ANNA, INBOX), []);
+
+    world.run(append);
+    let bodies = [1, 2, 3, 4].map(|uid| String::from_utf8(stored(&world, ANNA, uid)).unwrap());
+    assert_eq!(bodies, ["one", "two", "one", "inline"]);
+}

@@ -17,6 +17,7 @@ async fn extensions_work_and_refuse_bad_input() -> anyhow::Result<()> {
     let front = Front::up("").await?;
     play(&front, include_str!("extensions.txt"))?;
     several_messages(&front)?;
+    more_than_one_log_entry_is_appended_atomically(&front)?;
     compression(&front)?;
 
     // RFC 7889 2, 4
@@ -38,7 +39,7 @@ async fn extensions_work_and_refuse_bad_input() -> anyhow::Result<()> {
 fn several_messages(front: &Front) -> anyhow::Result<()> {
     let mut bob = Raw::login(front, "bob")?;
     let many = |count: usize| format!("APPEND INBOX{}", " {1+}\r\nx".repeat(count));
-    bob.expect(many(10_000), "t NO [LIMIT] one APPEND takes at most 5000 messages")?;
+    bob.expect(many(10_000), "t NO [LIMIT] one APPEND takes at most 1000 messages")?;
 
     // A client that waits is asked for each message, and gets the refusal instead of the next request.
     for (text, response) in [("t APPEND INBOX {1}", "+ "), ("x {1}", "+ "), ("y {0}", "t NO ")] {
@@ -46,13 +47,13 @@ fn several_messages(front: &Front) -> anyhow::Result<()> {
         ensure!(bob.line()?.starts_with(response.as_bytes()), "{text}");
     }
 
-    // More than one call of the store takes: all of them, or none.
+    // More than fits into one frame: all of them, or none.
     let large = with_literal(" ", &vec![b'x'; 1_100_000]);
     let mixed = [many(2).as_bytes(), &large, b" {1+}\r\ny"].concat();
     front.cluster.dagctl(["mailbox", "set-quota", "bob@example.org", "--messages", "7"])?;
     bob.expect(&mixed, " 1:4] done")?;
     bob.expect(&mixed, "t NO [OVERQUOTA]")?;
-    bob.expect("STATUS INBOX (MESSAGES)", "(MESSAGES 4)")?;
+    bob.expect("STATUS INBOX (MESSAGES UIDNEXT)", "(MESSAGES 4 UIDNEXT 5)")?;
 
     // A URL can name more than one response of the store holds.
     bob.expect("APPEND Sent CATENATE (URL /INBOX/;UID=3 URL /INBOX/;UID=4)", "t OK")?;
@@ -61,6 +62,31 @@ fn several_messages(front: &Front) -> anyhow::Result<()> {
     bob.send(b"t APPEND INBOX {1+}\r\nx is longer\r\nu DELETE Sent")?;
     ensure!(bob.line()?.starts_with(b"* BYE APPEND does not continue"));
     Ok(())
+}
+
+/// RFC 3502 6.3.11. One MODSEQ shows that it is one change of the store, which no crash of the gateway can divide.
+fn more_than_one_log_entry_is_appended_atomically(front: &Front) -> anyhow::Result<()> {
+    let sizes = [4_200_000, 3_000_000, 2_000_000].into_iter().chain([40_000; 70]);
+    let text = |(number, size): (usize, usize)| format!("X: {number}\r\n\r\n{}", "x".repeat(size));
+    let texts: Vec<String> = sizes.enumerate().map(text).collect();
+    let literals = texts.iter().map(|text| format!(" (Big) {{{}+}}\r\n{text}", text.len()));
+    let append = format!("APPEND Junk{}", literals.collect::<String>());
+    let quota =
+        |size| front.cluster.dagctl(["mailbox", "set-quota", "cat@example.org", "--storage", size]);
+    let mut cat = front.login("cat")?;
+    quota("11MB")?;
+    cat.expect(&append, "NO [OVERQUOTA]")?;
+    quota("0")?;
+    cat.expect(&append, " 1:73] done")?;
+    cat.ok("SELECT Junk (CONDSTORE)")?;
+    let fetched = cat.command("FETCH 1:* (MODSEQ BODY.PEEK[])")?;
+    let modseq = |line: &String| Some(line.split_once("MODSEQ (")?.1.split_once(')')?.0.to_owned());
+    ensure!(fetched.len() == 74 && modseq(&fetched[0]).is_some());
+    for (line, text) in fetched.iter().zip(&texts) {
+        ensure!(line.ends_with(&format!("\n{text})")) && modseq(line) == modseq(&fetched[0]));
+    }
+    cat.expect("SEARCH RETURN (COUNT) KEYWORD Big", "COUNT 73")?;
+    cat.expect("APPEND Junk {1+}\r\nx {67108864}", "NO [TOOBIG]")
 }
 
 /// RFC 4978.

@@ -1,6 +1,6 @@
 //! Bytes, names and flags come back as they were given.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use cluster::front::Front;
@@ -15,6 +15,7 @@ async fn what_was_given_comes_back() -> anyhow::Result<()> {
     let front = Front::up("").await?;
     play(&front, include_str!("fidelity.txt"))?;
     a_path_is_found_without_the_other_folders(&front).await?;
+    the_mail_of_a_deleted_folder_is_soon_recoverable(&front)?;
     binary_and_eight_bit(&front)?;
     keywords_make_room(&front)?;
     a_download_survives_a_move(&front)
@@ -29,6 +30,27 @@ async fn a_path_is_found_without_the_other_folders(front: &Front) -> anyhow::Res
         let found: Vec<String> = found.into_iter().map(|it| it.display_name).collect();
         ensure!(found.join(" ") == names, "{path}: {found:?}");
     }
+    let mut ann = front.login("ann")?;
+    for (path, attribute) in [("a", "Has"), ("a/b", "Has"), ("a/b/c", "HasNo")] {
+        let listed = format!("* LIST (\\{attribute}Children) \"/\" \"{path}\"");
+        ensure!(ann.command(&format!("LIST \"\" {path}"))? == [&*listed, "OK done"], "{path}");
+    }
+    ensure!(ann.command("LIST a/ x")? == ["OK done"]);
+    Ok(())
+}
+
+fn the_mail_of_a_deleted_folder_is_soon_recoverable(front: &Front) -> anyhow::Result<()> {
+    let mut ann = front.login("ann")?;
+    ann.ok("APPEND a/b/c (ProjectY) {13+}\r\nSubject: Lost").and(ann.ok("DELETE a/b/c"))?;
+    let end = Instant::now() + Duration::from_secs(30);
+    while !front.cluster.dagctl(["mail", "recoverable", "ann@example.org"])?.contains("Lost") {
+        ensure!(Instant::now() < end, "the folder was not swept");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    front.cluster.dagctl(["mail", "recover", "ann@example.org", "--all"])?;
+    let listed =
+        front.cluster.dagctl(["mail", "list", "ann@example.org", "--folder", "Recovered"])?;
+    ensure!(listed.contains("ProjectY"), "{listed}");
     Ok(())
 }
 

@@ -120,11 +120,14 @@ impl MailboxServer {
     /// Appends a whole message. `admit`: bytes that are not admitted yet.
     pub(super) async fn append(
         &self,
-        header: api::AppendHeader,
+        mut header: api::AppendHeader,
         body: Upload,
         admit: u64,
         deadline: Instant,
     ) -> Result<api::Appended, Problem> {
+        if let Some(parts) = header.parts.take() {
+            return Box::pin(self.append_parts(header, parts, body.content, admit, deadline)).await;
+        }
         let place = self.database_of(header.mailbox.as_ref())?;
         check_request_id(&header.request_id)?;
         let actor = super::actor(header.mailbox.as_ref());

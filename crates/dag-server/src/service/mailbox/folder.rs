@@ -32,7 +32,14 @@ impl MailboxServer {
             }
             let mut folders = match request.path.as_str() {
                 "" => query::list_folders(&view, place.mailbox, after, size)?,
-                path => query::Page { items: along(view, place, path)?, next: None },
+                path => {
+                    let mut items = along(view, place, path)?;
+                    let named = items.get(path.matches('/').count()).map(|folder| folder.id);
+                    if let Some(parent) = named.filter(|_| request.with_first_subfolder) {
+                        items.extend(query::first_subfolder(&view, place.mailbox, parent)?);
+                    }
+                    query::Page { items, next: None }
+                }
             };
             let mut visible = Vec::with_capacity(folders.items.len());
             for folder in folders.items {

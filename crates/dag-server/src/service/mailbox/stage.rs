@@ -6,7 +6,7 @@
 use dag_api::Problem;
 use dag_types::DatabaseId;
 use mailbox::Outcome;
-use mailbox::command::Content;
+use mailbox::command::{Content, StageChunk};
 use tokio::time::Instant;
 
 use super::{MailboxServer, unexpected};
@@ -20,8 +20,16 @@ impl MailboxServer {
         content: &mut Content,
         deadline: Instant,
     ) -> Result<Instant, Problem> {
-        let chunks = content.stage();
-        let mut deadline = deadline;
+        self.stage_chunks(database, &content.stage(), deadline).await
+    }
+
+    /// The same for the chunks of one body.
+    pub(super) async fn stage_chunks(
+        &self,
+        database: DatabaseId,
+        chunks: &[StageChunk],
+        mut deadline: Instant,
+    ) -> Result<Instant, Problem> {
         let mut next = 0;
         while let Some(chunk) = chunks.get(next) {
             // The message's permit counts its bytes already.
