@@ -4,7 +4,6 @@ mod accounts;
 pub mod export;
 mod import;
 mod recoverable;
-mod sheet;
 mod trace;
 
 use std::path::Path;

@@ -16,6 +16,7 @@ pub mod manual;
 pub mod node;
 pub mod ops;
 pub mod seed;
+mod sheet;
 pub mod site;
 pub mod snapshot;
 pub mod status;

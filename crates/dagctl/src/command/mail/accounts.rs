@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use super::sheet::{self, Row, ends_in_domain, trimmed};
+use crate::command::sheet::{self, Row, ends_in_domain, trimmed};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 

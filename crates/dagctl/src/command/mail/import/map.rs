@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use mail_files::Assignment;
 
-use crate::command::mail::sheet::{self, Row, ends_in_domain, trimmed};
+use crate::command::sheet::{self, Row, ends_in_domain, trimmed};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
