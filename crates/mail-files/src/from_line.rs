@@ -39,6 +39,20 @@ pub fn date(line: &[u8]) -> Option<Timestamp> {
     Some(zoned.timestamp())
 }
 
+/// Whether such a line has nothing but a sender and perhaps a time in another notation, unlike a
+/// sentence that begins alike.
+pub fn has_only_envelope(line: &[u8]) -> bool {
+    let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).skip(1);
+    let Some(sender) = words.next() else { return true };
+    let rest: Vec<&[u8]> = words.collect();
+    let is_time =
+        |word: &&[u8]| word.first().is_some_and(u8::is_ascii_digit) && word.contains(&b':');
+    let is_sender = sender.contains(&b'@') || matches!(sender, b"-" | b"MAILER-DAEMON" | b"nobody");
+    is_sender
+        && !line.trim_ascii_end().ends_with(b":")
+        && (rest.is_empty() || rest.iter().any(is_time))
+}
+
 fn month(word: &[u8]) -> Option<i8> {
     let at = MONTHS.iter().position(|month| word == *month)?;
     i8::try_from(at + 1).ok()

@@ -4,6 +4,8 @@
 //!
 //! - A separator is such a line with a date that a header follows. An empty line before it belongs to the
 //!   mbox, and some programs leave it out.
+//! - Without a date that can be read, it must name a sender, and come after an empty line and before a
+//!   header field. NUL bytes before it, which a crash leaves behind, do not hide it.
 //! - Where `Content-Length` is true, it alone says where a mail ends. A file in which it was wrong once is
 //!   read without it from there on.
 //! - Of a line that is `>`s and then `From `, one `>` is quoting, unless the mail shows that its program
@@ -16,7 +18,7 @@ use std::io::{self, BufRead, Write};
 
 use jiff::Timestamp;
 
-use crate::form::field_name;
+use crate::form::{field_name, is_header};
 use crate::from_line;
 
 /// Bytes of a line that are looked at; a longer one comes in pieces.
@@ -112,6 +114,8 @@ impl<R: BufRead> Mails<R> {
 
     /// Whether a line begins a mail. `after_gap`: an empty line is before it.
     fn separates(&mut self, line: &[u8], after_gap: bool) -> io::Result<Option<Option<Timestamp>>> {
+        let zeros = if self.exact { 0 } else { line.iter().take_while(|it| **it == 0).count() };
+        let line = &line[zeros..];
         if !line.starts_with(b"From ") {
             return Ok(None);
         }
@@ -120,7 +124,8 @@ impl<R: BufRead> Mails<R> {
             return Ok(Some(date));
         }
         if date.is_none() {
-            return Ok(None);
+            let may_be_one = after_gap && from_line::has_only_envelope(line);
+            return Ok((may_be_one && starts_header(self.peek()?)).then_some(None));
         }
         let next = self.peek()?;
         let header = next.starts_with(b">From ") || field_name(next).is_some();
@@ -251,6 +256,11 @@ impl<R: BufRead> Iterator for Mails<R> {
     fn next(&mut self) -> Option<Self::Item> {
         self.entry().transpose()
     }
+}
+
+/// Whether a line is a field that a message can start with, and a letter would not.
+fn starts_header(line: &[u8]) -> bool {
+    is_header(line) || field_name(line).is_some_and(|name| name.contains('-'))
 }
 
 fn is_empty(line: &[u8]) -> bool {

@@ -52,6 +52,30 @@ fn an_mbox_without_empty_lines_between_mails_is_read() {
 }
 
 #[test]
+fn a_separator_without_the_usual_date_joins_no_messages() {
+    let mails = ["Subject: x\n\na\n", "X-Original-To: y\nTo: y\n\nb\n", "Date: z\n\nc\n"];
+    for line in [
+        "From \n",
+        "From MAILER-DAEMON\n",
+        "From ben@example.org 2024-03-12T09:14:02Z\n",
+        "From - Di, 12 Mär 2024 09:14:02\r\n",
+        &["\0\0\0", LINE].concat(),
+    ] {
+        let mbox = [LINE, mails[0], "\n", line, mails[1], "\n", line, mails[2]].concat();
+        assert_eq!(read(mbox.as_bytes()), mails, "{line}");
+    }
+    for text in [
+        "From ben@example.org:\nSubject: quoted\n",
+        "From ben@example.org I got this\nSubject: quoted\n",
+        "From Ben\nDate: today\n",
+        "From ben@example.org\nNote: none\n",
+    ] {
+        let letter = format!("Subject: x\n\n{text}");
+        assert_eq!(read([LINE, &letter].concat().as_bytes()), [letter]);
+    }
+}
+
+#[test]
 fn a_true_content_length_alone_ends_a_mail() {
     let inner = [LINE, "Subject: inside\n\n>From me\n"].concat();
     let mail = format!("Content-Length: {}\nSubject: x\n\n{inner}", inner.len());
