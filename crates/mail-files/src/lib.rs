@@ -29,6 +29,7 @@ mod index;
 mod input;
 mod item;
 mod layout;
+mod links;
 mod listing;
 mod maildir;
 mod marks;

@@ -11,6 +11,7 @@ use std::{fs, io};
 use crate::index::{self, ExportedFolder, FolderFacts};
 use crate::item::{Item, Ledger, LeftOut};
 use crate::layout::{Layout, Spot, file_spot};
+use crate::links::{Boundary, Destination};
 use crate::listing::{self, Entry, Identity, identity, name_of, why};
 use crate::names::{from_utf7, is_domain, is_inbox};
 use crate::{maildir, metadata};
@@ -23,6 +24,8 @@ const HIDDEN: &str = "it is a hidden directory and not a Maildir folder; import 
                       own, or pass over it with --exclude-path";
 const LINKED: &str = "it is a link to a folder outside this Maildir, which may be another user's; \
                       use --merge to import it, or pass over it with --exclude-path";
+const CROSSING: &str = "it is a link to something that belongs to another user; use --merge to \
+                        import it, or pass over it with --exclude-path";
 const NESTED: &str = "it is a separate Maildir, which may be another user's; use --users to give \
                       each user their own mailbox, or --merge to import it into this one";
 const AMONG_MESSAGES: &str = "a server does not show it, because it is hidden or a directory; move \
@@ -87,6 +90,8 @@ pub(crate) struct Place {
     inboxes: Vec<Vec<String>>,
     /// For a Maildir or a spool: whether it has Maildir++ folders.
     store: Option<bool>,
+    /// The user's home, if this directory looks like the top of their mbox files.
+    mbox_home: Option<PathBuf>,
     files: u64,
     bytes: u64,
 }
@@ -109,14 +114,18 @@ pub fn survey(paths: &[PathBuf]) -> Survey {
 impl Scope {
     /// Looks at these paths. Naming several says that they belong in one mailbox.
     pub fn survey(&self, paths: &[PathBuf]) -> Survey {
-        let own = paths.iter().filter_map(|path| Some(identity(&path.metadata().ok()?))).collect();
+        let boundary = Boundary::new(paths, self.homes.clone());
         let survey = Survey { scope: self.clone(), ..Survey::default() };
-        let mut walk = Walk { survey, own, ..Walk::default() };
+        let mut walk = Walk { survey, boundary, ..Walk::default() };
         let paths: Vec<PathBuf> = paths.iter().map(|path| path.components().collect()).collect();
         for path in &paths {
             walk.tree(path, &paths);
         }
-        walk.survey
+        let (Walk { mut survey, withheld, .. }, excludes) = (walk, self.excludes_path.clone());
+        if !withheld.is_empty() {
+            survey.scope.excludes_path = Arc::new(move |it| withheld.contains(it) || excludes(it));
+        }
+        survey
     }
 }
 
@@ -141,7 +150,9 @@ struct Walk {
     left_out: Vec<(Vec<String>, PathBuf, String)>,
     /// Links are followed last, so that a folder gets its real name.
     links: VecDeque<(PathBuf, Context)>,
-    own: HashSet<Identity>,
+    boundary: Boundary,
+    /// Links to other users' files, which have their outcome and must not be read.
+    withheld: HashSet<PathBuf>,
     visited: HashSet<Identity>,
 }
 
@@ -149,7 +160,17 @@ impl Place {
     fn new(path: &Path, kind: PlaceKind, context: &Context) -> Self {
         let Context { levels, account, .. } = context.clone();
         let (path, inboxes) = (path.to_path_buf(), Vec::new());
-        Self { path, levels, kind, account, inboxes, store: None, files: 0, bytes: 0 }
+        Self {
+            path,
+            levels,
+            kind,
+            account,
+            inboxes,
+            store: None,
+            mbox_home: None,
+            files: 0,
+            bytes: 0,
+        }
     }
 
     fn count(&mut self, path: &Path) {
@@ -223,8 +244,15 @@ impl Walk {
     fn keep_one_account(&mut self, root: &Path, places: &mut Vec<Place>) {
         let has_mail =
             |place: &&Place| place.files > 0 || place.path == root && place.store.is_some();
-        let accounts: BTreeSet<PathBuf> =
+        let mut accounts: BTreeSet<PathBuf> =
             places.iter().filter(has_mail).filter_map(|place| place.account.clone()).collect();
+        // One user can have mbox files beside a Maildir, or in several directories of their home.
+        let homes: BTreeSet<&Path> =
+            places.iter().filter_map(|it| it.mbox_home.as_deref()).collect();
+        let is_outermost = |home: &&&Path| !home.ancestors().skip(1).any(|it| homes.contains(it));
+        if homes.iter().filter(is_outermost).count() > 1 {
+            accounts.extend(homes.iter().filter(is_outermost).map(|home| home.to_path_buf()));
+        }
         if accounts.len() < 2 {
             return;
         }
@@ -267,20 +295,29 @@ impl Walk {
     }
 
     fn link(&mut self, link: &Path, context: Context) {
-        let target = link.canonicalize().unwrap_or_default();
-        let above: Vec<Identity> =
-            target.ancestors().filter_map(|it| Some(identity(&it.metadata().ok()?))).collect();
-        let Survey { scope, ledger, .. } = &mut self.survey;
-        let home = above.iter().find(|it| scope.homes.contains(it));
-        if home.is_some_and(|home| !self.own.contains(home)) {
-            ledger.add(1, Item::Foreign(link.display().to_string()));
-        } else if above.first().is_some_and(|target| self.visited.contains(target)) {
-            ledger.metadata(link);
-        } else if context.in_maildir && !scope.merge {
-            self.left_out.push((context.levels, link.to_path_buf(), LINKED.to_owned()));
-        } else {
+        let is_seen = link.metadata().is_ok_and(|it| self.visited.contains(&identity(&it)));
+        if is_seen && self.boundary.destination(link) != Destination::OtherUser {
+            self.survey.ledger.metadata(link);
+        } else if self.follows(link, &context.levels, context.in_maildir) {
             self.directory(link, context);
         }
+    }
+
+    /// Whether to read the directory that a link leads to. If not, the link gets its outcome.
+    /// `is_folder`: it is a folder of a Maildir, or a part of such a folder.
+    fn follows(&mut self, link: &Path, levels: &[String], is_folder: bool) -> bool {
+        let why = match self.boundary.destination(link) {
+            Destination::OtherUser => {
+                self.survey.ledger.add(1, Item::Foreign(link.display().to_string()));
+                return false;
+            }
+            _ if self.survey.scope.merge => return true,
+            Destination::OtherOwner => CROSSING,
+            Destination::Outside if is_folder => LINKED,
+            Destination::Own | Destination::Outside => return true,
+        };
+        self.left_out.push((levels.to_vec(), link.to_path_buf(), why.to_owned()));
+        false
     }
 
     fn directory(&mut self, path: &Path, context: Context) {
@@ -292,7 +329,7 @@ impl Walk {
 
     fn try_directory(&mut self, path: &Path, mut context: Context) -> io::Result<()> {
         let id = identity(&path.metadata()?);
-        if self.survey.scope.homes.contains(&id) && !self.own.contains(&id) {
+        if self.boundary.is_foreign(&id) {
             self.survey.ledger.add(0, Item::Foreign(path.display().to_string()));
             return Ok(());
         }
@@ -313,6 +350,9 @@ impl Walk {
                 ledger.leave_out(&entry.path, why);
             } else if metadata::is_file(&entry.path, &entry.name, is_profile) {
                 ledger.metadata(&entry.path);
+            } else if entry.is_link && !scope.merge && self.boundary.is_crossed_by(&entry.path) {
+                ledger.leave_out(&entry.path, CROSSING);
+                self.withheld.insert(entry.path);
             } else {
                 place.count(&entry.path);
                 let (Spot::Folder(levels) | Spot::Loose(levels)) =
@@ -335,13 +375,19 @@ impl Walk {
             context.account = Some(path.to_path_buf());
             place.account.clone_from(&context.account);
         }
+        place.mbox_home = mbox_home(&place, &context);
         context.in_maildir = is_maildir;
         context.in_domain = is_domain(&name_of(path))
             && place.store.is_none()
             && context.account.as_deref() != Some(path);
         if is_maildir {
             let is_part = |entry: &mut Entry| maildir::PARTS.contains(&entry.name.as_str());
-            let parts: Vec<PathBuf> = below.extract_if(.., is_part).map(|it| it.path).collect();
+            let mut parts: Vec<PathBuf> = below.extract_if(.., is_part).map(|it| it.path).collect();
+            // Dovecot shares a folder by links to its parts, too.
+            let is_folder = name_of(path).starts_with('.') && name_of(path) != ".maildir";
+            parts.retain(|part| {
+                !part.is_symlink() || self.follows(part, &context.levels, is_folder)
+            });
             self.maildir(path, &parts, &context);
         }
         self.places.push(place);
@@ -404,6 +450,11 @@ impl Walk {
                 if (scope.excludes_path)(&entry.path) {
                     ledger.exclude(&entry.path);
                 } else if maildir::is_message(&entry) {
+                    if entry.is_link && !scope.merge && self.boundary.is_crossed_by(&entry.path) {
+                        self.withheld.insert(entry.path.clone());
+                        left_out.push((context.levels.clone(), entry.path, CROSSING.to_owned()));
+                        return Ok(());
+                    }
                     place.count(&entry.path);
                 } else if match entry.is_directory {
                     true => {
@@ -458,6 +509,21 @@ fn starts_account(place: &Place, context: &Context, below: &[Entry], is_marked: 
         && (is_inbox(&name) || (name.starts_with('.') && name != ".maildir"));
     let is_home = context.in_domain || metadata::is_among(&name, "Maildir .maildir");
     !is_its_folder && (is_marked || (place.store.is_some() && is_home))
+}
+
+/// The home that a directory of mbox files belongs to: `USER/mail`, or a directory with an inbox that
+/// is `DOMAIN/USER` or named after an address.
+fn mbox_home(place: &Place, context: &Context) -> Option<PathBuf> {
+    let name = name_of(&place.path);
+    if place.account.is_some() || place.files == 0 {
+        return None;
+    }
+    if name == "mail" {
+        return place.path.parent().map(Path::to_path_buf);
+    }
+    // Thunderbird keeps subfolders in `SERVER/FOLDER.sbd`.
+    let is_user = (context.in_domain || name.contains('@')) && !name.ends_with(".sbd");
+    (is_user && !place.inboxes.is_empty()).then(|| place.path.clone())
 }
 
 /// Whether a directory is a folder of Cyrus.

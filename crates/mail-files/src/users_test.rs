@@ -202,3 +202,49 @@ fn the_maildirs_of_one_account_are_its_folders() {
         assert_eq!(mails, ["INBOX: ann", "Lists/rust: ann", "Work: ann"]);
     }
 }
+
+#[test]
+fn no_link_brings_another_users_mail_into_a_mailbox() {
+    let root = server(&[("example.org/ann", "ann"), ("example.org/bob", "bob")]);
+    let (ann, bob) = (root.path().join("example.org/ann"), root.path().join("example.org/bob"));
+    std::fs::create_dir(ann.join(".Shared")).expect("a directory");
+    for (target, link) in [("cur", ".Shared/cur"), ("cur/1", "cur/2"), ("cur/1", "loose")] {
+        symlink(bob.join(target), ann.join(link)).expect("a link");
+    }
+    let (mails, left_out) = imported(root.path(), &[]);
+    assert_eq!(mails, ["ann@example.org INBOX: ann", "bob@example.org INBOX: bob"]);
+    assert_eq!(left_out.len(), 2, "{left_out:?}");
+    assert!(left_out.iter().all(|it| it.why.contains("belongs to another user")), "{left_out:?}");
+
+    let alone = read_in(&Scope::default(), &[ann]);
+    assert!(alone.left_out.iter().any(|it| it.origin.ends_with(".Shared/cur")));
+}
+
+#[test]
+fn a_users_link_to_a_file_that_they_do_not_own_is_not_followed() {
+    let root = server(&[("example.org/ann", "ann")]);
+    let link = root.path().join("example.org/ann/cur/2");
+    symlink("/etc/passwd", &link).expect("a link");
+    // This fails unless the test runs as root, and then the link has an ordinary owner anyway.
+    let _ = std::os::unix::fs::lchown(&link, Some(65_534), None);
+    let (mails, left_out) = imported(root.path(), &[]);
+    assert_eq!(mails, ["ann@example.org INBOX: ann"]);
+    assert!(matches!(&left_out[..], [it] if it.why.contains("another user")), "{left_out:?}");
+}
+
+#[test]
+fn the_mbox_files_of_two_users_do_not_go_into_one_mailbox() {
+    let mbox = "From a Tue Mar 12 09:14:02 2024\nSubject: a\n\n";
+    for (one, next, mixed) in [
+        ("example.org/ann/inbox", "example.org/bob/inbox", 2),
+        ("home/ann/mail/Sent", "home/bob/mail/Sent", 2),
+        ("ann@example.org/INBOX", "bob@example.org/INBOX", 2),
+        ("example.org/ann/inbox", "example.org/ann/mail/Sent", 0),
+        ("ann/mail/Sent", "ann/old/mail/Sent", 0),
+        ("Mail/pop.example.org/Inbox", "Mail/Local Folders/Inbox", 0),
+    ] {
+        let root = tree(&[(one, mbox), (next, mbox)]);
+        let found = Scope::default().survey(&[root.path().to_path_buf()]);
+        assert_eq!(found.mixed.len(), mixed, "{one} and {next}");
+    }
+}
