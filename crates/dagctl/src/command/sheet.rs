@@ -11,17 +11,48 @@ pub struct Row {
 }
 
 impl Row {
+    /// Whether it is a sentence, such as one that stands above a table.
+    pub fn is_heading(&self) -> bool {
+        let [one] = &self.cells[..] else { return false };
+        one.split_once(' ').is_some_and(|(first, _)| !first.contains('@') && !one.ends_with('>'))
+    }
+
     /// The text in a column.
     pub fn cell(&self, column: usize) -> &str {
         self.cells.get(column).map_or("", String::as_str)
     }
 }
 
+/// The rows of a list.
+pub struct Sheet {
+    /// Without empty rows and comments.
+    pub rows: Vec<Row>,
+    /// What separates its cells.
+    pub separator: char,
+}
+
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
 /// Removes spaces, including the invisible ones that come with pasted text.
 pub fn trimmed(text: &str) -> &str {
-    text.trim_matches(|it: char| it.is_whitespace() || matches!(it, '\u{200b}' | '\u{feff}'))
+    text.trim_matches(|it: char| {
+        it.is_whitespace() || "\u{200b}\u{200e}\u{200f}\u{feff}".contains(it)
+    })
+}
+
+/// A title in the form in which titles are compared: its letters, in lower case.
+pub fn title(cell: &str) -> String {
+    cell.to_lowercase().chars().filter(|it| it.is_alphabetic()).collect()
+}
+
+/// The address in a cell, which may be written as `Ann <ann@example.org>` or `mailto:ann@example.org`.
+pub fn address(cell: &str) -> &str {
+    let cell = trimmed(cell);
+    let cell = match cell.strip_suffix('>').filter(|cell| cell.matches('@').count() == 1) {
+        Some(cell) => cell.rsplit('<').next().unwrap_or(cell),
+        None => cell,
+    };
+    cell.strip_prefix("mailto:").unwrap_or(cell)
 }
 
 /// Whether a text is an address, or `@DOMAIN`, with a domain that has a dot.
@@ -43,14 +74,37 @@ fn separator(lines: &[&str]) -> char {
         let fits = |line: &&&str| trimmed(line).contains(sign) && line.split(sign).any(is_address);
         lines.iter().filter(fits).count()
     };
-    let first = lines.iter().find_map(|line| line.chars().find(|it| SEPARATORS.contains(it)));
+    let with_addresses = lines.iter().filter(|line| line.contains('@'));
+    let sign_of = |line: &&str| line.chars().find(|it| SEPARATORS.contains(it));
+    let first = with_addresses.chain(lines).find_map(sign_of);
     let best = SEPARATORS.into_iter().max_by_key(|sign| (score(*sign), Some(*sign) == first));
     let best = best.unwrap_or(',');
     if score(' ') > score(best) { ' ' } else { best }
 }
 
-/// The rows of a list. Lines that start with `#` are comments.
-pub fn rows(text: &str) -> Result<Vec<Row>, String> {
+impl Sheet {
+    /// The row of titles and the rows below it, without its repetitions. Every entry has an address,
+    /// so the titles come before the first one. Of several candidates, the one with the most `known`
+    /// titles counts, and then the last, since a heading such as "Mail, March" can look like one.
+    pub fn titled(&self, known: impl Fn(&str) -> bool) -> Option<(&Row, Vec<&Row>)> {
+        let is_above = |row: &&Row| {
+            !row.cells.iter().any(|cell| cell.contains('@'))
+                || (row.is_heading() && !row.cell(0).contains(SEPARATORS))
+        };
+        let rank = |(at, row): (usize, &Row)| {
+            let count = row.cells.iter().filter(|cell| known(cell)).count();
+            // What follows nothing but titles is an entry, even if it reads `user,pw`.
+            let is_certain = count > 1 && count == row.cells.len();
+            (count > 0).then_some((count, if is_certain { usize::MAX - at } else { at }, at))
+        };
+        let (.., at) = self.rows.iter().take_while(is_above).enumerate().filter_map(rank).max()?;
+        let titles = &self.rows[at];
+        Some((titles, self.rows[at + 1..].iter().filter(|it| it.cells != titles.cells).collect()))
+    }
+}
+
+/// Reads a list. Lines that start with `#` are comments.
+pub fn read(text: &str) -> Result<Sheet, String> {
     let is_comment = |line: &str| trimmed(line).starts_with('#');
     let mut lines: Vec<&str> =
         text.lines().map(|it| if is_comment(it) { "" } else { it }).collect();
@@ -86,7 +140,7 @@ pub fn rows(text: &str) -> Result<Vec<Row>, String> {
     let indent = |row: &Row| row.cells.iter().take_while(|cell| cell.is_empty()).count();
     let margin = rows.iter().map(indent).min().unwrap_or(0);
     rows.iter_mut().for_each(|row| drop(row.cells.drain(..margin)));
-    Ok(rows)
+    Ok(Sheet { rows, separator: sign })
 }
 
 /// Compares a record with the text that it was read from, since the `csv` crate neither rejects
@@ -103,9 +157,13 @@ fn cells<'t>(
         }
         let cell = if text.starts_with('"') {
             let is_closed = |cell: &&str| text.starts_with(&quoted(cell));
-            let inner = [cell, cell.trim_end()].into_iter().find(is_closed)?;
+            // `"Lee, Ann" <ann@example.org>`
+            let name =
+                cell.rsplit_once(" <").filter(|(_, it)| it.contains('@') && it.ends_with('>'));
+            let whole = [cell, cell.trim_end()].into_iter().find(is_closed);
+            let inner = whole.or(name.map(|(name, _)| name).filter(is_closed))?;
             text = text[quoted(inner).len()..].strip_prefix(&cell[inner.len()..])?;
-            inner.to_owned()
+            whole.unwrap_or(cell).to_owned()
         } else {
             text = text.strip_prefix(cell)?;
             // After a space, the crate takes quotation marks literally.

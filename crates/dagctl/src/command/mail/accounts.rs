@@ -77,7 +77,7 @@ pub fn read(list: &Path, with_passwords: bool) -> Result<Vec<Entry>> {
 }
 
 fn title(cell: &str) -> Option<Title> {
-    let word: String = cell.to_lowercase().chars().filter(|it| it.is_alphabetic()).collect();
+    let word = sheet::title(cell);
     TITLES.iter().find(|(_, words)| words.split(' ').any(|it| it == word)).map(|(title, _)| *title)
 }
 
@@ -86,25 +86,16 @@ fn has_address(row: &Row) -> bool {
 }
 
 fn accounts(text: &str, with_passwords: bool) -> Result<Vec<Entry>, String> {
-    let all = sheet::rows(text)?;
-    // Every account has an address, so titles and headings come before the first one.
-    let is_before = |row: &&Row| !row.cells.iter().any(|cell| cell.contains('@'));
-    let known = |row: &Row| row.cells.iter().filter_map(|cell| title(cell)).count();
-    let is_heading = |row: &Row| matches!(&row.cells[..], [one] if one.contains(' '));
-    let before = all.iter().take_while(|row| {
-        is_before(row) || (is_heading(row) && !row.cell(0).contains([',', ';', '\t']))
-    });
-    let titles = before.clone().enumerate().filter(|(_, row)| known(row) > 0);
-    let titles = titles.min_by_key(|(_, row)| std::cmp::Reverse(known(row)));
-    let (columns, rows) = match titles {
-        Some((at, titles)) => {
-            let rows: Vec<&Row> =
-                all[at + 1..].iter().filter(|it| it.cells != titles.cells).collect();
-            (Columns::titled(titles, &rows, with_passwords)?, rows)
-        }
+    let mut sheet = sheet::read(text)?;
+    let is_title = |cell: &str| title(cell).is_some();
+    if with_passwords && sheet.separator == '\t' && sheet.titled(is_title).is_none() {
+        sheet.rows.iter_mut().for_each(remove_alignment);
+    }
+    let (columns, rows) = match sheet.titled(is_title) {
+        Some((titles, rows)) => (Columns::titled(titles, &rows, with_passwords)?, rows),
         None => {
-            let headings = before.take_while(|row| is_heading(row) && is_before(row)).count();
-            (Columns::plain(with_passwords), all[headings..].iter().collect())
+            let is_heading = |row: &&Row| row.is_heading() && !row.cell(0).contains('@');
+            (Columns::plain(with_passwords), sheet.rows.iter().skip_while(is_heading).collect())
         }
     };
     let mut domains: HashMap<String, usize> = HashMap::new();
@@ -138,6 +129,15 @@ fn accounts(text: &str, with_passwords: bool) -> Result<Vec<Entry>, String> {
         return Err("it contains no accounts".to_owned());
     }
     Ok(entries)
+}
+
+/// People align typed passwords with several tabs. An address after the gap means that the password
+/// is missing instead.
+fn remove_alignment(row: &mut Row) {
+    let gap = row.cells.iter().skip(1).take_while(|cell| cell.is_empty()).count();
+    if !row.cell(1 + gap).contains('@') {
+        row.cells.drain(1..=gap);
+    }
 }
 
 /// `ann@example.org,P@ss.word`: the address shares nothing with its login or with the other rows.
@@ -211,7 +211,12 @@ impl Columns {
         if used.map(|at| row.cell(at)).any(|cell| cell.contains(['\n', '\r'])) {
             return Err("has a quotation mark that is not closed on that line".to_owned());
         }
-        if row.cells.len() > self.width {
+        // After an address in the third column, a password cannot have been split unnoticed.
+        let has_notes = !self.is_titled
+            && self.password.is_some()
+            && ends_in_domain(trimmed(row.cell(2)))
+            && !row.cells.iter().skip(3).any(|cell| cell.contains('@'));
+        if row.cells.len() > self.width && !has_notes {
             return Err(format!(
                 "has {} columns instead of at most {}; quote a cell that contains the \
                  separator{expected}",
@@ -228,10 +233,13 @@ impl Columns {
             return Err(format!("has no password{expected}"));
         }
         let given =
-            self.address.map(|at| (at, trimmed(row.cell(at)))).filter(|it| !it.1.is_empty());
+            self.address.map(|at| (at, sheet::address(row.cell(at)))).filter(|it| !it.1.is_empty());
         let (at, address) = given.unwrap_or((self.login, login));
         // A domain without a dot is accepted only where a password cannot have slipped in.
-        let is_certain = self.is_titled || given.is_none();
+        let (local, _) = address.split_once('@').unwrap_or_default();
+        let is_certain = self.is_titled
+            || given.is_none()
+            || login.split('@').next().is_some_and(|name| name.eq_ignore_ascii_case(local));
         let is_address =
             ends_in_domain(address) || (is_certain && ends_in_domain(&format!("{address}.xx")));
         if !is_address || address.starts_with('@') {
@@ -292,6 +300,14 @@ mod tests {
             ("Email,Password,Address\na@x.org,pw,b@y.org", true, "a@x.org/pw/b@y.org"),
             ("name,pw,a@x.org\nuser,pw,b@x.org", true, "name/pw/a@x.org user/pw/b@x.org"),
             ("a@x.org,\" p\"\"w \"", true, "a@x.org/ p\"w /a@x.org"),
+            ("a,pw,a@corp", true, "a/pw/a@corp"),
+            ("a,pw,a@x.org,on leave,2024", true, "a/pw/a@x.org"),
+            (
+                "a@x.org\t\tpw\nlonger@x.org\tpw",
+                true,
+                "a@x.org/pw/a@x.org longer@x.org/pw/longer@x.org",
+            ),
+            ("Login,Password,Address\na,pw,Ann <a@x.org>", true, "a/pw/a@x.org"),
             ("a@localhost,pw", true, "a@localhost/pw/a@localhost"),
             (
                 "a@x.org\nb@x.org,b@y.org\nc,d@z.org",
@@ -312,6 +328,10 @@ mod tests {
             ("a@x.org,Secret\r\n\r\nb@x.org\r\n", true, "line 3 has no password"),
             ("a@x.org,,b@x.org", true, "line 1 has no password"),
             ("ann,Secret\nb@x.org,Secret", true, "line 1 has no email address"),
+            ("a@x.org\t\tb@x.org", true, "line 1 has no password"),
+            ("a@x.org,Sec,ret,b@x.org", true, "line 1 has 4 columns"),
+            ("a,Secret,a@x.org,b@x.org", true, "line 1 has 4 columns"),
+            ("Login,Password\nuser,pw\na@x.org,Secret", true, "line 2 has no email address"),
             ("ann\nb@x.org", false, "line 1 has no email address"),
             ("a@x.org,ann,Secret@home", true, "line 1 has no email address in column 3"),
             ("a@x.org,Secret@2024", false, "line 1 has no email address in column 2"),

@@ -7,6 +7,8 @@ use std::collections::HashMap;
 
 use active_manager::address::Address;
 
+use crate::command::sheet::{self, Row, Sheet, title, trimmed};
+
 /// Titles of the address column, best first, in lower case and without punctuation.
 const ADDRESS_TITLES: [&str; 11] = [
     "primarysmtpaddress",
@@ -22,7 +24,6 @@ const ADDRESS_TITLES: [&str; 11] = [
     "user",
 ];
 const DATABASE_TITLES: [&str; 2] = ["database", "db"];
-const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Characters of a rejected cell that an error repeats.
 const QUOTED: usize = 80;
 
@@ -35,22 +36,10 @@ pub struct Entry {
     pub database: Option<String>,
 }
 
-/// What the header says.
-struct Columns {
-    /// None: white space.
-    separator: Option<u8>,
-    address: usize,
-    database: Option<usize>,
-    /// The number of lines up to and including the header.
-    lines: usize,
-}
-
 /// Returns each address once, or a sentence for every line that cannot be used.
 pub fn parse(text: &str) -> Result<Vec<Entry>, Vec<String>> {
-    let rows = match header(text) {
-        Some(columns) => columns.rows(text),
-        None => plain_rows(text),
-    };
+    let sheet = sheet::read(text).map_err(|why| vec![why])?;
+    let rows = titled_rows(&sheet).unwrap_or_else(|| sheet.rows.iter().map(plain_row).collect());
     let (mut entries, mut problems) = (Vec::<Entry>::new(), Vec::new());
     let mut places = HashMap::new();
     for row in rows {
@@ -85,148 +74,63 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, Vec<String>> {
     if problems.is_empty() { Ok(entries) } else { Err(problems) }
 }
 
-/// Finds the header among the lines before the first address. Lines above it are titles.
-fn header(text: &str) -> Option<Columns> {
-    let is_data = |line: &str| {
-        let first = words(line).into_iter().next().unwrap_or_default();
-        !is_comment(line) && Address::parse(first).is_ok()
+/// The entries below a header, if there is one.
+fn titled_rows(sheet: &Sheet) -> Option<Vec<Result<Entry, String>>> {
+    let is_known =
+        |cell: &str| ADDRESS_TITLES.iter().chain(&DATABASE_TITLES).any(|it| *it == title(cell));
+    let (titles, rows) = sheet.titled(is_known)?;
+    let column = |known: &&str| titles.cells.iter().position(|cell| title(cell) == *known);
+    let address = ADDRESS_TITLES.iter().find_map(column)?;
+    let database = DATABASE_TITLES.iter().find_map(column);
+    // Any sentence has words; only these two make a header of them.
+    if sheet.separator == ' ' && (titles.cells.len() != 2 || database.is_none()) {
+        return None;
+    }
+    let entry = |row: &Row| {
+        let line = row.line;
+        if row.cells.iter().any(|cell| cell.lines().skip(1).any(|rest| rest.contains('@'))) {
+            return Err(format!(
+                "line {line} has a quotation mark that is not closed on that line"
+            ));
+        }
+        let database = database.map(|at| unquoted(row.cell(at))).filter(|name| !name.is_empty());
+        let address = sheet::address(unquoted(row.cell(address))).to_owned();
+        Ok(Entry { line, address, database: database.map(str::to_owned) })
     };
-    let above = text.lines().take_while(|line| !is_data(line)).take(20);
-    let mut header = None;
-    for (number, line) in (1..).zip(above).filter(|(_, line)| !is_comment(line)) {
-        if !line.contains('@') {
-            // A title such as "Mail, March" looks like a header too, but the header is the last such line.
-            header = Columns::of(number, line).or(header);
-        } else if header.is_some() {
-            break;
-        }
-    }
-    header
+    Some(rows.into_iter().map(entry).collect())
 }
 
-impl Columns {
-    fn of(lines: usize, line: &str) -> Option<Self> {
-        let separators = SEPARATORS.into_iter().filter(|sign| line.as_bytes().contains(sign));
-        let whole = title(line);
-        // One column, whose title may have a space in it.
-        let alone = ADDRESS_TITLES.contains(&whole.as_str()).then_some(b',');
-        separators.chain(alone).map(Some).chain([None]).find_map(|separator| {
-            let titles: Vec<String> = match separator {
-                Some(separator) => {
-                    reader(line, separator).records().next()?.ok()?.iter().map(title).collect()
-                }
-                None => line.split_whitespace().map(title).collect(),
-            };
-            let column = |known: &&str| titles.iter().position(|title| title == known);
-            let address = ADDRESS_TITLES.iter().find_map(column)?;
-            let database = DATABASE_TITLES.iter().find_map(column);
-            // Any sentence has words; only these two make a header of them.
-            let is_header = separator.is_some() || (titles.len() == 2 && database.is_some());
-            is_header.then_some(Self { separator, address, database, lines })
-        })
-    }
-
-    fn rows(&self, text: &str) -> Vec<Result<Entry, String>> {
-        let start: usize = text.split_inclusive('\n').take(self.lines).map(str::len).sum();
-        let text = &text[start..];
-        let Some(separator) = self.separator else {
-            let lines = (self.lines + 1..).zip(text.lines());
-            return lines.filter_map(|(number, line)| self.row(number, &words(line))).collect();
-        };
-        // The reader's own line numbers are off after empty lines and CRLF.
-        let (mut line, mut counted) = (self.lines + 1, 0);
-        let row = |record: csv::Result<csv::StringRecord>| {
-            let record = match record {
-                Ok(record) => record,
-                Err(error) => return Some(Err(error.to_string())),
-            };
-            let at = record.position().map_or(counted, |position| position.byte() as usize);
-            let at = text.len() - text[at..].trim_start_matches(['\r', '\n']).len();
-            line += text[counted..at].matches('\n').count();
-            counted = at;
-            // An unclosed quote swallows the lines after it.
-            if record.iter().any(|cell| cell.lines().skip(1).any(|rest| rest.contains('@'))) {
-                return Some(Err(format!("line {line}: a quotation mark is not closed")));
-            }
-            self.row(line, &record.iter().map(clean).collect::<Vec<_>>())
-        };
-        reader(text, separator).records().filter_map(row).collect()
-    }
-
-    fn row(&self, line: usize, cells: &[&str]) -> Option<Result<Entry, String>> {
-        let address = cells.get(self.address).copied().unwrap_or_default();
-        let is_header = !address.contains('@') && ADDRESS_TITLES.contains(&title(address).as_str());
-        if cells.iter().all(|cell| cell.is_empty()) || is_comment(cells[0]) || is_header {
-            return None;
-        }
-        let database = self.database.and_then(|column| cells.get(column));
-        let database = database.filter(|name| !name.is_empty()).map(|name| (*name).to_owned());
-        Some(Ok(Entry { line, address: bare(address).to_owned(), database }))
-    }
-}
-
-fn plain_rows(text: &str) -> Vec<Result<Entry, String>> {
-    let row = |(line, text): (usize, &str)| {
-        let text = text.split_once(" #").map_or(text, |(text, _)| text);
-        // `Ann Smith <ann@example.org>` has a name where other lines have the address.
-        let text = match text.split_once('<') {
-            Some((name, rest)) if !name.contains('@') && !is_comment(name) => rest,
-            _ => text,
-        };
-        let entry = |address: &str, database: Option<&str>| {
-            let (address, database) = (bare(address).to_owned(), database.map(str::to_owned));
-            Some(Ok(Entry { line, address, database }))
-        };
-        match words(text)[..] {
-            [] => None,
-            [first, ..] if is_comment(first) => None,
-            [address] => entry(address, None),
-            [address, database] if address.contains('@') && !database.contains('@') => {
-                entry(address, Some(database))
-            }
-            _ => Some(Err(format!(
-                "line {line}: expected ADDRESS or ADDRESS,DATABASE; a list with other columns \
-                 needs a header line that names the column `address`"
-            ))),
-        }
+/// No address or database name contains a separator, so a typed list may use any of them in any line.
+fn plain_row(row: &Row) -> Result<Entry, String> {
+    let (line, text) = (row.line, row.cells.join(" "));
+    let text = text.split_once(" #").map_or(text.as_str(), |(text, _)| text);
+    // `Ann Smith <ann@example.org>` has a name where other lines have the address.
+    let text = match text.split_once('<') {
+        Some((name, rest)) if !name.contains('@') => rest,
+        _ => text,
     };
-    (1..).zip(text.lines()).filter_map(row).collect()
-}
-
-fn reader(text: &str, separator: u8) -> csv::Reader<&[u8]> {
-    let mut builder = csv::ReaderBuilder::new();
-    builder.has_headers(false).flexible(true).delimiter(separator).from_reader(text.as_bytes())
-}
-
-/// The cells of a line without a header. No address or database name contains a separator.
-fn words(line: &str) -> Vec<&str> {
     let separates = |sign: char| sign.is_whitespace() || ",;|".contains(sign);
-    line.split(separates).map(clean).filter(|word| !word.is_empty()).collect()
-}
-
-/// Removes quotes, and the invisible characters that come along with copied text.
-fn clean(cell: &str) -> &str {
-    let is_padding =
-        |sign: char| sign.is_whitespace() || "\"“”„\u{feff}\u{200b}\u{200e}\u{200f}".contains(sign);
-    let cell = cell.trim_matches(is_padding);
-    cell.strip_prefix('\'').and_then(|cell| cell.strip_suffix('\'')).unwrap_or(cell)
-}
-
-/// The address in `Ann <ann@example.org>` or `mailto:ann@example.org`.
-fn bare(cell: &str) -> &str {
-    let cell = match cell.strip_suffix('>').filter(|cell| cell.matches('@').count() == 1) {
-        Some(cell) => cell.rsplit('<').next().unwrap_or(cell),
-        None => cell,
+    let words: Vec<&str> =
+        text.split(separates).map(unquoted).filter(|it| !it.is_empty()).collect();
+    let (address, database) = match words[..] {
+        [address] => (address, None),
+        [address, database] if address.contains('@') && !database.contains('@') => {
+            (address, Some(database.to_owned()))
+        }
+        _ => {
+            return Err(format!(
+                "line {line}: expected ADDRESS or ADDRESS,DATABASE; a list with other columns needs \
+                 a header line that names the column `address`"
+            ));
+        }
     };
-    cell.strip_prefix("mailto:").unwrap_or(cell)
+    Ok(Entry { line, address: sheet::address(address).to_owned(), database })
 }
 
-fn title(cell: &str) -> String {
-    cell.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase()
-}
-
-fn is_comment(text: &str) -> bool {
-    text.trim_start().starts_with('#')
+/// Removes the quotation marks that are not CSV's own.
+fn unquoted(cell: &str) -> &str {
+    let cell = trimmed(trimmed(cell).trim_matches(['"', '“', '”', '„']));
+    cell.strip_prefix('\'').and_then(|cell| cell.strip_suffix('\'')).unwrap_or(cell)
 }
 
 #[cfg(test)]
@@ -246,6 +150,10 @@ mod tests {
             "# new users\r\n\r\n ann@example.org \t DB1 # Ann\r\nben@example.org;;\r\n;;\r\n",
             "\"ann@example.org\",\"DB1\"\nBen Smith <ben@example.org>",
             "mailto:ann@example.org\u{a0}DB1\n\u{200b}ben@example.org\nANN@example.org,db1\n",
+            "sep=;\nann@example.org;DB1\n\"Smith, Ben\" <ben@example.org>",
+            "ann@example.org,DB1\n\"Smith, Ben\" <ben@example.org>",
+            "Mail, March\nDepartment,Email,DB\nSales,ann@example.org,DB1\n,“ben@example.org”",
+            "List of each user\nEmail\tDB\nann@example.org\tDB1\nben@example.org",
             "address database\nann@example.org DB1\nben@example.org\n",
             "sep=;\nMail, March\n\nName;E-Mail Address;DB\nLee, Ann;ann@example.org;DB1\n\
              Name;E-Mail Address;DB\n\"Ben\nSmith\";Ben <ben@example.org>;\n;;\n",
@@ -264,8 +172,15 @@ mod tests {
             ("A <a@example.org>, B <b@example.org>\n", "line 1: expected ADDRESS"),
             ("a@example.org,DB1\nA@example.org,DB2\n", "line 2: A@example.org is listed with"),
             ("name,email\r\n\r\nAnn,a@example.org\r\nBen,\r\n", "line 4: \"\" is not an email"),
-            ("email,name\na@example.org,\"Ann\nb@example.org,Ben\n", "line 2: a quotation mark"),
+            ("email,name\na@example.org,\"Ann\nb@example.org,Ben\n", "line 2 has a quotation mark"),
             ("a@example.org:{SHA512}abc\n", "line 1: \"a@example.org:{SHA512}abc\" is not"),
+            (
+                "email,name\na@example.org,\"Ann\nb@example.org,Ben\"\n",
+                "line 2 has a quotation mark",
+            ),
+            ("Ann,a@example.org\nname,email\nBen,b@example.org\n", "line 1: expected ADDRESS"),
+            ("Ann <a@example.org>\nemail\nb@example.org\n", "line 2: \"email\" is not"),
+            ("Email address\na@example.org DB1\n", "line 1: expected ADDRESS"),
             ("email\n# none\n", "it contains no addresses"),
         ] {
             let problems = read(text).expect_err(text);

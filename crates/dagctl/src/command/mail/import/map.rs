@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use mail_files::Assignment;
 
-use crate::command::sheet::{self, Row, ends_in_domain, trimmed};
+use crate::command::sheet::{self, Row, Sheet, ends_in_domain, trimmed};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
@@ -50,22 +50,37 @@ fn pairs(value: &str) -> Result<Vec<(String, String, String)>, String> {
     let text = mail_files::read_sheet(Path::new(value)).map_err(|error| {
         format!("it is not PATH=ADDRESS, and cannot be read as a file: {error}")
     })?;
-    let rows = sheet::rows(&text)?;
+    let sheet = sheet::read(&text)?;
+    let columns = titled_columns(&sheet);
+    let rows = columns.as_ref().map_or_else(|| sheet.rows.iter().collect(), |it| it.1.clone());
     // A path that has no address must not pass for a title.
-    let is_title = |row: &&Row| !row.cells.iter().any(|cell| cell.contains(['@', '/']));
+    let is_title =
+        |row: &&Row| columns.is_none() && !row.cells.iter().any(|cell| cell.contains(['@', '/']));
     let pair = |row: &Row| {
         let place = format!("line {}: ", row.line);
-        let cells: Vec<&str> = row.cells.iter().map(|cell| trimmed(cell)).collect();
+        let cells: Vec<&str> = match &columns {
+            Some((columns, _)) => columns.iter().map(|at| trimmed(row.cell(*at))).collect(),
+            None => row.cells.iter().map(|cell| trimmed(cell)).collect(),
+        };
         let (path, address) = match cells[..] {
             [one] => one.rsplit_once('=').unwrap_or((one, "")),
             [address, path] if ends_in_domain(address) && !ends_in_domain(path) => (path, address),
             [path, address] => (path, address),
-            _ => return Err(format!("{place}expected two columns, a path and an address")),
+            _ => return Err(format!("{place}expected two columns, or titles Path and Address")),
         };
         Ok((place, trimmed(path).to_owned(), trimmed(address).to_owned()))
     };
-    let pairs = rows.iter().skip_while(is_title).map(pair).collect::<Result<Vec<_>, _>>()?;
+    let pairs = rows.into_iter().skip_while(is_title).map(pair).collect::<Result<Vec<_>, _>>()?;
     if pairs.is_empty() { Err("it contains no addresses".to_owned()) } else { Ok(pairs) }
+}
+
+/// The columns of the path and the address and the rows below them, if titles name both.
+fn titled_columns(sheet: &Sheet) -> Option<([usize; 2], Vec<&Row>)> {
+    const TITLES: [&str; 2] = ["path directory", "address email emailaddress mailbox"];
+    let means = |titles: &str, cell: &str| titles.split(' ').any(|it| it == sheet::title(cell));
+    let (row, rows) = sheet.titled(|cell| TITLES.iter().any(|titles| means(titles, cell)))?;
+    let [path, address] = TITLES.map(|titles| row.cells.iter().position(|it| means(titles, it)));
+    Some(([path?, address?], rows))
 }
 
 #[cfg(test)]
@@ -84,9 +99,12 @@ mod tests {
         };
         let wanted = Ok(vec![Assignment { path: ann, address: "a@example.org".to_owned() }]);
         assert_eq!(read("ann=a@example.org"), wanted);
-        for text in
-            ["Path;Address\r\nann;a@example.org\r\n", "a@example.org,ann", "ann=a@example.org"]
-        {
+        for text in [
+            "Path;Address\r\nann;a@example.org\r\n",
+            "a@example.org,ann",
+            "ann=a@example.org",
+            "Owner,E-Mail,Path,Note\nAnn Lee,a@example.org,ann,left",
+        ] {
             assert_eq!(from_file(text), wanted, "{text}");
         }
         for (text, why) in [
