@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context as _, ensure};
 use cluster::scripted_imap::{Account, ScriptedServer};
-use dag_client::Expunge;
-use dag_client::v1::{CreateFolderRequest, SpecialUse, UidSet};
+use dag_client::v1::{
+    CreateFolderRequest, Folder, MoveMessagesRequest, SpecialUse, UidSet, UpdateFolderRequest,
+};
+use dag_client::{Expunge, FieldMask};
 use serde_json::json;
 
 use crate::imap_source::{Destination, contents_of};
@@ -32,6 +34,11 @@ async fn an_import_follows_its_rules() -> anyhow::Result<()> {
     mass_deletion_needs_confirmation(&to).await.context("deletion")?;
     views_add_only_what_is_nowhere_else(&to).await.context("views")?;
     verification_finds_every_difference(&to).await.context("verification")?;
+    only_content_identifies_a_message(&to).await.context("identity")?;
+    files_and_imap_recognise_each_other(&to).await.context("line endings")?;
+    an_emptied_account_is_no_success(&to).await.context("emptied")?;
+    what_was_moved_here_is_not_doubled(&to).await.context("moved")?;
+    aliases_do_not_merge_users(&to).await.context("aliases")?;
     throttling_pauses_the_import(&to).context("throttling")?;
     accounts_log_in_with_tokens(&to).context("tokens")
 }
@@ -180,6 +187,126 @@ async fn verification_finds_every_difference(to: &Destination) -> anyhow::Result
         ensure!(found.errors.contains(&format!("INBOX UID {difference}")), "{found:?}");
     }
     ensure!(found.report["already_there"] == 2 && to.contents(ann).await? == before, "{found:?}");
+
+    // The advice for a different message works.
+    let folder_id = to.client.inbox(ann).await?.folder_id;
+    to.client
+        .expunge(ann, Expunge { folder_id, uids: UidSet::range(2, 2), ..Expunge::default() })
+        .await?;
+    to.import(port, ann, "--again", Some(0))?;
+    to.import(port, ann, "--verify", Some(0)).map(drop)
+}
+
+/// Two accounts have the same UIDVALIDITY, UIDs and sizes.
+async fn only_content_identifies_a_message(to: &Destination) -> anyhow::Result<()> {
+    let (ann, (_first, port)) = ("identity@example.org", inbox_of(1)?);
+    to.import(port, ann, "", Some(0))?;
+    to.import(port, ann, "--plan --records none", Some(0))?;
+    let (second, port) = inbox_of(0)?;
+    second.stage().account.add("INBOX", "b", "");
+    for (options, code) in [("--plan", 10), ("", 0)] {
+        let run = to.import(port, ann, options, Some(code))?;
+        ensure!(run.report["stored"] == 1, "{run:?}");
+    }
+    ensure!(to.counts(ann).await? == json!({"INBOX": 2}));
+    Ok(())
+}
+
+/// The exit code of an import of files.
+fn import_files(to: &Destination, options: &str) -> anyhow::Result<Option<i32>> {
+    let mut command = to.cluster.command(["mail", "import"].into_iter().chain(options.split(' ')));
+    Ok(command.current_dir(to.scratch.path()).output()?.status.code())
+}
+
+fn write_maildir(to: &Destination, path: &str, contents: &[String]) -> anyhow::Result<()> {
+    let cur = to.scratch.path().join(path).join("cur");
+    std::fs::create_dir_all(&cur)?;
+    for (number, content) in contents.iter().enumerate() {
+        std::fs::write(cur.join(number.to_string()), content)?;
+    }
+    Ok(())
+}
+
+async fn files_and_imap_recognise_each_other(to: &Destination) -> anyhow::Result<()> {
+    let (server, port) = inbox_of(3)?;
+    let messages = server.stage().account.folder("INBOX").messages.clone();
+    let stored: Vec<String> = messages.values().map(|it| it.content.replace('\r', "")).collect();
+    write_maildir(to, "lf", &stored)?;
+    let (files_first, imap_first) = ("files@example.org", "imap@example.org");
+    ensure!(import_files(to, &format!("lf --to {files_first} --create"))? == Some(0));
+    to.import(port, imap_first, "", Some(0))?;
+    for ann in [files_first, imap_first] {
+        for mode in ["--verify", "--plan", "--create", "--verify"] {
+            to.import(port, ann, mode.trim_start_matches("--create"), Some(0))?;
+            ensure!(import_files(to, &format!("lf --to {ann} {mode}"))? == Some(0), "{ann} {mode}");
+        }
+        ensure!(to.counts(ann).await? == json!({"INBOX": 3}), "{ann}");
+    }
+    Ok(())
+}
+
+/// Dovecot creates an empty INBOX with a new UIDVALIDITY for a user whose directory is gone.
+async fn an_emptied_account_is_no_success(to: &Destination) -> anyhow::Result<()> {
+    let (ann, (server, port)) = ("emptied@example.org", inbox_of(3)?);
+    to.import(port, ann, "", Some(0))?;
+    to.import(port, ann, "--verify --exclude *", Some(3))?;
+    write_maildir(to, "empty", &[])?;
+    ensure!(import_files(to, &format!("empty --to {ann} --verify"))? == Some(3));
+    server.stage().script = Box::new(|_, command| {
+        let empty = "* 0 EXISTS\r\n* OK [UIDVALIDITY 5] Valid\r\nTAG OK Done\r\n";
+        command.starts_with("EXAMINE").then(|| empty.to_owned())
+    });
+    for (options, code) in [("", 4), ("", 4), ("--verify", 3), ("--verify --records none", 3)] {
+        to.import(port, ann, options, Some(code))?;
+    }
+    ensure!(to.counts(ann).await? == json!({"INBOX": 3}));
+    to.import(port, ann, "--allow-deletions 3", Some(0))?;
+    to.import(port, ann, "--verify", Some(0)).map(drop)
+}
+
+async fn what_was_moved_here_is_not_doubled(to: &Destination) -> anyhow::Result<()> {
+    let (ann, (server, port)) = ("moved@example.org", inbox_of(2)?);
+    server.stage().account.add("Work", "work", "");
+    to.import(port, ann, "", Some(0))?;
+    let folders = to.client.folders(ann).await?;
+    let work = folders.into_iter().find(|it| it.display_name == "Work").context("a folder")?;
+    let request = MoveMessagesRequest {
+        folder_id: to.client.inbox(ann).await?.folder_id,
+        uids: Some(UidSet::range(1, 1)),
+        to_folder_id: work.folder_id.clone(),
+        ..Default::default()
+    };
+    to.client.move_messages(ann, request).await?;
+    let rename = UpdateFolderRequest {
+        folder: Some(Folder { display_name: "Job".to_owned(), ..work }),
+        update_mask: Some(FieldMask { paths: vec!["display_name".into()] }),
+        ..Default::default()
+    };
+    to.client.update_folder(ann, rename).await?;
+    to.import(port, ann, "--verify", Some(0))?;
+    server.stage().account.add("Work", "more", "");
+    for options in ["", "--again", "--verify"] {
+        to.import(port, ann, options, Some(0))?;
+        ensure!(to.counts(ann).await? == json!({"INBOX": 1, "Job": 3}), "{options}");
+    }
+    Ok(())
+}
+
+async fn aliases_do_not_merge_users(to: &Destination) -> anyhow::Result<()> {
+    let (ann, info, (_server, port)) = ("ann@example.net", "info@example.net", inbox_of(1)?);
+    to.client.create_mailbox(ann).await?;
+    to.cluster.dagctl(["mailbox", "add-address", ann, info])?;
+    std::fs::write(to.scratch.path().join("two"), format!("{ann},pw\n{info},pw\n"))?;
+    let refused = to.run(port, &["--accounts", "two"])?;
+    ensure!(refused.code == Some(1) && refused.errors.contains("--merge"), "{refused:?}");
+    for user in ["ann", "info"] {
+        write_maildir(to, &format!("tree/example.net/{user}"), &[format!("Subject: {user}\n\n")])?;
+    }
+    ensure!(import_files(to, "tree --users")? == Some(1));
+    ensure!(to.counts(ann).await? == json!({}));
+    ensure!(import_files(to, "tree --users --merge")? == Some(0));
+    ensure!(to.run(port, &["--accounts", "two", "--merge"])?.code == Some(0));
+    ensure!(to.counts(ann).await? == json!({"INBOX": 3}));
     Ok(())
 }
 

@@ -24,6 +24,11 @@ impl<'a> Folders<'a> {
         Ok(Self { all: client.folders(address).await?, ..Self::none(client, address) })
     }
 
+    /// The folders, as they were when they were read or made.
+    pub fn all(&self) -> &[Folder] {
+        &self.all
+    }
+
     /// Notes what one is like now.
     pub fn replace(&mut self, folder: &Folder) {
         if let Some(known) = self.all.iter_mut().find(|it| it.folder_id == folder.folder_id) {

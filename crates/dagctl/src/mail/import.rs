@@ -6,6 +6,7 @@
 pub mod batch;
 pub mod brought;
 mod copies;
+pub mod endings;
 pub mod exclusions;
 pub mod keywords;
 pub mod known;
@@ -30,6 +31,7 @@ use tokio::sync::mpsc;
 use self::batch::{Batches, Goal, Sent, Wanted};
 use self::brought::Brought;
 use self::copies::{Copies, Elsewhere};
+use self::endings::with_other_endings;
 use self::known::{Choice, Content, Known, Settled, content_of};
 use self::mailbox::{Target, content};
 pub use self::report::Report;
@@ -122,6 +124,7 @@ impl Import<'_> {
             work.make_folders(folders).await?;
         }
         progress.end();
+        work.target.doubt_empty_source(self.mode, &mut work.report);
         work.target.finish(&mut work.report).await.map_err(|error| self.failed(&error))?;
         work.report.end(begun.elapsed(), work.target.made());
         Ok(work.report)
@@ -190,6 +193,8 @@ impl<'a> Work<'a> {
     async fn read_mailbox(&mut self) -> Result {
         let Import { client, address, again, .. } = *self.import;
         let unreadable = |error| self.import.unreadable(&error);
+        // What another import adds to the record from now on may be missing from the pages below.
+        let mut brought = self.brought.read();
         let folders = client.folders(address).await.map_err(unreadable)?;
         for folder in &folders {
             let path: Vec<String> =
@@ -217,7 +222,7 @@ impl<'a> Work<'a> {
             let mut contents = page.items.iter().filter_map(|item| content(&item.blake3));
             contents.try_for_each(|content| self.known.had(content))?;
             if page.next_page_token.is_empty() {
-                return Ok(self.brought.read().try_for_each(|content| self.known.came(content))?);
+                return Ok(brought.try_for_each(|content| self.known.came(content))?);
             }
             request.page_token = page.next_page_token;
         }
@@ -271,13 +276,20 @@ impl<'a> Work<'a> {
         Goal { client, address, folder, keeps_uids, turn: self.turn.clone() }
     }
 
-    fn take(&mut self, item: Item, content: Content, progress: &Progress) -> io::Result<()> {
-        let Item::Mail(mail, holder) = item else {
+    fn take(&mut self, item: Item, mut content: Content, progress: &Progress) -> io::Result<()> {
+        let Item::Mail(mut mail, holder) = item else {
             note(&mut self.report, item);
             return Ok(());
         };
         progress.add(mail.weight);
         self.report.in_source += 1;
+        if self.known.knows_any() && !self.known.knows(content)? {
+            let other = with_other_endings(&mail.content);
+            let other_content = content_of(&other);
+            if self.known.knows(other_content)? {
+                (mail.content, content) = (other, other_content);
+            }
+        }
         self.choose(*mail, content, holder)
     }
 

@@ -164,6 +164,7 @@ impl Sync<'_> {
         }
         self.remove(&removals, &mut record, &mut report).await?;
         record.flush()?;
+        target.doubt_empty_source(self.mode, &mut report);
         target.finish(&mut report).await?;
         report.end(begun.elapsed(), target.made());
         Ok(report)
@@ -189,6 +190,7 @@ impl Run<'_> {
                     self.sync.progress.expect(state.exists.into());
                 }
             }
+            self.moved = MovedMessages::default();
             for (folder, condition) in changed {
                 self.visit(account, folder, condition).await?;
             }
@@ -273,7 +275,11 @@ impl Run<'_> {
     /// The folder of the mailbox that a folder of the server has, or gets.
     fn number(&mut self, folder: &Folder) -> u32 {
         match self.record.folders().get(&folder.name) {
-            Some(known) => self.target.number(&known.path),
+            // Its user may have renamed it here. Renaming the INBOX only empties it.
+            Some(known) => match self.target.number_by_id(&known.here) {
+                Some(number) if known.path != [mail_files::INBOX] => number,
+                _ => self.target.number(&known.path),
+            },
             // A mail that is in no other folder was put away.
             None if folder.role == Some(Role::All) => self.target.number(&["Archive".to_owned()]),
             None => self.target.number(&folder.path),

@@ -1,6 +1,7 @@
 //! `dagctl mail import`: files or an account of a server into one mailbox, or the mails of many users each into
 //! their own.
 
+mod aliases;
 mod files;
 mod map;
 mod outcome;
@@ -58,6 +59,10 @@ pub struct ImportArgs {
     /// Leave out this folder and the folders below it; `*` matches any text (can be repeated)
     #[arg(long, value_name = "FOLDER")]
     exclude: Vec<String>,
+    /// Allow separate Maildirs under one path, or users whose addresses are aliases of each other, to
+    /// go into one mailbox
+    #[arg(long)]
+    merge: bool,
     /// Directory that records what was imported, for later runs [default:
     /// ~/.local/state/holdfast/imports]
     #[arg(long, value_name = "DIR", env = "HOLDFAST_IMPORTS")]

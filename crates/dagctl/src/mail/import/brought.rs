@@ -4,7 +4,7 @@
 //! The file has the mailbox's id, and then a line for each mail.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
@@ -29,11 +29,13 @@ impl Brought {
     /// The lines after the first, if the file is about this mailbox: one that was made anew never had
     /// those mails.
     fn lines(&self) -> Option<impl Iterator<Item = String> + use<>> {
-        let mut lines = BufReader::new(File::open(&self.path).ok()?).lines().map_while(Result::ok);
+        let file = File::open(&self.path).ok()?;
+        let length = file.metadata().ok()?.len();
+        let mut lines = BufReader::new(file.take(length)).lines().map_while(Result::ok);
         (lines.next()? == self.mailbox).then_some(lines)
     }
 
-    /// Each mail that came, as often as it came.
+    /// Each mail that came before this call, as often as it came.
     pub fn read(&self) -> impl Iterator<Item = Content> + use<> {
         self.lines().into_iter().flatten().filter_map(|line| parse(&line))
     }
@@ -99,5 +101,15 @@ mod tests {
         assert_eq!(of("m2").read().count(), 0);
         of("m2").add([[4; 16]].into_iter()).expect("written");
         assert_eq!(Vec::from_iter(of("m2").read()), [[4; 16]]);
+    }
+
+    #[test]
+    fn what_another_import_adds_while_the_mailbox_is_read_does_not_count() {
+        let scratch = tempfile::tempdir().expect("a folder");
+        let of = || Brought::of(scratch.path(), "ann@example.org", "m1");
+        of().add([[1; 16]].into_iter()).expect("written");
+        let earlier = of().read();
+        of().add([[2; 16]].into_iter()).expect("written");
+        assert_eq!(Vec::from_iter(earlier), [[1; 16]]);
     }
 }

@@ -49,6 +49,9 @@ pub struct Known {
     /// By content and folder: mails that the folder has; the holder that is being read; how many that holder has
     /// had; and the most that any holder had.
     counts: Table,
+    /// The contents that the mailbox had at any time before this run.
+    earlier: Table,
+    knows_any: bool,
 }
 
 fn key(content: Content, folder: u32) -> Key {
@@ -64,6 +67,7 @@ fn take_one(count: &mut u32) -> bool {
 impl Known {
     /// The mailbox has a mail in a folder.
     pub fn has(&mut self, content: Content, folder: u32) -> io::Result<()> {
+        self.remember(content)?;
         self.counts.update(key(content, folder), |[there, ..]| *there += 1)?;
         self.totals.update(content, |[free, _, explained, place]| {
             (*free, *explained, *place) = (*free + 1, *explained + 1, folder + 1);
@@ -72,6 +76,7 @@ impl Known {
 
     /// Somebody deleted a mail, and it could be brought back.
     pub fn had(&mut self, content: Content) -> io::Result<()> {
+        self.remember(content)?;
         self.totals.update(content, |[_, deleted, explained, _]| {
             (*deleted, *explained) = (*deleted + 1, *explained + 1);
         })
@@ -79,9 +84,25 @@ impl Known {
 
     /// An earlier import brought a mail. If the mailbox neither has nor had it, it was deleted.
     pub fn came(&mut self, content: Content) -> io::Result<()> {
+        self.remember(content)?;
         self.totals.update(content, |[_, deleted, explained, _]| {
             *deleted += u32::from(!take_one(explained));
         })
+    }
+
+    fn remember(&mut self, content: Content) -> io::Result<()> {
+        self.knows_any = true;
+        self.earlier.update(content, |[is_known, ..]| *is_known = 1)
+    }
+
+    /// Whether the mailbox had any message before this run.
+    pub fn knows_any(&self) -> bool {
+        self.knows_any
+    }
+
+    /// Whether the mailbox had this message before this run.
+    pub fn knows(&mut self, content: Content) -> io::Result<bool> {
+        self.earlier.update(content, |[is_known, ..]| *is_known == 1)
     }
 
     /// This run stores a mail in a folder, from which it can be copied.

@@ -8,9 +8,9 @@ use mail_files::Numbers;
 
 use super::known::Content;
 use super::names::adapt;
-use super::report::Report;
+use super::report::{Mode, Report};
 use super::roles::{Candidate, handovers};
-use crate::mail::folders::{Folders, usual_use};
+use crate::mail::folders::{Folders, levels, usual_use};
 
 /// The mailbox. Folders have numbers here, whether they are there yet or not.
 pub struct Target<'a> {
@@ -76,6 +76,24 @@ impl<'a> Target<'a> {
         self.paths.push(path.to_vec());
         self.numbers.insert(path.to_vec(), number);
         number
+    }
+
+    /// The number of the folder with this ID, under the name that it has now.
+    pub fn number_by_id(&mut self, id: &str) -> Option<u32> {
+        let all = self.folders.all();
+        let folder = all.iter().find(|folder| folder.folder_id == id)?;
+        let path: Vec<String> = levels(folder, all).into_iter().map(str::to_owned).collect();
+        Some(self.number(&path))
+    }
+
+    /// A verification that compared nothing says nothing about a mailbox that has mail.
+    pub fn doubt_empty_source(&self, mode: Mode, report: &mut Report) {
+        let has_mail = self.folders.all().iter().any(|folder| folder.exists > 0);
+        if mode == Mode::Verify && has_mail && report.in_source + report.failed == 0 {
+            let why = "it has no messages to compare, although the mailbox has some; check the path, \
+                       the login and the exclusions, and that the account was not emptied";
+            report.fail("the source".to_owned(), why.to_owned());
+        }
     }
 
     /// The names of a folder from the top.

@@ -84,7 +84,7 @@ impl Task<'_> {
         }
         if u64::from(size) > MESSAGE_BYTES_MAX {
             self.books.skip(self.origin(entry.uid), too_large());
-        } else if self.sync.mode == Mode::Plan {
+        } else if self.sync.mode == Mode::Plan && !self.may_be_here(entry)? {
             self.books.store(&self.path, size as usize);
         } else {
             return Ok(false);
@@ -92,15 +92,15 @@ impl Task<'_> {
         Ok(true)
     }
 
-    /// Counts a message if the mailbox has it, or had it.
+    /// Whether only its content can tell if the mailbox has a message.
+    pub fn may_be_here(&mut self, entry: Entry) -> Result<bool, Stop> {
+        Ok(self.record.get(&self.folder.name, entry.uid)?.is_some() || self.holdings.has_free()?)
+    }
+
+    /// Counts a message if the record says that the mailbox has it, or had it. An equal UID and size
+    /// prove nothing, since two accounts can have the same UIDVALIDITY.
     async fn is_known(&mut self, entry: Entry) -> Result<bool, Stop> {
-        let Some(pair) = self.record.get(&self.folder.name, entry.uid)? else {
-            // An import of the server's files brought it, or a run whose record is lost.
-            let is_comparable = self.state.uid_validity == Some(self.here.uid_validity);
-            let Some(size) = entry.size.filter(|_| is_comparable) else { return Ok(false) };
-            let Some(held) = self.holdings.take_by_uid(entry.uid, size)? else { return Ok(false) };
-            return self.adopt(entry, held).await.map(|()| true);
-        };
+        let Some(pair) = self.record.get(&self.folder.name, entry.uid)? else { return Ok(false) };
         let Some(held) = self.holdings.get(pair.here)? else {
             self.books.deleted += u64::from(!self.sync.again);
             return Ok(!self.sync.again);

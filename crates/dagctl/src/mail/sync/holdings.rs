@@ -6,15 +6,21 @@ use super::Stop;
 use super::merge::{Flags, FlagsId, Pair};
 use super::record::Record;
 use super::spill::{Cursor, SpillMap, decode};
-use crate::mail::import::known::Content;
+use crate::mail::import::endings::with_other_endings;
+use crate::mail::import::known::{Content, content_of};
 use crate::mail::import::mailbox::content;
 
 /// A content hash as the numbers of a key.
 pub type Digest = [u32; 4];
 
 /// The key of this content.
-pub fn digest(content: &Content) -> Digest {
+fn digest(content: &Content) -> Digest {
     decode(content)
+}
+
+/// The keys that a message can have in the mailbox: as it is, and with the other line endings.
+pub fn digests(message: &[u8]) -> [Digest; 2] {
+    [content_of(message), content_of(&with_other_endings(message))].map(|it| digest(&it))
 }
 
 /// A message of the mailbox.
@@ -49,6 +55,8 @@ pub struct Holdings {
     taken: SpillMap<1, 0>,
     /// The free messages by content and UID. It is built when it is first needed.
     free: Option<SpillMap<5, 0>>,
+    /// There were some when it was built.
+    had_free: bool,
 }
 
 impl Holdings {
@@ -97,16 +105,21 @@ impl Holdings {
         Ok(self.by_uid.get([uid])?.map(held))
     }
 
-    /// Takes the free message with this UID, if it has this size.
-    pub fn take_by_uid(&mut self, uid: u32, size: u32) -> io::Result<Option<Held>> {
-        match self.get(uid)? {
-            Some(held) if held.size == size && self.taken.insert([uid], [])? => Ok(Some(held)),
-            _ => Ok(None),
+    /// Whether a message of the server that has no pair could be here.
+    pub fn has_free(&mut self) -> io::Result<bool> {
+        self.free()?;
+        Ok(self.had_free)
+    }
+
+    /// Takes a free message with one of these contents, preferably the one with this UID.
+    pub fn take_by_content(&mut self, digests: [Digest; 2], uid: u32) -> io::Result<Option<Held>> {
+        match self.take_one(digests[0], uid)? {
+            None => self.take_one(digests[1], uid),
+            held => Ok(held),
         }
     }
 
-    /// Takes a free message with this content, preferably the one with this UID.
-    pub fn take_by_content(&mut self, digest: Digest, uid: u32) -> io::Result<Option<Held>> {
+    fn take_one(&mut self, digest: Digest, uid: u32) -> io::Result<Option<Held>> {
         if let Some(held) = self.get(uid)?.filter(|held| held.digest == digest)
             && self.taken.insert([uid], [])?
         {
@@ -129,6 +142,7 @@ impl Holdings {
             while let Some(([uid], [.., a, b, c, d])) = self.by_uid.next(&mut cursor)? {
                 if self.taken.get([uid])?.is_none() {
                     free.insert([a, b, c, d, uid], [])?;
+                    self.had_free = true;
                 }
             }
             self.free = Some(free);

@@ -113,11 +113,14 @@ impl Record {
 
     /// Opens the record of what goes from a source into a mailbox, or begins it.
     pub fn open(path: &Path, mailbox: &str, source: &str) -> io::Result<Self> {
-        if let Some(above) = path.parent() {
-            // The names of somebody's folders stand in it.
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(above)?;
-        }
-        let lock = File::create(path.with_extension("lock"))?;
+        let above = path.parent().unwrap_or(Path::new("."));
+        // The names of somebody's folders stand in it.
+        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(above);
+        let lock =
+            made.and_then(|()| File::create(path.with_extension("lock"))).map_err(|error| {
+                let help = "choose another directory with --records";
+                io::Error::other(format!("{}: {error}; {help}", above.display()))
+            })?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
                 io::Error::other("another import of this account is running; wait for it to finish")
@@ -327,5 +330,7 @@ mod tests {
         fs::write(&path, "no record\n").expect("written");
         let error = Record::open(&path, "m1", "").expect_err("damaged").to_string();
         assert!(error.contains("line 1") && error.contains("move the file"), "{error}");
+        let error = Record::open(&path.join("below"), "m1", "").expect_err("a file").to_string();
+        assert!(error.contains("ann.jsonl: ") && error.contains("--records"), "{error}");
     }
 }

@@ -9,7 +9,7 @@ use mail_imap::{Account, Bodies};
 use super::Stop;
 use super::body::{accept, shortfall};
 use super::folder::Task;
-use super::holdings::digest;
+use super::holdings::{Digest, digests};
 use super::listing::{Entry, flags_there};
 use super::merge::{Flags, Pair};
 use super::spill::Cursor;
@@ -58,11 +58,11 @@ impl Task<'_> {
                 match self.sync.mode {
                     Mode::Verify => {
                         for Arrival { entry, content, .. } in arrivals {
-                            self.verify(entry, digest(&content_of(&content)), moved).await?;
+                            self.verify(entry, digests(&content), moved).await?;
                         }
                         Ok(None)
                     }
-                    _ => self.store(arrivals).await,
+                    _ => self.store(arrivals, moved).await,
                 }
             };
             let read = async { Ok::<_, Stop>(account.read(folder, state, &next).await) };
@@ -122,13 +122,21 @@ impl Task<'_> {
     }
 
     /// Stores what the folder does not have. Returns the reason if the mailbox is full.
-    async fn store(&mut self, arrivals: Vec<Arrival>) -> Result<Option<String>, Stop> {
+    async fn store(
+        &mut self,
+        arrivals: Vec<Arrival>,
+        moved: &mut MovedMessages,
+    ) -> Result<Option<String>, Stop> {
         let mut new = BTreeMap::new();
         for Arrival { entry, marks, content } in arrivals {
-            let hash = content_of(&content);
-            if self.is_held(entry, digest(&hash)).await? {
+            if self.may_be_here(entry)? && self.is_held(entry, digests(&content), moved).await? {
                 continue;
             }
+            if self.sync.mode == Mode::Plan {
+                self.books.store(&self.path, content.len());
+                continue;
+            }
+            let hash = content_of(&content);
             // A server whose UIDs do not last still tells equal mails apart by them.
             let numbers =
                 Numbers { uid_validity: self.state.uid_validity.unwrap_or(0), uid_next: 1 };
@@ -153,22 +161,30 @@ impl Task<'_> {
         Ok(self.send(&mut new, uuid::Uuid::new_v4().to_string()).await?.or(full))
     }
 
-    /// Counts a message if the folder has its content.
-    async fn is_held(&mut self, entry: Entry, digest: [u32; 4]) -> Result<bool, Stop> {
-        if let Some(pair) = self.record.get(&self.folder.name, entry.uid)?
-            && let Some(held) = self.holdings.get(pair.here)?
-        {
-            if held.digest == digest {
+    /// Counts a message if the folder has its content, or if its user has moved it from there.
+    async fn is_held(
+        &mut self,
+        entry: Entry,
+        digests: [Digest; 2],
+        moved: &mut MovedMessages,
+    ) -> Result<bool, Stop> {
+        let pair = self.record.get(&self.folder.name, entry.uid)?;
+        let paired = pair.map(|pair| self.holdings.get(pair.here)).transpose()?.flatten();
+        if let Some((pair, held)) = pair.zip(paired) {
+            if digests.contains(&held.digest) {
                 return self.count_as_present(entry, pair, held).await.map(|()| true);
             }
             let why =
                 "an earlier run stored an incomplete copy, which remains beside the whole one";
             self.books.adapted.push((self.origin(entry.uid), why.to_owned()));
         }
-        let Some(held) = self.holdings.take_by_content(digest, entry.uid)? else {
-            return Ok(false);
-        };
-        self.adopt(entry, held).await.map(|()| true)
+        if let Some(held) = self.holdings.take_by_content(digests, entry.uid)? {
+            return self.adopt(entry, held).await.map(|()| true);
+        }
+        let was_moved =
+            pair.is_some() && paired.is_none() && self.was_moved(digests, moved).await?;
+        self.books.already_there += u64::from(was_moved);
+        Ok(was_moved)
     }
 
     /// Sends messages, and removes from `new` those that got an outcome.

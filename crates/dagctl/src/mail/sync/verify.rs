@@ -20,26 +20,30 @@ impl Task<'_> {
     pub async fn verify(
         &mut self,
         entry: Entry,
-        digest: Digest,
+        digests: [Digest; 2],
         moved: &mut MovedMessages,
     ) -> Result<(), Stop> {
         let pair = self.record.get(&self.folder.name, entry.uid)?;
         let paired = pair.map(|pair| self.holdings.get(pair.here)).transpose()?.flatten();
         let found = match (pair, paired) {
-            (Some(pair), Some(held)) if held.digest == digest => Some((pair, held)),
-            _ => self.holdings.take_by_content(digest, entry.uid)?.map(|it| (it.pair(false), it)),
+            (Some(pair), Some(held)) if digests.contains(&held.digest) => Some((pair, held)),
+            _ => self.holdings.take_by_content(digests, entry.uid)?.map(|it| (it.pair(false), it)),
         };
         let difference = match (found, pair, paired) {
-            (Some((pair, held)), ..) => self.compare_flags(entry, pair, held),
-            (None, _, Some(_)) => Some("its content differs from that in the mailbox"),
-            (None, None, None) => Some("it is missing in the mailbox"),
-            (None, Some(_), None) if self.was_moved(digest, moved).await? => None,
-            (None, Some(_), None) => {
-                Some("it was imported and then deleted in Holdfast; --again imports it again")
-            }
+            (Some((pair, held)), ..) => self.compare_flags(entry, pair, held).map(str::to_owned),
+            (None, _, Some(held)) => Some(format!(
+                "its content differs from that of UID {} in the mailbox; to replace that message, \
+                 delete it in Holdfast and import with --again",
+                held.uid
+            )),
+            (None, None, None) => Some("it is missing in the mailbox".to_owned()),
+            (None, Some(_), None) if self.was_moved(digests, moved).await? => None,
+            (None, Some(_), None) => Some(
+                "it was imported and then deleted in Holdfast; --again imports it again".to_owned(),
+            ),
         };
         match difference {
-            Some(why) => self.books.skip(self.origin(entry.uid), why.to_owned()),
+            Some(why) => self.books.skip(self.origin(entry.uid), why),
             None => self.books.already_there += 1,
         }
         Ok(())
@@ -63,13 +67,22 @@ impl Task<'_> {
         None
     }
 
-    async fn was_moved(&mut self, digest: Digest, moved: &mut MovedMessages) -> Result<bool, Stop> {
+    /// Takes a message with one of these contents from any folder.
+    pub async fn was_moved(
+        &mut self,
+        digests: [Digest; 2],
+        moved: &mut MovedMessages,
+    ) -> Result<bool, Stop> {
         let contents = match &mut moved.contents {
             Some(contents) => contents,
             none => none.insert(self.read_moved().await?),
         };
-        let Some((key, _)) = contents.next(&mut Cursor::new(&digest))? else { return Ok(false) };
-        Ok(contents.remove(key)?)
+        for digest in digests {
+            if let Some((key, _)) = contents.next(&mut Cursor::new(&digest))? {
+                return Ok(contents.remove(key)?);
+            }
+        }
+        Ok(false)
     }
 
     async fn read_moved(&mut self) -> Result<SpillMap<6, 0>, Stop> {

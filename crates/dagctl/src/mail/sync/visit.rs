@@ -128,7 +128,11 @@ impl Run<'_> {
         };
         // Where UIDs do not last, nothing that was known of them counts.
         let unique = || uuid::Uuid::new_v4().as_fields().0;
-        let uid_validity = listing.state.uid_validity.unwrap_or_else(unique);
+        // An empty folder has lost its messages under any UIDVALIDITY. A server gives an emptied
+        // account new ones, which must not get it past the guard on deletions.
+        let known = self.record.folders().get(&visit.folder.name).filter(|_| listing.count == 0);
+        let known = known.map(|known| known.uid_validity);
+        let uid_validity = known.or(listing.state.uid_validity).unwrap_or_else(unique);
         let (record, id) = (&mut self.record, &here.folder_id);
         record.enter(&visit.folder.name, self.target.levels(number), uid_validity, id)?;
         let holdings = match id.is_empty() {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use dag_client::Client;
 use mail_files::{Kind, Scope, User, Users, find_users};
 
+use super::aliases::Aliases;
 use super::outcome::{self, OfUser};
 use super::{ImportArgs, PATIENCE, mailbox, map};
 use crate::admin::Admin;
@@ -32,9 +33,6 @@ pub struct FileArgs {
     /// as PATH=@DOMAIN, or read such pairs from a CSV file (can be repeated)
     #[arg(long, value_name = "PATH=ADDRESS", conflicts_with_all = ["to", "accounts"])]
     map: Vec<String>,
-    /// Allow separate Maildirs under one path to go into one mailbox
-    #[arg(long, conflicts_with = "accounts")]
-    merge: bool,
     /// Leave out files and directories with this name or end of a path; `*` matches any text (can be
     /// repeated)
     #[arg(long, value_name = "PATTERN", conflicts_with = "accounts")]
@@ -85,10 +83,15 @@ pub async fn run(args: &ImportArgs, admin: &Admin, form: Form) -> Result {
         return Err(no_users(&outside));
     }
     let client = connect(&admin.at_least(PATIENCE)).await?;
+    let aliases = Aliases::find(&client, users.iter().map(|user| &user.address)).await?;
     let mut all = Vec::new();
     for user in users {
         form.say(format!("{} ...", user.address));
-        match one(args, &user, &scope, admin, &client, form).await {
+        let result = match aliases.check(&user.address, args.merge) {
+            Ok(()) => one(args, &user, &scope, admin, &client, form).await,
+            Err(failure) => Err(failure),
+        };
+        match result {
             Err(failure) if failure.gave_up => return Err(failure),
             result => all.push(OfUser::new(user.address, result)),
         }
@@ -107,7 +110,7 @@ fn no_users(outside: &Report) -> Failure {
 
 fn scope(args: &ImportArgs) -> Scope {
     let folders = args.exclusions();
-    let mut scope = Scope { merge: args.files.merge, ..Scope::default() };
+    let mut scope = Scope { merge: args.merge, ..Scope::default() };
     if !args.exclude.is_empty() {
         scope.excludes_folder = Arc::new(move |folder| folders.contains(folder));
     }

@@ -99,14 +99,17 @@ fn verdict(mode: Mode, is_complete: bool, reports: &[&Report]) -> String {
         return String::new();
     }
     let equal: u64 = reports.iter().map(|report| report.already_there).sum();
+    let has_ignored =
+        reports.iter().flat_map(|it| it.ignored.values()).any(|it| !it.names.is_empty());
     let mut text = match equal {
+        0 if has_ignored => "\n\nVerified: the source has no other messages.".to_owned(),
         0 => "\n\nVerified: the source has no messages.".to_owned(),
         all => format!(
             "\n\nVerified: every message of the source ({all}) is in Holdfast with identical \
              content."
         ),
     };
-    if reports.iter().flat_map(|report| report.ignored.values()).any(|it| !it.names.is_empty()) {
+    if has_ignored {
         text += " The ignored and excluded folders above were not compared.";
     }
     text

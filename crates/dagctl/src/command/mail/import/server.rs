@@ -10,6 +10,7 @@ use dag_client::Client;
 use futures::{StreamExt as _, TryStreamExt as _};
 use mail_imap::{Access, Error, Fingerprint, Login, Secret, Server};
 
+use super::aliases::Aliases;
 use super::outcome::{self, OfUser};
 use super::{ImportArgs, PATIENCE, mailbox};
 use crate::admin::Admin;
@@ -181,9 +182,10 @@ impl Migration<'_> {
     /// Imports different mailboxes in parallel, and the accounts of one mailbox in turn. The
     /// results have the order of the list.
     async fn all(&self, accounts: &[Account]) -> Result<Vec<OfUser>> {
+        let aliases = &Aliases::find(self.client, accounts.iter().map(|it| &it.address)).await?;
         let mut mailboxes: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (line, account) in accounts.iter().enumerate() {
-            mailboxes.entry(account.address.to_lowercase()).or_default().push(line);
+            mailboxes.entry(aliases.mailbox(&account.address)).or_default().push(line);
         }
         let mut groups: Vec<Vec<usize>> = mailboxes.into_values().collect();
         groups.sort();
@@ -191,7 +193,11 @@ impl Migration<'_> {
             let mut results = Vec::new();
             for line in lines {
                 let address = &accounts[line].address;
-                let user = match self.one(&accounts[line]).await {
+                let result = match aliases.check(address, self.args.merge) {
+                    Ok(()) => self.one(&accounts[line]).await,
+                    Err(failure) => Err(failure),
+                };
+                let user = match result {
                     Err(failure) if failure.gave_up => return Err(failure),
                     result => OfUser::new(address.clone(), result),
                 };
