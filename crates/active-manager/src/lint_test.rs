@@ -3,7 +3,7 @@
 use alloc::string::ToString;
 use alloc::vec;
 
-use dag_types::Millis;
+use dag_types::{DagVersion, Millis};
 
 use super::*;
 use crate::control::command::{
@@ -16,7 +16,7 @@ const SOUND: &str = "A1 A2 B3 B4 C5w";
 
 /// A DAG of this shape with everything set that lint asks for.
 fn tidy(shape: &str, names: &[&str]) -> Scene {
-    let mut scene = Scene::new(shape, names);
+    let mut scene = Scene::of_version(DagVersion::DEFAULT_RETENTION.0, shape, names);
     let nodes = scene.control.nodes.iter().filter(|node| !node.witness);
     let nodes: Vec<u64> = nodes.map(|node| node.node).collect();
     for node in nodes {
@@ -238,4 +238,11 @@ fn every_code_stands_in_its_row_and_in_the_document() {
 fn only_a_dag_that_is_created_with_version_3_begins_with_a_retention_period() {
     let retention = |version| Scene::of_version(version, SOUND, &[]).control.settings.retention_ms;
     assert_eq!([retention(1), retention(2), retention(3)], [0, 0, 14 * 24 * 3_600_000]);
+}
+
+#[test]
+fn a_missing_retention_period_is_no_finding_while_it_cannot_be_set() {
+    let scene = Scene::of_version(2, SOUND, &["DB1"]);
+    assert_eq!(scene.control.settings.retention_ms, 0);
+    assert!(!codes(&scene).contains(&Code::NoRetention));
 }
