@@ -44,7 +44,8 @@ pub struct Options {
     pub attempt: Duration,
     /// One operation with all its attempts.
     pub patience: Duration,
-    /// Making one connection.
+    /// Making one TCP connection. The lookup of a name does not count: it continues across
+    /// attempts, so only the patience limits it.
     pub connect: Duration,
     /// The first pause between attempts; it doubles with each.
     pub pause_first: Duration,

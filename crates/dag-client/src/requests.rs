@@ -12,11 +12,11 @@ use dag_api::mailbox::v1::{
     GetQuotaResponse, ListFoldersRequest, ListFoldersResponse, ListMessagesRequest,
     ListMessagesResponse, ListRecoverableItemsRequest, ListRecoverableItemsResponse,
     ListSubscriptionsRequest, ListSubscriptionsResponse, LocateFolderRequest, LocateFolderResponse,
-    MoveMessagesRequest, MoveMessagesResponse, PurgeRecoverableItemsRequest,
-    PurgeRecoverableItemsResponse, QueryMessagesRequest, QueryMessagesResponse, RenameInboxRequest,
-    RenameInboxResponse, RestoreRecoverableItemsRequest, RestoreRecoverableItemsResponse,
-    SearchMessageTraceRequest, SearchMessageTraceResponse, SearchMessagesRequest,
-    SearchMessagesResponse, SetFolderRightsRequest, SetFolderRightsResponse,
+    MoveMessagesRequest, MoveMessagesResponse, PlanItemRestoreRequest, PlanItemRestoreResponse,
+    PurgeRecoverableItemsRequest, PurgeRecoverableItemsResponse, QueryMessagesRequest,
+    QueryMessagesResponse, RenameInboxRequest, RenameInboxResponse, RestoreRecoverableItemsRequest,
+    RestoreRecoverableItemsResponse, SearchMessageTraceRequest, SearchMessageTraceResponse,
+    SearchMessagesRequest, SearchMessagesResponse, SetFolderRightsRequest, SetFolderRightsResponse,
     SetSubscriptionRequest, SetSubscriptionResponse, StoreFlagsRequest, StoreFlagsResponse,
     SyncFolderRequest, SyncFolderResponse, UpdateFolderRequest, UpdateFolderResponse,
     UpdateMailboxRequest, UpdateMailboxResponse,
@@ -112,6 +112,8 @@ reads! {
     /// A page of what was expunged and can be restored.
     recoverable_items =>
         list_recoverable_items(ListRecoverableItemsRequest) -> ListRecoverableItemsResponse;
+    /// Fails as [`Client::restore_items`] would, and changes nothing.
+    plan_restore => plan_item_restore(PlanItemRestoreRequest) -> PlanItemRestoreResponse;
 }
 
 changes! {

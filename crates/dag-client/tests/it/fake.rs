@@ -792,6 +792,13 @@ impl MailboxService for FakeNode {
         Err(unknown())
     }
 
+    async fn plan_item_restore(
+        &self,
+        _: Request<PlanItemRestoreRequest>,
+    ) -> Answer<PlanItemRestoreResponse> {
+        Err(unknown())
+    }
+
     async fn plan_mailbox_change(
         &self,
         _: Request<PlanMailboxChangeRequest>,

@@ -629,6 +629,14 @@ impl MailboxService for MailboxServer {
         call.end(self.restore(request.into_inner(), call.deadline).await).await
     }
 
+    async fn plan_item_restore(
+        &self,
+        request: Request<api::PlanItemRestoreRequest>,
+    ) -> Result<Response<api::PlanItemRestoreResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        respond(self.plan_restore(request.into_inner(), &caller, deadline).await)
+    }
+
     async fn purge_recoverable_items(
         &self,
         request: Request<api::PurgeRecoverableItemsRequest>,

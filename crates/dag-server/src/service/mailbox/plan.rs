@@ -1,9 +1,10 @@
-//! Dry runs of changes to a mailbox as a whole: the real handlers, with a dry run in place of the logs.
+//! Dry runs of changes to a mailbox: the real handlers, with a dry run in place of the logs.
 
-use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
+use dag_api::{Problem, Reason};
 use dag_node::access::Caller;
+use dag_types::Role;
 use tokio::time::Instant;
 
 use super::{MailboxServer, missing};
@@ -41,5 +42,35 @@ impl MailboxServer {
             }
         };
         Ok(api::PlanMailboxChangeResponse { was_so, token })
+    }
+
+    /// Fails as the creation of the folders or the restore would.
+    pub(super) async fn plan_restore(
+        &self,
+        request: api::PlanItemRestoreRequest,
+        caller: &Caller,
+        deadline: Instant,
+    ) -> Result<api::PlanItemRestoreResponse, Problem> {
+        let api::PlanItemRestoreRequest { mailbox, item_ids, mut folder_id, new_folders } = request;
+        if !new_folders.is_empty() && caller.role == Some(Role::Provisioner) {
+            let text = "the target folder does not exist, and a provisioner may not create folders";
+            return Err(Problem::new(Reason::RoleMissing, text).next("dagctl access whoami"));
+        }
+        let planner = Self { anywhere: self.anywhere.with_dry_run(), ..self.clone() };
+        for display_name in new_folders {
+            let create = api::CreateFolderRequest {
+                mailbox: mailbox.clone(),
+                parent_id: folder_id,
+                display_name,
+                request_id: uuid::Uuid::new_v4().to_string(),
+                ..Default::default()
+            };
+            let created = planner.make_folder(create, deadline).await?;
+            folder_id = created.folder.unwrap_or_default().folder_id;
+        }
+        let request_id = uuid::Uuid::new_v4().to_string();
+        let restore =
+            api::RestoreRecoverableItemsRequest { mailbox, item_ids, folder_id, request_id };
+        Ok(api::PlanItemRestoreResponse { token: planner.restore(restore, deadline).await?.token })
     }
 }
