@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::{
-    GetNodeRequest, GetNodeResponse, GetStatusRequest, GetStatusResponse, NodeState,
+    GetNodeRequest, GetNodeResponse, GetStatusRequest, GetStatusResponse, NodeState, NodeStatus,
 };
 use dag_api::limits::WIRE_BYTES_MAX;
 use dag_api::{Problem, Reason};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use host_port::HostPort;
+use serde::Serialize;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -36,6 +37,9 @@ const SILENT_FOR: Duration = Duration::from_secs(5);
 /// How long to wait between two rounds over all nodes.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// What is said of a node whose time ran out.
+const LATE: &str = "did not respond in time";
+
 /// The nodes that gave no answer that counts, each with the reason.
 type Refusals = Vec<(Known, Status)>;
 
@@ -44,6 +48,26 @@ type Refusals = Vec<(Known, Status)>;
 pub struct Admin {
     target: Target,
     memory: Arc<Mutex<Memory>>,
+    /// All calls only read or plan, so an unanswered one leaves no doubt.
+    changes_nothing: bool,
+}
+
+/// What came of asking every node for its status.
+#[derive(Debug, Clone, Default)]
+pub struct Survey {
+    /// The best first. They include those of nodes that are starting or empty.
+    pub responses: Vec<GetStatusResponse>,
+    /// The nodes that gave none.
+    pub unanswered: Vec<Unanswered>,
+}
+
+/// A node that gave the caller no status, whatever the other nodes know of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Unanswered {
+    /// Its name, or its address if that is not a member's.
+    pub node: String,
+    /// How far the call got.
+    pub why: String,
 }
 
 /// What the calls so far have shown.
@@ -53,6 +77,8 @@ struct Memory {
     answered: Option<Known>,
     /// When each silent node was last waited for.
     silent: BTreeMap<HostPort, Instant>,
+    /// All nodes of the DAG, as the last status listed them.
+    members: Vec<Known>,
 }
 
 impl Admin {
@@ -64,7 +90,12 @@ impl Admin {
     /// All calls keep to this deadline.
     pub fn within(mut target: Target, deadline: Deadline) -> Self {
         target.way.deadline = deadline;
-        Self { target, memory: Arc::default() }
+        Self { target, memory: Arc::default(), changes_nothing: false }
+    }
+
+    /// The same nodes, for a command that does or does not only read and plan.
+    pub fn changing_nothing(self, changes_nothing: bool) -> Self {
+        Self { changes_nothing, ..self }
     }
 
     /// The same nodes, with at least this much patience unless a timeout was given.
@@ -119,7 +150,7 @@ impl Admin {
     pub async fn get_status(&self) -> Result<GetStatusResponse> {
         let (begun, patience) = (Instant::now(), self.patience());
         loop {
-            let best = self.get_statuses().await?.swap_remove(0);
+            let best = self.survey().await?.responses.swap_remove(0);
             let is_member = best.state() == NodeState::Member;
             if is_member && !best.is_starting() {
                 return Ok(best);
@@ -139,17 +170,30 @@ impl Admin {
         }
     }
 
-    /// Asks every node once how the DAG is. Returns at least one answer, the best first, and includes those of
-    /// nodes that are starting or empty.
-    pub async fn get_statuses(&self) -> Result<Vec<GetStatusResponse>> {
+    /// Asks every node once how the DAG is. Fails unless at least one responds.
+    pub async fn survey(&self) -> Result<Survey> {
         let request = GetStatusRequest {};
         let (mut answers, refused) = self.gather(ATTEMPT, &request, Client::get_status).await;
         answers.sort_by_key(|(_, answer)| std::cmp::Reverse(standing(answer)));
-        let Some((node, _)) = answers.first() else {
+        let Some((node, best)) = answers.first() else {
             return Err(self.nobody("Cannot read the DAG's status.", &refused));
         };
         self.remember(node);
-        Ok(answers.into_iter().map(|(_, answer)| answer).collect())
+        let members = members(best);
+        let unanswered = |node: &Known| {
+            let member = members.iter().find(|member| member.admin == node.admin);
+            let refusal = refused.iter().find(|(it, _)| it == node);
+            let why = refusal.map_or_else(|| LATE.to_owned(), |(_, status)| in_words(status));
+            Unanswered { node: member.unwrap_or(node).name.clone(), why }
+        };
+        let has_answered = |node: &&Known| answers.iter().any(|(it, _)| it == *node);
+        let unanswered =
+            self.nodes().iter().filter(|it| !has_answered(it)).map(unanswered).collect();
+        self.memory().members = members;
+        Ok(Survey {
+            responses: answers.into_iter().map(|(_, answer)| answer).collect(),
+            unanswered,
+        })
     }
 
     /// Asks all nodes concurrently, and returns the responses that arrive within `limit`.
@@ -211,7 +255,7 @@ impl Admin {
     }
 
     /// Asks the nodes one after the other for something that each knows by itself. A node that is starting is
-    /// waited for if no other can answer.
+    /// waited for if no other can answer. If they lack the copy that knows it, the other members are asked.
     pub async fn ask<Q: Clone, T>(
         &self,
         what: &str,
@@ -219,9 +263,10 @@ impl Admin {
         call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
     ) -> Result<T> {
         let (begun, patience, way) = (Instant::now(), self.patience(), self.way().step());
+        let mut others = None;
         loop {
             let mut refused = Vec::new();
-            let mut round = self.round(&way, None);
+            let mut round = self.round(&way, None, others.as_deref().unwrap_or_default());
             while let Some((node, connected)) = round.next().await {
                 let answer = async { send(&way, connected?, ATTEMPT, request, &call).await };
                 match answer.await {
@@ -232,6 +277,11 @@ impl Admin {
                     Err(status) if goes_elsewhere(&status) => refused.push((node, status)),
                     Err(status) => return Err(Failure::of_status(what, &status)),
                 }
+            }
+            if others.is_none() && refused.iter().any(|(_, status)| self.hinted(status).is_some()) {
+                let best = self.survey().await.ok().map(|mut it| it.responses.swap_remove(0));
+                others = Some(best.as_ref().map(members).unwrap_or_default());
+                continue;
             }
             let gave_up = refused.iter().any(|(_, status)| has_reason(status, Reason::Starting));
             if !gave_up || begun.elapsed() >= patience {
@@ -256,7 +306,7 @@ impl Admin {
         let (mut hint, mut may_be_done) = (None::<Known>, false);
         loop {
             let followed = hint.take();
-            let mut round = self.round(&way, followed.clone());
+            let mut round = self.round(&way, followed.clone(), &[]);
             while let Some((node, connected)) = round.next().await {
                 let was_sent = connected.is_ok();
                 let answer = async { send(&way, connected?, attempt_for, request, &call).await };
@@ -268,7 +318,7 @@ impl Admin {
                     Err(status) if goes_elsewhere(&status) || may_be_repeated(&status) => status,
                     Err(status) => return Err(Failure::of_status(what, &status)),
                 };
-                may_be_done |= was_sent && leaves_doubt(&status);
+                may_be_done |= was_sent && !self.changes_nothing && leaves_doubt(&status);
                 // A leader that is slow to connect must not lose its turn to those who point to it.
                 let is_news = |named: &Known| Some(named) != followed.as_ref();
                 hint = hint.or_else(|| self.hinted(&status).filter(is_news));
@@ -324,11 +374,17 @@ impl Admin {
         self.memory().silent.get(&node.admin).is_some_and(|since| since.elapsed() < SILENT_FOR)
     }
 
-    /// A round over all nodes. It begins with the one that was hinted at, else with the one that answered last.
-    fn round(&self, way: &Way, hint: Option<Known>) -> Round {
+    /// A round over all nodes, and then `others`. It begins with the one that was hinted at, else with the one that
+    /// answered last.
+    fn round(&self, way: &Way, hint: Option<Known>, others: &[Known]) -> Round {
         let first = hint.or_else(|| self.memory().answered.clone());
         let is_preferred = first.as_ref().is_some_and(|node| !self.is_silent(node));
         let mut order = in_order(self.nodes(), first);
+        for other in others {
+            if order.iter().all(|node| node.admin != other.admin) {
+                order.push(other.clone());
+            }
+        }
         order.sort_by_key(|node| self.is_silent(node));
         let round = Round::new(way, order);
         if is_preferred { round.with_head_start(MOMENT) } else { round }
@@ -344,6 +400,10 @@ impl Admin {
         }
         let endpoint = facts.active_endpoint?;
         let address: HostPort = endpoint.split_once("://")?.1.parse().ok()?;
+        // A node without a copy of a database names the listener for front ends.
+        if let Some(member) = self.memory().members.iter().find(|it| it.clients == address) {
+            return Some(member.clone());
+        }
         Some(Known { id: None, name: endpoint, admin: address.clone(), clients: address })
     }
 
@@ -364,13 +424,24 @@ impl Admin {
         let mut refused: Vec<_> = refused.iter().collect();
         refused.sort_by_key(|(node, _)| self.nodes().iter().position(|known| known == node));
         for (node, status) in refused {
-            failure = failure.why(format!("{} ({}): {}", node.name, node.admin, in_words(status)));
+            failure = failure.why(format!("{node}: {}", in_words(status)));
         }
         failure.reason = spoke.as_ref().map(|problem| problem.reason.as_str());
-        failure.next(
-            spoke.and_then(|problem| problem.facts.next).unwrap_or_else(|| self.target.revive()),
-        )
+        failure.next(match spoke {
+            Some(problem) => problem.facts.next.unwrap_or_else(|| "dagctl status".to_owned()),
+            None => self.target.revive(),
+        })
     }
+}
+
+/// The nodes that a status lists.
+fn members(status: &GetStatusResponse) -> Vec<Known> {
+    let member = |node: &NodeStatus| {
+        let identity = node.node.as_ref()?;
+        let (admin, clients) = (node.admin_address.parse().ok()?, node.api_address.parse().ok()?);
+        Some(Known { id: Some(identity.node_id), name: identity.name.clone(), admin, clients })
+    };
+    status.nodes.iter().filter_map(member).collect()
 }
 
 /// Nodes in the order to ask them.
@@ -432,7 +503,8 @@ fn in_words(status: &Status) -> String {
     }
     match status.code() {
         Code::Unavailable => status.message().to_owned(),
-        Code::Cancelled | Code::DeadlineExceeded => "did not respond in time".to_owned(),
+        Code::Cancelled | Code::DeadlineExceeded => LATE.to_owned(),
+        Code::Unimplemented => "responds, but this port is not a node's `listen.admin`".to_owned(),
         code => format!("{code}: {}", status.message()),
     }
 }

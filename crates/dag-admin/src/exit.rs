@@ -14,11 +14,11 @@ pub enum Exit {
     Unhealthy = 3,
     /// A check refused it; the message names check, value and limit.
     Refused = 4,
-    /// Nobody can say yet whether it was carried out.
+    /// No response came in time. A change may have been executed.
     Unknown = 5,
     /// No node answers.
     Unreachable = 6,
-    /// Only planned: it would change something.
+    /// Only planned: the command would be accepted.
     WouldChange = 10,
 }
 
@@ -41,10 +41,8 @@ impl Exit {
             Self::Usage => "invalid command line",
             Self::Unhealthy => "the command ran and found a problem: `status`, `db verify`, `lint`",
             Self::Refused => "a check failed; the message shows the check, its value and its limit",
-            Self::WouldChange => "`--plan`: the command would make changes; nothing was changed",
-            Self::Unknown => {
-                "timed out; the change may still be applied: run the same command again"
-            }
+            Self::WouldChange => "`--plan`: the command would be accepted; nothing was changed",
+            Self::Unknown => "timed out; a change may still be applied: run the same command again",
             Self::Unreachable => "no node is reachable, or no local cluster is running",
         }
     }

@@ -123,8 +123,8 @@ impl Failure {
 fn plain(status: &Status) -> String {
     match (status.code(), status.message()) {
         (tonic::Code::Unimplemented, _) => {
-            "an older program runs on the node that would execute this command, and does not \
-             support it: upgrade every node first"
+            "the node does not support this command: either an older program runs on it, and \
+             every node has to be upgraded first, or the port is not its `listen.admin`"
                 .to_owned()
         }
         (code, "") => format!("{code}"),

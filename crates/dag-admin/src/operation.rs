@@ -267,13 +267,24 @@ fn raise<K: Ord, V: Ord>(highest: &mut BTreeMap<K, V>, key: K, value: V) -> bool
 /// The operations, as a node knows them that has heard of `operation`, if any has. The node that is asked first may
 /// not have applied the beginning of a new one yet.
 pub async fn list_including(operation: u64, admin: &Admin) -> Result<Vec<Operation>> {
+    let all = async {
+        let all = admin.ask_all(ATTEMPT, &ListOperationsRequest {}, Client::list_operations).await;
+        all.into_iter().map(|listing| listing.operations).collect()
+    };
+    Ok(including(operation, list(admin).await?, all).await)
+}
+
+/// `first` if it reaches up to `operation`, and otherwise the list that reaches furthest. Only then is `all` awaited.
+async fn including(
+    operation: u64,
+    first: Vec<Operation>,
+    all: impl Future<Output = Vec<Vec<Operation>>>,
+) -> Vec<Operation> {
     let newest = |known: &Vec<Operation>| known.iter().map(|known| known.operation).max();
-    let first = list(admin).await?;
     if newest(&first) >= Some(operation) {
-        return Ok(first);
+        return first;
     }
-    let all = admin.ask_all(ATTEMPT, &ListOperationsRequest {}, Client::list_operations).await;
-    Ok(all.into_iter().map(|listing| listing.operations).max_by_key(newest).unwrap_or(first))
+    all.await.into_iter().chain([first]).max_by_key(newest).unwrap_or_default()
 }
 
 /// Whether an operation is not over. One that is not listed is forgotten, unless the node that
@@ -309,6 +320,23 @@ mod tests {
         let mut flowing = at(&[], 7);
         flowing.seed.as_mut().unwrap().bytes_per_second = 100;
         assert!(advance.note(&flowing) && !advance.note(&flowing), "the same rate is an old one");
+    }
+
+    #[test]
+    fn the_other_nodes_are_asked_only_about_an_operation_that_the_first_has_not_heard_of() {
+        use futures::FutureExt as _;
+        use std::future::{pending, ready};
+        let up_to = |newest: u64| -> Vec<Operation> {
+            (3..=newest).map(|operation| Operation { operation, ..Operation::default() }).collect()
+        };
+        for known in [2, 4, 5] {
+            assert_eq!(including(known, up_to(5), pending()).now_or_never(), Some(up_to(5)));
+        }
+        let found = |first, all| including(6, first, ready(all)).now_or_never().unwrap();
+        assert_eq!(found(up_to(5), vec![up_to(5), up_to(6), up_to(4)]), up_to(6));
+        assert_eq!(found(Vec::new(), vec![up_to(7)]), up_to(7));
+        assert_eq!(found(up_to(5), vec![up_to(4)]), up_to(5), "the first node has fallen silent");
+        assert_eq!(found(up_to(5), Vec::new()), up_to(5));
     }
 
     #[test]

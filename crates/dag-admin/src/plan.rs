@@ -88,7 +88,8 @@ impl Plan {
         self.judged(planned.map(|all| !all.is_empty() && all.iter().all(|change| change.was_so)))
     }
 
-    /// Succeeds only if nothing would change. `apply` is the command that executes the plan.
+    /// The plan's exit code. `apply` is the command that executes the plan. An accepted command gets
+    /// [`Exit::WouldChange`] even if its state is already in effect, because scripts take that code as the approval.
     pub fn outcome(&self, apply: &str) -> Result {
         if let Some(rejection) = &self.rejection {
             let verb = self.would.split_once(", with ").map_or(&*self.would, |(verb, _)| verb);
@@ -96,7 +97,8 @@ impl Plan {
             return Err(Failure { what, ..rejection.clone() });
         }
         if self.was_so {
-            return Ok(());
+            let what = format!("{}: no change needed; the command would be accepted.", self.object);
+            return Err(Failure::new(Exit::WouldChange, what).next(apply));
         }
         Err(warned(plan_result(&self.checks, &self.object, &self.would, apply), &self.warnings))
     }
@@ -139,11 +141,10 @@ fn is_unanswered(failure: &Failure) -> bool {
     failure.gave_up || matches!(failure.exit, Exit::Unknown | Exit::Unreachable)
 }
 
-/// A dry run executes nothing, so its outcome is never in doubt.
+/// A dry run executes nothing, so its message leaves no doubt about that.
 fn unanswered(what: String, failure: Failure) -> Failure {
-    let exit = if failure.exit == Exit::Unknown { Exit::Failed } else { failure.exit };
     let why = failure.why.iter().map(|why| why.replace("; the request may have been executed", ""));
-    Failure { what, exit, why: why.collect(), gave_up: true, ..failure }
+    Failure { what, why: why.collect(), gave_up: true, ..failure }
 }
 
 /// The exit code of a plan: a check fails, or something would change.
@@ -248,7 +249,9 @@ mod tests {
     #[test]
     fn the_nodes_overrule_the_client() {
         assert_eq!(judged(false, Ok(false)).unwrap_err().exit, Exit::WouldChange);
-        assert_eq!(judged(true, Ok(true)), Ok(()));
+        let in_effect = judged(true, Ok(true)).unwrap_err();
+        assert_eq!((in_effect.exit, in_effect.next.as_deref()), (Exit::WouldChange, Some("again")));
+        assert!(in_effect.what.contains("no change needed"), "{in_effect}");
         let exists = || error(Problem::new(Reason::DatabaseExists, "it exists").to_status());
         let rejected = judged(true, exists()).unwrap_err();
         assert_eq!(rejected.to_string(), "DB1 would not be created.\n  it exists");
@@ -266,9 +269,9 @@ mod tests {
     }
 
     #[test]
-    fn a_dry_run_without_a_response_is_no_approval_and_leaves_no_doubt() {
+    fn a_dry_run_without_a_response_is_no_approval() {
         let failure = judged(true, error(Status::deadline_exceeded("late"))).unwrap_err();
-        assert_eq!(failure.exit, Exit::Failed);
+        assert_eq!(failure.exit, Exit::Unknown);
         assert_eq!(failure.what, "Cannot check whether DB1 would be created.");
     }
 

@@ -1,5 +1,6 @@
 //! The nodes that may be asked, as the caller knows them.
 
+use std::fmt;
 use std::path::PathBuf;
 
 use host_port::HostPort;
@@ -35,6 +36,15 @@ impl Known {
     pub fn at(address: &HostPort) -> Self {
         let (admin, clients) = (address.clone(), address.clone());
         Self { id: None, name: address.to_string(), admin, clients }
+    }
+}
+
+impl fmt::Display for Known {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.name == self.admin.to_string() {
+            true => f.write_str(&self.name),
+            false => write!(f, "{} ({})", self.name, self.admin),
+        }
     }
 }
 

@@ -8,18 +8,21 @@
 //! | forked | two lineages serve |
 //! | outage | a database needs an operator or the lost nodes, or has not been served for two minutes |
 //! | issue | service is interrupted, but an election or the automatic site failover should restore it |
-//! | at risk | everything is served, but something has failed, or no other copy may take over |
+//! | at risk | everything is served, but something has failed or does not respond, or no other copy may take over |
 //! | well | otherwise |
 
 pub mod causes;
 pub mod outlook;
 
-use dag_api::admin::v1::{CopyAilment, CopyStatus, GateState, GetStatusResponse, NodeState};
+use dag_api::admin::v1::{
+    CopyAilment, CopyStatus, DatabaseCopy, GateState, GetStatusResponse, NodeState, SiteStatus,
+};
 use dag_types::DatabaseId;
 use serde::Serialize;
 
+use crate::admin::{Survey, Unanswered};
 use crate::names::Names;
-use crate::view::{copies, gates, status};
+use crate::view::{copies, gates, sites, status};
 use crate::words::span;
 use causes::Cause;
 use outlook::Outlook;
@@ -104,13 +107,16 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// The verdict on the responses of all nodes that answered, the best first.
-    pub fn of(responses: &[GetStatusResponse]) -> Self {
+    /// The verdict on what the nodes have answered.
+    pub fn of(Survey { responses, unanswered }: &Survey) -> Self {
         let Some(best) = responses.first().filter(|best| status::knows_databases(best)) else {
             return Self::unknown(responses);
         };
         let causes = causes::of(best, responses);
-        let (state, summary, action) = judge(best, responses, &causes);
+        let (state, summary, action) = match judge(best, responses, &causes) {
+            (State::Well, ..) if !unanswered.is_empty() => unconfirmed(unanswered),
+            judged => judged,
+        };
         Self { state, summary, action, causes, outlook: Outlook::of(best, responses) }
     }
 
@@ -132,6 +138,18 @@ impl Verdict {
         let causes = best.map(|best| causes::of(best, &[])).unwrap_or_default();
         Self { state: State::Unknown, summary, action, causes, outlook: None }
     }
+}
+
+/// The caller notices a failure before the nodes do.
+fn unconfirmed(unanswered: &[Unanswered]) -> (State, String, Action) {
+    let nodes = listed(&unanswered.iter().map(|it| &it.node).collect::<Vec<_>>());
+    let summary =
+        format!("{nodes} did not respond to this command, but no node reports a failure yet");
+    let why = format!(
+        "a failure shows within five seconds; if none does, check --nodes and the network from \
+         this machine to {nodes}"
+    );
+    (State::AtRisk, summary, Action::wait(&why))
 }
 
 fn without_knowledge(best: &GetStatusResponse) -> (String, Action) {
@@ -209,7 +227,7 @@ fn served(best: &GetStatusResponse, causes: &[Cause], action: Action) -> (State,
     };
     let risk = causes.first().filter(|cause| cause.is_risk());
     if let Some(cause) = risk {
-        let action = if status::is_only_starting(best) { Action::wait_for_start() } else { action };
+        let action = passing(best, cause).unwrap_or(action);
         return (State::AtRisk, format!("{all}, but {}", cause.summary), action);
     }
     if !status::is_healthy(best) {
@@ -233,6 +251,32 @@ fn served(best: &GetStatusResponse, causes: &[Cause], action: Action) -> (State,
             (State::Well, summary, action)
         }
     }
+}
+
+/// The advice to wait, if a risk ends without an operator.
+fn passing(best: &GetStatusResponse, cause: &Cause) -> Option<Action> {
+    use CopyStatus::{Initializing, Mounting, Resynchronizing, Seeding};
+    if status::is_only_starting(best) {
+        return Some(Action::wait_for_start());
+    }
+    let is_meant = |site: &&SiteStatus| {
+        let mut nodes = sites::data_nodes(best, &site.name).flat_map(|it| &it.node);
+        cause.code == "GATE_CLOSED" && nodes.any(|node| cause.is_about(node.node_id))
+    };
+    if let Some(SiteStatus { name, .. }) = best.sites.iter().filter(|it| !it.started).find(is_meant)
+    {
+        return Some(Action::wait(&format!(
+            "{name} was declared lost, and rejoins once its copies are rebuilt; `dagctl site \
+             status` shows the progress"
+        )));
+    }
+    let is_prepared = |copy: &DatabaseCopy| {
+        matches!(copy.status(), Initializing | Mounting | Resynchronizing | Seeding)
+    };
+    let mut copies = best.copies.iter().filter(|copy| cause.is_about_database(copy.database_id));
+    let why = format!("copies are being prepared, and `{WAIT}` returns when they are ready");
+    (cause.is_unexplained() && copies.any(is_prepared))
+        .then(|| Action { command: Some(WAIT.to_owned()), ..Action::wait(&why) })
 }
 
 /// What is not served, and the longest time for which it has not been, if the node reports that.

@@ -154,13 +154,13 @@ impl World {
 type Change = fn(&mut World) -> &mut World;
 
 fn verdict(change: Change) -> Verdict {
-    Verdict::of(&change(&mut World::new()).0)
+    Verdict::of(&Survey { responses: change(&mut World::new()).0.clone(), unanswered: Vec::new() })
 }
 
 #[test]
 fn each_situation_has_its_headline_and_the_action_that_helps() {
     // The last column is the command, `wait`, or nothing.
-    let rows: [(Change, &str, &str); 21] = [
+    let rows: [(Change, &str, &str); 24] = [
         (|it| it, "WELL: DB1 is served", ""),
         (
             |it| it.find("TLS_CERTIFICATE_ENDS", (5, 0), ""),
@@ -200,6 +200,30 @@ fn each_situation_has_its_headline_and_the_action_that_helps() {
         (
             |it| it.with(|best| best.copies[10].set_status(CopyStatus::Resynchronizing)),
             "AT RISK: DB1 is served, but DB1 on a2 is Resynchronizing",
+            "wait",
+        ),
+        // A database has just been created.
+        (
+            |it| {
+                it.find("DATABASE_REDUNDANCY", (0, DB1), "").find(
+                    "COPY_INITIALIZING",
+                    (2, DB1),
+                    "",
+                );
+                it.with(|best| best.copies[10].set_status(CopyStatus::Initializing))
+            },
+            "AT RISK: DB1 is served, but found DATABASE_REDUNDANCY",
+            WAIT,
+        ),
+        (
+            |it| it.lose(&[4], "").with(|best| best.copies[10].set_status(CopyStatus::Seeding)),
+            "AT RISK: DB1 is served, but b2 has been unreachable for 9.2 s",
+            "",
+        ),
+        // A site that was declared lost has returned.
+        (
+            |it| it.find("GATE_CLOSED", (3, 0), "").with(|best| best.sites[1].started = false),
+            "AT RISK: DB1 is served, but found GATE_CLOSED",
             "wait",
         ),
         (
@@ -279,7 +303,7 @@ fn each_situation_has_its_headline_and_the_action_that_helps() {
         assert_eq!(verdict.action.command.as_deref().unwrap_or(wait), action, "{verdict:#?}");
         assert!(verdict.state == State::Well || !verdict.action.advice.is_empty(), "{headline}");
     }
-    assert_eq!(Verdict::of(&[]).state, State::Unknown);
+    assert_eq!(Verdict::of(&Survey::default()).state, State::Unknown);
 }
 
 #[test]
@@ -369,4 +393,17 @@ fn the_four_questions_are_answered_with_no_more_than_is_known() {
     }
     let missing = verdict(World::lose_alpha).outlook.unwrap().missing.why;
     assert!(missing.contains("after 2025-12-22T10:40:00.9Z"), "{missing}");
+}
+
+#[test]
+fn a_node_that_does_not_respond_is_reported_before_the_others_miss_it() {
+    let silent = |node: &str| Unanswered { node: node.into(), why: "late".into() };
+    let of = |world: &mut World| {
+        let unanswered = vec![silent("a1"), silent("a2")];
+        Verdict::of(&Survey { responses: world.0.clone(), unanswered })
+    };
+    let early = of(&mut World::new());
+    assert!(early.headline().starts_with("AT RISK: a1 and a2 did not respond"), "{early:#?}");
+    assert!(early.action.wait);
+    assert_eq!(of(World::new().lose_alpha()), verdict(World::lose_alpha));
 }

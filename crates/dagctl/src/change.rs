@@ -100,8 +100,8 @@ pub fn show_plan(plan: &Plan, form: Form) -> Result {
 
 /// Shows a plan that the command `apply` executes. Returns its exit code.
 pub fn show_plan_for(plan: &Plan, apply: &str, form: Form) -> Result {
-    if form == Form::Json || plan.was_so {
-        form.print(plan, |plan| format!("{}: no change needed", plan.object))?;
+    if form == Form::Json {
+        form.print(plan, |_| String::new())?;
     }
     plan.outcome(apply)
 }

@@ -216,18 +216,13 @@ pub async fn run(cli: Cli) -> Result {
     }
     let deadline = Invocation::current().deadline(cli.timeout);
     let admin = cli.target.resolve().map(|target| Admin::within(target, deadline.clone()));
+    let admin = admin.map(|admin| admin.changing_nothing(Invocation::current().changes_nothing));
     let needs_others = cli.command.needs_others();
     let work = waiting::limit(&deadline, Box::pin(carry_out(cli, &admin, &deadline)));
     let Ok(admin) = &admin else { return work.await };
     let done = if needs_others { waiting::tell(admin, form, work).await } else { work.await };
     match done {
         Ok(()) => Ok(()),
-        // An unanswered call leaves no doubt if it could not have changed anything.
-        Err(failure @ Failure { exit: exit::Exit::Unknown, gave_up: true, .. })
-            if Invocation::current().changes_nothing =>
-        {
-            Err(Failure { exit: exit::Exit::Failed, ..failure })
-        }
         Err(failure) => Err(identity::explain(failure, admin).await),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dag_admin::plan::explain_unsupported;
 use dag_client::{Client, Options};
 
 use crate::admin::Admin;
@@ -38,6 +39,17 @@ pub fn cannot(what: impl Into<String>) -> impl FnOnce(dag_client::Error) -> Fail
     move |error| failure(format!("Cannot {}.", what.into()), &error)
 }
 
+/// For the error of a dry run, which a node of an earlier release does not know.
+pub fn rejected_plan(mailbox: &str) -> impl FnOnce(dag_client::Error) -> Failure {
+    let what = format!("Mailbox {mailbox} would not be changed.");
+    move |error| match error {
+        dag_client::Error::Foreign { status, .. } => {
+            Failure::of_status(what, &explain_unsupported(*status))
+        }
+        error => failure(what, &error),
+    }
+}
+
 /// What the client library says, in the words of `dagctl`.
 pub fn failure(what: impl Into<String>, error: &dag_client::Error) -> Failure {
     match error {
@@ -45,10 +57,9 @@ pub fn failure(what: impl Into<String>, error: &dag_client::Error) -> Failure {
         dag_client::Error::Foreign { status, .. } => Failure::of_status(what, status).why(error),
         dag_client::Error::TimedOut { patience, outcome, last } => {
             let (exit, but) = match outcome {
-                dag_client::Outcome::Unknown if !Invocation::current().changes_nothing => {
-                    (Exit::Unknown, "; the request may have been executed")
-                }
-                _ => (Exit::Failed, ""),
+                dag_client::Outcome::NotCarriedOut => (Exit::Failed, ""),
+                _ if Invocation::current().changes_nothing => (Exit::Unknown, ""),
+                _ => (Exit::Unknown, "; the request may have been executed"),
             };
             let gave_up = format!("gave up after {:.0} s{but}", patience.as_secs_f64());
             let failure = Failure::new(exit, what).why(gave_up).why(format!("last error: {last}"));

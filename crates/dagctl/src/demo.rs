@@ -124,7 +124,7 @@ impl Story<'_> {
         self.verify(&admin, times).await?;
         status::wait_healthy(&admin).await?;
         // Programs get the summary alone.
-        let shown = dag_admin::view::status::shown(&admin.get_statuses().await?);
+        let shown = dag_admin::view::status::shown(&admin.survey().await?);
         self.form.say(format!("\n{}", status::show(&shown)));
         Ok(())
     }

@@ -12,7 +12,7 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 23] = [
+const BULK: [&str; 21] = [
     "cert",
     "completion",
     "db verify",
@@ -27,8 +27,6 @@ const BULK: [&str; 23] = [
     "mail recoverable",
     "mail restore",
     "mailbox apply-retention",
-    "mailbox create",
-    "mailbox delete",
     "mailbox list",
     "man",
     "snapshot fetch",
@@ -37,6 +35,9 @@ const BULK: [&str; 23] = [
     "snapshot messages",
     "snapshot verify",
 ];
+
+/// Commands that are bulk commands only with a file, or with several values of this argument.
+const LISTS: [(&str, &str); 2] = [("mailbox create", "addresses"), ("mailbox delete", "mailboxes")];
 
 /// Commands that work through databases or follow an operation, unless they only plan.
 const FOLLOWING: [&str; 18] = [
@@ -96,7 +97,11 @@ impl Invocation {
         let changes_nothing = source("plan").is_none() || is_typed("plan") || is_typed("dry_run");
         let target = TARGET.into_iter().filter_map(typed).collect();
         let it = Self { path: words.join(" "), target, changes_nothing, is_short: false };
+        let has_list = |(path, id): (&str, &str)| {
+            it.path == path && leaf.get_raw(id).is_none_or(|values| values.len() > 1)
+        };
         let is_long = it.is_among(&BULK)
+            || LISTS.into_iter().any(has_list)
             || (it.is_among(&FOLLOWING) && !changes_nothing)
             || (WATCHING.into_iter().any(is_typed) && !is_typed("plan"));
         Self { is_short: !is_long, ..it }
@@ -157,6 +162,10 @@ mod tests {
             ("db move-path DB1 --to /x", true, false),
             ("copy seed DB1@n1 --follow", false, false),
             ("mail import x --to a@example.org --plan", false, true),
+            ("mailbox create a@example.org", true, false),
+            ("mailbox create a@example.org b@example.org", false, false),
+            ("mailbox create --from users.csv --plan", false, true),
+            ("mailbox delete a@example.org --plan", true, true),
             ("mailbox set-quota a@example.org --hold true", true, false),
         ] {
             let found = typed(line);

@@ -144,7 +144,7 @@ pub async fn holders(admin: &Admin) -> Result<Vec<Holder>> {
     Ok(status.nodes.iter().filter(|node| !node.witness).filter_map(holder).collect())
 }
 
-/// Asks every node for its snapshots of a database, or of all (empty).
+/// Asks every node for its snapshots of a database, or of all (empty). Fails if none lists them.
 pub async fn list(admin: &Admin, database: &str) -> Result<Listed> {
     let holders = holders(admin).await?;
     let ask = |holder: &Holder| {
@@ -155,8 +155,13 @@ pub async fn list(admin: &Admin, database: &str) -> Result<Listed> {
             (holder, answer)
         }
     };
+    let answers = join_all(holders.iter().map(ask)).await;
+    let errors: Vec<&Status> = answers.iter().filter_map(|(_, it)| it.as_ref().err()).collect();
+    if let Some(status) = errors.first().filter(|_| errors.len() == answers.len()) {
+        return Err(Failure::of_status("No node has listed its snapshots.", status));
+    }
     let mut listed = Listed::default();
-    for (holder, answer) in join_all(holders.iter().map(ask)).await {
+    for (holder, answer) in answers {
         match answer {
             Ok(answer) => {
                 let now = answer.now.map_or(0, |now| millis(&now));

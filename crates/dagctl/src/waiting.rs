@@ -37,7 +37,7 @@ pub async fn limit<T>(deadline: &Deadline, work: impl Future<Output = Result<T>>
     let what =
         format!("The command did not finish within {}.", span(deadline.span().as_millis() as u64));
     let failure = match Invocation::current().changes_nothing {
-        true => Failure::new(Exit::Failed, what),
+        true => Failure::new(Exit::Unknown, what),
         false => Failure::new(Exit::Unknown, what).why("the change may still be applied"),
     };
     Err(Failure { gave_up: true, ..failure.next("dagctl status") })

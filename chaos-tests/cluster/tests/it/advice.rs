@@ -159,6 +159,33 @@ async fn waiting_helps_where_the_site_fails_over_automatically() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_database_is_waited_for() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Secured::up(Scratch::shape("two-servers")).await?;
+    for database in ["DB2", "DB3", "DB4"] {
+        cluster.dagctl(["db", "create", database])?;
+        let is_over =
+            |it: &Value| it["verdict"]["state"] == "well" || it["verdict"]["wait"] != true;
+        let status = ask::wait_for(&cluster, "the waiting ends", CALM, is_over)?;
+        ensure!(status["verdict"]["state"] == "well", "{:#}", status["verdict"]);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_that_fails_is_not_called_done() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Secured::up(Scratch::shape("two-servers")).await?;
+    let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
+    cluster.dagctl(["node", "block", &passive])?;
+    let drained = cluster.try_dagctl(["node", "drain", &active])?;
+    let said = text(&drained);
+    let headline = format!("{active} is in maintenance, but databases are still active there");
+    ensure!(drained.status.code() == Some(4) && said.starts_with(&headline), "{said}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn blocked_nodes_are_reported_before_and_after_they_matter() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;

@@ -39,7 +39,7 @@ const ARGUMENTS: [(&str, &str); 17] = [
 ];
 
 /// The DAG, its databases, its snapshot and an operation exist in every state, and no command changes anything.
-const NEVER_TRUE: [&str; 14] = [
+const NEVER_TRUE: [&str; 15] = [
     "There is no DAG",
     "there is no DAG yet",
     "Next: dagctl dag create",
@@ -53,11 +53,18 @@ const NEVER_TRUE: [&str; 14] = [
     "may have been executed",
     "may still be applied",
     "continues in the background",
+    "an older program",
     "panicked",
 ];
 /// These are false while no database is served.
-const FALSE_IN_AN_OUTAGE: [&str; 4] =
-    [": HEALTHY", "each database can lose", "where it should be", "0 sound cop"];
+const FALSE_IN_AN_OUTAGE: [&str; 6] = [
+    ": HEALTHY",
+    "each database can lose",
+    "where it should be",
+    "0 sound cop",
+    "alpha continues",
+    "alpha takes over",
+];
 /// A list that succeeds has this in it.
 const LISTED: [(&str, &str); 9] = [
     ("copies", "DB1"),
@@ -144,7 +151,6 @@ fn cases(stage: &Stage) -> anyhow::Result<Vec<Case>> {
 fn judge(case: &Case, state: State, ending: &Ending) -> anyhow::Result<()> {
     let Ending { code, words, .. } = ending;
     ensure!(*code != 2, "the command line is invalid");
-    ensure!(*code != 5, "it changes nothing, so no outcome is in doubt");
     let is_outage = matches!(state, State::SiteFrozen | State::NoMajority);
     let in_outage = FALSE_IN_AN_OUTAGE.iter().filter(|_| is_outage);
     if let Some(statement) = NEVER_TRUE.iter().chain(in_outage).find(|it| words.contains(**it)) {
@@ -159,7 +165,7 @@ fn judge(case: &Case, state: State, ending: &Ending) -> anyhow::Result<()> {
         // A second creation of the DAG needs every node.
         ensure!(*code != 6 || case.path == "dag create", "it got no answer");
         let is_late = words.contains("did not finish within") || words.contains("gave up after");
-        ensure!(!is_late, "it ran out of time");
+        ensure!(!is_late && *code != 5, "it ran out of time");
     }
     if matches!(state, State::FirstSecond | State::EmptyNode) {
         for next in words.lines().filter_map(|line| line.strip_prefix("Next: dagctl ")) {
@@ -224,6 +230,18 @@ async fn sweep(states: &[State]) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn slice_with_one_node_frozen() -> anyhow::Result<()> {
     sweep(&[State::NodeFrozen]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_alone_leads_to_the_nodes_that_have_the_data() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let stage = Stage::up().await?;
+    let mut cases = cases(&stage)?;
+    let witness = stage.cluster.node("w")?.admin;
+    cases.iter_mut().for_each(|case| case.line += &format!(" --nodes {witness}"));
+    let faults = run(&stage, State::Healthy, &cases);
+    ensure!(faults.is_empty(), "{}", faults.join("\n"));
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

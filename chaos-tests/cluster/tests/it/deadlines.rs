@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::ask::{self, Ending};
 use cluster::secured::{ANN, CALM, Secured};
+use cluster::states::{Stage, State};
 use dag_client::{Client, Options, Tls};
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -56,6 +57,15 @@ async fn a_silent_port_and_half_a_handshake_are_named_and_passed_over() -> anyho
         let unfinished = ["began the TLS handshake but did not finish", "Next: "];
         expect(cluster.command_as("operator", &at(&half)), 6, &unfinished)?;
     }
+    let wrong_port = format!("status --nodes {}", cluster.node("n1")?.clients);
+    expect(cluster.command_as("operator", &wrong_port), 6, &["not a node's `listen.admin`"])?;
+    let unanswered =
+        ["AT RISK: ", "did not respond to this command", &format!("No status from {mute}")];
+    expect(
+        cluster.command_as("operator", &format!("status --nodes {mute},{live}")),
+        0,
+        &unanswered,
+    )?;
     for command in
         ["db list", "events", "mailbox list", "access whoami", "node limit n1 --maximum-active 5"]
     {
@@ -84,7 +94,16 @@ async fn a_slow_name_is_waited_for_until_the_deadline_and_no_longer() -> anyhow:
     };
     expect(slow("600", " --timeout 1"), 6, &["did not resolve in time", "IP address"])?;
     expect(slow("600", &format!(",{node}")), 0, &["n1"])?;
-    expect(slow("3", ""), 0, &["n1"]).map(drop)
+    expect(slow("3", ""), 0, &["n1"])?;
+
+    // For a mail client, the lookup outlasts the limits of a connection and of an attempt.
+    cluster.dagctl(["db", "create", "DB1"])?;
+    let mut front_end = Command::new(cluster.bins().join("examples/front_end"));
+    front_end.arg(format!("http://n1.test:{}", cluster.node("n1")?.clients.port())).arg(ANN);
+    front_end.envs(slow("3", "").get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let ending = ask::within(front_end, CALM)?;
+    ensure!(ending.code == 0 && ending.took >= Duration::from_secs(3), "{ending:?}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,7 +112,7 @@ async fn a_nodes_certificate_is_told_to_use_an_operators() -> anyhow::Result<()>
     let cluster = Secured::single("").await?;
     cluster.certify("operator", &["vera"])?;
     cluster.grant("vera=viewer")?;
-    for command in ["events", "mailbox list", "node drain n1"] {
+    for command in ["events", "mailbox list", "snapshot list", "node drain n1"] {
         let parts = ["a node's certificate", "Next: use an operator's", "HOLDFAST_TLS_CERTIFICATE"];
         expect(cluster.command_as("n1", command), 1, &parts)?;
     }
@@ -127,6 +146,20 @@ async fn a_long_command_ends_without_progress_and_goes_on_with_it() -> anyhow::R
         ensure!(ending.code != 0 && ending.words.contains("gave up after 2 s"), "{ending:?}");
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_times_out_exits_with_5_and_a_stale_list_is_marked() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut stage = Stage::up().await?;
+    ensure!(!expect(stage.command("mailbox list")?, 0, &[ANN])?.words.contains("STALE"));
+    stage.enter(State::SiteFrozen).await?;
+    for read in ["mail list", "mailbox show"] {
+        let ending =
+            expect(stage.command(&format!("{read} {ANN} --timeout 4"))?, 5, &["Cannot read"])?;
+        ensure!(!ending.words.contains("executed"), "{ending:?}");
+    }
+    expect(stage.command("mailbox list")?, 0, &[ANN, "POSSIBLY STALE"]).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

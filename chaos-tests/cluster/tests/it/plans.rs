@@ -1,5 +1,7 @@
 //! For every command that changes something, the plan and the real run agree, whatever state the DAG is in.
 
+mod prepared;
+
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
@@ -210,7 +212,12 @@ impl Trial {
         eprintln!("{:?}, {:?}: {line}", plan.status.code(), run.status.code());
         let both = || format!("plan: {}\n`{real}`: {}", told(plan), told(&run));
         ensure!(plan.status.code() != Some(2), "the command line is invalid\n{}", both());
-        ensure!(plan.status.code() != Some(5), "a plan leaves doubt\n{}", both());
+        let doubts = ["may have been executed", "may still be applied"];
+        ensure!(
+            !doubts.iter().any(|it| told(plan).contains(it)),
+            "a plan leaves doubt\n{}",
+            both()
+        );
         ensure!(is_approved == (run.status.success() || is_pending), "they disagree\n{}", both());
         if self.state == State::Healthy {
             ensure!(is_approved == is_accepted, "both are wrong\n{}", both());
@@ -289,11 +296,18 @@ fn every_changing_command_has_a_case() -> anyhow::Result<()> {
     let changing: BTreeSet<&str> =
         changing.filter_map(|section| Some(section.split_once(" [OPTIONS]")?.0)).collect();
     ensure!(changing.len() >= 45, "only these commands were found: {changing:?}");
-    let has_case = |path: &&str| {
-        all_cases().any(|(line, _)| format!("{line} ").starts_with(&format!("{path} ")))
+    let is_among = |path: &str, lines: &[&str]| {
+        lines.iter().any(|line| format!("{line} ").starts_with(&format!("{path} ")))
     };
+    let all: Vec<&str> = all_cases().map(|(line, _)| *line).collect();
+    let accepted = all_cases().filter(|(_, is_accepted)| *is_accepted).map(|(line, _)| *line);
+    let accepted: Vec<&str> = accepted.chain(prepared::ACCEPTED).collect();
+    let has_case = |path: &&str| is_among(path, &all) && is_among(path, &accepted);
     let uncovered: Vec<&str> = changing.into_iter().filter(|path| !has_case(path)).collect();
-    ensure!(uncovered.is_empty(), "add a case for each of {uncovered:?}");
+    ensure!(
+        uncovered.is_empty(),
+        "add a case, and one that is accepted, for each of {uncovered:?}"
+    );
     Ok(())
 }
 
@@ -319,6 +333,29 @@ async fn no_plan_changes_anything() -> anyhow::Result<()> {
     all_cases().try_for_each(|(line, _)| trial.plan(line).map(drop))?;
     let after = state()?;
     ensure!(before == after, "before: {before:#?}\nafter: {after:#?}");
+    Ok(())
+}
+
+/// Scripts were written against the codes of the releases, in which only some plans exit with 0.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_without_effect_keeps_its_released_exit_code() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let stage = Stage::up().await?;
+    for (line, code) in [
+        ("dag set --snapshots-kept 3", 10),
+        ("dag hook remove gate-closed pager", 10),
+        ("node limit b2 --maximum-active 9", 10),
+        ("copy resume DB1@b2", 10),
+        ("mailbox move ann@example.org --to DB1", 10),
+        ("node allow b2", 0),
+        ("node undrain b2", 0),
+        ("site activate alpha", 0),
+    ] {
+        ask::json(&stage.cluster, line)?;
+        let plan = stage.run(&format!("{line} --plan"))?;
+        ensure!(plan.status.code() == Some(code), "{line}: {}", told(&plan));
+        ensure!(code == 0 || told(&plan).contains("no change needed"), "{line}: {}", told(&plan));
+    }
     Ok(())
 }
 

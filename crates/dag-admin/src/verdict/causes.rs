@@ -79,6 +79,19 @@ impl Cause {
         self.severity == "ERROR" || matches!(&*self.code, "NO_FAILOVER_TARGET" | "COPY_SUSPENDED")
     }
 
+    pub(super) fn is_about(&self, node: u64) -> bool {
+        self.nodes.contains(&node)
+    }
+
+    pub(super) fn is_about_database(&self, database: u64) -> bool {
+        self.databases.contains(&database)
+    }
+
+    /// Whether it is a consequence for which no failed node or copy accounts.
+    pub(super) fn is_unexplained(&self) -> bool {
+        CONSEQUENCES.contains(&&*self.code)
+    }
+
     fn new(code: &str, severity: Severity, summary: String, action: Action) -> Self {
         Self {
             code: code.to_owned(),

@@ -8,6 +8,7 @@ use super::copies::{self, CopyLine};
 use super::databases::{self, DatabaseLine};
 use super::gates;
 use super::witness_logs::{self, WitnessLine};
+use crate::admin::{Survey, Unanswered};
 use crate::names::Names;
 use crate::verdict::Verdict;
 use crate::words::{hex, state_name};
@@ -85,6 +86,8 @@ pub struct Shown {
     pub message: String,
     /// The groups without an active copy, and since when.
     pub interruptions: Vec<InterruptionLine>,
+    /// The nodes that were asked and gave no status.
+    pub unanswered: Vec<Unanswered>,
     pub verdict: Verdict,
 }
 
@@ -142,9 +145,9 @@ pub fn is_only_starting(status: &GetStatusResponse) -> bool {
         && errors(status).all(|code| OF_A_START.contains(&code))
 }
 
-/// A status as people see it, from the responses of all nodes that answered, the best first. There must be one.
-pub fn shown(responses: &[GetStatusResponse]) -> Shown {
-    let status = &responses[0];
+/// A status as people see it. There must be a response.
+pub fn shown(survey: &Survey) -> Shown {
+    let status = &survey.responses[0];
     let names = Names::of(status);
     let control = status.control.clone().unwrap_or_default();
     let interruption = |known: &Interruption| InterruptionLine {
@@ -179,7 +182,8 @@ pub fn shown(responses: &[GetStatusResponse]) -> Shown {
         warnings: warning_lines(status, &names),
         message: status.message.clone(),
         interruptions: status.interruptions.iter().map(interruption).collect(),
-        verdict: Verdict::of(responses),
+        unanswered: survey.unanswered.clone(),
+        verdict: Verdict::of(survey),
     }
 }
 

@@ -416,9 +416,16 @@ pub async fn list(db: Option<String>, admin: &Admin, form: Form) -> Result {
         undelete_until: time(entry.deleted_until_ms),
         moving_to: text(entry.moving_to),
     };
-    let entries = entries(&db.unwrap_or_default(), admin).await?;
-    let lines: Vec<MailboxLine> = entries.into_iter().map(line).collect();
-    form.print(&lines, |lines| show(lines))
+    let db = db.unwrap_or_default();
+    let (entries, status) = tokio::join!(entries(&db, admin), admin.get_status());
+    let lines: Vec<MailboxLine> = entries?.into_iter().map(line).collect();
+    form.print(&lines, |lines| show(lines))?;
+    if status.is_ok_and(|it| it.warnings.iter().any(|it| it.code == "DIRECTORY_NOT_MOUNTED")) {
+        form.say(
+            "POSSIBLY STALE: the directory has no active copy. Recent changes may be missing.",
+        );
+    }
+    Ok(())
 }
 
 /// Mailboxes as a table.

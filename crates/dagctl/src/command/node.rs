@@ -194,9 +194,10 @@ async fn plan(
         Change::Node(_) => ("be allowed to serve again", now.is_empty()),
         _ => ("have these limits", false),
     };
+    let is_limit = matches!(change, Change::Limits(_));
     let plan = Plan::new(&node, verb, Vec::new()).ask_leader(proposed(change), admin).await?;
     let is_unjudged = plan.checks.iter().any(|check| check.not_checked);
-    match plan.was_so || (is_unjudged && seems_so) {
+    match (plan.was_so && !is_limit) || (is_unjudged && seems_so) {
         true => form.print(&Changed { object: node, was_so: true, operations: Vec::new() }, words),
         false => show_plan(&plan, form),
     }
@@ -242,13 +243,18 @@ async fn drain(
     let shown = Changed { object: node.to_owned(), was_so, operations };
     form.print(&shown, |shown| match shown.operations.as_slice() {
         [] => format!("{}; nothing was active there", words(shown)),
+        lines @ [whole, ..] if whole.judge().is_err() => {
+            format!(
+                "{node} is in maintenance, but databases are still active there\n{}",
+                show_all(lines)
+            )
+        }
         lines => format!("{}\n{}", words(shown), show_all(lines)),
     })?;
     let Some(whole) = shown.operations.first() else { return Ok(()) };
     whole.judge().map_err(|failure| {
         failure.next(format!(
-            "dagctl node drain {node} --skip CHECK    (or undo the drain: dagctl node undrain \
-             {node})"
+            "dagctl node drain {node} --plan    (or undo the drain: dagctl node undrain {node})"
         ))
     })
 }

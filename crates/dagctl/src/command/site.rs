@@ -63,6 +63,9 @@ struct Activated {
     active: bool,
     /// It was so before.
     was_so: bool,
+    /// Too few of the site's nodes respond, so the rest describes nothing that can happen.
+    #[serde(skip)]
+    is_unreachable: bool,
     /// Silent sites that are given up.
     lost: Vec<String>,
     databases: Vec<Line>,
@@ -117,6 +120,9 @@ impl Object for Activated {
                     )
                 }
             };
+        }
+        if self.is_unreachable {
+            return format!("{site} cannot take over: too few of its nodes respond.");
         }
         let mut text = self.situation();
         if *wait_ms > 0 {
@@ -174,6 +180,7 @@ impl Activated {
             site,
             active: false,
             was_so: answer.was_so,
+            is_unreachable: answer.checks.iter().any(|it| it.name == "site-answers" && !it.passed),
             lost: answer.lost.clone(),
             databases: answer.databases.iter().map(|known| line(known, names)).collect(),
             token: answer.token.clone(),
@@ -358,6 +365,7 @@ mod tests {
             site: "beta".into(),
             active: false,
             was_so: false,
+            is_unreachable: false,
             lost: vec!["alpha".into()],
             databases: databases.iter().map(|known| line(known, &names)).collect(),
             token: "s1-0123456789abcdef".into(),

@@ -240,10 +240,11 @@ fn show(lines: &[Line]) -> String {
 
 async fn show_all(database: Option<String>, admin: &Admin, form: Form) -> Result {
     let name = database.unwrap_or_default();
-    let Listed { snapshots, missing } = list(admin, &name).await?;
-    if snapshots.is_empty() && !name.is_empty() {
+    let listed = list(admin, &name).await;
+    if !name.is_empty() && listed.as_ref().ok().is_none_or(|it| it.snapshots.is_empty()) {
         names::database(&admin.get_status().await?, &name)?;
     }
+    let Listed { snapshots, missing } = listed?;
     let lines = snapshots.iter().map(|(holder, found, now)| line(holder, found, *now));
     let shown = Shown { snapshots: lines.collect(), missing };
     form.print(&shown, |shown| show(&shown.snapshots))?;

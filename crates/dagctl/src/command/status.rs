@@ -7,7 +7,7 @@ use dag_admin::verdict::causes::Cause;
 use dag_admin::verdict::{State, Verdict};
 use dag_admin::view::status::{NodeLine, Shown, shown};
 
-use crate::admin::Admin;
+use crate::admin::{Admin, Survey};
 use crate::command::{copies, db, witness_logs};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -40,14 +40,14 @@ pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
     let end = std::time::Instant::now() + admin.patience();
     let started = std::time::Instant::now() + START.min(admin.patience() / 2);
     loop {
-        let responses = admin.get_statuses().await;
-        if responses.as_ref().is_ok_and(|all| all[0].is_starting())
+        let survey = admin.survey().await;
+        if survey.as_ref().is_ok_and(|it| it.responses[0].is_starting())
             && std::time::Instant::now() < started
         {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         }
-        let shown = responses.map(|all| shown(&all));
+        let shown = survey.map(|it| shown(&it));
         if args.wait_healthy {
             match &shown {
                 Ok(shown) if shown.healthy => return form.print(shown, show),
@@ -82,7 +82,7 @@ pub async fn wait_healthy(admin: &Admin) -> Result {
 fn unanswered(form: Form, failure: Failure) -> Failure {
     if form == Form::Table && failure.exit == Exit::Unreachable {
         // The failure is what counts, also if standard output is closed.
-        let _ = form.print(&Verdict::of(&[]), Verdict::headline);
+        let _ = form.print(&Verdict::of(&Survey::default()), Verdict::headline);
     }
     failure
 }
@@ -154,6 +154,10 @@ pub fn show(shown: &Shown) -> String {
     if !shown.nodes.is_empty() {
         text.push_str(&show_programs(&shown.nodes));
         text.push_str(&format!("\n\n{}", show_nodes(&shown.nodes)));
+    }
+    let is_down = |name: &str| shown.nodes.iter().any(|it| it.name == name && !it.reachable);
+    for silent in shown.unanswered.iter().filter(|it| !is_down(&it.node)) {
+        text.push_str(&format!("\nNo status from {}: {}", silent.node, silent.why));
     }
     if !shown.databases.is_empty() {
         text.push_str(&format!("\n\n{}", db::show(&shown.databases)));
@@ -315,7 +319,7 @@ mod tests {
             message: "Run dagctl dag create.".into(),
             ..GetStatusResponse::default()
         };
-        let shown = shown(&[status]);
+        let shown = shown(&Survey { responses: vec![status], ..Survey::default() });
         assert!(!shown.healthy);
         assert!(show(&shown).contains("Run dagctl dag create."));
     }

@@ -39,8 +39,8 @@ struct Times {
 pub async fn run(args: TimeArgs, admin: &Admin, form: Form) -> Result {
     let request =
         AcceptTimeRequest { plan_only: !args.accept || args.how.plan, reason: args.how.reason };
-    let answer =
-        admin.change("The time was not accepted.", ATTEMPT, &request, Client::accept_time).await?;
+    let what = if args.accept { "The time was not accepted." } else { "Cannot read the time." };
+    let answer = admin.change(what, ATTEMPT, &request, Client::accept_time).await?;
     let shown = Times {
         time: time(answer.time_ms),
         expiry_time: time(answer.expiry_time_ms),

@@ -87,9 +87,7 @@ pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         ..MoveDatabaseRequest::default()
     };
     let Some(database) = args.database else {
-        if let Some(names) = unmounted(&status).reduce(|all, name| format!("{all}, {name}")) {
-            form.say(format!("Not mounted on any node, and therefore not moved: {names}"));
-        }
+        tell_unmounted(&status, form);
         let from = args.from_node.map(|node| names.number(&node)).transpose()?;
         return all(from, order, &status, admin, form).await;
     };
@@ -131,6 +129,12 @@ async fn already_there(order: &MoveDatabaseRequest, admin: &Admin) -> Result<Opt
 fn unmounted(status: &GetStatusResponse) -> impl Iterator<Item = String> {
     let idle = status.databases.iter().filter(|database| database.active_node == 0);
     idle.map(|database| database.name.clone())
+}
+
+fn tell_unmounted(status: &GetStatusResponse, form: Form) {
+    if let Some(names) = unmounted(status).reduce(|all, name| format!("{all}, {name}")) {
+        form.say(format!("Not mounted on any node, and therefore not moved: {names}"));
+    }
 }
 
 /// Moves everything that is active on a node, or in another site than the wanted one.
@@ -318,6 +322,7 @@ pub async fn rebalance(how: &ChangeArgs, admin: &Admin, form: Form) -> Result {
         let moves = plan_balance(admin, form).await?;
         return plan_results((0..moves).map(|_| &[][..]), "be moved", &typed_command());
     }
+    tell_unmounted(&admin.get_status().await?, form);
     let doing = "Cannot move databases to their preferred copies.";
     many((What::Rebalance(Rebalance {}), &how.reason, doing), admin, form).await
 }

@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 
+use dag_admin::plan::Plan;
 use dag_client::Client;
 use dag_client::v1::{
-    Folder, ListRecoverableItemsRequest, Mailbox, RecoverableItem, RestoreRecoverableItemsRequest,
-    SpecialUse,
+    Folder, ListRecoverableItemsRequest, Mailbox, PlanItemRestoreRequest, RecoverableItem,
+    RestoreRecoverableItemsRequest, SpecialUse,
 };
 use jiff::Timestamp;
 use serde::Serialize;
@@ -13,7 +14,7 @@ use serde::Serialize;
 use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
 use crate::checks::CheckLine;
-use crate::connect::{cannot, connect};
+use crate::connect::{cannot, connect, rejected_plan};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::folders::{Folders, path};
@@ -140,14 +141,20 @@ pub async fn recover(args: &RecoverArgs, admin: &Admin, form: Form) -> Result {
     if recovery.items.is_empty() {
         return form.print(&recovery, summary);
     }
-    // Checked here as well as by the node, which could reject a later batch after storing the first.
+    let whose = format!("Mailbox {address}");
+    let would = format!("get {} back", messages(recovery.items.len()));
+    if args.plan {
+        form.print(&recovery, |recovery| show(&recovery.items))?;
+    }
+    // A node judges one batch at a time, so the command and its plan first check the sum of all.
     let checks = quota_checks(&mailbox, &recovery.items);
-    if args.plan || checks.iter().any(CheckLine::fails) {
-        if args.plan {
-            form.print(&recovery, |recovery| show(&recovery.items))?;
-        }
-        let would = format!("get {} back", messages(recovery.items.len()));
-        return Err(plan_result(&checks, &format!("Mailbox {address}"), &would, &typed_command()));
+    if checks.iter().any(CheckLine::fails) {
+        return Err(plan_result(&checks, &whose, &would, &typed_command()));
+    }
+    if args.plan {
+        let judged = dry_run(&client, args.to.as_deref(), &recovery).await;
+        let plan = Plan::new(whose, would, checks).judged(judged.map(|()| false))?;
+        return plan.outcome(&typed_command());
     }
     let restored = restore(&client, args.to.as_deref(), &mut recovery).await;
     form.print(&recovery, summary)?;
@@ -214,15 +221,52 @@ fn quota_checks(mailbox: &Mailbox, items: &[ItemLine]) -> Vec<CheckLine> {
     storage.into_iter().chain(messages).collect()
 }
 
+/// Where the items go.
+struct Routes {
+    /// The items that return to their folders.
+    returning: Vec<u64>,
+    /// The others, which go to the folder that `levels` names from the top.
+    displaced: Vec<u64>,
+    levels: Vec<String>,
+}
+
+impl Routes {
+    fn of(items: &[ItemLine], to: Option<&str>) -> Self {
+        let those = |are_displaced: bool| {
+            let is_meant = |it: &&ItemLine| (to.is_some() || it.folder.is_none()) == are_displaced;
+            items.iter().filter(is_meant).map(|it| it.item).collect()
+        };
+        let levels = to.unwrap_or(ORPHANS).split('/').map(str::to_owned).collect();
+        Self { returning: those(false), displaced: those(true), levels }
+    }
+}
+
+/// Has the node judge each request of [`restore`] without executing it.
+async fn dry_run(client: &Client, to: Option<&str>, recovery: &Recovery) -> Result {
+    let address = recovery.address.as_str();
+    let Routes { returning, displaced, levels } = Routes::of(&recovery.items, to);
+    let folders = Folders::read(client, address).await;
+    let folders = folders.map_err(cannot(format!("read mailbox {address}")))?;
+    let existing = |depth| Some((depth, folders.find(&levels[..depth])?.folder_id.clone()));
+    let (depth, folder_id) = (1..=levels.len()).rev().find_map(existing).unwrap_or_default();
+    let new_folders = levels[depth..].to_vec();
+    let elsewhere = PlanItemRestoreRequest { folder_id, new_folders, ..Default::default() };
+    for (items, target) in [(displaced, elsewhere), (returning, Default::default())] {
+        for batch in items.chunks(BATCH) {
+            let request = PlanItemRestoreRequest { item_ids: batch.to_vec(), ..target.clone() };
+            client.plan_restore(address, request).await.map_err(rejected_plan(address))?;
+        }
+    }
+    Ok(())
+}
+
 /// Counts in `recovery` what was restored, also if it fails. A repetition continues with the rest.
 async fn restore(client: &Client, to: Option<&str>, recovery: &mut Recovery) -> Result {
     let address = recovery.address.as_str();
-    let (displaced, returning): (Vec<_>, Vec<_>) =
-        recovery.items.iter().partition(|item| to.is_some() || item.folder.is_none());
+    let Routes { returning, displaced, levels } = Routes::of(&recovery.items, to);
     let mut destination = String::new();
     if !displaced.is_empty() {
-        let name = to.unwrap_or(ORPHANS);
-        let levels: Vec<String> = name.split('/').map(str::to_owned).collect();
+        let name = levels.join("/");
         let made = async {
             Folders::read(client, address).await?.make(&levels, SpecialUse::Unspecified).await
         };
@@ -231,7 +275,7 @@ async fn restore(client: &Client, to: Option<&str>, recovery: &mut Recovery) -> 
     for (items, folder_id) in [(returning, String::new()), (displaced, destination)] {
         for batch in items.chunks(BATCH) {
             let request = RestoreRecoverableItemsRequest {
-                item_ids: batch.iter().map(|item| item.item).collect(),
+                item_ids: batch.to_vec(),
                 folder_id: folder_id.clone(),
                 ..Default::default()
             };

@@ -1,25 +1,18 @@
 //! `--plan` for the commands that change mailboxes: a dry run of the requests that the command would send.
 
-use dag_admin::plan::{Plan, explain_unsupported, is_unsupported};
+use dag_admin::plan::{Plan, is_unsupported};
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::Client;
 
 use crate::admin::Admin;
 use crate::change::show_plan;
-use crate::connect::{cannot, connect, failure};
-use crate::failure::{Failure, Result};
+use crate::connect::{cannot, connect, rejected_plan};
+use crate::failure::Result;
 use crate::output::Form;
 
 /// Runs the checks of a change to one mailbox. Returns whether the requested state is already in effect.
 pub async fn dry_run(client: &Client, mailbox: &str, request: Request) -> Result<bool> {
-    let what = || format!("Mailbox {mailbox} would not be changed.");
-    match client.plan_mailbox_change(mailbox, request).await {
-        Ok(planned) => Ok(planned.was_so),
-        Err(dag_client::Error::Foreign { status, .. }) => {
-            Err(Failure::of_status(what(), &explain_unsupported(*status)))
-        }
-        Err(error) => Err(failure(what(), &error)),
-    }
+    Ok(client.plan_mailbox_change(mailbox, request).await.map_err(rejected_plan(mailbox))?.was_so)
 }
 
 /// Plans a change for each mailbox, and stops at the first that would be rejected, as the command does.
