@@ -8,6 +8,7 @@
 //! | [`health`] | `grpc.health.v1`: where a database is mounted |
 //! | [`upload`] | messages that arrive in frames |
 
+mod cancellation;
 #[cfg(test)]
 #[path = "service/fuzz_test.rs"]
 mod fuzz;

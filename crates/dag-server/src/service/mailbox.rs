@@ -59,6 +59,7 @@ use storage::state::StateError;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::cancellation::{self, Cancellation};
 use audit::{CHANGE, READ};
 use weak::Consistency;
 
@@ -201,7 +202,8 @@ impl MailboxServer {
         }
     }
 
-    /// Reads from a snapshot as new as was asked for, on a thread that may wait for the disk.
+    /// Reads from a snapshot as new as was asked for, on a thread that may wait for the disk. The view fails once the
+    /// caller has given up.
     async fn read<T: Send + 'static>(
         &self,
         database: DatabaseId,
@@ -209,8 +211,19 @@ impl MailboxServer {
         deadline: Instant,
         read: impl FnOnce(View<'_>) -> Found<T> + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
+        self.read_and_compute(database, options, deadline, |view, _| read(view)).await
+    }
+
+    /// The same for work that may compute for long between two rows.
+    async fn read_and_compute<T: Send + 'static>(
+        &self,
+        database: DatabaseId,
+        options: Option<&api::ReadOptions>,
+        deadline: Instant,
+        read: impl FnOnce(View<'_>, &Cancellation) -> Found<T> + Send + 'static,
+    ) -> Result<Seen<T>, Problem> {
         let consistency = weak::consistency(options)?;
-        let _permit = self.node.admit(database, Kind::Read, 0)?;
+        let permit = self.node.admit(database, Kind::Read, 0)?;
         deadline::check(deadline)?;
         let (reading, staleness) = match consistency {
             Consistency::Linearizable => (self.node.read(database, deadline).await?, None),
@@ -218,14 +231,18 @@ impl MailboxServer {
         };
         let token = Some(reading.token.into());
         let view = reading.view.clone();
-        let work = tokio::task::spawn_blocking(move || read(View(&*view)));
-        match calls::spend(Part::Read, work).await {
-            Ok(Ok(value)) => {
+        let work = cancellation::run(move |cancellation| {
+            // The read counts against the budget until its thread has stopped.
+            let _permit = permit;
+            read(View(&cancellation.guard(&*view)), cancellation)
+        });
+        match calls::spend(Part::Read, work).await? {
+            Ok(value) => {
                 reading.still()?;
                 self.vouches(database, consistency)?;
                 value.map(|value| Seen { value, token, staleness })
             }
-            Ok(Err(fault)) => {
+            Err(fault) => {
                 // A record that makes no sense is the same on every copy; a damaged file is not.
                 if let ReadFault::Store(StateError::Damaged { .. }) = &fault {
                     let reason = fault.to_string();
@@ -235,7 +252,6 @@ impl MailboxServer {
                 }
                 Err(status::fault(&fault, database))
             }
-            Err(_) => Err(Problem::new(Reason::Internal, "a read finished without a result")),
         }
     }
 }

@@ -30,6 +30,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use super::cancellation;
 use super::mailbox::stored;
 
 /// How long a call waits for a snapshot that is being taken.
@@ -79,12 +80,18 @@ impl SnapshotServer {
         read: impl FnOnce(View<'_>, DatabaseId) -> Result<T, ReadFault> + Send + 'static,
     ) -> Result<T, Problem> {
         let id = parse(id)?;
-        let read = move |node: &Arc<Node>| {
-            let (database, view) = node.snapshots.open(node, id)?;
-            read(View(&*view), database)
-                .map_err(|fault| node.snapshots.found_bad(node, id, &fault.to_string()))
-        };
-        self.apart(read).await
+        self.node.member()?;
+        let node = self.node.clone();
+        let work = cancellation::run(move |cancellation| {
+            let (database, view) = node.snapshots.open(&node, id)?;
+            let found = read(View(&cancellation.guard(&*view)), database);
+            found.map_err(|fault| match cancellation.check() {
+                Ok(()) => node.snapshots.found_bad(&node, id, &fault.to_string()),
+                // A cancelled read says nothing about the snapshot.
+                Err(cancelled) => Problem::new(Reason::DeadlineExceeded, cancelled.to_string()),
+            })
+        });
+        work.await?
     }
 
     async fn audit_look(

@@ -1,12 +1,14 @@
 //! Messages that no single entry can carry.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dag_api::limits::CHUNK_BYTES_MAX;
 use dag_api::mailbox::v1 as mail;
 use dag_api::{Problem, Reason};
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
-use crate::cluster::{Mail, Nodes, delivery, fetch};
+use crate::cluster::{Mail, Nodes, delivery, fetch, reference, until};
 
 const LARGE: usize = 64 << 20;
 
@@ -109,6 +111,45 @@ async fn one_byte_more_than_64_mebibytes_is_refused_before_it_is_sent() {
     assert_eq!(numbers, (Some(LARGE as u64 + 1), Some(LARGE as u64)));
 }
 
+/// The search compares 40 GB of text, which takes far longer than the test waits.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_stops_when_its_caller_gives_up() {
+    use mail::query::Condition;
+    let (nodes, _) = Nodes::with_database("single-node", &[]).await;
+    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let text = format!("Subject: large\r\n\r\n{}", "aaaaaaaaaaaaaa\r\n".repeat(1 << 18));
+    deliver(&nodes, &mailbox, "d1", &text.into()).await;
+    let absent = mail::Query { condition: Some(Condition::Body("a".repeat(15))) };
+    let any = Condition::AnyOf(mail::Queries { queries: vec![absent; 9_999] });
+    let search = mail::QueryMessagesRequest {
+        mailbox: Some(reference(&mailbox)),
+        folder_id: fetch(&mailbox, 1).folder_id,
+        query: Some(mail::Query { condition: Some(any) }),
+        ..Default::default()
+    };
+    let (mut client, web) = (nodes.mail("n1").await, nodes.cluster.node("n1").unwrap().web());
+    let has_requests = |count: u32| {
+        let page = tokio::task::block_in_place(|| testkit::http::get(web, "/metrics")).unwrap().1;
+        crate::web::value(&page, "holdfast_requests") == Some(count.into())
+    };
+    let is_idle = async || {
+        let before = nodes.cluster.figures();
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        (nodes.cluster.figures() - before).cpu < Duration::from_millis(50) && has_requests(0)
+    };
+
+    tokio::select! {
+        response = client.query_messages(search.clone()) => panic!("not cancelled: {response:?}"),
+        () = until("the search runs", async || has_requests(1)) => {}
+    }
+    until("the cancelled search stops", &is_idle).await;
+
+    let mut request = Request::new(search);
+    request.set_timeout(Duration::from_millis(500));
+    client.query_messages(request).await.unwrap_err();
+    until("the search stops at its deadline", &is_idle).await;
+}
+
 /// The active node is killed after some chunks are in the log: what they became is found by the next
 /// attempt, and the message is there once.
 #[tokio::test]
@@ -125,7 +166,7 @@ async fn the_active_node_dies_between_the_chunks_of_a_message() {
         if attempt.is_finished() {
             panic!("over before the third chunk was seen: {:?}", attempt.await);
         }
-        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
     nodes.cluster.kill(&active).unwrap();
     assert!(attempt.await.unwrap().is_err(), "it was killed before the last chunk");

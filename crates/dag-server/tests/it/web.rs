@@ -31,7 +31,7 @@ async fn until(address: SocketAddr, path: &str, wanted: impl Fn(u16, &str) -> bo
 }
 
 /// The value of a series, written as the page has it.
-fn value(page: &str, series: &str) -> Option<f64> {
+pub fn value(page: &str, series: &str) -> Option<f64> {
     let line = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.map(|value| value.parse().expect("a number"))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
-use dag_api::{BadMessage, Problem, Reason};
+use dag_api::{BadMessage, Problem};
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::{ReadFault, View};
 use mailbox::query::{self, Message, MessageFilter};
@@ -16,6 +16,7 @@ use super::content::{Content, part_of};
 use super::list::{check_ranges, ranges};
 use super::meta::{api_message, readable};
 use super::{Found, MailboxServer, Place, Seen, live_mailbox};
+use crate::service::cancellation::Cancellation;
 
 /// A page ends with the message that takes it beyond this; one message has no more content either.
 const PAGE_BYTES: usize = 1 << 20;
@@ -51,40 +52,39 @@ impl MailboxServer {
             changed_since: request.changed_since,
             ..MessageFilter::default()
         };
-        let read = self.read(place.database, options.as_ref(), deadline, move |view| {
-            if !request.content_token.is_empty() {
-                return resume(view, place, &actor, &request, deadline);
-            }
-            let highest_modseq =
-                match readable(view, place, folder, &actor, request.expected_uid_validity)? {
-                    Ok(folder) => folder.highest_modseq,
-                    Err(problem) => return Ok(Err(problem)),
-                };
-            let (mut messages, mut bytes, mut is_late) = (Vec::new(), 0, false);
-            let next_after_uid =
-                visit(view, place, folder, &filter, request.after_uid, |message| {
-                    let Some(message) = fetch(view, place, message, &request, deadline)? else {
-                        is_late = true;
-                        return Ok(ControlFlow::Break(()));
+        let read = self.read_and_compute(
+            place.database,
+            options.as_ref(),
+            deadline,
+            move |view, cancellation| {
+                if !request.content_token.is_empty() {
+                    return resume(view, place, &actor, &request, cancellation);
+                }
+                let highest_modseq =
+                    match readable(view, place, folder, &actor, request.expected_uid_validity)? {
+                        Ok(folder) => folder.highest_modseq,
+                        Err(problem) => return Ok(Err(problem)),
                     };
-                    bytes += message.encoded_len() + size_of_val(&message);
-                    messages.push(message);
-                    Ok(if bytes < PAGE_BYTES {
-                        ControlFlow::Continue(())
-                    } else {
-                        ControlFlow::Break(())
-                    })
-                })?;
-            if is_late {
-                return Ok(Err(late()));
-            }
-            Ok(Ok(api::FetchMessagesResponse {
-                messages,
-                next_after_uid,
-                highest_modseq,
-                ..Default::default()
-            }))
-        });
+                let (mut messages, mut bytes) = (Vec::new(), 0);
+                let next_after_uid =
+                    visit(view, place, folder, &filter, request.after_uid, |message| {
+                        let message = fetch(view, place, message, &request, cancellation)?;
+                        bytes += message.encoded_len() + size_of_val(&message);
+                        messages.push(message);
+                        Ok(if bytes < PAGE_BYTES {
+                            ControlFlow::Continue(())
+                        } else {
+                            ControlFlow::Break(())
+                        })
+                    })?;
+                Ok(Ok(api::FetchMessagesResponse {
+                    messages,
+                    next_after_uid,
+                    highest_modseq,
+                    ..Default::default()
+                }))
+            },
+        );
         let Seen { value, token, staleness } = read.await?;
         Ok(api::FetchMessagesResponse { token, staleness, ..value })
     }
@@ -115,26 +115,23 @@ pub(super) fn visit(
     }
 }
 
-/// None if the deadline has passed.
 fn fetch(
     view: View<'_>,
     place: Place,
     message: Message,
     request: &api::FetchMessagesRequest,
-    deadline: Instant,
-) -> Result<Option<api::FetchedMessage>, ReadFault> {
+    cancellation: &Cancellation,
+) -> Result<api::FetchedMessage, ReadFault> {
     let wanted = request.view();
     if wanted == api::MessageView::Flags && request.sections.is_empty() {
         let message = Some(api_message(place, (message, None), wanted));
-        return Ok(Some(api::FetchedMessage { message, ..Default::default() }));
+        return Ok(api::FetchedMessage { message, ..Default::default() });
     }
     let mut content = Content::open(view, place, message.email_id, request.crlf)?;
-    let Some(fetched) = sections(&mut content, &request.sections, deadline)? else {
-        return Ok(None);
-    };
+    let fetched = sections(&mut content, &request.sections, cancellation)?;
     if wanted == api::MessageView::Flags {
         let message = Some(api_message(place, (message, None), wanted));
-        return Ok(Some(api::FetchedMessage { message, ..fetched }));
+        return Ok(api::FetchedMessage { message, ..fetched });
     }
     let mut body = None;
     if wanted == api::MessageView::Full {
@@ -149,7 +146,7 @@ fn fetch(
         body,
         ..api_message(place, (message, Some(content.email)), wanted)
     };
-    Ok(Some(api::FetchedMessage { message: Some(meta), ..fetched }))
+    Ok(api::FetchedMessage { message: Some(meta), ..fetched })
 }
 
 /// Serves a request with a content token, wherever its message is now.
@@ -158,7 +155,7 @@ fn resume(
     place: Place,
     actor: &[String],
     request: &api::FetchMessagesRequest,
-    deadline: Instant,
+    cancellation: &Cancellation,
 ) -> Found<api::FetchMessagesResponse> {
     if let Err(problem) = live_mailbox(view, place)? {
         return Ok(Err(problem));
@@ -176,9 +173,8 @@ fn resume(
         return Ok(Ok(api::FetchMessagesResponse::default()));
     }
     let fetched =
-        sections(&mut Content::of(view, email, request.crlf), &request.sections, deadline)?;
-    let page = |it| api::FetchMessagesResponse { messages: vec![it], ..Default::default() };
-    Ok(fetched.map(page).ok_or_else(late))
+        sections(&mut Content::of(view, email, request.crlf), &request.sections, cancellation)?;
+    Ok(Ok(api::FetchMessagesResponse { messages: vec![fetched], ..Default::default() }))
 }
 
 /// The email's number, and a part of its digest in case the number is another's after a recovery.
@@ -186,17 +182,14 @@ fn content_token(email: &query::Email) -> Bytes {
     [&email.id.to_be_bytes()[..], &email.digest[..16]].concat().into()
 }
 
-/// Stops between two sections once the caller has given up, and then gives none.
 fn sections(
     content: &mut Content<'_>,
     wanted: &[api::SectionRequest],
-    deadline: Instant,
-) -> Result<Option<api::FetchedMessage>, ReadFault> {
+    cancellation: &Cancellation,
+) -> Result<api::FetchedMessage, ReadFault> {
     let (mut fetched, mut room) = (api::FetchedMessage::default(), PAGE_BYTES);
     for section in wanted {
-        if Instant::now() >= deadline {
-            return Ok(None);
-        }
+        cancellation.check()?;
         let found = cut(content, section, room as u64)?;
         room -= found.data.len();
         fetched.sections.push(found);
@@ -204,11 +197,7 @@ fn sections(
     if room == 0 {
         fetched.content_token = content_token(&content.email);
     }
-    Ok(Some(fetched))
-}
-
-fn late() -> Problem {
-    Problem::new(Reason::DeadlineExceeded, "the deadline passed while a message was read; retry")
+    Ok(fetched)
 }
 
 fn add_envelope_fields(

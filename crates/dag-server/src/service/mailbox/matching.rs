@@ -16,6 +16,7 @@ use super::content::Content;
 use super::fetch_many::visit;
 use super::meta::readable;
 use super::{MailboxServer, Place, Seen};
+use crate::service::cancellation::Cancellation;
 
 const CONDITIONS_MAX: usize = 10_000;
 /// Matches of a page.
@@ -30,7 +31,7 @@ impl MailboxServer {
         let place = self.database_of(request.mailbox.as_ref())?;
         let (folder, actor) =
             (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
-        let mut query = request.query.unwrap_or_default();
+        let (mut query, options) = (request.query.unwrap_or_default(), request.read);
         if prepare(&mut query) > CONDITIONS_MAX {
             return Err(BadMessage { field: "query", wanted: "at most 10,000 conditions" }.into());
         }
@@ -38,34 +39,45 @@ impl MailboxServer {
             uids: bounds(&query).into_iter().collect(),
             ..MessageFilter::default()
         };
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
-            if let Err(problem) =
-                readable(view, place, folder, &actor, request.expected_uid_validity)?
-            {
-                return Ok(Err(problem));
-            }
-            let (mut page, mut uids) = (api::QueryMessagesResponse::default(), Vec::new());
-            page.next_after_uid =
-                visit(view, place, folder, &filter, request.after_uid, |message| {
-                    if (Candidate { view, place, message: &message, content: None, texts: None })
-                        .meets(&query)?
-                    {
-                        uids.push(message.uid);
-                        page.size_bytes += message.size;
-                        page.highest_modseq = page.highest_modseq.max(message.modseq);
-                    }
-                    Ok(if uids.len() < MATCHES_MAX {
-                        ControlFlow::Continue(())
-                    } else {
-                        ControlFlow::Break(())
-                    })
-                })?;
-            Ok(Ok(api::QueryMessagesResponse {
-                count: uids.len() as u32,
-                uids: Some(uids.into_iter().collect()),
-                ..page
-            }))
-        });
+        let read = self.read_and_compute(
+            place.database,
+            options.as_ref(),
+            deadline,
+            move |view, cancellation| {
+                if let Err(problem) =
+                    readable(view, place, folder, &actor, request.expected_uid_validity)?
+                {
+                    return Ok(Err(problem));
+                }
+                let (mut page, mut uids) = (api::QueryMessagesResponse::default(), Vec::new());
+                page.next_after_uid =
+                    visit(view, place, folder, &filter, request.after_uid, |message| {
+                        let mut candidate = Candidate {
+                            view,
+                            cancellation,
+                            place,
+                            message: &message,
+                            content: None,
+                            texts: None,
+                        };
+                        if candidate.meets(&query)? {
+                            uids.push(message.uid);
+                            page.size_bytes += message.size;
+                            page.highest_modseq = page.highest_modseq.max(message.modseq);
+                        }
+                        Ok(if uids.len() < MATCHES_MAX {
+                            ControlFlow::Continue(())
+                        } else {
+                            ControlFlow::Break(())
+                        })
+                    })?;
+                Ok(Ok(api::QueryMessagesResponse {
+                    count: uids.len() as u32,
+                    uids: Some(uids.into_iter().collect()),
+                    ..page
+                }))
+            },
+        );
         let Seen { value, token, staleness } = read.await?;
         Ok(api::QueryMessagesResponse { token, staleness, ..value })
     }
@@ -148,6 +160,7 @@ fn bounds(query: &api::Query) -> Option<UidRange> {
 /// A message, and what was read of it so far.
 struct Candidate<'a> {
     view: View<'a>,
+    cancellation: &'a Cancellation,
     place: Place,
     message: &'a Message,
     content: Option<Content<'a>>,
@@ -157,6 +170,7 @@ struct Candidate<'a> {
 
 impl<'a> Candidate<'a> {
     fn meets(&mut self, query: &api::Query) -> Result<bool, ReadFault> {
+        self.cancellation.check()?;
         let Some(condition) = &query.condition else { return Ok(true) };
         let (message, mailbox) = (self.message, self.place.mailbox);
         Ok(match condition {

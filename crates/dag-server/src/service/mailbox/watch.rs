@@ -25,6 +25,7 @@ use tonic::Status;
 
 use super::changes::{api_change, folders_since};
 use super::{Found, Frames, MailboxServer, Place, live_mailbox, moved};
+use crate::service::cancellation;
 
 /// Mailboxes of one watch.
 const MAILBOXES_MAX: usize = 1_000;
@@ -194,9 +195,10 @@ impl Watching {
         let since = self.known.get(&mailbox).copied().unwrap_or_default();
         let token = self.token(&group);
         let view = group.view();
-        let work = tokio::task::spawn_blocking(move || news(View(&*view), place, since, token));
-        let broken = || Problem::new(Reason::Internal, "a read finished without a result");
-        let news = work.await.map_err(|_| broken())?;
+        let work = cancellation::run(move |cancellation| {
+            news(View(&cancellation.guard(&*view)), place, since, token)
+        });
+        let news = work.await?;
         let news = news.map_err(|fault| status::fault(&fault, self.database))??;
         self.known.insert(mailbox, news.known);
         self.ready.extend(news.event);

@@ -1,0 +1,127 @@
+//! Stops a read when its caller has given up.
+//!
+//! The server drops a call when the caller cancels it, loses its connection or reaches its deadline. That does not
+//! stop the thread that reads for the call, and each retry would occupy another one. The thread therefore reads
+//! through a view that fails from then on.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dag_api::{Problem, Reason};
+use storage::state::{Row, StateError, StateRead};
+use tokio_util::sync::CancellationToken;
+
+/// Whether the caller of a read has given up.
+pub(super) struct Cancellation(CancellationToken);
+
+/// Runs `work` on a thread that may wait for the disk. Dropping the future cancels the work and discards its result.
+pub(super) async fn run<T: Send + 'static>(
+    work: impl FnOnce(&Cancellation) -> T + Send + 'static,
+) -> Result<T, Problem> {
+    let token = CancellationToken::new();
+    let cancellation = Cancellation(token.clone());
+    let _cancels_on_drop = token.drop_guard();
+    let result = tokio::task::spawn_blocking(move || work(&cancellation)).await;
+    result.map_err(|_| Problem::new(Reason::Internal, "a read finished without a result"))
+}
+
+impl Cancellation {
+    /// Fails once the caller has given up. Work that computes for long without reading a row calls this itself.
+    pub fn check(&self) -> Result<(), StateError> {
+        if self.0.is_cancelled() {
+            let detail = "the caller has given up".into();
+            return Err(StateError::Engine { operation: "read", detail });
+        }
+        Ok(())
+    }
+
+    /// The same rows, until the caller gives up.
+    pub fn guard<'a>(&'a self, rows: &'a dyn StateRead) -> impl StateRead + 'a {
+        GuardedRows { cancellation: self, rows }
+    }
+}
+
+struct GuardedRows<'a> {
+    cancellation: &'a Cancellation,
+    rows: &'a dyn StateRead,
+}
+
+impl GuardedRows<'_> {
+    fn rows(&self) -> Result<&dyn StateRead, StateError> {
+        self.cancellation.check().map(|()| self.rows)
+    }
+}
+
+impl StateRead for GuardedRows<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
+        self.rows()?.get(key)
+    }
+
+    fn get_range(&self, key: &[u8], range: Range<usize>) -> Result<Option<Bytes>, StateError> {
+        self.rows()?.get_range(key, range)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        self.rows()?.scan(from, to, limit)
+    }
+
+    fn scan_once(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        self.rows()?.scan_once(from, to, limit)
+    }
+
+    fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        self.rows()?.scan_back(from, to, limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    struct NoRows;
+
+    impl StateRead for NoRows {
+        fn get(&self, _: &[u8]) -> Result<Option<Bytes>, StateError> {
+            Ok(None)
+        }
+
+        fn scan(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
+            Ok(Vec::new())
+        }
+
+        fn scan_back(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
+            Ok(Vec::new())
+        }
+    }
+
+    fn successes(cancellation: &Cancellation) -> [bool; 5] {
+        let rows = cancellation.guard(&NoRows);
+        [
+            rows.get(b"a").is_ok(),
+            rows.get_range(b"a", 0..1).is_ok(),
+            rows.scan(b"a", b"b", 1).is_ok(),
+            rows.scan_once(b"a", b"b", 1).is_ok(),
+            rows.scan_back(b"a", b"b", 1).is_ok(),
+        ]
+    }
+
+    #[tokio::test]
+    async fn every_kind_of_read_fails_once_the_call_is_dropped() {
+        let (report_start, started) = oneshot::channel();
+        let (report_drop, dropped) = oneshot::channel();
+        let (report_end, ended) = oneshot::channel();
+        let call = run(|cancellation| {
+            report_start.send(successes(cancellation)).unwrap();
+            dropped.blocking_recv().unwrap();
+            report_end.send(successes(cancellation)).unwrap();
+        });
+        tokio::select! {
+            _ = call => panic!("the work ended early"),
+            before = started => assert_eq!(before.unwrap(), [true; 5]),
+        }
+        report_drop.send(()).unwrap();
+        assert_eq!(ended.await.unwrap(), [false; 5]);
+    }
+}
