@@ -10,8 +10,16 @@ use super::write::{Output as _, quoted};
 
 /// Of a header with the [`ENVELOPE_FIELDS`].
 pub fn envelope<'a>(out: &'a mut Vec<u8>, header: &[u8]) -> &'a mut Vec<u8> {
-    let [date, subject, parent, id, lists @ ..] =
-        ENVELOPE_FIELDS.map(|name| fields::first(header, name));
+    let mut firsts = ENVELOPE_FIELDS.map(|_| None);
+    for field in fields::all(header) {
+        let own = field.name();
+        if let Some(at) =
+            ENVELOPE_FIELDS.iter().position(|it| own.eq_ignore_ascii_case(it.as_bytes()))
+        {
+            firsts[at].get_or_insert(field);
+        }
+    }
+    let [date, subject, parent, id, lists @ ..] = firsts;
     let [date, parent, id] = [date, parent, id].map(|it| it.unwrap_or_default().unfolded());
     out.put('(').nstring(date).put(' ');
     match subject {

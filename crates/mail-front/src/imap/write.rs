@@ -43,12 +43,20 @@ impl Output for Vec<u8> {
     }
 
     fn string(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
-        match (text.as_ref(), str::from_utf8(text.as_ref())) {
-            (bytes, Ok(text)) if bytes.iter().all(|byte| matches!(byte, b' '..=b'~')) => {
-                self.put(quoted(text))
-            }
-            (bytes, _) => self.put(format_args!("{{{}}}\r\n", bytes.len())).without_nul(bytes),
+        let bytes = text.as_ref();
+        if !bytes.iter().all(|byte| matches!(byte, b' '..=b'~')) {
+            return self.put(format_args!("{{{}}}\r\n", bytes.len())).without_nul(bytes);
         }
+        self.push(b'"');
+        let mut start = 0;
+        for special in memchr::memchr2_iter(b'\\', b'"', bytes) {
+            self.extend_from_slice(&bytes[start..special]);
+            self.push(b'\\');
+            start = special;
+        }
+        self.extend_from_slice(&bytes[start..]);
+        self.push(b'"');
+        self
     }
 
     fn nstring(&mut self, text: impl AsRef<[u8]>) -> &mut Self {

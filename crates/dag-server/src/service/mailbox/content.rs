@@ -1,5 +1,6 @@
 //! The bytes of one message, read only as far as they are asked for, and with CRLF where that is wanted.
 
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use mailbox::query::{self, Email};
 use prost::Message as _;
 
 use super::fetch::{damaged, read_body, read_stretch};
-use super::layout::Layout;
+use super::layout::{Layout, SMALL_BYTES};
 use super::{Place, parse};
 
 /// A larger tree of parts is not kept beyond the call.
@@ -26,6 +27,9 @@ pub(super) struct Content<'a> {
     layout: Arc<Layout>,
     /// All of it as it is stored, once that has been read.
     stored: Option<Bytes>,
+    /// All of a small message without binary parts, once that has been converted.
+    converted: Option<Bytes>,
+    added_returns: OnceCell<Option<u64>>,
     tree: Option<Arc<BodyPart>>,
 }
 
@@ -39,18 +43,25 @@ impl<'a> Content<'a> {
     pub fn of(view: View<'a>, email: Email, crlf: bool) -> Self {
         let is_converted = crlf && parse::bare_line_feeds(&email) != Some(0);
         let layout = Layout::of(&email, is_converted);
-        Self { view, email, is_converted, layout, stored: None, tree: None }
+        Self {
+            view,
+            email,
+            is_converted,
+            layout,
+            stored: None,
+            converted: None,
+            added_returns: OnceCell::new(),
+            tree: None,
+        }
     }
 
     pub fn size(&mut self) -> Result<u64, ReadFault> {
         if !self.is_converted {
             return Ok(self.email.size);
         }
-        let is_all_text =
-            parse::structure(&self.email).is_some_and(|tree| !mail_mime::may_have_binary(&tree));
-        match parse::bare_line_feeds(&self.email) {
-            Some(missing) if is_all_text => Ok(self.email.size + missing),
-            _ => Ok(self.line_ends()?.size()),
+        match self.added_returns() {
+            Some(added) => Ok(self.email.size + added),
+            None => Ok(self.line_ends()?.size()),
         }
     }
 
@@ -59,7 +70,7 @@ impl<'a> Content<'a> {
         if !self.is_converted {
             return Ok(stored);
         }
-        let size = self.line_ends()?.size();
+        let size = self.size()?;
         if size == self.email.size { Ok(stored) } else { self.range(0..size) }
     }
 
@@ -96,8 +107,8 @@ impl<'a> Content<'a> {
             return Ok(tree.clone());
         }
         let is_as_stored = self.size()? == self.email.size;
-        let stored = parse::current_structure(&self.email);
-        let tree = match stored.filter(|it| is_as_stored && !it.truncated) {
+        let stored = is_as_stored.then(|| parse::current_structure(&self.email)).flatten();
+        let tree = match stored.filter(|it| !it.truncated) {
             Some(tree) => Arc::new(tree),
             None => {
                 let layout = self.layout.clone();
@@ -111,10 +122,26 @@ impl<'a> Content<'a> {
         Ok(self.tree.insert(tree).clone())
     }
 
+    /// The tree for a caller that changes it. It is copied only if a layout keeps it.
+    pub fn take_tree(&mut self) -> Result<BodyPart, ReadFault> {
+        let tree = self.tree()?;
+        self.tree = None;
+        if self.is_small() {
+            self.layout.tree.forget();
+        }
+        Ok(Arc::unwrap_or_clone(tree))
+    }
+
     /// Bytes within [`Self::size`].
     pub fn range(&mut self, range: Range<u64>) -> Result<Bytes, ReadFault> {
         if !self.is_converted {
             return self.stored(range);
+        }
+        if self.converted.is_none() && self.is_small() && self.added_returns().is_some() {
+            self.converted = Some(mail_mime::to_crlf(&self.all_stored()?).into());
+        }
+        if let Some(converted) = &self.converted {
+            return Ok(part_of(converted, range));
         }
         Ok(self.line_ends()?.read(range, |source| self.stored(source))?.into())
     }
@@ -126,6 +153,12 @@ impl<'a> Content<'a> {
         body: Range<u64>,
         within: impl FnOnce(Range<u64>) -> Range<u64>,
     ) -> Result<Result<(u64, Bytes), UnknownEncoding>, ReadFault> {
+        if self.is_small() {
+            let decoded = mail_mime::decode(encoding, &self.range(body)?).map(Bytes::from);
+            let size_and_stretch =
+                |all: Bytes| (all.len() as u64, part_of(&all, within(0..all.len() as u64)));
+            return Ok(decoded.map(size_and_stretch));
+        }
         if let Err(unknown) = Conversion::decoding(encoding, &[]) {
             return Ok(Err(unknown));
         }
@@ -136,6 +169,19 @@ impl<'a> Content<'a> {
         let source = |it: Range<u64>| self.range(body.start + it.start..body.start + it.end);
         let bytes = decoding.read(within(0..decoding.size()), source)?;
         Ok(Ok((decoding.size(), bytes.into())))
+    }
+
+    /// A small message is converted in one pass, because no layout is kept for it.
+    fn is_small(&self) -> bool {
+        self.email.size <= SMALL_BYTES
+    }
+
+    /// How many CRs the conversion adds, if the stored record shows that it treats all bytes as text.
+    fn added_returns(&self) -> Option<u64> {
+        *self.added_returns.get_or_init(|| {
+            let tree = parse::structure(&self.email)?;
+            parse::bare_line_feeds(&self.email).filter(|_| !mail_mime::may_have_binary(&tree))
+        })
     }
 
     fn line_ends(&mut self) -> Result<Arc<Conversion>, ReadFault> {

@@ -135,17 +135,16 @@ fn fetch(
     }
     let mut body = None;
     if wanted == api::MessageView::Full {
-        let (mut tree, mut room) = (bounded((*content.tree()?).clone()), ENVELOPE_FIELDS_BYTES);
+        let (mut tree, mut room) = (bounded(content.take_tree()?), ENVELOPE_FIELDS_BYTES);
         add_envelope_fields(&mut content, &mut tree, &mut room)?;
         content.correct_envelope()?;
         body = Some(tree);
     }
     let size = content.size()?;
-    let meta = api::MessageMeta {
-        size,
-        body,
-        ..api_message(place, (message, Some(content.email)), wanted)
-    };
+    // `body` replaces the stored tree, which therefore need not be decoded.
+    let email = query::Email { body_structure: Bytes::new(), ..content.email };
+    let meta =
+        api::MessageMeta { size, body, ..api_message(place, (message, Some(email)), wanted) };
     Ok(api::FetchedMessage { message: Some(meta), ..fetched })
 }
 

@@ -12,7 +12,7 @@ use mail_mime::Conversion;
 use mailbox::query::Email;
 
 /// Smaller messages are read again instead.
-const SMALL_BYTES: u64 = 256 << 10;
+pub(super) const SMALL_BYTES: u64 = 256 << 10;
 /// The layouts that were used last are kept.
 const LAYOUTS_MAX: usize = 256;
 
