@@ -1,9 +1,10 @@
-//! Nodes and the gateway die while it is used. `HOLDFAST_KILLS` makes it longer.
+//! Nodes and the gateway die while it is used. The kills continue until `HOLDFAST_KILLS`, `HOLDFAST_SECONDS` and
+//! `HOLDFAST_MAILS` have all been reached.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -14,7 +15,7 @@ use testkit::scratch::Scratch;
 const ANN: &str = "ann@example.org";
 
 /// As a mail server does it: each mail until it is accepted. Gives how many.
-fn send(host: IpAddr, sender: usize, stopped: &AtomicBool) -> usize {
+fn send(host: IpAddr, sender: usize, accepted: &AtomicU64, stopped: &AtomicBool) -> usize {
     let mut sent = 0;
     loop {
         std::thread::sleep(Duration::from_millis(50));
@@ -24,6 +25,7 @@ fn send(host: IpAddr, sender: usize, stopped: &AtomicBool) -> usize {
             .is_ok()
         {
             sent += 1;
+            accepted.fetch_add(1, Ordering::Relaxed);
             if stopped.load(Ordering::Relaxed) {
                 return sent;
             }
@@ -37,12 +39,18 @@ async fn no_mail_is_lost_or_doubled_and_no_session_ends_with_a_node() -> anyhow:
     let mut front = Front::up("").await?;
     let (host, stopped) = (front.host, Arc::new(AtomicBool::new(false)));
     front.login("ann")?;
+    let (began, accepted) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let start = |sender| {
-        let stopped = stopped.clone();
-        std::thread::spawn(move || send(host, sender, &stopped))
+        let (accepted, stopped) = (accepted.clone(), stopped.clone());
+        std::thread::spawn(move || send(host, sender, &accepted, &stopped))
     };
     let senders: Vec<_> = (0..4).map(start).collect();
-    for round in 1..=cluster::number("HOLDFAST_KILLS", 2) {
+    let mut round = 0;
+    while round < cluster::number("HOLDFAST_KILLS", 2)
+        || began.elapsed().as_secs() < cluster::number("HOLDFAST_SECONDS", 0)
+        || accepted.load(Ordering::Relaxed) < cluster::number("HOLDFAST_MAILS", 0)
+    {
+        round += 1;
         let (mut idle, mut busy) = (front.login("bob")?, front.login("bob")?);
         idle.ok("SELECT INBOX").and(idle.send("t IDLE")).and(idle.line())?;
         let active = [ask::active(&front.cluster, "DB1")?];
@@ -54,16 +62,28 @@ async fn no_mail_is_lost_or_doubled_and_no_session_ends_with_a_node() -> anyhow:
         front.restart()?;
     }
     stopped.store(true, Ordering::Relaxed);
-    let sent: usize =
-        senders.into_iter().map(|sender| sender.join().expect("it does not panic")).sum();
+    let mut sent = Vec::new();
+    for (sender, thread) in senders.into_iter().enumerate() {
+        let count = thread.join().expect("it does not panic");
+        sent.extend((0..count).map(|number| format!("{sender}-{number}")));
+    }
+    let seconds = began.elapsed().as_secs();
     let mut ann = front.login("ann")?;
-    ann.expect("SELECT INBOX", &format!("* {sent} EXISTS"))?;
+    ann.ok("SELECT INBOX")?;
     let all = ann.ok("FETCH 1:* BODY.PEEK[HEADER.FIELDS (Subject)]")?;
-    ensure!(
-        all.lines().filter(|line| line.starts_with("Subject")).collect::<BTreeSet<_>>().len()
-            == sent
+    let stored: Vec<_> = all.lines().filter_map(|line| line.strip_prefix("Subject: ")).collect();
+    let distinct: BTreeSet<_> = stored.iter().copied().collect();
+    let lost = sent.iter().filter(|subject| !distinct.contains(subject.as_str())).count();
+    let doubled = stored.len() - distinct.len();
+    eprintln!(
+        "{} messages accepted in {seconds} s, with {round} kills each of the active node and the \
+         gateway: {} stored, {lost} lost, {doubled} doubled",
+        sent.len(),
+        stored.len()
     );
-    eprintln!("{sent} mails");
+    ensure!(lost == 0 && stored.len() == sent.len());
+    ann.expect("SELECT INBOX", &format!("* {} EXISTS", sent.len()))?;
+    ask::expect_equal(&front.cluster, "DB1", 2)?;
     Ok(())
 }
 
