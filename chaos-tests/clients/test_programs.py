@@ -22,7 +22,7 @@ class Programs(Stage):
         before = self.login()
         self.certify()
         self.front.send_signal(signal.SIGHUP)
-        self.until(lambda: "a new certificate" in self.log())
+        self.until(lambda: "reloaded tls.certificate" in self.log())
         self.assertEqual([it.noop()[0] for it in (before, self.login())], ["OK", "OK"])
 
     @unittest.skipUnless(find_spec("imapclient"), "python3-imapclient is not installed")
@@ -125,5 +125,5 @@ class Programs(Stage):
             imap.select(folder)
             for head, mail in filter(None, imap.uid("FETCH", "1:*", "(RFC822.SIZE BODY.PEEK[])")[1][::2]):
                 self.assertIn(b"SIZE %d " % len(mail), head)
-                found.append(mail.split(b"\r\n", 4)[4])
+                found.append(mail.split(b"(envelope-from <>)\r\n", 1)[1])
         self.assertTrue(sorted(found) == sorted(re.sub(rb"\r?\n", b"\r\n", it) for it in mails))

@@ -52,5 +52,5 @@ class Sessions(Stage):
         self.start("holdfast-front --local")
         self.until(lambda: listens(1143))
         with imaplib.IMAP4("127.0.0.1", 1143) as imap:
-            imap.login(ANN, re.findall(r"the password (\w+)", self.log())[0])
+            imap.login(ANN, re.findall(r"and the password (\w+)", self.log())[0])
             self.assertEqual(imap.select()[1], [b"1"])

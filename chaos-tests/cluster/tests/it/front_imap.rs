@@ -63,6 +63,7 @@ async fn thousands_of_messages_change_as_one_and_a_large_one_comes_back() -> any
     }
     ann.ok("SELECT INBOX")?;
     (0..6).try_for_each(|_| ann.ok("COPY 1:* INBOX").map(drop))?;
+    ann.ok("STORE 1 +FLAGS.SILENT \\Seen")?;
     let selected = other.ok("ENABLE QRESYNC").and(other.ok("SELECT INBOX"))?;
     let code = |name| {
         selected.split(name).nth(1).and_then(|it| it.split(']').next()).context("a response code")
@@ -71,7 +72,6 @@ async fn thousands_of_messages_change_as_one_and_a_large_one_comes_back() -> any
     ensure!(ann.command("STORE 2:2201 +FLAGS \\Seen")?.len() == 2_201);
     ensure!(ann.command("STORE 2:2201 -FLAGS.SILENT \\Seen")?.len() == 1);
     // RFC 3501 6.3.1: the first unseen message is an old one, a new one, or none.
-    ann.ok("STORE 1 +FLAGS.SILENT \\Seen")?;
     ann.expect("SELECT INBOX", "[UNSEEN 2]")?;
     ann.ok("STORE 1:5000 +FLAGS.SILENT \\Seen")?;
     ann.expect("SELECT INBOX", "[UNSEEN 5001]")?;
