@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn a_no_break_space_is_named() {
-        let error = |text| Settings::parse(text).err().expect(text).to_string();
+        let error = |text| Settings::parse(text).expect_err(text).to_string();
         for text in ["nodes = []\ninsecure =\u{a0}true", "insecure\u{a0}= true"] {
             assert!(error(text).contains("U+00A0"), "{}", error(text));
         }
