@@ -174,7 +174,7 @@ impl Work<'_> {
         let mut fresh = false;
         loop {
             let shares = self.lookup(fresh).await;
-            let outcomes = shares.iter().map(|share| self.deliver_to(share));
+            let outcomes = shares.iter().map(|share| Box::pin(self.deliver_to(share)));
             let outcomes = futures::future::join_all(outcomes).await;
             for (share, outcome) in shares.into_iter().zip(outcomes) {
                 for (at, place) in &share.members {
@@ -235,9 +235,12 @@ impl Work<'_> {
         let (shared, trial) = (self.shared, &self.trial);
         let names: Vec<_> =
             self.open().map(|at| (at, MailboxName::from(&self.delivery.recipients[at]))).collect();
-        let lookups = stream::iter(names).map(|(at, name)| async move {
-            let mut trial = trial.clone();
-            (at, shared.locate(&name, fresh, &mut trial).await)
+        // Boxed, because the queue would copy each of these large futures several times.
+        let lookups = stream::iter(names).map(|(at, name)| {
+            Box::pin(async move {
+                let mut trial = trial.clone();
+                (at, shared.locate(&name, fresh, &mut trial).await)
+            })
         });
         let found: Vec<_> = lookups.buffer_unordered(LOOKUPS_AT_ONCE).collect().await;
         // A request that names a folder takes one address, so a mailbox's further addresses get their own.

@@ -2,6 +2,7 @@
 //! is unavailable fails only its own recipients.
 
 use std::collections::HashMap;
+use std::pin::pin;
 
 use dag_client::v1::locate_folder_request::Folder as Wanted;
 use dag_client::v1::{Filing, LocateFolderRequest};
@@ -59,7 +60,8 @@ pub async fn deliver(
             prefix_bytes: Some(varying_bytes as u32),
         };
         let copies = Copies { gateway, id: &id, delivery: &delivery, filing };
-        requests.push(send(copies, share, recipients));
+        // The client's futures are large, and each `Vec`, queue or `async fn` that takes one by value copies it.
+        requests.push(Box::pin(send(copies, share, recipients)));
     }
     results.extend(stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE).concat().await);
     results.sort_by_key(|(position, _)| *position);
@@ -85,7 +87,7 @@ async fn destinations(
         } else {
             recipient.detail.clone().map(Wanted::Path)
         };
-        lookups.push(destination(gateway, recipient, folder));
+        lookups.push(Box::pin(destination(gateway, recipient, folder)));
     }
     stream::iter(lookups).buffered(REQUESTS_AT_ONCE).collect().await
 }
@@ -100,11 +102,12 @@ async fn destination(
         return Ok(Destination { place: recipient.place, folder_id: String::new() });
     };
     // The address may have gone to another mailbox, where a folder's id means something else.
-    let found = gateway.outages.look_up(gateway.client.locate(&recipient.address)).await?;
+    let found =
+        gateway.outages.look_up(Box::pin(gateway.client.locate(&recipient.address))).await?;
     let place = found.map_err(Error::of_lookup)?;
     let is_junk = matches!(folder, Wanted::Junk(_));
     let request = LocateFolderRequest { mailbox: None, folder: Some(folder) };
-    let lookup = gateway.client.locate_folder(place.mailbox, request);
+    let lookup = Box::pin(gateway.client.locate_folder(place.mailbox, request));
     let folder_id = match gateway.outages.read(place, lookup).await? {
         // A mailbox that has no room for Junk still takes the mail.
         Err(error) if is_junk && !error.is_retryable() => String::new(),
@@ -137,12 +140,12 @@ async fn send(
     recipients: &[Recipient],
 ) -> Vec<(usize, Result<String>)> {
     let addresses = share.members.iter().map(|at| recipients[*at].address.clone()).collect();
-    let work = async {
+    let work = pin!(async {
         let results = copies.store(addresses).await;
         let has_response =
             results.iter().any(|it| !it.as_ref().is_err_and(dag_client::Error::is_retryable));
         (results, has_response)
-    };
+    });
     let bytes = copies.delivery.content.len();
     let results = match copies.gateway.outages.deliver(share.destination.place, bytes, work).await {
         Ok(results) => results

@@ -1,5 +1,7 @@
 //! Finds the mailbox of a recipient's address, and creates it where the configuration says so.
 
+use std::pin::pin;
+
 use dag_client::Place;
 
 use super::error::{Error, Refusal, Result};
@@ -82,7 +84,7 @@ async fn mailbox(gateway: &Gateway, address: &str) -> Result<Place> {
 }
 
 async fn locate(gateway: &Gateway, address: &str) -> Result<Place> {
-    let found = gateway.outages.look_up(gateway.client.locate_cached(address)).await?;
+    let found = gateway.outages.look_up(pin!(gateway.client.locate_cached(address))).await?;
     found.map_err(Error::of_lookup)
 }
 
