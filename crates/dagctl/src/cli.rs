@@ -215,8 +215,7 @@ pub async fn run(cli: Cli) -> Result {
         return mail::export::offline::run(args, root, form).await;
     }
     let deadline = Invocation::current().deadline(cli.timeout);
-    let admin = cli.target.resolve().map(|target| Admin::within(target, deadline.clone()));
-    let admin = admin.map(|admin| admin.changing_nothing(Invocation::current().changes_nothing));
+    let admin = cli.target.resolve().map(|target| Invocation::current().admin(target, &deadline));
     let needs_others = cli.command.needs_others();
     let work = waiting::limit(&deadline, Box::pin(carry_out(cli, &admin, &deadline)));
     let Ok(admin) = &admin else { return work.await };

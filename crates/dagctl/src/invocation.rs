@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use dag_admin::admin::Admin;
 use dag_admin::deadline::Deadline;
+use dag_admin::target::Target;
 
 /// The options that say which cluster is meant, and who asks it.
 pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certificate", "tls-key"];
@@ -122,6 +124,11 @@ impl Invocation {
     pub fn is_among(&self, commands: &[&str]) -> bool {
         let rest = |command: &&str| self.path.strip_prefix(*command);
         commands.iter().filter_map(rest).any(|rest| rest.is_empty() || rest.starts_with(' '))
+    }
+
+    /// The client through which it reaches these nodes.
+    pub fn admin(&self, target: Target, deadline: &Deadline) -> Admin {
+        Admin::within(target, deadline.clone()).changing_nothing(self.changes_nothing)
     }
 
     /// What `--timeout` means for it, counted from now. A command that is not listed above is short.

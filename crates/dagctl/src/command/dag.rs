@@ -34,6 +34,7 @@ use crate::command::site::recover::{self, RecoverArgs};
 use crate::definition::definition;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::invocation::Invocation;
 use crate::output::{Form, hex, table};
 use crate::target::TargetArgs;
 use crate::way::Way;
@@ -296,7 +297,7 @@ const WRITE: Duration = Duration::from_secs(10);
 
 /// Carries a command out.
 pub async fn run(dag: Dag, target: &TargetArgs, deadline: &Deadline, form: Form) -> Result {
-    let admin = || Ok::<_, Failure>(Admin::within(target.resolve()?, deadline.clone()));
+    let admin = || Ok::<_, Failure>(Invocation::current().admin(target.resolve()?, deadline));
     let (from, plan) = match dag {
         Dag::Create { from, plan } => (from, plan),
         Dag::Settings => return settings(&admin()?, form).await,
