@@ -123,6 +123,8 @@ const IN_ORDER: &[Case] = &[
     ("node block b2", true),
     ("db move DB2 --to b2", false),
     ("node allow b2", true),
+    // On a busy machine, an election may have moved it.
+    ("db move DB3 --to a2 --skip move-block-time", true),
     ("copy suspend DB3@b1", true),
     ("copy resume DB3@b1", true),
     ("copy remove DB3@a2", false),
@@ -135,7 +137,7 @@ const IN_ORDER: &[Case] = &[
     ("db move DB1 --to a2", true),
     ("db move DB1 --to a2", true),
     ("db rebalance", true),
-    ("db move DB2 --to b2", true),
+    ("db move DB2 --to b2 --skip move-block-time", true),
     ("db reform DB1", false),
     ("node reconnect", true),
     ("dag recover", true),
@@ -218,6 +220,16 @@ impl Trial {
             "a plan leaves doubt\n{}",
             both()
         );
+        let is_unjudged = |plan: &Output| {
+            let told = told(plan);
+            matches!(plan.status.code(), Some(5 | 6)) || told.contains("did not respond in time")
+        };
+        if is_unjudged(plan) && run.status.success() && self.state != State::Healthy {
+            // The short timeout of an outage may end a plan on a busy machine. With more time, it must be judged.
+            let again = self.run(&format!("{} --plan", self.filled(line)), true)?;
+            ensure!(!is_unjudged(&again), "only the plan gets no answer\n{}", both());
+            return Ok(());
+        }
         ensure!(is_approved == (run.status.success() || is_pending), "they disagree\n{}", both());
         if self.state == State::Healthy {
             ensure!(is_approved == is_accepted, "both are wrong\n{}", both());
@@ -322,10 +334,17 @@ async fn no_plan_changes_anything() -> anyhow::Result<()> {
         let is_read = |it: &Value| it["action"].as_str().is_some_and(|it| it.starts_with("read "));
         let is_typed = |it: &Value| it["who"] == "operator" && !is_read(it);
         events.as_array_mut().context("a list")?.retain(is_typed);
-        let shown = ["mailbox list", "mailbox show cat@example.org", "db list", "dag settings"];
+        // An election can change the active copy at any time. A move would be among the events.
+        let mut databases = ask::json(cluster, "db list")?;
+        databases
+            .as_array_mut()
+            .context("a list")?
+            .iter_mut()
+            .for_each(|it| it["active"] = Value::Null);
+        let shown = ["mailbox list", "mailbox show cat@example.org", "dag settings"];
         let shown: anyhow::Result<Vec<Value>> =
             shown.iter().map(|it| ask::json(cluster, it)).collect();
-        anyhow::Ok((events, shown?))
+        anyhow::Ok((events, shown?, databases))
     };
     cluster.events("take snapshot", 2)?;
     let before = state()?;

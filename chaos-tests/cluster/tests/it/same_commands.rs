@@ -698,6 +698,8 @@ async fn every_answer_is_the_models_while_the_active_copy_is_killed_and_moved() 
     cluster.dagctl(["db", "create", DATABASE])?;
     // The same database may move as often as it is told to.
     cluster.dagctl(["dag", "set", "--move-block", "1", "--auto-balance", "false"])?;
+    // The model's new mailboxes have no retention period.
+    cluster.dagctl(["dag", "set", "--retention", "0"])?;
     let status = ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     let database = cluster::work::database_id(&status, DATABASE)?;
     let client = cluster::trial::client(&cluster, Duration::from_secs(60))?;
