@@ -39,7 +39,8 @@ pub struct Entry {
 /// Returns each address once, or a sentence for every line that cannot be used.
 pub fn parse(text: &str) -> Result<Vec<Entry>, Vec<String>> {
     let sheet = sheet::read(text).map_err(|why| vec![why])?;
-    let rows = titled_rows(&sheet).unwrap_or_else(|| sheet.rows.iter().map(plain_row).collect());
+    let rows =
+        titled_rows(&sheet).unwrap_or_else(|| sheet.rows.iter().filter_map(plain_row).collect());
     let (mut entries, mut problems) = (Vec::<Entry>::new(), Vec::new());
     let mut places = HashMap::new();
     for row in rows {
@@ -101,7 +102,7 @@ fn titled_rows(sheet: &Sheet) -> Option<Vec<Result<Entry, String>>> {
 }
 
 /// No address or database name contains a separator, so a typed list may use any of them in any line.
-fn plain_row(row: &Row) -> Result<Entry, String> {
+fn plain_row(row: &Row) -> Option<Result<Entry, String>> {
     let (line, text) = (row.line, row.cells.join(" "));
     let text = text.split_once(" #").map_or(text.as_str(), |(text, _)| text);
     // `Ann Smith <ann@example.org>` has a name where other lines have the address.
@@ -113,18 +114,19 @@ fn plain_row(row: &Row) -> Result<Entry, String> {
     let words: Vec<&str> =
         text.split(separates).map(unquoted).filter(|it| !it.is_empty()).collect();
     let (address, database) = match words[..] {
+        [] => return None,
         [address] => (address, None),
         [address, database] if address.contains('@') && !database.contains('@') => {
             (address, Some(database.to_owned()))
         }
         _ => {
-            return Err(format!(
+            return Some(Err(format!(
                 "line {line}: expected ADDRESS or ADDRESS,DATABASE; a list with other columns needs \
                  a header line that names the column `address`"
-            ));
+            )));
         }
     };
-    Ok(Entry { line, address: sheet::address(address).to_owned(), database })
+    Some(Ok(Entry { line, address: sheet::address(address).to_owned(), database }))
 }
 
 /// Removes the quotation marks that are not CSV's own.
