@@ -189,11 +189,7 @@ async fn verification_finds_every_difference(to: &Destination) -> anyhow::Result
     ensure!(found.report["already_there"] == 2 && to.contents(ann).await? == before, "{found:?}");
 
     // The advice for a different message works.
-    let folder_id = to.client.inbox(ann).await?.folder_id;
-    to.client
-        .expunge(ann, Expunge { folder_id, uids: UidSet::range(2, 2), ..Expunge::default() })
-        .await?;
-    to.import(port, ann, "--again", Some(0))?;
+    to.import(port, ann, "--records empty-records", Some(0))?;
     to.import(port, ann, "--verify", Some(0)).map(drop)
 }
 

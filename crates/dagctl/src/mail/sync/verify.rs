@@ -32,8 +32,8 @@ impl Task<'_> {
         let difference = match (found, pair, paired) {
             (Some((pair, held)), ..) => self.compare_flags(entry, pair, held).map(str::to_owned),
             (None, _, Some(held)) => Some(format!(
-                "its content differs from that of UID {} in the mailbox; to replace that message, \
-                 delete it in Holdfast and import with --again",
+                "its content differs from that of UID {} in the mailbox; to import it as well, \
+                 run the import once with an empty --records directory",
                 held.uid
             )),
             (None, None, None) => Some("it is missing in the mailbox".to_owned()),
