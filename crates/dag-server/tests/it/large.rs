@@ -111,13 +111,13 @@ async fn one_byte_more_than_64_mebibytes_is_refused_before_it_is_sent() {
     assert_eq!(numbers, (Some(LARGE as u64 + 1), Some(LARGE as u64)));
 }
 
-/// The search compares 40 GB of text, which takes far longer than the test waits.
+/// The search compares 330 GB of text, which takes several times as long as the test waits.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_stops_when_its_caller_gives_up() {
     use mail::query::Condition;
     let (nodes, _) = Nodes::with_database("single-node", &[]).await;
     let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
-    let text = format!("Subject: large\r\n\r\n{}", "aaaaaaaaaaaaaa\r\n".repeat(1 << 18));
+    let text = format!("Subject: large\r\n\r\n{}", "aaaaaaaaaaaaaa\r\n".repeat(1 << 21));
     deliver(&nodes, &mailbox, "d1", &text.into()).await;
     let absent = mail::Query { condition: Some(Condition::Body("a".repeat(15))) };
     let any = Condition::AnyOf(mail::Queries { queries: vec![absent; 9_999] });
