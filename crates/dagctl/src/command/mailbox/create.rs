@@ -12,7 +12,8 @@ use dag_api::mailbox::v1::CreateMailboxRequest;
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::{Client, Place};
 use dag_types::DatabaseId;
-use futures::{StreamExt as _, stream};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use serde::Serialize;
 use tokio::sync::OnceCell;
 
@@ -25,8 +26,10 @@ use crate::failure::{Failure, Result};
 use crate::names;
 use crate::output::Form;
 
-/// Creations in flight. They share the writes to the directory's log and to the audit file.
-const CONCURRENT: usize = 128;
+/// The fewest and the most creations in flight. They share the writes to the directory's log and to the audit file.
+const CONCURRENT: (usize, usize) = (4, 128);
+/// A creation that takes longer is close to the limit of an attempt, beyond which the nodes only repeat their work.
+const SLOW: Duration = Duration::from_millis(800);
 /// The most consecutive mailboxes that follow the directory's choice for the first of them. Creations in one database
 /// share its log entries and read barriers, which more than halves their cost.
 const GROUP_MAX: usize = 32;
@@ -209,28 +212,36 @@ struct Tally<T> {
     untried: usize,
 }
 
+/// How many creations may be in flight after one that took this long. Busy nodes get fewer, so that they still finish
+/// them and keep serving mail.
+fn adapted(window: usize, took: Duration) -> usize {
+    let wanted = if took < SLOW { window + 1 } else { window * 3 / 4 };
+    wanted.clamp(CONCURRENT.0, CONCURRENT.1)
+}
+
 /// Works on the mailboxes concurrently. Starts no more once the nodes stop responding or reject the caller.
 async fn for_all<T>(
     wanted: &[Wanted],
     form: Form,
     work: impl AsyncFn(&Wanted) -> Result<T>,
 ) -> Tally<T> {
-    let is_stopped = Cell::new(false);
-    let started = wanted.iter().take_while(|_| !is_stopped.get());
     let work = &work;
-    let results = started.map(|one| async move { (one, work(one).await) });
-    let mut results = std::pin::pin!(stream::iter(results).buffer_unordered(CONCURRENT));
+    let mut waiting =
+        wanted.iter().map(|one| async move { (Instant::now(), one, work(one).await) });
+    let (mut running, mut window, mut is_stopped) = (FuturesUnordered::new(), CONCURRENT.0, false);
     let (mut done, mut failed, mut reported) = (Vec::new(), Vec::new(), Instant::now());
-    while let Some((one, result)) = results.next().await {
+    loop {
+        let room = if is_stopped { 0 } else { window.saturating_sub(running.len()) };
+        running.extend(waiting.by_ref().take(room));
+        let Some((begun, one, result)) = running.next().await else { break };
+        window = adapted(window, begun.elapsed());
         match result {
             Ok(value) => done.push((one.line, value)),
             Err(failure) => {
                 let is_about_caller = |reason: &Reason| {
                     reason.is_about_caller() && failure.reason == Some(reason.as_str())
                 };
-                if failure.gave_up || Reason::ALL.iter().any(is_about_caller) {
-                    is_stopped.set(true);
-                }
+                is_stopped |= failure.gave_up || Reason::ALL.iter().any(is_about_caller);
                 failed.push((one.line, failure));
             }
         }
@@ -360,4 +371,17 @@ async fn plan_all(wanted: &[Wanted], client: &Client, form: Form) -> Result {
 
 fn count(mailboxes: usize) -> String {
     format!("{mailboxes} {}", if mailboxes == 1 { "mailbox" } else { "mailboxes" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concurrency_grows_while_the_nodes_are_quick_and_collapses_when_they_are_slow() {
+        let after = |window, count, took| (0..count).fold(window, |it, _| adapted(it, took));
+        assert_eq!(after(CONCURRENT.0, 10, SLOW / 2), CONCURRENT.0 + 10);
+        assert_eq!(after(CONCURRENT.0, 1_000, SLOW / 2), CONCURRENT.1);
+        assert_eq!(after(CONCURRENT.1, 12, SLOW), CONCURRENT.0);
+    }
 }

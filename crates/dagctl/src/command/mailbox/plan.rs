@@ -2,7 +2,7 @@
 
 use dag_admin::plan::{Plan, is_unsupported};
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
-use dag_client::Client;
+use dag_client::{Client, Error, Reason};
 
 use crate::admin::Admin;
 use crate::change::show_plan;
@@ -10,9 +10,20 @@ use crate::connect::{cannot, connect, rejected_plan};
 use crate::failure::Result;
 use crate::output::Form;
 
+/// How often a dry run without a definite result is repeated.
+const REPEATS: usize = 3;
+
 /// Runs the checks of a change to one mailbox. Returns whether the requested state is already in effect.
 pub async fn dry_run(client: &Client, mailbox: &str, request: Request) -> Result<bool> {
-    Ok(client.plan_mailbox_change(mailbox, request).await.map_err(rejected_plan(mailbox))?.was_so)
+    let mut planned = client.plan_mailbox_change(mailbox, request.clone()).await;
+    // After a lost attempt, the client library doubts a rejection. A dry run can simply be repeated.
+    for _ in 0..REPEATS {
+        if !matches!(&planned, Err(Error::Failed(it)) if it.reason == Reason::OutcomeUnknown) {
+            break;
+        }
+        planned = client.plan_mailbox_change(mailbox, request.clone()).await;
+    }
+    Ok(planned.map_err(rejected_plan(mailbox))?.was_so)
 }
 
 /// Plans a change for each mailbox, and stops at the first that would be rejected, as the command does.
