@@ -3,7 +3,7 @@
 use std::num::NonZero;
 use std::path::Path;
 
-use crate::settings::{Budget, Size};
+use dag_node::settings::{Budget, Size};
 
 /// What the machine has, or what its cgroup allows if that is less.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
