@@ -235,7 +235,9 @@ impl Trial {
             ensure!(is_approved == is_accepted, "both are wrong\n{}", both());
             // A plan that lists its checks names the failed one in place of a reason.
             let is_same = reason_in(plan).is_none_or(|it| Some(it) == reason_in(&run));
-            ensure!(is_same, "their reasons differ\n{}", both());
+            // A rejection after a lost attempt cannot rule out that the attempt was executed.
+            let is_doubted = told(&run).contains("an earlier attempt may have succeeded");
+            ensure!(is_same || is_doubted, "their reasons differ\n{}", both());
         }
         Ok(())
     }

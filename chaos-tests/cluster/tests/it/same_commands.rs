@@ -679,8 +679,10 @@ async fn disturb(cluster: &mut ScratchCluster, done: &AtomicBool) -> anyhow::Res
             cluster.kill(&victim)?;
             tokio::time::sleep(Duration::from_secs(1)).await;
             cluster.restart(std::slice::from_ref(&victim)).await?;
-        } else {
-            cluster.dagctl(["db", "move", DATABASE])?;
+        } else if !cluster.try_dagctl(["db", "move", DATABASE])?.status.success() {
+            // On a busy machine, an election can get in the way. Only a move that succeeded counts.
+            ask::wait_healthy(cluster, Duration::from_secs(90))?;
+            continue;
         }
         ask::wait_healthy(cluster, Duration::from_secs(90))?;
         times += 1;
