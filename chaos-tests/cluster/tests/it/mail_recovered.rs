@@ -48,7 +48,8 @@ async fn mail_recovered() -> anyhow::Result<()> {
     ensure!(column(&items, "folder") == json!(["INBOX", "INBOX", "Trash", null]), "{items:#}");
     ensure!(run(&format!("mail recoverable {ANN} --before 2020-01-01"))? == json!([]));
     let trace = run(&format!("mail trace --to {ANN}"))?;
-    ensure!(column(&trace, "state") == json!(["STORED", "RECOVERABLE", "RECOVERABLE", "STORED"]));
+    let states = json!(["STORED", "RECOVERABLE", "RECOVERABLE", "STORED"]);
+    ensure!(column(&trace, "state") == states, "{trace:#}");
     ensure!(trace[0]["folder_path"] == "INBOX", "{trace:#}");
     ensure!(trace[0]["present_folders"] == json!(["Work/Done"]), "{trace:#}");
 

@@ -129,7 +129,7 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
             Err(failure) => unread.push((name, failure)),
         }
     }
-    lines.sort_by(|one, next| (&one.time, one.log_index).cmp(&(&next.time, next.log_index)));
+    lines.sort_by_cached_key(order);
     if unread.len() < searched {
         form.print(&lines, |lines| show(lines))?;
     }
@@ -302,6 +302,11 @@ fn line(database: DatabaseId, event: &TraceEvent, possibly_stale: bool) -> Line 
     }
 }
 
+/// By the moment, not by its text, which omits trailing zeros.
+fn order(line: &Line) -> (Option<jiff::Timestamp>, u64, u32) {
+    (line.time.as_ref().and_then(|time| time.parse().ok()), line.log_index, line.log_part)
+}
+
 fn name(kind: TraceEventKind) -> &'static str {
     match kind {
         TraceEventKind::Unspecified => "?",
@@ -376,5 +381,15 @@ mod tests {
         assert_eq!(without_brackets(Some(" <a@b> ")), "a@b");
         assert_eq!(without_brackets(Some("a@b")), "a@b");
         assert_eq!(without_brackets(None), "");
+    }
+
+    #[test]
+    fn events_within_one_second_are_in_order() {
+        let at = |millis: i32| {
+            let mut event = TraceEvent::default();
+            event.time.get_or_insert_default().nanos = millis * 1_000_000;
+            order(&line(DatabaseId(16), &event, false))
+        };
+        assert!([0, 500, 530, 531].map(at).is_sorted());
     }
 }
