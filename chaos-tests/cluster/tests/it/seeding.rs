@@ -365,17 +365,22 @@ async fn seeds_that_make_no_sense_are_refused_by_check_value_and_limit() -> anyh
 /// Stands in every mail, so that a test finds where mails lie in a file.
 const SIGN: &[u8] = b"From: Sender ";
 
-/// Flips a bit of a mail in a copy's log or state.
-fn rot(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Result<()> {
+/// Flips a bit in a record of a copy's log, which its next start finds, and one in a mail of its state.
+fn rot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
+    /// In the header of the second batch.
+    const RECORD: u64 = 4096 + 10;
     let database = work::database_id(&ask::status(cluster)?, "DB1")?;
     let copies = cluster.node(node)?.folder.join("copies").join(database.to_string());
-    for file in files_below(&copies)? {
-        let inside = file.components().any(|name| name.as_os_str() == part);
+    let files = files_below(&copies)?;
+    let segments = files.iter().filter(|file| file.extension().is_some_and(|it| it == "seg"));
+    flip_bit(segments.min().context("the log has a segment")?, RECORD)?;
+    for file in files {
+        let inside = file.components().any(|name| name.as_os_str() == "state");
         if inside && let Some(at) = find(&file, SIGN)? {
             return flip_bit(&file, at + 5);
         }
     }
-    anyhow::bail!("no file below {part} of {node} holds mail")
+    anyhow::bail!("no file of the state of {node} holds mail")
 }
 
 /// A cluster with mails in it, and a passive node whose copy is Failed: its log does not hold, one
@@ -390,8 +395,7 @@ async fn with_failed_copy(mails: u64, more: u64) -> anyhow::Result<(ScratchClust
     let before = replica(&cluster, "DB1", &victim)?;
     // A node that ends in good order has flushed its states.
     ensure!(cluster.stop(&victim)?, "{victim} had to be killed");
-    rot(&cluster, &victim, "log")?;
-    rot(&cluster, &victim, "state")?;
+    rot(&cluster, &victim)?;
     deliver(&cluster, mails..mails + more).await?;
     cluster.restart(std::slice::from_ref(&victim)).await?;
     Ok((cluster, victim, before))
