@@ -448,13 +448,16 @@ fn found(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<Manifest>> {
         let stem = name.file_stem().map(|stem| stem.to_string_lossy().into_owned());
         let id = |manifest: &Manifest| Some(manifest.checkpoint.to_string()) == stem;
         let path = folder.join(&name);
-        match (manifests.iter().any(id), name.extension().is_some()) {
-            (true, _) => {}
-            (false, true) => disk.remove_file(&path)?,
-            (false, false) => disk.remove_dir_all(&path)?,
+        if !manifests.iter().any(id) {
+            remove_leftover(disk, &path)?;
         }
     }
     Ok(manifests)
+}
+
+/// The name does not tell a file from a directory: RocksDB builds a checkpoint in the directory `ID.tmp`.
+fn remove_leftover(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    disk.remove_file(path).or_else(|_| disk.remove_dir_all(path))
 }
 
 /// The manifest goes first: files without one are rubbish, a manifest without files would be a lie.

@@ -120,3 +120,18 @@ fn a_rocksdb_copy_is_seeded_broken_off_resumed_rotten_repaired_and_opens() {
     drop((copy, taken));
     place.volume.stop();
 }
+
+#[test]
+fn a_checkpoint_that_a_crash_interrupted_does_not_stop_later_seeds() {
+    let root = tempfile::tempdir().unwrap();
+    let folder = root.path().join("peer/seed-source");
+    for leftover in ["01.tmp/000012.sst", "02/CURRENT", "02.manifest.new"] {
+        let path = folder.join(leftover);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, "x").unwrap();
+    }
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::default());
+    let mut giver = Giver::new(&disk, root.path(), 1);
+    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0);
+    giver.take();
+}
