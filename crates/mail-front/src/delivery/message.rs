@@ -70,13 +70,13 @@ fn trace_fields(envelope: &Envelope, hostname: &str) -> String {
     };
     let now = jiff::Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S +0000");
     format!(
-        "Return-Path: <{sender}>\r\n{to}Received: from {client} ([{peer}])\r\n\tby {hostname} with LMTP; {now}\r\n"
+        "Return-Path: <{sender}>\r\n{to}Received: from {client} ([{peer}])\r\n\tby {hostname} with LMTP; {now}"
     )
 }
 
-/// The last line of `Received`. It follows the varying bytes, so a retry is recognised only with the same sender.
+/// The end of `Received`, on the line of its date. It follows the varying bytes, so a retry is recognised only with the same sender.
 fn sender_comment(sender: &str) -> String {
-    let mut comment = String::from("\t(envelope-from <");
+    let mut comment = String::from(" (envelope-from <");
     for character in sender.chars() {
         // These would end the comment, or mislead readers that look for the date behind the last semicolon.
         if "()\\;%".contains(character) {
@@ -98,6 +98,6 @@ mod tests {
     #[test]
     fn no_sender_leaves_its_comment() {
         let comment = super::sender_comment(r#""a);\%"@b"#);
-        assert_eq!(comment, "\t(envelope-from <\"a%29%3B%5C%25\"@b>)\r\n");
+        assert_eq!(comment, " (envelope-from <\"a%29%3B%5C%25\"@b>)\r\n");
     }
 }
