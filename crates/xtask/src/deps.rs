@@ -19,7 +19,8 @@ const PURE: [&str; 5] = ["dag-types", "mailbox", "active-manager", "dac", "imap-
 const PURE_MAY_USE: [&str; 5] = ["blake3", "bytes", "prost", "thiserror", "xxhash-rust"];
 
 /// Outside crates that only some of ours may name, so that they can be exchanged there alone.
-const OWNERS: [(&str, &[&str]); 5] = [
+const OWNERS: [(&str, &[&str]); 6] = [
+    ("zstd-safe", &["compression"]),
     ("bytesize", &["units"]),
     ("rocksdb", &["storage"]),
     ("openraft", &["replication", "sim"]),
@@ -42,8 +43,9 @@ const OWNERS: [(&str, &[&str]); 5] = [
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 24] = [
+const EDGES: [(&str, &[&str]); 25] = [
     ("dag-types", &[]),
+    ("compression", &[]),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
     ("dac", &["dag-types"]),
@@ -72,7 +74,7 @@ const EDGES: [(&str, &[&str]); 24] = [
     ),
     ("storage", &["dag-format", "dag-types"]),
     ("seeding", &["dag-format", "dag-types", "storage"]),
-    ("replication", &["dac", "dag-api", "dag-format", "dag-types", "storage"]),
+    ("replication", &["dac", "dag-api", "dag-format", "dag-types", "seeding", "storage"]),
     ("dag-client", &["dag-api", "dag-types"]),
     ("dag-admin", &["active-manager", "dag-api", "dag-client", "dag-types", "host-port"]),
     (
@@ -94,6 +96,7 @@ const EDGES: [(&str, &[&str]); 24] = [
         "dag-node",
         &[
             "active-manager",
+            "compression",
             "dac",
             "dag-api",
             "dag-format",
