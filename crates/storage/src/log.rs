@@ -14,6 +14,7 @@
 mod batch;
 mod bodies;
 mod cache;
+mod erasure;
 mod index;
 mod job;
 mod memory;
@@ -29,6 +30,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dag_format::chain;
@@ -37,6 +39,8 @@ use dag_types::{Chain, DagVersion, LogId, Millis, Mutant};
 pub use self::bodies::BodyConsumer;
 use self::bodies::LogBodies;
 pub use self::cache::EntryCache;
+pub use self::erasure::OldFiles;
+pub use self::index::ENTRY_MEMORY_BYTES;
 use self::job::{Job, Work};
 use self::memory::Memory;
 use self::presence::Samples;
@@ -98,6 +102,10 @@ pub(crate) struct Shared {
     shelf: u64,
     folder: PathBuf,
     observer: Arc<dyn LogObserver>,
+    /// Segments up to this number are deleted when they are purged, and never recycled.
+    erased_through: AtomicU64,
+    /// How many purged segments may wait to be recycled.
+    recycled_max: AtomicUsize,
     memory: Mutex<Memory>,
     /// Never locked while `memory` is.
     writer: Mutex<Writer>,
@@ -133,7 +141,7 @@ impl CopyLog {
     pub fn open(place: LogPlace, expected: LogExpectations) -> Result<Self, LogOpenFault> {
         let disk = place.volume.disk().clone();
         let unflushed = expected.flushed.map_or(0, |(id, _)| id.index + 1);
-        let found = recover::recover(&*disk, &place.folder, place.session, unflushed)?;
+        let found = recover::recover(&disk, &place.folder, place.session, unflushed)?;
         check_expectations(&found, expected)?;
         let io = |operation| move |fault: io::Error| LogOpenFault::from_io(operation, &fault);
         segment::remove_passing(&*disk, &place.folder).map_err(io("clean up the log directory"))?;
@@ -163,11 +171,13 @@ impl CopyLog {
         let device = writer.segment.file.id().map(|id| id.device);
         let shared = Arc::new(Shared {
             key: place.volume.new_key(),
+            recycled_max: place.volume.options().segments.recycled_max.into(),
             shelf: place.cache.shelf(),
             volume: place.volume.of_device(device),
             cache: place.cache,
             folder: place.folder,
             observer: place.observer,
+            erased_through: AtomicU64::new(0),
             memory: Mutex::new(memory),
             writer: Mutex::new(writer),
         });
@@ -266,6 +276,21 @@ impl CopyLog {
         Ok(())
     }
 
+    /// Limits the space of the purged segments that wait to be recycled, so that a purge on a full volume frees some.
+    pub fn limit_recycled(&self, bytes: u64) {
+        let (shared, sizes) = (self.shared.clone(), self.shared.volume.options().segments);
+        let count = (bytes / sizes.bytes_max).min(sizes.recycled_max as u64) as usize;
+        if count < shared.recycled_max.swap(count, Ordering::SeqCst) {
+            self.shared.volume.background(move || {
+                if let Err(error) =
+                    segment::trim_recycled(&**shared.volume.disk(), &shared.folder, count)
+                {
+                    tracing::debug!(%error, "failed to remove recycled segments");
+                }
+            });
+        }
+    }
+
     /// Tells the log what the state has flushed: the flusher calls it after each flush, and
     /// whoever fills a copy's state from elsewhere.
     pub fn set_flushed(&self, position: Position) {
@@ -326,9 +351,12 @@ impl CopyLog {
 
     /// Bytes of the payloads that a purge through this entry would leave.
     pub fn payload_bytes_after(&self, last: Option<u64>) -> u64 {
-        let index = &self.shared.memory().index;
-        let gone = (index.first()..last.map_or(0, |last| last + 1)).map_while(|at| index.get(at));
-        index.payload_bytes() - gone.map(|slot| u64::from(slot.bytes)).sum::<u64>()
+        self.shared.memory().index.payload_bytes_from(last.map_or(0, |last| last + 1))
+    }
+
+    /// The first entry from which on the log has at most so many bytes of payload, or the one after its end.
+    pub fn first_within(&self, bytes: u64) -> u64 {
+        self.shared.memory().index.first_within(bytes)
     }
 
     /// The entries through which a purge would give up more than `gained` commands and leave `kept`. An entry
@@ -403,6 +431,7 @@ fn new_writer(
         unsealed: None,
         in_flight: VecDeque::new(),
         bodies: LogBodies::new(place.volume.options().bodies, place.session),
+        rolled: None,
     }
 }
 
@@ -603,6 +632,10 @@ impl Shared {
         let mut memory = self.memory();
         if let Some((number, segment)) = &written.begun {
             memory.segments.insert(*number, segment.clone());
+            let old = number.saturating_sub(segment::OPEN_MAX);
+            if let Some(segment) = memory.segments.get_mut(&old) {
+                segment.close(&writer.disk, segment::path(&self.folder, old));
+            }
         }
         if let Some(sample) = written.sample {
             memory.samples.entry(written.segment).or_insert(Samples::new(sample)).latest = sample;
@@ -630,11 +663,9 @@ impl Shared {
         let done: Vec<Job> = self.writer().in_flight.drain(..jobs).collect();
         let mut memory = self.memory();
         done.iter().for_each(|job| memory.completed(&job.work));
-        let purge = done.iter().rev().find_map(|job| match job.work {
-            Work::Purge { point, .. } => Some(point),
-            _ => None,
-        });
         drop(memory);
+        let frees = done.iter().any(|job| matches!(job.work, Work::Purge { .. } | Work::Roll));
+        let purge = self.writer().summary.purged.filter(|_| frees);
         for job in &done {
             if let Work::Vote(vote) = job.work {
                 self.observer.vote_saved(vote);
@@ -653,7 +684,9 @@ impl Shared {
         let active = self.writer().number;
         let body_files = self.writer().bodies.retire(point.0.index);
         let mut memory = self.memory();
-        let first = memory.index.oldest_segment().unwrap_or(active);
+        // The index may already follow a later purge, which is not durable yet. That one releases the segments.
+        let is_latest = memory.purged == Some(point);
+        let first = if is_latest { memory.index.oldest_segment().unwrap_or(active) } else { 0 };
         memory.samples.retain(|number, _| *number >= first);
         let kept = memory.segments.split_off(&first);
         let old: Vec<u64> = std::mem::replace(&mut memory.segments, kept).into_keys().collect();
@@ -703,8 +736,10 @@ impl Shared {
     ) -> io::Result<()> {
         self.observer.before_purge(point)?;
         body_files.iter().try_for_each(|number| self.body_folder().remove(*number))?;
-        let sizes = self.volume.options().segments;
-        segment::give_up(&**self.volume.disk(), &self.folder, segments, sizes)
+        let recycled_max = self.recycled_max.load(Ordering::SeqCst);
+        let sizes = SegmentSizes { recycled_max, ..self.volume.options().segments };
+        let erased_through = self.erased_through.load(Ordering::SeqCst);
+        segment::give_up(&**self.volume.disk(), &self.folder, segments, sizes, erased_through)
     }
 
     /// A segment lies ready under its passing name; or it could not be made, and the next commit

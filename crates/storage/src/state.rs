@@ -96,6 +96,15 @@ impl StateError {
         Self::Engine { operation, detail: detail.to_string() }
     }
 
+    fn no_room(needed_bytes: u64, room_bytes: u64) -> Self {
+        let detail = format!(
+            "rewriting its files needs {} MiB, and {} MiB are available",
+            needed_bytes.div_ceil(1 << 20),
+            room_bytes >> 20
+        );
+        Self::Full { operation: "erase deleted mail from", detail }
+    }
+
     fn io(operation: &'static str, error: &std::io::Error) -> Self {
         if crate::disk::is_full(error) {
             return Self::Full { operation, detail: error.to_string() };
@@ -153,6 +162,20 @@ pub trait StateStore: StateRead + 'static {
     /// nothing else to do, now and then, for one copy of a volume at a time.
     fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
         Ok(None)
+    }
+    /// The first step of an erasure: rewrites every body file that holds a deleted body, and leaves at least
+    /// `reserve_bytes` free on the volume. Blocks like [`StateStore::tidy_if_due`].
+    fn erase_bodies(&self, _reserve_bytes: u64) -> Result<(), StateError> {
+        Ok(())
+    }
+    /// The second step: rewrites the engine's files without the rows that were deleted before the first, using at most
+    /// `room_bytes` of extra space. Returns false, and does nothing, while an older snapshot can still read them.
+    fn erase_rows(&self, _room_bytes: u64) -> Result<bool, StateError> {
+        Ok(true)
+    }
+    /// Roughly the bytes of its files.
+    fn stored_bytes(&self) -> u64 {
+        0
     }
     /// Checks that every file that the state needs is still stored under its path. May wait for the disk.
     fn check_files(&self) -> Result<(), FileLoss> {

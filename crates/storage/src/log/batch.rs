@@ -15,7 +15,7 @@ pub(super) const FRAME_BYTES: usize = 1024;
 pub(super) fn job_bytes(work: &Work) -> usize {
     match work {
         Work::Append(entries) => entries.iter().map(Stamped::record_bytes).sum(),
-        Work::Truncate(_) | Work::Vote(_) | Work::Purge { .. } => 64,
+        Work::Truncate(_) | Work::Vote(_) | Work::Purge { .. } | Work::Roll => 64,
         Work::Sync => 0,
     }
 }
@@ -84,7 +84,7 @@ impl<'a> Batch<'a> {
             Work::Purge { point, begins_anew } => {
                 self.push(&LogRecord::Purge { point: *point, begins_anew: *begins_anew });
             }
-            Work::Sync => {}
+            Work::Roll | Work::Sync => {}
         }
     }
 

@@ -89,6 +89,18 @@ impl LogBodies {
         }
     }
 
+    /// Ends the current file, and returns the greatest number in use. `last` is the last entry that was written: what
+    /// only truncated entries needed goes with it.
+    pub(super) fn close_files(&mut self, last: Option<u64>) -> u64 {
+        if let Some(file) = self.current.take() {
+            file.seal();
+        }
+        self.needed_through
+            .values_mut()
+            .for_each(|needed| *needed = last.unwrap_or(0).min(*needed));
+        self.next_number
+    }
+
     /// Gives the files that no entry behind `purged` needs.
     pub(super) fn retire(&mut self, purged: u64) -> Vec<u64> {
         let old = self.needed_through.extract_if(.., |_, last| *last <= purged);

@@ -23,6 +23,11 @@ pub(super) struct Slot {
     pub(super) record_bytes: u32,
 }
 
+/// The memory that a log needs for each entry that it keeps.
+pub const ENTRY_MEMORY_BYTES: u64 = (size_of::<Slot>() + 2 * size_of::<u64>()) as u64;
+/// Room for this many entries is never returned.
+const SLOTS_KEPT: usize = 1 << 16;
+
 /// The entries behind the purge point, without a gap.
 #[derive(Debug, Default)]
 pub(super) struct Index {
@@ -31,7 +36,9 @@ pub(super) struct Index {
     /// The commands before each slot, counted from anywhere, and those of all.
     commands_before: VecDeque<u64>,
     commands: u64,
-    payload_bytes: u64,
+    /// The same for the bytes of the payloads.
+    bytes_before: VecDeque<u64>,
+    bytes: u64,
 }
 
 impl Index {
@@ -50,7 +57,18 @@ impl Index {
     }
 
     pub(super) fn payload_bytes(&self) -> u64 {
-        self.payload_bytes
+        self.payload_bytes_from(self.first)
+    }
+
+    /// Bytes of the payloads from this entry on.
+    pub(super) fn payload_bytes_from(&self, index: u64) -> u64 {
+        let before = self.bytes_before.get(index.saturating_sub(self.first) as usize);
+        before.map_or(0, |before| self.bytes - before)
+    }
+
+    /// The first entry from which on the payloads have at most so many bytes, or the end.
+    pub(super) fn first_within(&self, bytes: u64) -> u64 {
+        self.first + self.bytes_before.partition_point(|before| self.bytes - before > bytes) as u64
     }
 
     pub(super) fn get(&self, index: u64) -> Option<&Slot> {
@@ -94,16 +112,17 @@ impl Index {
     pub(super) fn push(&mut self, slot: Slot, commands: u32) {
         self.commands_before.push_back(self.commands);
         self.commands += u64::from(commands);
-        self.payload_bytes += u64::from(slot.bytes);
+        self.bytes_before.push_back(self.bytes);
+        self.bytes += u64::from(slot.bytes);
         self.slots.push_back(slot);
     }
 
     /// Drops everything from `end` on.
     pub(super) fn truncate(&mut self, end: u64) {
         while self.end() > end {
-            let Some(slot) = self.slots.pop_back() else { break };
+            let Some(_) = self.slots.pop_back() else { break };
             self.commands = self.commands_before.pop_back().expect("one for each slot");
-            self.payload_bytes -= u64::from(slot.bytes);
+            self.bytes = self.bytes_before.pop_back().expect("one for each slot");
         }
         if self.slots.is_empty() {
             self.first = self.first.min(end);
@@ -113,10 +132,16 @@ impl Index {
     /// Drops everything before `first`.
     pub(super) fn drop_before(&mut self, first: u64) {
         while self.first < first {
-            let Some(slot) = self.slots.pop_front() else { break };
+            let Some(_) = self.slots.pop_front() else { break };
             self.commands_before.pop_front();
-            self.payload_bytes -= u64::from(slot.bytes);
+            self.bytes_before.pop_front();
             self.first += 1;
+        }
+        // A log that was long for a while returns its memory.
+        if self.slots.capacity() > SLOTS_KEPT.max(8 * self.slots.len()) {
+            self.slots.shrink_to_fit();
+            self.commands_before.shrink_to_fit();
+            self.bytes_before.shrink_to_fit();
         }
         if self.slots.is_empty() {
             self.first = self.first.max(first);

@@ -24,6 +24,8 @@ pub(super) enum Work {
         point: Position,
         begins_anew: bool,
     },
+    /// No record: its batch starts a new segment, and the next bodies a new file.
+    Roll,
     /// Nothing: it is done when everything before it is durable.
     Sync,
 }

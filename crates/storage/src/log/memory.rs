@@ -135,7 +135,7 @@ impl Memory {
         let reached = match work {
             Work::Append(entries) => entries.last().map(Stamped::position),
             Work::Truncate(kept) => *kept,
-            Work::Vote(_) | Work::Purge { .. } | Work::Sync => return,
+            Work::Vote(_) | Work::Purge { .. } | Work::Roll | Work::Sync => return,
         };
         let Some((id, chain)) = reached else { return };
         if self.position(id.index) == Some((id, chain)) {

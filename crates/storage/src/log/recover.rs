@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use dag_format::log::{
     BatchStart, EntryRecord, LogRecord, SegmentStart, SplitBody, body_bytes, entry_record_bytes,
@@ -53,12 +54,14 @@ pub(super) fn chain_holds(found: Chain, expected: Chain) -> bool {
 /// Reads the log in a folder; `session` is the opening that reads it. `unflushed` is the first entry that the state
 /// does not have on disk.
 pub(super) fn recover(
-    disk: &dyn Disk,
+    shared_disk: &Arc<dyn Disk>,
     folder: &Path,
     session: u64,
     unflushed: u64,
 ) -> Result<Recovered, LogOpenFault> {
+    let disk = &**shared_disk;
     let numbers = numbers(disk, folder)?;
+    let newest = numbers[numbers.len() - 1];
     let mut replay = Replay::new(session);
     let mut segments = BTreeMap::new();
     let mut buffer = AlignedBuffer::new(BLOCK);
@@ -69,7 +72,11 @@ pub(super) fn recover(
         let bytes = load(&*file, &mut buffer)
             .map_err(|fault| LogOpenFault::from_io("read a segment", &fault))?;
         replay.segment(number, bytes, buffer.filled())?;
-        segments.insert(number, Segment { file, bytes });
+        let mut segment = Segment { file, bytes };
+        if newest - number >= segment::OPEN_MAX {
+            segment.close(shared_disk, segment::path(folder, number));
+        }
+        segments.insert(number, segment);
     }
     replay.check_tail(folder)?;
     let bodies = BodyFolder { disk, path: folder };

@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock};
 
 use dag_types::Millis;
 
-use crate::disk::{AlignedBuffer, BLOCK, Disk, DiskFile, OpenMode};
+use crate::disk::{AlignedBuffer, BLOCK, Disk, DiskFile, FileId, OpenMode};
 
 /// Bytes that are written at once while a segment is filled with zeroes.
 const FILL_BYTES: usize = 1 << 20;
@@ -22,6 +22,9 @@ const GROW_WITHIN: Millis = Millis(10_000);
 const SHRINK_AFTER: Millis = Millis(300_000);
 /// The factor between steps.
 const STEP: u64 = 4;
+
+/// The newest segments of a log that stay open. A log that is kept for days has thousands.
+pub(super) const OPEN_MAX: u64 = 32;
 
 /// The passing names.
 pub(super) const SPARE: &str = "spare.tmp";
@@ -39,6 +42,54 @@ impl Segment {
     /// Where the seal stands; batches end before it.
     pub(super) fn seal_position(&self) -> u64 {
         self.bytes - BLOCK as u64
+    }
+
+    /// Releases the descriptor of an old segment. Each later access opens the file by its path.
+    pub(super) fn close(&mut self, disk: &Arc<dyn Disk>, path: PathBuf) {
+        self.file = Arc::new(ClosedFile { disk: disk.clone(), path, id: self.file.id() });
+    }
+}
+
+/// A file that is open only while it is accessed.
+struct ClosedFile {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    id: Option<FileId>,
+}
+
+impl ClosedFile {
+    fn open(&self) -> io::Result<Arc<dyn DiskFile>> {
+        self.disk.open(&self.path, OpenMode::Direct)
+    }
+}
+
+impl DiskFile for ClosedFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.open()?.read_at(buffer, offset)
+    }
+
+    fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
+        self.open()?.write_at(data, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.open()?.sync()
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.open()?.len()
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.open()?.set_len(bytes)
+    }
+
+    fn id(&self) -> Option<FileId> {
+        self.id
+    }
+
+    fn flush_group(&self) -> Option<u64> {
+        None
     }
 }
 
@@ -146,6 +197,12 @@ pub(super) fn grow(segment: &mut Segment, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Overwrites a segment that has no batch yet with zeroes, durably.
+pub(super) fn clear(segment: &Segment) -> io::Result<()> {
+    fill(&*segment.file, 0, segment.bytes)?;
+    segment.file.sync()
+}
+
 fn fill(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
     static ZEROES: LazyLock<AlignedBuffer> = LazyLock::new(|| AlignedBuffer::zeroes(FILL_BYTES));
     let mut at = from;
@@ -158,18 +215,19 @@ fn fill(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
 }
 
 /// Gives up segments that were purged, oldest first, so that those left follow one another after
-/// a crash as well. Some are kept to be recycled.
+/// a crash as well. Some of those after `erased_through` are kept to be recycled.
 pub(super) fn give_up(
     disk: &dyn Disk,
     folder: &Path,
     numbers: &[u64],
     sizes: SegmentSizes,
+    erased_through: u64,
 ) -> io::Result<()> {
     for number in numbers {
         let kept = recycled(disk, folder)?.len();
         let old = path(folder, *number);
         let bytes = disk.open(&old, OpenMode::Read)?.len()?;
-        if kept < sizes.recycled_max && bytes <= sizes.bytes_max {
+        if *number > erased_through && kept < sizes.recycled_max && bytes <= sizes.bytes_max {
             disk.rename(&old, &folder.join(format!("{RECYCLED}{number:016x}.tmp")))?;
         } else {
             disk.remove_file(&old)?;
@@ -183,6 +241,12 @@ fn recycled(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut names = disk.list(folder)?;
     names.retain(|name| name.to_string_lossy().starts_with(RECYCLED));
     Ok(names)
+}
+
+/// Removes all but `kept` of the segments that wait to be recycled.
+pub(super) fn trim_recycled(disk: &dyn Disk, folder: &Path, kept: usize) -> io::Result<()> {
+    let names = recycled(disk, folder)?;
+    names.iter().skip(kept).try_for_each(|name| disk.remove_file(&folder.join(name)))
 }
 
 /// Removes what passing names an earlier life left behind.

@@ -18,6 +18,7 @@ use dag_types::{LogId, Millis};
 
 use super::batch::{Batch, FRAME_BYTES, job_bytes};
 use super::bodies::{BodyConsumer, LogBodies};
+use super::erasure::OldFiles;
 use super::job::{Job, Work};
 use super::presence::Sample;
 use super::segment::{self, HASTY, SPARE, Segment, SegmentSizes};
@@ -69,6 +70,8 @@ pub(super) struct Writer {
     pub(super) unsealed: Option<(u64, Segment, u64)>,
     pub(super) in_flight: VecDeque<Job>,
     pub(super) bodies: LogBodies,
+    /// The files that the last [`Work::Roll`] left behind.
+    pub(super) rolled: Option<OldFiles>,
 }
 
 /// What a write did.
@@ -101,6 +104,12 @@ impl Writer {
     ) -> Result<Written, LogFault> {
         assert!(self.in_flight.is_empty(), "one batch of a log is under way at a time");
         self.in_flight = jobs;
+        let must_roll = self.in_flight.iter().any(|job| matches!(job.work, Work::Roll));
+        if must_roll {
+            let last = self.summary.last.map(|(id, _)| id.index);
+            let body_file = self.bodies.close_files(last);
+            self.rolled = Some(OldFiles { segment: self.number, body_file, last });
+        }
         if let Some(consumer) = consumer {
             self.write_bodies(consumer)?;
         }
@@ -118,8 +127,12 @@ impl Writer {
         }
         self.seal(buffer, &mut written)?;
         let room = (bytes + FRAME_BYTES).next_multiple_of(BLOCK);
-        if self.position + room as u64 > self.segment.seal_position() {
+        if must_roll || self.position + room as u64 > self.segment.seal_position() {
             self.roll(now, room as u64, &mut written)?;
+        }
+        if must_roll {
+            // It may have been recycled, with old records in the part that is not written yet.
+            segment::clear(&self.segment).map_err(fault("clear a segment"))?;
         }
         self.write_batch(room, committed, buffer, &mut written)?;
         Ok(written)
@@ -273,7 +286,7 @@ impl Summary {
                     self.last = Some(*point);
                 }
             }
-            Work::Sync => {}
+            Work::Roll | Work::Sync => {}
         }
     }
 }

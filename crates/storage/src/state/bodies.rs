@@ -11,8 +11,10 @@
 //! written only for what is durable under a durable name. Until then the body is a row, so that the engine may be
 //! flushed at any moment.
 //!
-//! Read on in: `ledger` (which body becomes a pointer), `view` (reading), `tidy` (getting space back).
+//! Read on in: `ledger` (which body becomes a pointer), `view` (reading), `tidy` (getting space back),
+//! `erasure` (leaving no deleted body behind).
 
+mod erasure;
 mod ledger;
 mod rows;
 mod tidy;
@@ -339,6 +341,27 @@ impl StateStore for BodyState {
     fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
         let of_engine = self.rows.tidy_if_due()?;
         Ok(self.tidy_files()?.or(of_engine))
+    }
+
+    fn erase_bodies(&self, reserve_bytes: u64) -> Result<(), StateError> {
+        self.erase_files(reserve_bytes)
+    }
+
+    fn erase_rows(&self, room_bytes: u64) -> Result<bool, StateError> {
+        let mut flushing = lock(&self.flushing);
+        self.remove_unread(&mut flushing)?;
+        if !flushing.retired.is_empty() {
+            return Ok(false);
+        }
+        drop(flushing);
+        let synced = self.volume.disk().sync_dir(&self.path);
+        synced.map_err(|error| StateError::io("erase deleted mail from", &error))?;
+        self.rows.erase_rows(room_bytes)
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        let in_files: u64 = lock(&self.ledger).files.values().sum();
+        in_files + self.rows.stored_bytes()
     }
 
     fn check_files(&self) -> Result<(), FileLoss> {

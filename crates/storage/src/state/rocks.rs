@@ -259,6 +259,14 @@ impl StateStore for RocksState {
         Ok(Some(tidied))
     }
 
+    fn erase_rows(&self, room_bytes: u64) -> Result<bool, StateError> {
+        self.erase(room_bytes).map(|()| true)
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.file_bytes().unwrap_or(0)
+    }
+
     fn check_files(&self) -> Result<(), FileLoss> {
         self.files.check(&self.engine.db, &Family::ALL.map(|family| self.engine.column(family)))
     }

@@ -70,20 +70,14 @@ impl BodyState {
             *room = room.checked_sub(usage.live_bytes)?;
             Some(usage.number)
         });
-        let mut chosen: Vec<u64> = fitting.collect();
+        let chosen: Vec<u64> = fitting.collect();
         if chosen.len() < wanted.len() {
             lock(&self.ledger).freed_bytes = None;
         }
         if chosen.is_empty() {
             return Ok(None);
         }
-        chosen.sort_unstable();
-        self.seal(&chosen);
-        lock(&self.flushing).growing.take_if(|file| chosen.contains(&file.number()));
-        self.ledger()?.drop_offers(&chosen);
-        self.move_out_of(&chosen)?;
-        let empty = self.survey(&chosen)?.into_iter().filter(|usage| usage.live_bytes == 0);
-        self.retire(empty.map(|usage| usage.number).collect())?;
+        self.rewrite(chosen)?;
         let files = &self.ledger()?.files;
         let tidied = Tidied {
             bytes_before: usages.iter().map(|usage| usage.bytes).sum(),
@@ -92,6 +86,19 @@ impl BodyState {
         };
         tracing::info!(?tidied, "reclaimed the space of deleted message bodies");
         Ok(Some(tidied))
+    }
+
+    /// Moves the live bodies out of these files, and retires them. Returns whether all of them were retired.
+    pub(super) fn rewrite(&self, mut chosen: Vec<u64>) -> Result<bool, StateError> {
+        chosen.sort_unstable();
+        self.seal(&chosen);
+        lock(&self.flushing).growing.take_if(|file| chosen.contains(&file.number()));
+        self.ledger()?.drop_offers(&chosen);
+        self.move_out_of(&chosen)?;
+        let empty = self.survey(&chosen)?.into_iter().filter(|usage| usage.live_bytes == 0);
+        let empty: Vec<u64> = empty.map(|usage| usage.number).collect();
+        let is_complete = empty.len() == chosen.len();
+        self.retire(empty).map(|()| is_complete)
     }
 
     fn survey(&self, numbers: &[u64]) -> Result<Vec<Usage>, StateError> {
@@ -125,7 +132,7 @@ impl BodyState {
         self.relocate(&keys)
     }
 
-    fn each_pointer(
+    pub(super) fn each_pointer(
         &self,
         mut visit: impl FnMut(Bytes, BodyPointer) -> Result<(), StateError>,
     ) -> Result<(), StateError> {
@@ -142,7 +149,7 @@ impl BodyState {
         Err(StateError::engine("tidy", "it is being closed"))
     }
 
-    fn retire(&self, numbers: Vec<u64>) -> Result<(), StateError> {
+    pub(super) fn retire(&self, numbers: Vec<u64>) -> Result<(), StateError> {
         let mut flushing = lock(&self.flushing);
         self.ledger()?.forget_files(&*self.rows, &numbers)?;
         self.flush_locked(&mut flushing)?;

@@ -6,6 +6,8 @@
 //! writing them again, so it is done only where that pays: half of the bytes are garbage, or the
 //! files are many and small.
 
+use std::collections::BTreeMap;
+
 use rocksdb::{BottommostLevelCompaction, CompactOptions};
 
 use super::{Family, RocksState, StateError, fault};
@@ -72,14 +74,55 @@ impl RocksState {
     pub fn tidy(&self) -> Result<Tidied, StateError> {
         let bytes_before = self.count(BLOB_BYTES)?;
         self.collect(true)?;
-        let column = self.engine.column(Family::Bodies);
-        let mut options = CompactOptions::default();
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        options.set_exclusive_manual_compaction(false);
-        self.engine.db.compact_range_cf_opt(column, None::<&[u8]>, None::<&[u8]>, &options);
+        self.compact(Family::Bodies);
         self.collect(false)?;
         let (bytes_after, files_after) = (self.count(BLOB_BYTES)?, self.count(BLOB_FILES)?);
         Ok(Tidied { bytes_before, bytes_after, files_after })
+    }
+
+    /// Rewrites every table, and the blob files if they hold deleted bodies. No snapshot from before the deletions
+    /// is left.
+    pub(super) fn erase(&self, room_bytes: u64) -> Result<(), StateError> {
+        let fit = |needed| match needed <= room_bytes {
+            true => Ok(()),
+            false => Err(StateError::no_room(needed, room_bytes)),
+        };
+        let before = self.tables()?;
+        fit(before.values().sum())?;
+        Family::ALL.into_iter().for_each(|family| self.compact(family));
+        // The binding does not report that a compaction failed or was cancelled.
+        if self.tables()?.keys().any(|table| before.contains_key(table)) {
+            return Err(StateError::engine("erase deleted mail from", "a table was not rewritten"));
+        }
+        let garbage_bytes = self.count(BLOB_GARBAGE)?;
+        if garbage_bytes > 0 {
+            fit(self.count(BLOB_BYTES)?.saturating_sub(garbage_bytes))?;
+            self.tidy()?;
+            if self.count(BLOB_GARBAGE)? >= garbage_bytes {
+                let detail = "the blob files were not rewritten";
+                return Err(StateError::engine("erase deleted mail from", detail));
+            }
+        }
+        Ok(())
+    }
+
+    /// Bytes of its tables and blob files.
+    pub(super) fn file_bytes(&self) -> Result<u64, StateError> {
+        Ok(self.tables()?.values().sum::<u64>() + self.count(BLOB_BYTES)?)
+    }
+
+    /// The sizes of the tables, by name.
+    fn tables(&self) -> Result<BTreeMap<String, u64>, StateError> {
+        let tables = self.engine.db.live_files().map_err(|error| fault("list", error))?;
+        Ok(tables.into_iter().map(|table| (table.name, table.size as u64)).collect())
+    }
+
+    fn compact(&self, family: Family) {
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        options.set_exclusive_manual_compaction(false);
+        let column = self.engine.column(family);
+        self.engine.db.compact_range_cf_opt(column, None::<&[u8]>, None::<&[u8]>, &options);
     }
 
     /// Lets compaction move live bodies, or forbids it again.

@@ -17,7 +17,7 @@ use storage::state::map::MapEngine;
 use storage::state::{Row, StateEngine, StateError, StateRead, StateStore};
 use storage::volume::VolumeOptions;
 
-use super::rig::{FOLDER, Rig, Rng, all, entry, flushed, small_segments};
+use super::rig::{FOLDER, Outcome, Rig, Rng, all, entry, flushed, small_segments};
 
 const STATE: &str = "/volume/state";
 const RULES: BodyRules =
@@ -367,4 +367,90 @@ fn passes_and_flushes_on_other_threads_bring_back_nothing_that_was_changed_meanw
         stopped.store(true, Ordering::Relaxed);
         ended.unwrap();
     });
+}
+
+impl Store {
+    /// The steps of a node's erasure; false where an older view holds it up.
+    fn erase(&mut self) -> bool {
+        let left = Outcome::default();
+        self.rig.log().leave_files(left.done());
+        self.rig.rest();
+        assert!(left.is_ok());
+        self.flush_and_purge();
+        let log = self.rig.log();
+        assert!(log.has_deleted(log.old_files().unwrap()).unwrap());
+        self.state.erase_bodies(0).unwrap();
+        self.state.erase_rows(u64::MAX).unwrap()
+    }
+
+    /// Whether a file of the log, or a body file of the state, has a piece of this body.
+    fn holds(&self, body: &[u8]) -> bool {
+        let mut files = self.rig.disk.files();
+        files.retain(|path| path.starts_with(FOLDER));
+        let has = |path: PathBuf| {
+            let content = self.rig.disk.content(&path).unwrap();
+            content.windows(40).any(|window| window == &body[20..60])
+        };
+        files.into_iter().chain(self.files(STATE)).any(has)
+    }
+}
+
+/// Purges recycle segments, and deleted bodies of all sizes lie between live ones and in the place of padding.
+#[test]
+fn no_deleted_body_survives_an_erasure_and_every_live_one_does() {
+    for seed in 0..6 {
+        let (mut store, mut rng) = (Store::new(seed), Rng(seed));
+        let mut deleted = Vec::new();
+        for round in 0..KEYS {
+            let mut entry = store.next(100 + rng.below(6_000) as usize);
+            entry.payload = entry.payload.iter().map(|_| rng.next() as u8).collect();
+            store.rig.append(vec![entry.clone()]);
+            store.rig.settle();
+            store.put(body_of(&entry));
+            if rng.below(4) == 0 {
+                deleted.push(body_of(&entry));
+            }
+            if round % 12 == 11 {
+                store.flush_and_purge();
+            }
+        }
+        store.state.flush().unwrap();
+        assert!(deleted.iter().any(|(_, body)| store.holds(body)));
+        deleted.iter().for_each(|(key, _)| store.delete(key.clone()));
+        assert!(store.erase());
+        assert!(!deleted.iter().any(|(_, body)| store.holds(body)), "seed {seed}");
+
+        let files = store.files(STATE);
+        assert!(store.erase());
+        assert_eq!(store.files(STATE), files, "clean files are not rewritten");
+        store.crash_and_open();
+        assert!(rows(&*store.state) == store.model);
+    }
+}
+
+#[test]
+fn an_erasure_waits_for_older_views_and_for_room() {
+    let mut store = Store::new(1);
+    let (gone, _) = (body_of(&store.deliver(5_000, false)), store.deliver(5_000, false));
+    let view = store.state.snapshot();
+    store.delete(gone.0.clone());
+    assert!(matches!(store.state.erase_bodies(u64::MAX), Err(StateError::Full { .. })));
+    assert!(!store.erase());
+    assert_eq!(view.get(&gone.0).unwrap(), Some(gone.1.clone()));
+    drop(view);
+    assert!(store.state.erase_rows(u64::MAX).unwrap() && !store.holds(&gone.1));
+}
+
+#[test]
+fn a_log_of_many_segments_is_read_and_purged_though_the_old_ones_are_closed() {
+    let mut store = Store::new(1);
+    let mut entries = Vec::new();
+    while store.rig.segments().len() < 40 {
+        entries.push(store.deliver(1_500, false));
+    }
+    assert!(all(store.rig.log()) == entries);
+    store.crash_and_open();
+    assert!(all(store.rig.log()) == entries);
+    store.flush_and_purge();
+    assert!(store.rig.segments().len() <= 2);
 }

@@ -2,6 +2,7 @@
 
 mod conformance;
 mod damage;
+mod erasure;
 mod history;
 mod limits;
 mod sim;
