@@ -182,6 +182,7 @@ impl SimHost {
             lagging_entries: self.weather.keep_entries * 8,
             batch_entries: 8,
             interval: Duration::from_secs(2),
+            ..options.purge
         };
         let gather = |ms| Rounds { under_way: 0, wait_max: Duration::from_millis(ms) };
         let rounds = self.weather.gather_ms.map_or(options.rounds, gather);

@@ -13,7 +13,7 @@ use dag_node::cluster::gate::NodeGate;
 use dag_node::formation::Stage;
 use dag_node::journal::Event;
 use dag_node::node::Node as DagNode;
-use dag_node::settings::{Budget, Listen, NodeSettings, Scrubbing, Size};
+use dag_node::settings::{Budget, Erasure, Listen, NodeSettings, Scrubbing, Size};
 use dag_node::store::{Store, StoreParts, start_root};
 use dag_node::tasks;
 use dag_types::{DatabaseId, Millis, NodeId};
@@ -286,6 +286,10 @@ impl Boot<'_> {
 }
 
 fn settings(id: u64, weather: &Weather) -> NodeSettings {
+    let mut erasure = Erasure::default();
+    if weather.erases {
+        erasure.deadline.0 = Duration::from_secs(20);
+    }
     let mut scrub = Scrubbing::default();
     // Nothing else finds a damaged body in a passive copy.
     if weather.raised && id == weather.victim {
@@ -301,9 +305,13 @@ fn settings(id: u64, weather: &Weather) -> NodeSettings {
             memory: Size::mib(8),
             disk_reserve: Size::mib(1),
             snapshot_floor: Size::mib(1),
+            // About eight times the entries that are always kept.
+            log: Some(Size(weather.keep_entries * 3_000)),
             ..Budget::default()
         },
         scrub,
+        erasure,
+        compression: weather.compresses,
         hooks: Some("/hooks".into()),
         attempt: Duration::from_secs(2),
         slow_call: Duration::ZERO,

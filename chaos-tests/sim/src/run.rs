@@ -296,7 +296,8 @@ fn start_clients(world: &World, database: DatabaseId) {
         let name = format!("c{database}-{number}");
         let dice = world.dice(&name);
         let (mailboxes, think_ms) = (weather.mailboxes, weather.think_ms);
-        let client = Client::new(world.work.clone(), dice, database, mailboxes, think_ms, name);
+        let mut client = Client::new(world.work.clone(), dice, database, mailboxes, think_ms, name);
+        client.compresses = weather.compresses && weather.raised;
         world.spawn_client(client.run());
     }
 }

@@ -14,7 +14,7 @@ pub fn calm(seed: u64) -> Schedule {
     let mut schedule = Schedule::draw(seed);
     schedule.faults.clear();
     schedule.asked.clear();
-    schedule.weather.loss_permille = 0;
+    (schedule.weather.loss_permille, schedule.weather.erases) = (0, false);
     (schedule.weather.raised, schedule.weather.gather_ms) = (false, None);
     schedule
 }

@@ -83,6 +83,12 @@ pub struct Weather {
     /// The witness votes in every database.
     #[serde(default)]
     pub witness_votes: bool,
+    /// Half of the messages are stored in their compressed form.
+    #[serde(default)]
+    pub compresses: bool,
+    /// Every copy is erased every few seconds, which purges its whole log and rewrites its body files.
+    #[serde(default)]
+    pub erases: bool,
 }
 
 impl Schedule {
@@ -156,7 +162,10 @@ impl Weather {
             body_bytes_min: Some(*dice.pick(&[1, 1, 250])),
             gather_ms: dice.chance(400).then_some(200),
             witness_votes: false,
+            compresses: false,
+            erases: dice.fork("erases").chance(300),
         };
+        weather.compresses = weather.raised && dice.fork("compresses").chance(700);
         weather.between_sites_ms = weather.between_sites_ms.min(weather.distance_max());
         weather
     }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use dag_api::{Problem, Retry};
 use dag_node::node::Node;
 use dag_node::request::admission::Kind;
-use dag_node::store::machine::View;
+use dag_node::store::bodies::read_body;
+use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use history::op::{Seen, SeenMessage, Token};
 use mailbox::query::{self, MessageFilter};
@@ -168,14 +169,10 @@ pub fn seen(view: &dyn StateRead, mailbox: MailboxId) -> anyhow::Result<Seen> {
 fn body_of(view: &View<'_>, mailbox: MailboxId, email: u64) -> anyhow::Result<(String, String)> {
     let missing = |what: &str| anyhow::anyhow!("email {email}: its {what} is not there");
     let email = query::get_email(view, mailbox, email)?.ok_or_else(|| missing("record"))?;
-    let mut body = Vec::new();
-    for row in query::body_rows(view, &email)? {
-        let chunk = view.0.get(&row.key)?.ok_or_else(|| missing("body"))?;
-        body.extend_from_slice(&chunk);
-    }
-    if crc32fast::hash(&body) != email.crc32 {
-        return Err(missing("right body"));
-    }
+    let body = match read_body(*view, &query::body_rows(view, &email)?, email.crc32) {
+        Err(ReadFault::Store(error)) => return Err(error.into()),
+        read => read?,
+    };
     let text = String::from_utf8_lossy(&body);
     let key = text.lines().next().and_then(|line| line.strip_prefix("Message-ID: "));
     Ok((key.unwrap_or("no key").to_owned(), format!("{:08x}", email.crc32)))

@@ -59,6 +59,8 @@ pub struct Client {
     database: DatabaseId,
     mailboxes: Vec<MailboxId>,
     think_ms: u64,
+    /// Every other message is sent in its compressed form.
+    pub compresses: bool,
     node: u64,
     counter: u64,
     /// UIDs of each mailbox that the client knows of.
@@ -184,6 +186,7 @@ impl Client {
             database,
             mailboxes,
             think_ms,
+            compresses: false,
             node: 1,
             counter: 0,
             known: BTreeMap::new(),
@@ -263,7 +266,11 @@ impl Client {
         let body = Bytes::from(format!("Message-ID: {key}\n\n{filler}\n"));
         let crc32 = crc32fast::hash(&body);
         let parsed = Parsed { message_id: key.to_owned(), ..Parsed::default() };
-        Content::new(body, crc32, parsed)
+        let mut content = Content::new(body, crc32, parsed);
+        if self.compresses && self.counter.is_multiple_of(2) {
+            dag_node::store::bodies::compress_content(&mut content);
+        }
+        content
     }
 
     async fn append(&mut self, mailbox: MailboxId) {

@@ -33,6 +33,9 @@ use crate::trace::Trace;
 use crate::witness_rules::LogEnds;
 use crate::work::Work;
 
+/// Among what was done in a run: a copy caught up by difference.
+pub const CAUGHT_UP: &str = "CaughtUpByDifference";
+
 /// Everything of one run.
 pub struct World {
     /// What it is made from.
@@ -333,6 +336,12 @@ impl World {
 
     fn note_event(&mut self, node: u64, event: GroupEvent) {
         let GroupEvent { database, replica, event } = event;
+        if matches!(event, Event::Installed { .. })
+            && self.schedule.weather.raised
+            && node != WITNESS
+        {
+            *self.operations.done.entry(CAUGHT_UP.to_owned()).or_default() += 1;
+        }
         let Some(generation) = self.held.get(&(node, database, replica)).copied() else { return };
         let ran_ms = self.nodes[&node].ran_ms;
         let promise = self.promises.entry((node, database, replica)).or_default();

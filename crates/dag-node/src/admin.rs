@@ -5,7 +5,9 @@
 
 mod access;
 pub(crate) mod audit;
+mod compression;
 mod creation;
+mod erasure;
 mod listing;
 
 use std::sync::Arc;
@@ -200,6 +202,30 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::VerifyDatabaseResponse>, Status> {
         let deadline = self.deadline(&request);
         respond(self.node.verify(request.into_inner(), deadline).await)
+    }
+
+    async fn compress_bodies(
+        &self,
+        request: Request<api::CompressBodiesRequest>,
+    ) -> Result<Response<api::CompressBodiesResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.node.compress_bodies(request.into_inner(), &caller, deadline).await)
+    }
+
+    async fn prepare_erasure(
+        &self,
+        request: Request<api::PrepareErasureRequest>,
+    ) -> Result<Response<api::PrepareErasureResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.node.prepare_erasure(request.into_inner(), &caller, deadline).await)
+    }
+
+    async fn erase_copy(
+        &self,
+        request: Request<api::EraseCopyRequest>,
+    ) -> Result<Response<api::EraseCopyResponse>, Status> {
+        let caller = caller(&request, |request| &request.reason);
+        respond(self.node.erase_copy(request.into_inner(), &caller).await)
     }
 
     async fn get_copy_digest(

@@ -5,6 +5,7 @@
 //! | [`driver`] | starts and stops copies, and changes voters, as the control log requires |
 //! | [`seeds`], [`snapshots`] | builds a copy from another, and keeps earlier states |
 //! | [`scrub`], [`compare`], [`tidy`] | finds corrupt and divergent copies, and reclaims space |
+//! | [`retention`], [`erasure`] | keeps the log for copies that are behind, and gets removed mail off the disk |
 //! | [`presence`] | fails a copy whose files were deleted, replaced or unmounted |
 //! | [`held`], [`marks`] | holds a copy still for a recovery, and bounds what a lost site takes with it |
 //! | [`space`] | measures the free space of each copy's volume |
@@ -12,10 +13,12 @@
 
 pub mod compare;
 pub mod driver;
+pub mod erasure;
 pub mod held;
 pub mod leave;
 pub mod marks;
 pub mod presence;
+pub mod retention;
 pub mod scrub;
 pub mod seeds;
 pub mod snapshots;

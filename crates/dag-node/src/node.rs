@@ -36,6 +36,7 @@ use crate::cluster::startup::Startup;
 use crate::cluster::steps::Steps;
 use crate::cluster::time::Timekeeper;
 use crate::copies::compare::Differing;
+use crate::copies::erasure::Erasures;
 use crate::copies::held::Held;
 use crate::copies::marks::Marks;
 use crate::copies::scrub::Scrubs;
@@ -107,6 +108,8 @@ pub struct Node {
     pub seeds: Seeds,
     /// How far its copies were read through.
     pub scrubs: Scrubs,
+    /// When removed mail was erased from its copies, and what operators have asked for.
+    pub erasures: Erasures,
     /// Copies that differed when they were compared.
     pub differing: Differing,
     /// Up to when its copies surely have everything that was acknowledged.
@@ -207,6 +210,7 @@ impl Node {
             held: Held::default(),
             failed: Failures::default(),
             scrubs: Scrubs::default(),
+            erasures: Erasures::default(),
             differing: Differing::default(),
             marks: Marks::of(&store),
             merges: Merges::default(),
@@ -299,6 +303,12 @@ impl Node {
     /// The newest version of mailbox commands that all nodes can read.
     pub fn mailbox_commands(&self) -> u32 {
         mailbox::command::version_in(self.dag_version())
+    }
+
+    /// Whether the bodies that this node proposes are compressed.
+    pub fn compresses(&self) -> bool {
+        self.settings.compression
+            && self.mailbox_commands() >= mailbox::command::BODIES_ARE_COMPRESSED
     }
 
     fn own(&self) -> Own {
@@ -666,6 +676,7 @@ fn options(formation: &Formation, settings: &NodeSettings) -> replication::Optio
         },
         node_bytes: node_bytes as usize,
         group_bytes: group_bytes as usize,
+        purge: replication::Purge { awaits_retention: true, ..replication::Purge::default() },
         ..replication::Options::default()
     }
 }

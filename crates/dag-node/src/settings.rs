@@ -24,6 +24,10 @@ pub struct NodeSettings {
     pub budget: Budget,
     /// How it reads its copies through.
     pub scrub: Scrubbing,
+    /// How soon removed mail leaves its files.
+    pub erasure: Erasure,
+    /// Whether it compresses the messages of the databases that are active here.
+    pub compression: bool,
     /// The folder of executables that the DAG's hooks may name.
     pub hooks: Option<PathBuf>,
     /// The longest time that one attempt of a request may take.
@@ -74,6 +78,22 @@ pub struct Budget {
     pub snapshot_floor: Size,
     /// The largest message that is accepted. 1 KiB to 64 MiB.
     pub message: Size,
+    /// The log that one database keeps for a copy that is away. Left out: half of the copy's size, at least 1 GiB.
+    pub log: Option<Size>,
+}
+
+/// How soon removed mail leaves a node's files.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Erasure {
+    /// From the removal of a message until no file holds it, apart from snapshots. At least 10 s.
+    pub deadline: Span,
+}
+
+impl Default for Erasure {
+    fn default() -> Self {
+        Self { deadline: Span(Duration::from_secs(30 * 24 * 3_600)) }
+    }
 }
 
 /// How a node reads its copies through, so that what rotted is found before it is needed.
@@ -109,6 +129,7 @@ impl Default for Budget {
             disk_reserve: Size::mib(256),
             snapshot_floor: Size::mib(1024),
             message: Size::mib(64),
+            log: None,
         }
     }
 }

@@ -14,6 +14,7 @@
 //! Everything here blocks and is called from blocking threads, but for [`close`].
 
 pub(crate) mod acknowledged;
+pub mod bodies;
 mod close;
 pub mod closed;
 pub(crate) mod control_copy;
@@ -378,6 +379,13 @@ impl Store {
     /// Whether proposals to a copy should go slower, or not be taken.
     pub fn pressure(&self, database: DatabaseId) -> Pressure {
         self.held().get(&database).map_or(Pressure::None, |held| held.attached.pressure())
+    }
+
+    /// Has a copy's state flushed now. If the copy is not open, `flushed` is dropped without a call.
+    pub fn flush(&self, database: DatabaseId, flushed: storage::flusher::Flushed) {
+        if let Some(held) = self.held().get(&database) {
+            held.attached.flush(flushed);
+        }
     }
 
     /// How long it took to make entries of the logs durable.

@@ -8,7 +8,9 @@ use tokio::sync::oneshot;
 use crate::cluster::failovers::Failover;
 use crate::cluster::{duplicates, gate, notes, time};
 use crate::copies::snapshots::SnapshotEvent;
-use crate::copies::{compare, driver, marks, presence, scrub, seeds, snapshots, space, tidy};
+use crate::copies::{
+    compare, driver, erasure, marks, presence, scrub, seeds, snapshots, space, tidy,
+};
 use crate::leader;
 use crate::mailboxes::{future_time, jump, merge, reconcile, relocation, sweep};
 use crate::node::Node;
@@ -52,5 +54,6 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn_blocking(scrub::run(here()));
     node.spawn_blocking(snapshots::keeper::run(here()));
     node.spawn_blocking(tidy::run(here()));
+    node.spawn_blocking(erasure::run(here()));
     ended
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use active_manager::access::Name;
 use dag_node::settings::NodeSettings;
-pub use dag_node::settings::{Budget, Listen, Scrubbing, Size, Span};
+pub use dag_node::settings::{Budget, Erasure, Listen, Scrubbing, Size, Span};
 use dag_types::NodeId;
 use serde::Deserialize;
 use thiserror::Error;
@@ -71,6 +71,12 @@ pub struct Settings {
     /// How it reads its copies through.
     #[serde(default)]
     pub scrub: Scrubbing,
+    /// How soon removed mail leaves its files.
+    #[serde(default)]
+    pub erasure: Erasure,
+    /// Whether it compresses the messages of the databases that are active here.
+    #[serde(default = "default_compression")]
+    pub compression: bool,
     /// `error`, `warn`, `info`, `debug`, `trace`, or a filter like `info,replication=debug`.
     /// Read again on SIGHUP.
     #[serde(default = "default_log_level")]
@@ -122,6 +128,10 @@ fn text(bytes: Vec<u8>) -> Result<String, String> {
         let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
         format!("line {line} contains a character that is not valid UTF-8; save the file as UTF-8")
     })
+}
+
+fn default_compression() -> bool {
+    true
 }
 
 fn default_log_level() -> String {
@@ -190,6 +200,8 @@ impl Settings {
             listen: self.listen.clone(),
             budget: self.budget.clone(),
             scrub: self.scrub.clone(),
+            erasure: self.erasure.clone(),
+            compression: self.compression,
             hooks: self.hooks.clone(),
             attempt: self.attempt.0,
             slow_call: self.slow_call.0,
@@ -243,6 +255,9 @@ impl Settings {
             format!("journal_limit: {} is below the minimum of 1MiB", self.journal_limit)
         });
         self.budget.check(&mut check);
+        check(self.erasure.deadline.0 >= Duration::from_secs(10), &|| {
+            format!("erasure.deadline: {} is below the minimum of 10s", self.erasure.deadline)
+        });
         check(self.scrub.every.0 >= Duration::from_secs(1), &|| {
             format!("scrub.every: {} is below the minimum of 1s", self.scrub.every)
         });

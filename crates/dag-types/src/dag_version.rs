@@ -46,6 +46,10 @@ impl DagVersion {
 
     /// The first version with a default retention period for new mailboxes.
     pub const DEFAULT_RETENTION: Self = Self(3);
+    /// Message bodies are compressed.
+    pub const COMPRESSION: Self = Self(3);
+    /// A copy whose entries were purged from the log asks only for the rows that it lacks.
+    pub const CATCH_UP_BY_DIFFERENCE: Self = Self(3);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

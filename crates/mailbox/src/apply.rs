@@ -10,6 +10,7 @@
 
 mod access;
 mod append;
+mod compression;
 mod deliver;
 mod email;
 mod expunge;
@@ -176,6 +177,7 @@ fn scope(operation: &Operation) -> Result<Option<MailboxId>, Rejection> {
         | Operation::AdoptMailbox(_)
         | Operation::CloseDatabase(_)
         | Operation::CorrectTime(_)
+        | Operation::CompressBodies(_)
         | Operation::ReadHistories(_)
         | Operation::MergeFolder(_)
         | Operation::MergeExpunge(_)
@@ -213,6 +215,7 @@ fn request_digest(operation: &Operation, actor: &[String]) -> Bytes {
 fn strip(content: &mut Content) {
     content.body = Bytes::new();
     content.staged = false;
+    content.compressed = false;
     content.parsed = Parsed::default();
 }
 
@@ -246,6 +249,9 @@ fn carry_out<V: MailboxView>(
         }
         Operation::Sweep(sweep) => sweep::sweep(transaction, sweep).map(Outcome::Swept),
         Operation::StageChunk(chunk) => staging::stage(transaction, chunk).map(Outcome::Staged),
+        Operation::CompressBodies(rows) => {
+            compression::compress(transaction, rows).map(Outcome::Done)
+        }
         Operation::UpdateMailbox(update) => {
             mailbox::update(transaction, update).map(Outcome::MailboxUpdated)
         }

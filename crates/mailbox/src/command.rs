@@ -35,8 +35,8 @@ pub use folders::{DeleteFolder, RenameInbox, SetRights, SubscribeName, UpdateFol
 pub use jump::{JumpDatabase, JumpMailbox};
 pub use merge::{CommonPast, MergeEmail, MergeExpunge, MergeFolder, OldPlacement, ReadHistories};
 pub use messages::{
-    AppendItem, AppendMany, CopyMessages, MoveMessages, PurgeItems, RestoreItems, StageChunk,
-    Transfer,
+    AppendItem, AppendMany, CompressBodies, CopyMessages, MoveMessages, PurgeItems, RestoreItems,
+    StageChunk, Transfer,
 };
 pub use outline::{bodies, is_brief};
 pub use relocation::{AdoptMailbox, AdoptRows, AdoptedRow, LeaveMailbox, SealMailbox};
@@ -69,6 +69,8 @@ pub const BRANCHES_CONVERGE: u32 = 11;
 pub const KEYWORDS_ARE_KEPT: u32 = 11;
 /// From this version on a multiple append can refer to staged bodies of any size, so it need not fit into one entry.
 pub const SMALL_BODIES_ARE_STAGED: u32 = 11;
+/// From this version on a command can carry bodies in their compressed form.
+pub const BODIES_ARE_COMPRESSED: u32 = 11;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -104,7 +106,7 @@ pub struct Command {
     #[prost(
         oneof = "Operation",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, \
-                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48"
+                30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 45, 46, 47, 48, 49"
     )]
     pub operation: Option<Operation>,
 }
@@ -217,6 +219,9 @@ pub enum Operation {
     /// Raises the counters of one mailbox above those of an old copy.
     #[prost(message, tag = "47")]
     JumpMailbox(JumpMailbox),
+    /// Replaces uncompressed bodies with their compressed form.
+    #[prost(message, tag = "49")]
+    CompressBodies(CompressBodies),
 }
 
 impl Operation {
@@ -232,6 +237,16 @@ impl Operation {
         one.into_iter().chain(many.iter().map(|item| &item.content))
     }
 
+    /// The chunks of bodies that it brings.
+    fn chunks(&self) -> &[StageChunk] {
+        match self {
+            Self::StageChunk(chunk) => core::slice::from_ref(chunk),
+            Self::AdoptRows(adopt) => &adopt.bodies,
+            Self::CompressBodies(compress) => &compress.rows,
+            _ => &[],
+        }
+    }
+
     fn has_foreign_numbers(&self) -> bool {
         match self {
             Self::UpdateFolder(update) => update.uid_validity.is_some(),
@@ -243,6 +258,12 @@ impl Operation {
 
     /// The version that is needed to read it; 0 where version 1 will do.
     fn version(&self) -> u32 {
+        if matches!(self, Self::CompressBodies(_))
+            || self.contents().any(|content| content.compressed)
+            || self.chunks().iter().any(|chunk| chunk.compressed)
+        {
+            return BODIES_ARE_COMPRESSED;
+        }
         if matches!(self, Self::CorrectTime(_)) {
             return TIME_IS_CORRECTED;
         }
@@ -384,13 +405,13 @@ pub struct CreateFolder {
 /// A message's bytes and what the proposer found out about them.
 #[derive(Clone, PartialEq, Message)]
 pub struct Content {
-    /// Length of `body`. Said twice so that a body cut on its way is noticed.
+    /// Length of the message. Said twice so that a body cut on its way is noticed.
     #[prost(uint64, tag = "1")]
     pub size: u64,
-    /// BLAKE3 of `body`, 32 bytes: its identity. Equal bodies are stored once.
+    /// BLAKE3 of the message, 32 bytes: its identity. Equal bodies are stored once.
     #[prost(bytes = "bytes", tag = "2")]
     pub blake3: Bytes,
-    /// CRC-32 of `body`, checked by whoever reads it.
+    /// CRC-32 of the message, checked by whoever reads it.
     #[prost(uint32, tag = "3")]
     pub crc32: u32,
     /// What a parser saw. Not part of what makes two requests equal.
@@ -399,6 +420,9 @@ pub struct Content {
     /// The bytes came before, by [`StageChunk`], and `body` is empty.
     #[prost(bool, tag = "5")]
     pub staged: bool,
+    /// `body` is the compressed form of the message, which is no longer than one chunk.
+    #[prost(bool, tag = "6")]
+    pub compressed: bool,
     /// The message as received: header and body, byte for byte.
     #[prost(bytes = "bytes", tag = "15")]
     pub body: Bytes,
@@ -697,16 +721,16 @@ impl Content {
     /// The same for a message of a multiple append, which may be small; see [`SMALL_BODIES_ARE_STAGED`].
     pub fn stage_any_size(&mut self) -> Vec<StageChunk> {
         let body = core::mem::take(&mut self.body);
+        let compressed = core::mem::take(&mut self.compressed);
         self.staged = true;
         let chunk = |chunk| {
             let begin = (u64::from(chunk) * limits::BODY_CHUNK_BYTES.max) as usize;
-            StageChunk {
-                blake3: self.blake3.clone(),
-                size: self.size,
-                crc32: self.crc32,
-                chunk,
-                bytes: body.slice(begin..begin + chunk_bytes(self.size, chunk) as usize),
-            }
+            let bytes = match compressed {
+                true => body.clone(),
+                false => body.slice(begin..begin + chunk_bytes(self.size, chunk) as usize),
+            };
+            let (blake3, size, crc32) = (self.blake3.clone(), self.size, self.crc32);
+            StageChunk { blake3, size, crc32, chunk, compressed, bytes }
         };
         (0..body_chunks(self.size)).map(chunk).collect()
     }
@@ -720,6 +744,7 @@ impl Content {
             crc32,
             parsed,
             staged: false,
+            compressed: false,
             body,
         }
     }
@@ -810,5 +835,6 @@ operation_from!(
     MergeExpunge,
     JumpDatabase,
     JumpMailbox,
+    CompressBodies,
     MergeEmail
 );

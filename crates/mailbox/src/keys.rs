@@ -23,7 +23,7 @@
 //! | 22 | thread | mailbox, thread, email | [`Marker`](crate::records::Marker) |
 //! | 23 | lost numbers | mailbox, the first mod-sequence behind them | [`LostNumbers`](crate::records::LostNumbers) |
 //! | 24 | merged | mailbox, hash of what an old copy had | [`MergedRecord`](crate::records::MergedRecord) |
-//! | 80 | body | digest, chunk | the bytes themselves |
+//! | 80 | body | digest, chunk (top bit: compressed) | the bytes themselves, or their compressed form |
 //! | c0 | request | mailbox, hash of the request id | [`RequestRecord`](crate::records::RequestRecord) |
 //! | c1 | delivery | mailbox, hash of the delivery id | [`DeliveryRecord`](crate::records::DeliveryRecord) |
 //! | c2 | due | due time, kind, what is due | [`Marker`](crate::records::Marker) |
@@ -294,6 +294,11 @@ pub fn body(digest: &BodyDigest, chunk: u32) -> Bytes {
     key(table::BODY, [digest, &chunk.to_be_bytes()])
 }
 
+/// The same chunk in either form. The compressed one has a key of its own, so that no row changes its form.
+pub fn body_in_form(digest: &BodyDigest, chunk: u32, is_compressed: bool) -> Bytes {
+    body(digest, chunk | u32::from(is_compressed) << 31)
+}
+
 /// What a request id was answered.
 pub fn request(mailbox: MailboxId, id: &IdHash) -> Bytes {
     key(table::REQUEST, [&mailbox.0, id])
@@ -380,7 +385,7 @@ pub fn due(due_ms: u64, what: &Due) -> Bytes {
 }
 
 /// The end of everything that is due up to this time, that time included.
-pub(crate) fn due_after(until_ms: u64) -> Bytes {
+pub fn due_after(until_ms: u64) -> Bytes {
     end_of(&key(table::DUE, [&until_ms.to_be_bytes()]))
 }
 

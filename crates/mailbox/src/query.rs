@@ -5,6 +5,7 @@
 //! and a page says where the next one begins.
 
 mod batches;
+mod bodies;
 mod changes;
 mod folders;
 mod items;
@@ -23,6 +24,7 @@ use bytes::Bytes;
 use dag_types::{MailboxId, Millis};
 
 pub use batches::{Batch, next_batch};
+pub use bodies::{Body, BodyRow, body_rows, list_bodies};
 pub use changes::{Change, ChangeKind, Changes, ChangesSince, FeedPosition, changes_since};
 pub use folders::{
     FolderChange, FolderChanges, folder_changes_since, list_subscribed_names, rights_of,
@@ -31,8 +33,8 @@ pub use folders::{
 pub use items::{Item, get_item, list_items};
 pub use merge::{MergeCount, OldMailbox, history, is_sealed};
 pub use messages::{
-    BodyRow, Email, Message, MessageFilter, body_rows, find_delivery, get_email, get_message,
-    get_messages, list_keywords, list_messages, uid_ranges,
+    Email, Message, MessageFilter, find_delivery, get_email, get_message, get_messages,
+    list_keywords, list_messages, uid_ranges,
 };
 pub use relocation::{ChangedRows, Shipment, changed_rows};
 pub use search::{Search, search_messages};

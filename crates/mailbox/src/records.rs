@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message;
 
+use crate::keys::{self, BodyDigest};
 use crate::limits;
 
 /// The database's counters, and the sum of its digest.
@@ -547,6 +548,9 @@ pub struct BodyRecord {
     /// Chunks that are there of a body that was staged; 0 for one that came with its message.
     #[prost(uint32, tag = "6")]
     pub chunks: u32,
+    /// The stored length of each row that is compressed. It is 0, or absent at the end, for one that is not.
+    #[prost(uint32, repeated, tag = "7")]
+    pub compressed: Vec<u32>,
 }
 
 impl BodyRecord {
@@ -560,9 +564,19 @@ impl BodyRecord {
         self.chunks.max(1)
     }
 
-    /// Bytes of one of its rows.
+    /// Bytes of one of its rows, before any compression.
     pub fn row_bytes(&self, row: u32) -> u64 {
         if self.chunks == 0 { self.size } else { chunk_bytes(self.size, row) }
+    }
+
+    /// The stored length of one of its rows, if that is compressed.
+    pub fn compressed_bytes(&self, row: u32) -> Option<u64> {
+        self.compressed.get(row as usize).map(|bytes| u64::from(*bytes)).filter(|bytes| *bytes > 0)
+    }
+
+    /// The key of one of its rows.
+    pub fn row_key(&self, digest: &BodyDigest, row: u32) -> Bytes {
+        keys::body_in_form(digest, row, self.compressed_bytes(row).is_some())
     }
 }
 

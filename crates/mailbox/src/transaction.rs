@@ -15,7 +15,7 @@ use prost::Message;
 
 use crate::digest::{RowHasher, Sum};
 use crate::keys::{self, BodyDigest};
-use crate::records::{DatabaseRecord, Marker};
+use crate::records::{BodyRecord, DatabaseRecord, Marker};
 use crate::response::Rejection;
 use crate::view::{Fault, MailboxView, Row};
 
@@ -31,6 +31,13 @@ impl<E> From<Rejection> for Stop<E> {
     fn from(rejection: Rejection) -> Self {
         Self::Rejected(rejection)
     }
+}
+
+/// The value of a body's row.
+#[derive(Default)]
+pub(crate) struct StoredBytes {
+    pub(crate) bytes: Bytes,
+    pub(crate) is_compressed: bool,
 }
 
 /// A row that the command has seen or made: what the store has, and what it shall have.
@@ -249,17 +256,29 @@ impl<'v, V: MailboxView> Transaction<'v, V> {
         seen.after = After::Gone;
     }
 
-    /// Writes a chunk of a body: the value is the slice of the log entry, not a copy.
-    pub(crate) fn insert_body(&mut self, digest: &BodyDigest, chunk: u32, body: Bytes) {
-        let key = keys::body(digest, chunk);
-        self.sum.add(self.hasher.body(&key, body.len() as u64));
-        self.bodies.push(Write::Put { key, value: body });
+    /// Writes a chunk of a body, and notes its form in the record, which the caller writes. The value is the slice of
+    /// the log entry, not a copy.
+    pub(crate) fn insert_body(
+        &mut self,
+        digest: &BodyDigest,
+        body: &mut BodyRecord,
+        chunk: u32,
+        StoredBytes { bytes, is_compressed }: StoredBytes,
+    ) {
+        if is_compressed {
+            body.compressed.resize(body.compressed.len().max(chunk as usize + 1), 0);
+            body.compressed[chunk as usize] = bytes.len() as u32;
+        }
+        let key = body.row_key(digest, chunk);
+        self.sum.add(self.hasher.body(&key, bytes.len() as u64));
+        self.bodies.push(Write::Put { key, value: bytes });
     }
 
     /// Removes a chunk of a body without reading it.
-    pub(crate) fn remove_body(&mut self, digest: &BodyDigest, chunk: u32, size: u64) {
-        let key = keys::body(digest, chunk);
-        self.sum.subtract(self.hasher.body(&key, size));
+    pub(crate) fn remove_body(&mut self, digest: &BodyDigest, body: &BodyRecord, chunk: u32) {
+        let key = body.row_key(digest, chunk);
+        let length = body.compressed_bytes(chunk).unwrap_or(body.row_bytes(chunk));
+        self.sum.subtract(self.hasher.body(&key, length));
         self.bodies.push(Write::Delete { key });
     }
 

@@ -8,7 +8,7 @@
 //! is applied (the fence is held), nothing is flushed.
 
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
 use bytes::Bytes;
@@ -107,8 +107,13 @@ impl OpenCopy {
     /// for minutes: it runs on a thread that has nothing else to do, for one copy at a time. A
     /// snapshot that arrives meanwhile waits for it, and [`OpenCopy::close`] breaks it off.
     pub fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
+        self.with_tidying(|state| state.tidy_if_due())
+    }
+
+    /// Does other work that rewrites the state's files, on the same terms.
+    pub fn with_tidying<T>(&self, work: impl FnOnce(&dyn StateStore) -> T) -> T {
         let _turn = self.tidying.lock().expect("no panic while held");
-        self.state().tidy_if_due()
+        work(&*self.state())
     }
 
     /// Checks that none of the copy's files was deleted, replaced or unmounted. May wait for the disk, and
@@ -154,9 +159,24 @@ impl OpenCopy {
 
     /// An empty state for an arriving snapshot. What an earlier attempt left is removed.
     pub(crate) fn fresh(&self) -> Result<Arc<dyn StateStore>, StateError> {
-        let folder = self.with_directory(|directory| Ok(directory.path().join(INCOMING)))?;
-        self.volume.disk().remove_dir_all(&folder).map_err(|e| engine_error("clear", e))?;
-        self.engine.create(&folder)
+        self.discard_unfinished()?;
+        self.engine.create(&self.incoming()?)
+    }
+
+    /// The state that an earlier attempt left, if it can be opened, or else an empty one.
+    pub(crate) fn unfinished(&self) -> Result<Arc<dyn StateStore>, StateError> {
+        let folder = self.incoming()?;
+        let exists = self.volume.disk().exists(&folder).map_err(|e| engine_error("open", e))?;
+        exists.then(|| self.engine.open(&folder).ok()).flatten().map_or_else(|| self.fresh(), Ok)
+    }
+
+    /// Removes what an earlier attempt left.
+    pub(crate) fn discard_unfinished(&self) -> Result<(), StateError> {
+        self.volume.disk().remove_dir_all(&self.incoming()?).map_err(|e| engine_error("clear", e))
+    }
+
+    fn incoming(&self) -> Result<PathBuf, StateError> {
+        self.with_directory(|directory| Ok(directory.path().join(INCOMING)))
     }
 
     /// Takes the state away: from here on it is absent.
@@ -317,6 +337,15 @@ impl StateStore for Used {
     fn tidy_if_due(&self) -> Result<Option<Tidied>, StateError> {
         self.store.tidy_if_due()
     }
+    fn erase_bodies(&self, reserve_bytes: u64) -> Result<(), StateError> {
+        self.store.erase_bodies(reserve_bytes)
+    }
+    fn erase_rows(&self, room_bytes: u64) -> Result<bool, StateError> {
+        self.store.erase_rows(room_bytes)
+    }
+    fn stored_bytes(&self) -> u64 {
+        self.store.stored_bytes()
+    }
     fn check_files(&self) -> Result<(), FileLoss> {
         self.store.check_files()
     }
@@ -358,6 +387,12 @@ impl StateStore for Absent {
         Arc::new(Absent)
     }
     fn checkpoint(&self, _folder: &Path) -> Result<(), StateError> {
+        absent()
+    }
+    fn erase_bodies(&self, _reserve_bytes: u64) -> Result<(), StateError> {
+        absent()
+    }
+    fn erase_rows(&self, _room_bytes: u64) -> Result<bool, StateError> {
         absent()
     }
 }

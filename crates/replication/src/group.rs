@@ -17,7 +17,9 @@
 mod handle;
 mod heartbeat;
 mod members;
+mod pace;
 mod reads;
+mod retention;
 mod rounds;
 mod status;
 mod succession;
@@ -42,7 +44,7 @@ use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::OneshotResponder;
 use openraft::raft::AppendEntriesRequest;
 use storage::log::{CopyLog, LogEntry, VoteRecord};
-use storage::state::StateRead;
+use storage::state::{StateError, StateRead};
 use thiserror::Error;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
@@ -71,6 +73,7 @@ use crate::witness::Metrics;
 pub use handle::Group;
 pub use members::MembersError;
 pub use reads::{Confirmed, ReadError};
+pub use retention::{LogLimit, Retention};
 pub use status::{FollowerStatus, GroupStatus, MemberStatus};
 pub use transfer::TransferError;
 pub use witness::WitnessStatus;
@@ -121,8 +124,11 @@ struct Inner<R: AsyncRuntime> {
     may_mount: AtomicBool,
     /// False while a transfer drains what is under way.
     accepts: AtomicBool,
-    /// Log is kept for a copy that is seeded at this moment.
-    keeps_log: AtomicBool,
+    /// See [`Group::retain`].
+    retention: Mutex<Option<Retention>>,
+    /// See [`Group::purge_through`].
+    must_purge: Mutex<Option<u64>>,
+    last_change: Mutex<pace::LastChange>,
     /// See [`Group::owe`].
     owes: Mutex<Option<LogId>>,
     condition: Mutex<succession::Condition>,
@@ -378,6 +384,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             checksums: Checksums::default(),
             copy: state.clone(),
             released: Mutex::default(),
+            state_transfers: Arc::default(),
         });
         let (reads, waiting) = mpsc::unbounded_channel();
         let group = Self {
@@ -394,7 +401,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 gate,
                 may_mount: AtomicBool::new(spec.may_mount),
                 accepts: AtomicBool::new(true),
-                keeps_log: AtomicBool::new(false),
+                retention: Mutex::new(
+                    (!options.purge.awaits_retention).then_some(Retention::UNINFORMED),
+                ),
+                must_purge: Mutex::default(),
+                last_change: Mutex::new((None, Instant::now())),
                 owes: Mutex::default(),
                 condition: Mutex::default(),
                 instance: RwLock::new(None),
@@ -649,8 +660,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
     }
 
-    pub fn keep_log(&self, keep: bool) {
-        self.inner.keeps_log.store(keep, Ordering::SeqCst);
+    pub fn discard_unfinished_state(&self) -> Result<bool, StateError> {
+        let Ok(_turn) = self.inner.snapshot_turn.try_lock() else { return Ok(false) };
+        self.store().discard_unfinished().map(|()| true)
     }
 
     pub fn allow_mount(&self, allowed: bool) {

@@ -53,6 +53,7 @@
 //! | a storage error ends the instance | `Event::Failed`, `GroupStatus::failed`, frames refused | `faults::*` |
 //! | an instance that was replaced still applies | the fence in `state_machine.rs` | `gate::*` |
 
+pub mod delta_wire;
 pub mod gate_wire;
 pub mod link;
 pub mod peer;
@@ -98,8 +99,8 @@ pub use event::{Event, EventSink, GroupEvent, Role};
 pub use gate::{BootClock, Leave, LockedGate, ServingGate};
 pub use group::{
     Committed, Confirmed, FollowerStatus, Group, GroupSpec, GroupStatus, InitializeError,
-    LeaderHint, MemberStatus, MembersError, NotActive, ProposeError, ReadError, Serving,
-    StartError, TransferError, WitnessStatus,
+    LeaderHint, LogLimit, MemberStatus, MembersError, NotActive, ProposeError, ReadError,
+    Retention, Serving, StartError, TransferError, WitnessStatus,
 };
 pub use machine::{Effect, Machine, MachineFault};
 pub use offload::Offload;

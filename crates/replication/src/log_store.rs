@@ -305,6 +305,9 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogStore<R> {
     }
 
     async fn purge(&mut self, upto: RaftLogId) -> Result<(), io::Error> {
-        self.log.purge(log_id(&upto)).map_err(|fault| self.failed(fault))
+        self.log.purge(log_id(&upto)).map_err(|fault| self.failed(fault))?;
+        let (db, index) = (self.fault.journal().database, upto.index);
+        tracing::debug!(target: "replication::purge", %db, index, "purged the log");
+        Ok(())
     }
 }

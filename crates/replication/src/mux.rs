@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use dag_types::NodeId;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use append::AppendClient;
@@ -56,6 +56,8 @@ pub(crate) struct Peer {
     pub control: ControlClient,
     pub append: AppendClient,
     pub prober: Prober,
+    /// Signalled when the control stream ends. The streams that carry data are slow to notice a lost node.
+    pub lost: Arc<Notify>,
 }
 
 impl Peers {
@@ -68,9 +70,11 @@ impl Peers {
     pub fn get(&self, node: NodeId) -> Arc<Peer> {
         let mut peers = self.peers.lock().expect("no panic while the table is held");
         let peer = peers.entry(node).or_insert_with(|| {
+            let lost = Arc::new(Notify::new());
             Arc::new(Peer {
-                control: ControlClient::start(self.dialer.clone(), node),
-                append: AppendClient::new(self.dialer.clone(), node),
+                control: ControlClient::start(self.dialer.clone(), node, lost.clone()),
+                append: AppendClient::new(self.dialer.clone(), node, lost.clone()),
+                lost,
                 prober: Prober::new(self.dialer.clone(), node),
             })
         });

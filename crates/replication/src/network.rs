@@ -62,6 +62,8 @@ pub(crate) struct GroupLink {
     pub copy: Arc<CopyState>,
     /// On a witness: the last index whose body it is known not to owe anybody.
     pub released: Mutex<Option<u64>>,
+    /// Each state that is being sent to a follower holds a clone.
+    pub state_transfers: Arc<()>,
 }
 
 impl GroupLink {
@@ -90,6 +92,11 @@ impl GroupLink {
 
     pub fn standing(&self) -> MutexGuard<'_, Standing> {
         self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a follower is being sent a state, and will need the log after it.
+    pub fn is_sending_state(&self) -> bool {
+        Arc::strong_count(&self.state_transfers) > 1
     }
 
     /// Raises [`Self::released`], and gives it.
@@ -339,20 +346,32 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             vote,
             meta: snapshot.meta,
             view: self.to_witness.is_none().then_some(view),
+            by_difference: self.to_witness.is_none()
+                && self.link.copy.store().dag_version()
+                    >= dag_types::DagVersion::CATCH_UP_BY_DIFFERENCE,
             offload: self.link.offload,
         };
+        let _keeps_log = self.link.state_transfers.clone();
         let peers = &self.link.peers;
         let sent = async {
             // Mail may wait for a witness, so its position does not wait for whole states.
             let _turn =
                 if shipment.view.is_some() { Some(peers.bulk().acquire().await) } else { None };
-            snapshot::send(peers.dialer(), shipment).await
+            let peer = peers.get(shipment.to);
+            tokio::select! {
+                biased;
+                sent = snapshot::send(peers.dialer(), shipment) => sent,
+                () = peer.lost.notified() => Err(LinkError::broken("the node was lost")),
+            }
         };
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = sent => sent.map_err(|error| {
                 let (db, peer) = (self.link.database, self.node);
-                tracing::warn!(%db, %peer, %error, "a snapshot was not sent");
+                // A node that is down is reported elsewhere, and is tried every second.
+                if !matches!(error, LinkError::Unreachable { .. }) {
+                    tracing::warn!(%db, %peer, %error, "a snapshot was not sent");
+                }
                 // Never at once: a state is too large to be sent in a tight loop.
                 StreamingError::Unreachable(Unreachable::new(&error))
             }),

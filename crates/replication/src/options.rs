@@ -44,7 +44,11 @@ pub struct Rounds {
 pub struct Purge {
     /// Entries that are always kept; a round counts for each of its commands.
     pub keep_entries: u64,
-    /// Entries that the leader keeps for a follower that lags; one further behind gets a snapshot.
+    /// Bytes of payload that those entries have at most, because a start reads them.
+    pub keep_bytes: u64,
+    /// Whether nothing is purged before [`crate::Group::retain`] has been called.
+    pub awaits_retention: bool,
+    /// Entries that may always be kept for a copy that lags; [`crate::Retention`] can allow more.
     pub lagging_entries: u64,
     /// Entries that are purged at a time, counted alike.
     pub batch_entries: u64,
@@ -58,8 +62,8 @@ impl Default for Options {
             timeouts: Timeouts::DEFAULT,
             node_bytes: 256 << 20,
             group_bytes: 64 << 20,
-            append_credit_bytes: 2 << 20,
-            append_credit_calls: 8,
+            append_credit_bytes: 8 << 20,
+            append_credit_calls: 16,
             snapshots_at_a_time: 2,
             rounds: Rounds { under_way: 2, wait_max: Duration::from_millis(10) },
             purge: Purge::default(),
@@ -72,6 +76,8 @@ impl Default for Purge {
     fn default() -> Self {
         Self {
             keep_entries: 4096,
+            keep_bytes: 4 << 20,
+            awaits_retention: false,
             lagging_entries: 65_536,
             batch_entries: 512,
             interval: Duration::from_secs(1),

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
 
 use dag_api::peer::v1 as pb;
 use dag_types::{DatabaseId, Generation, Mutant, NodeId, ReplicaId};
 use futures::future::BoxFuture;
-use openraft::AsyncRuntime;
+use openraft::{AsyncRuntime, Instant as _};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -126,6 +127,7 @@ impl Registry {
         let table = Arc::new(GroupTable::<R> { groups: RwLock::default() });
         let (acceptor, arriving) = Acceptor::new();
         let _accepting = R::spawn(accept(dialer.clone(), table.clone(), arriving));
+        let _pacing = R::spawn(pace(table.clone(), options.timeouts.heartbeat, stop.clone()));
         let around = Surroundings {
             node: registry.local().node,
             node_room: Arc::new(Semaphore::new(options.node_bytes)),
@@ -234,6 +236,23 @@ async fn accept<R: AsyncRuntime>(
     let stop = dialer.stop.clone();
     while let Some(Some(pipe)) = stop.run_until_cancelled(arriving.recv()).await {
         let _served = R::spawn(serve::serve(dialer.clone(), table.clone(), pipe));
+    }
+}
+
+/// Decides halfway between two ticks which groups get the next one.
+async fn pace<R: AsyncRuntime>(
+    table: Arc<GroupTable<R>>,
+    heartbeat_ms: u64,
+    stop: CancellationToken,
+) {
+    let heartbeat = Duration::from_millis(heartbeat_ms);
+    let between_ticks = || async move {
+        R::sleep_until(R::Instant::now() + heartbeat / 4).await;
+        tokio::time::sleep(heartbeat / 2).await;
+    };
+    while stop.run_until_cancelled(between_ticks()).await.is_some() {
+        let now = tokio::time::Instant::now();
+        table.read().values().for_each(|row| row.group.pace(now));
     }
 }
 

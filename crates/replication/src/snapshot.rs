@@ -11,6 +11,10 @@
 //! one that they themselves contain. Nothing depends on the engine below: a RocksDB copy can be
 //! filled from a map and back. A broken stream leaves nothing behind but a state that the next
 //! attempt removes.
+//!
+//! From DAG version 3 on, only the [`difference`] is sent.
+
+mod difference;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,6 +166,8 @@ pub(crate) struct Shipment {
     pub meta: SnapshotMeta,
     /// None: a witness is sent the position alone.
     pub view: Option<Arc<dyn StateRead>>,
+    /// The follower asks for the rows that it lacks.
+    pub by_difference: bool,
     pub offload: Offload,
 }
 
@@ -180,8 +186,12 @@ pub(crate) async fn send<R: AsyncRuntime>(
     };
     let answer = async {
         // It may come early: a refusal ends the sending.
-        let frame = receiver.next().await.ok_or_else(|| LinkError::broken("no answer"))??;
-        done(frame)
+        done(match shipment.view.clone().filter(|_| shipment.by_difference) {
+            Some(view) => {
+                difference::answer(&sender, &mut receiver, view, shipment.offload).await?
+            }
+            None => receiver.next().await.ok_or_else(|| LinkError::broken("no answer"))??,
+        })
     };
     tokio::select! {
         _ = validity.ended() => Err(LinkError::broken("an identity changed")),
@@ -197,9 +207,11 @@ async fn send_rows(sender: &mpsc::Sender<pb::Frame>, shipment: &Shipment) -> Res
         applied: shipment.meta.last_log_id.as_ref().map(crate::wire::id_to_wire),
         membership: membership::encode_stored(&shipment.meta.last_membership),
         position_only: shipment.view.is_none(),
+        by_difference: shipment.by_difference,
     };
     send_frame(sender, pb::frame::Frame::SnapshotBegin(begin)).await?;
-    let Some(mut rows) = shipment.view.clone().map(Rows::new) else { return Ok(()) };
+    let whole = shipment.view.clone().filter(|_| !shipment.by_difference);
+    let Some(mut rows) = whole.map(Rows::new) else { return Ok(()) };
     let mut tally = Tally::default();
     loop {
         let read = move || {
@@ -248,7 +260,7 @@ fn done<R: AsyncRuntime>(frame: pb::Frame) -> Result<SnapshotResponse<Types<R>>,
 /// Receives a state from another node and puts it in place.
 pub(crate) async fn receive<R: AsyncRuntime>(table: &GroupTable<R>, from: NodeId, pipe: Pipe) {
     let Pipe { sender, mut receiver } = pipe;
-    let mut arriving = Arriving { receiver: &mut receiver };
+    let mut arriving = Arriving { sender: &sender, receiver: &mut receiver };
     let done = match arriving.install(table, from).await {
         Ok(vote) => pb::snapshot_done::Done::Vote(vote_to_wire(&vote)),
         Err(refusal) => {
@@ -263,6 +275,7 @@ pub(crate) async fn receive<R: AsyncRuntime>(table: &GroupTable<R>, from: NodeId
 type FrameStream = futures::stream::BoxStream<'static, Result<pb::Frame, LinkError>>;
 
 struct Arriving<'a> {
+    sender: &'a mpsc::Sender<pb::Frame>,
     receiver: &'a mut FrameStream,
 }
 
@@ -307,7 +320,10 @@ impl Arriving<'_> {
         let snapshot = if begin.position_only {
             SnapshotContent::PositionOnly
         } else {
-            let state = self.fill(&group).await?;
+            let state = match begin.by_difference {
+                true => difference::fetch(self, &group).await?,
+                false => self.fill(&group).await?,
+            };
             check_position(&*state, &meta)?;
             SnapshotContent::Received(state)
         };

@@ -126,6 +126,11 @@ impl Standing {
         self.may_campaign(now).then(|| self.turn_begins().max(again))
     }
 
+    /// Whether a leader was heard so recently that no election is near.
+    pub fn hears_leader(&self, now: Instant) -> bool {
+        now - self.heard < self.timeouts.election()
+    }
+
     pub fn asks(&mut self, now: Instant) {
         self.asked = Some(now);
     }

@@ -14,6 +14,7 @@ use sim::panics;
 use sim::run::run;
 use sim::schedule::Schedule;
 use sim::seeds::Counts;
+use sim::world::CAUGHT_UP;
 
 const JOBS: u64 = 2;
 /// What each schedule must reach.
@@ -33,6 +34,8 @@ struct Runs {
     lapsed: u64,
     /// How copies that were built from others fared.
     seeds: Counts,
+    /// How often a copy with both forms of bodies caught up by difference.
+    caught_up: u64,
 }
 
 fn play(first: u64, count: u64) -> Runs {
@@ -40,6 +43,7 @@ fn play(first: u64, count: u64) -> Runs {
     let next = AtomicU64::new(0);
     let short = AtomicU64::new(0);
     let lapsed = AtomicU64::new(0);
+    let caught_up = AtomicU64::new(0);
     let found = Mutex::new(Vec::new());
     let seeds = Mutex::new(Counts::default());
     std::thread::scope(|scope| {
@@ -50,7 +54,10 @@ fn play(first: u64, count: u64) -> Runs {
                     if number >= count {
                         return;
                     }
-                    let outcome = run(&Schedule::draw(first + number), false);
+                    let schedule = Schedule::draw(first + number);
+                    let outcome = run(&schedule, false);
+                    let count = outcome.done.get(CAUGHT_UP).filter(|_| schedule.weather.compresses);
+                    caught_up.fetch_add(count.copied().unwrap_or(0), Ordering::Relaxed);
                     let long = outcome.simulated_ms >= SIMULATED_MS_MIN;
                     assert!(long, "seed {} is over too early", first + number);
                     lapsed.fetch_add(u64::from(outcome.gates.0 > 0), Ordering::Relaxed);
@@ -70,13 +77,15 @@ fn play(first: u64, count: u64) -> Runs {
     });
     let (short, lapsed) = (short.into_inner(), lapsed.into_inner());
     let (found, seeds) = (found.into_inner().unwrap(), seeds.into_inner().unwrap());
-    Runs { found, short, lapsed, seeds }
+    Runs { found, short, lapsed, seeds, caught_up: caught_up.into_inner() }
 }
 
 #[test]
 fn no_schedule_breaks_a_promise() {
     let (first, count) = (number("SIM_SEED", 1), number("SIM_SCHEDULES", 40));
-    let Runs { mut found, short, lapsed, seeds } = play(first, count);
+    let Runs { mut found, short, lapsed, seeds, caught_up } = play(first, count);
+    eprintln!("copies caught up by difference {caught_up} times");
+    assert!(caught_up * 10 >= count, "too few catch-ups by difference in {count} runs");
     assert!(short <= count.div_ceil(50), "{short} of {count} runs proved too little");
     assert!(lapsed * 3 >= count, "a lease ended in {lapsed} of {count} runs only");
     // Faults that hit no copy in its middle prove nothing about it.

@@ -32,6 +32,7 @@ use tokio::time::Instant;
 use crate::cluster::gate::keeper::settle;
 use crate::cluster::outages::OutageLog;
 use crate::cluster::reports::{INTERVAL, PATIENCE, SEEDING, Word};
+use crate::copies::retention::KnownPositions;
 use crate::copies::turned_back;
 use crate::formation::Formation;
 use crate::journal::{CopyOf, Event};
@@ -84,7 +85,7 @@ pub async fn run(node: Arc<Node>) {
 /// Asks the others for their copies, once a second, and more often while a copy is built: its next step
 /// waits for what is heard.
 pub async fn collect_reports(node: Arc<Node>) {
-    let mut outages = OutageLog::default();
+    let (mut outages, mut positions) = (OutageLog::default(), KnownPositions::default());
     while !node.stopping.is_cancelled() {
         if let Ok(member) = node.member() {
             let addresses = node.announce(member);
@@ -100,6 +101,7 @@ pub async fn collect_reports(node: Arc<Node>) {
             outages.update(&node, member);
             let groups = member.registry.status();
             node.note_active_copies(&groups);
+            positions.tell_groups(&node, member, &groups);
             for group in groups {
                 node.store.acknowledged.note(&group);
                 turned_back::keep_mail(&node, &group);
@@ -272,12 +274,9 @@ impl Driver {
         if member.peers.learn(&state, at.index) {
             member.registry.recheck_peers();
         }
-        let seeded: BTreeSet<DatabaseId> =
-            state.seeds.iter().map(active_manager::control::SeedRecord::database).collect();
         self.node.publish(state);
         for group in member.registry.groups() {
             settle(&self.node, &group);
-            group.keep_log(seeded.contains(&group.spec().database));
         }
     }
 

@@ -21,8 +21,8 @@ use crate::node::Node;
 
 /// The shortest time between two checks of the same files.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A slow check is followed by a pause this many times as long, up to [`PAUSE_MAX`].
-const PAUSE_FACTOR: u32 = 20;
+/// A check is followed by a pause this many times as long, up to [`PAUSE_MAX`], so that many copies cost little.
+const PAUSE_FACTOR: u32 = 500;
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// What one thread checks.

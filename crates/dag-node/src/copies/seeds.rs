@@ -29,13 +29,17 @@ use seeding::source::Source;
 use seeding::target::Way;
 use tokio::time::Instant;
 
+pub(super) use house::discard_unused;
 pub use house::keep_house;
+pub(super) use strays::{Folder, parse as parse_folder};
 
 /// Where checkpoints lie below a database's folder.
 const CHECKPOINTS: &str = "seed-source";
 
 /// What a node gives and builds.
 pub struct Seeds {
+    /// Held while unused directories are moved or removed.
+    housekeeping: Mutex<()>,
     sources: Mutex<BTreeMap<DatabaseId, Arc<Mutex<Source>>>>,
     shown: Mutex<BTreeMap<ReplicaId, Shown>>,
     old_copies: old_copies::OldCopies,
@@ -62,7 +66,8 @@ pub struct Shown {
 impl Default for Seeds {
     fn default() -> Self {
         let (sources, shown) = (Mutex::default(), Mutex::default());
-        Self { sources, shown, old_copies: Default::default(), began: Instant::now() }
+        let (housekeeping, old_copies) = Default::default();
+        Self { housekeeping, sources, shown, old_copies, began: Instant::now() }
     }
 }
 

@@ -6,14 +6,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dag_api::{Problem, Reason};
 use mailbox::command::Sweep;
-use mailbox::keys::table;
+use mailbox::keys::{self, Due, table};
 use mailbox::limits::SWEEP_ROWS;
+use mailbox::records::DatabaseRecord;
 use mailbox::{Command, Outcome, Response};
+use prost::Message as _;
 use replication::Group;
 use tokio::time::Instant;
 
 use crate::node::Node;
+use crate::request::status;
+use crate::store::bodies::damaged;
+use crate::store::machine::ReadFault;
 
 /// Between two looks.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -24,6 +30,8 @@ const LOOKS_PER_EXPIRY: u64 = 30;
 const STEP: Duration = Duration::from_secs(5);
 /// Sweeps of one database in one look; what is left comes at the next.
 const ROUNDS: usize = 20;
+/// An erasure waits for expiry that lags by this much, as it does for a while after the whole DAG was restarted.
+const EXPIRY_LAG_MAX_MS: u64 = 60_000;
 
 /// Sweeps the databases that are mounted here, until the node is stopped.
 pub async fn run(node: Arc<Node>) {
@@ -44,22 +52,74 @@ pub async fn run(node: Arc<Node>) {
 
 async fn sweep(node: &Node, group: &Group) {
     for _ in 0..ROUNDS {
-        let (before_ms, Some(stamp)) = (node.expiry_horizon().0, node.confirmed_stamp()) else {
+        if !is_due(group, node.expiry_horizon().0) || sweep_once(node, group).await != Some(true) {
             return;
-        };
-        if !is_due(group, before_ms) {
-            return;
-        }
-        let keeps_delivery_ids = node.control().is_some_and(|state| state.awaits_merge());
-        let sweep = Sweep { before_ms, limit: SWEEP_ROWS.max as u32, keeps_delivery_ids };
-        let command = Command::new("", stamp, sweep.into()).encode_to_bytes();
-        let swept = group.propose(command, Instant::now() + STEP).await;
-        let outcome = swept.ok().and_then(|swept| Response::decode_from(swept.reply).ok());
-        match outcome.and_then(|response| response.outcome) {
-            Some(Outcome::Swept(swept)) if swept.more => {}
-            _ => return,
         }
     }
+}
+
+/// Proposes one sweep. Returns whether more is due, or `None` if it was not carried out.
+async fn sweep_once(node: &Node, group: &Group) -> Option<bool> {
+    let (before_ms, stamp) = (node.expiry_horizon().0, node.confirmed_stamp()?);
+    let keeps_delivery_ids = node.control().is_some_and(|state| state.awaits_merge());
+    let sweep = Sweep { before_ms, limit: SWEEP_ROWS.max as u32, keeps_delivery_ids };
+    let command = Command::new("", stamp, sweep.into()).encode_to_bytes();
+    let swept = group.propose(command, Instant::now() + STEP).await.ok()?;
+    match Response::decode_from(swept.reply).ok()?.outcome? {
+        Outcome::Swept(swept) => Some(swept.more),
+        _ => None,
+    }
+}
+
+/// Sweeps until no content is left that had expired when the call began. Returns false if there is more to do than
+/// fits into half the time until the deadline.
+pub(crate) async fn remove_expired_content(
+    node: &Node,
+    group: &Group,
+    deadline: Instant,
+) -> Result<bool, Problem> {
+    let database = group.spec().database;
+    let end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+    let unreadable = |fault: ReadFault| status::fault(&fault, database);
+    // The first round removes messages, which makes their bodies due for the second.
+    for _ in 0..2 {
+        let until = database_time(group).map_err(unreadable)?.max(node.wall().0);
+        while let Some(due_ms) = next_content_due(group, until).map_err(unreadable)? {
+            let horizon = node.expiry_horizon().0;
+            if due_ms.saturating_sub(horizon) > EXPIRY_LAG_MAX_MS {
+                let text = "expiry is paused or lags behind the clock, so removed mail cannot be \
+                            erased yet; check the nodes' clocks and the time that expiry uses";
+                let problem = Problem::new(Reason::CheckFailed, text).check("expiry-time");
+                return Err(problem.database(database).next("dagctl dag time"));
+            }
+            if Instant::now() >= end {
+                return Ok(false);
+            }
+            if due_ms > horizon || sweep_once(node, group).await.is_none() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
+    Ok(true)
+}
+
+fn database_time(group: &Group) -> Result<u64, ReadFault> {
+    let stored = group.view().get(&keys::database())?.unwrap_or_default();
+    let record = DatabaseRecord::decode(stored).map_err(|error| damaged(&error.to_string()))?;
+    Ok(record.stamp_ms)
+}
+
+/// When the first message or body is due, of those that are due by `until_ms`. Behind a backlog of other rows,
+/// which a sweep has to remove first, it is the time of the backlog.
+fn next_content_due(group: &Group, until_ms: u64) -> Result<Option<u64>, ReadFault> {
+    let limit = SWEEP_ROWS.max as usize;
+    let rows = group.view().scan(&[table::DUE], &keys::due_after(until_ms), limit)?;
+    let mut due = rows.iter().filter_map(|(key, _)| keys::parse_due(key));
+    let backlog = due.clone().next().filter(|_| rows.len() == limit);
+    let is_content = |(_, what): &(u64, Due)| {
+        matches!(what, Due::Body(_) | Due::Items(_) | Due::Mailbox(_) | Due::DeadFolder(..))
+    };
+    Ok(due.find(is_content).or(backlog).map(|(due_ms, _)| due_ms))
 }
 
 fn has_deleted_folder(group: &Group) -> bool {

@@ -32,6 +32,7 @@ pub(super) fn check_actor(actor: &[String], operation: &Operation) -> Result<(),
         | Operation::Deliver(_)
         | Operation::Sweep(_)
         | Operation::StageChunk(_)
+        | Operation::CompressBodies(_)
         | Operation::UndeleteMailbox(_)
         | Operation::PurgeMailbox(_)
         | Operation::ChangeAddresses(_)

@@ -16,7 +16,7 @@ use crate::records::{
     Placement,
 };
 use crate::response::{Reason, Rejection, StoredAt};
-use crate::transaction::{Stop, Transaction};
+use crate::transaction::{Stop, StoredBytes, Transaction};
 use crate::view::{Fault, MailboxView};
 
 /// A folder that is about to change: its address, its counters, and those of its mailbox.
@@ -125,13 +125,21 @@ pub(super) fn check_content(content: &Content, version: u32) -> Result<BodyDiges
 
 fn check_body(content: &Content) -> Result<(), Rejection> {
     limits::MESSAGE_BYTES.check(content.body.len())?;
-    if content.size == content.body.len() as u64 {
+    if content.compressed {
+        limits::BODY_CHUNK_BYTES.check(usize::try_from(content.size).unwrap_or(usize::MAX))?;
+    }
+    if is_stored_length(content.body.len() as u64, content.size, content.compressed) {
         return Ok(());
     }
     Err(Rejection::new(Reason::SizeMismatch)
         .about("size")
         .with_value(content.body.len() as u64)
         .with_limit(content.size))
+}
+
+/// Whether `plain` bytes can be stored in `stored` ones.
+pub(super) fn is_stored_length(stored: u64, plain: u64, is_compressed: bool) -> bool {
+    if is_compressed { (1..plain).contains(&stored) } else { stored == plain }
 }
 
 /// Refuses what would exceed the mailbox's quota (RFC 9208 4.3.1, OVERQUOTA).
@@ -295,14 +303,15 @@ pub(super) fn refer_to_body<V: MailboxView>(
 ) -> Result<(), Stop<V::Error>> {
     let key = keys::body_record(digest);
     let Some(mut body) = transaction.get::<BodyRecord>(&key)? else {
-        let body = BodyRecord {
+        let mut body = BodyRecord {
             size: content.size,
             crc32: content.crc32,
             references,
             ..BodyRecord::default()
         };
+        let stored = StoredBytes { bytes: content.body.clone(), is_compressed: content.compressed };
+        transaction.insert_body(digest, &mut body, 0, stored);
         transaction.insert(key, &body);
-        transaction.insert_body(digest, 0, content.body.clone());
         return Ok(());
     };
     check_same_body(&body, content.size, content.crc32)?;
@@ -337,7 +346,9 @@ fn finish_body<V: MailboxView>(
     let mut begin = (0..body.chunks).map(|row| body.row_bytes(row)).sum::<u64>() as usize;
     while !body.is_whole() {
         let end = begin + body.row_bytes(body.chunks) as usize;
-        transaction.insert_body(digest, body.chunks, content.body.slice(begin..end));
+        // A body of several chunks never comes compressed as a whole.
+        let stored = StoredBytes { bytes: content.body.slice(begin..end), is_compressed: false };
+        transaction.insert_body(digest, body, body.chunks, stored);
         body.chunks += 1;
         begin = end;
     }

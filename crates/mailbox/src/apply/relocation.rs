@@ -21,7 +21,7 @@ use crate::records::{
     BodyRecord, ChangeRecord, DeliveryRecord, EmailRecord, MailboxRecord, Marker, body_chunks,
 };
 use crate::response::{Done, Reason, Rejection};
-use crate::transaction::{Stop, Transaction, decode, fault};
+use crate::transaction::{Stop, StoredBytes, Transaction, decode, fault};
 use crate::view::MailboxView;
 use crate::{limits, lost_numbers};
 
@@ -191,9 +191,9 @@ fn adopt_email<V: MailboxView>(
                 Some(body) => email::hold_body(transaction, &digest, body),
                 // There is nothing to stage of an empty one.
                 None if record.size == 0 => {
-                    let body = BodyRecord { references: 1, ..BodyRecord::default() };
+                    let mut body = BodyRecord { references: 1, ..BodyRecord::default() };
+                    transaction.insert_body(&digest, &mut body, 0, StoredBytes::default());
                     transaction.insert(key, &body);
-                    transaction.insert_body(&digest, 0, Bytes::new());
                 }
                 None => {
                     return Err(Rejection::new(Reason::BodyNotStaged)

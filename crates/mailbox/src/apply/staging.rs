@@ -9,11 +9,11 @@
 //! for it. Chunks come in order, and what is there is not written again: whoever stages after a
 //! failover is told how far the other had come.
 
-use super::message::check_same_body;
+use super::message::{check_same_body, is_stored_length};
 use crate::command::{Operation, StageChunk};
 use crate::keys::{self, BodyDigest, Due};
 use crate::limits;
-use crate::records::{BodyRecord, Marker, body_chunks, chunk_bytes};
+use crate::records::{BodyRecord, Marker, body_chunks};
 use crate::response::{Reason, Rejection, Staged};
 use crate::transaction::{Stop, Transaction};
 use crate::view::MailboxView;
@@ -27,7 +27,7 @@ pub(super) fn stage<V: MailboxView>(
     let key = keys::body_record(&digest);
     let Some(mut body) = transaction.get::<BodyRecord>(&key)? else {
         demand_next(command, 0)?;
-        let body = BodyRecord {
+        let mut body = BodyRecord {
             size: command.size,
             crc32: command.crc32,
             chunks: 1,
@@ -35,15 +35,15 @@ pub(super) fn stage<V: MailboxView>(
             ..BodyRecord::default()
         };
         transaction.insert(keys::due(due_ms(transaction), &Due::Body(digest)), &Marker {});
+        transaction.insert_body(&digest, &mut body, 0, command.stored());
         transaction.insert(key, &body);
-        transaction.insert_body(&digest, 0, command.bytes.clone());
         return Ok(Staged { chunks: 1 });
     };
     check_same_body(&body, command.size, command.crc32)?;
     let present = body.rows();
     if !body.is_whole() && command.chunk >= present {
         demand_next(command, present)?;
-        transaction.insert_body(&digest, present, command.bytes.clone());
+        transaction.insert_body(&digest, &mut body, present, command.stored());
         body.chunks += 1;
     }
     renew(transaction, &mut body, &digest);
@@ -69,7 +69,7 @@ fn renew<V: MailboxView>(
     body.due_ms = Some(later);
 }
 
-fn check(command: &StageChunk) -> Result<BodyDigest, Rejection> {
+pub(super) fn check(command: &StageChunk) -> Result<BodyDigest, Rejection> {
     limits::MESSAGE_BYTES.check(usize::try_from(command.size).unwrap_or(usize::MAX))?;
     let chunks = body_chunks(command.size);
     if command.chunk >= chunks {
@@ -78,8 +78,8 @@ fn check(command: &StageChunk) -> Result<BodyDigest, Rejection> {
             .with_value(u64::from(command.chunk))
             .with_limit(u64::from(chunks.saturating_sub(1))));
     }
-    let (came, declared) = (command.bytes.len() as u64, chunk_bytes(command.size, command.chunk));
-    if came != declared {
+    let (came, declared) = (command.bytes.len() as u64, command.plain_bytes());
+    if !is_stored_length(came, declared, command.compressed) {
         let rejection = Rejection::new(Reason::SizeMismatch).about("bytes");
         return Err(rejection.with_value(came).with_limit(declared));
     }

@@ -186,7 +186,7 @@ fn remove_body<V: MailboxView>(
     }
     transaction.remove(&key);
     for row in 0..body.rows() {
-        transaction.remove_body(digest, row, body.row_bytes(row));
+        transaction.remove_body(digest, &body, row);
     }
     swept.bodies += 1;
     Ok(ONE_ROW)

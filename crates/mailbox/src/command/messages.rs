@@ -8,6 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{Content, UidRange};
+use crate::transaction::StoredBytes;
 
 /// From where to where messages are copied or moved.
 #[derive(Clone, PartialEq, Message)]
@@ -130,9 +131,31 @@ pub struct StageChunk {
     /// Which part, counted from 0. Each but the last has [`crate::limits::BODY_CHUNK_BYTES`].
     #[prost(uint32, tag = "4")]
     pub chunk: u32,
+    /// `bytes` is the compressed form of the part, and shorter than it.
+    #[prost(bool, tag = "5")]
+    pub compressed: bool,
     /// Its bytes.
     #[prost(bytes = "bytes", tag = "15")]
     pub bytes: Bytes,
+}
+
+impl StageChunk {
+    /// The length of the part before any compression.
+    pub fn plain_bytes(&self) -> u64 {
+        crate::records::chunk_bytes(self.size, self.chunk)
+    }
+
+    pub(crate) fn stored(&self) -> StoredBytes {
+        StoredBytes { bytes: self.bytes.clone(), is_compressed: self.compressed }
+    }
+}
+
+/// Replaces uncompressed rows of bodies with their compressed form. Harmless to repeat.
+#[derive(Clone, PartialEq, Message)]
+pub struct CompressBodies {
+    /// The proposer has checked that each expands to the row that it replaces.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: Vec<StageChunk>,
 }
 
 impl From<Transfer> for CopyMessages {

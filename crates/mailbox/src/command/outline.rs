@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message;
 
-use super::{Command, Operation};
+use super::Command;
 use crate::keys;
 use crate::records::Marker;
 use crate::view::Row;
@@ -31,6 +31,8 @@ struct DeliverOutline {
 struct ContentOutline {
     #[prost(bytes = "bytes", tag = "2")]
     blake3: Bytes,
+    #[prost(bool, tag = "6")]
+    compressed: bool,
     #[prost(bytes = "bytes", tag = "15")]
     body: Bytes,
 }
@@ -44,17 +46,21 @@ pub fn is_brief(encoded: &Bytes) -> bool {
 
 /// The rows that a command's bodies become, unless it is refused or they are stored already.
 pub fn bodies(encoded: &Bytes) -> Vec<Row> {
-    let row = |digest: &[u8], chunk, bytes: &Bytes| {
-        Some((keys::body(digest.try_into().ok()?, chunk), bytes.clone()))
+    let row = |digest: &[u8], chunk, compressed, bytes: &Bytes| {
+        Some((keys::body_in_form(digest.try_into().ok()?, chunk, compressed), bytes.clone()))
     };
-    if let Ok(Outline { deliver: Some(it), .. }) = Outline::decode(encoded.clone()) {
-        return Vec::from_iter(row(&it.content.blake3, 0, &it.content.body));
+    if let Ok(Outline { deliver: Some(DeliverOutline { content: it, .. }), .. }) =
+        Outline::decode(encoded.clone())
+    {
+        return Vec::from_iter(row(&it.blake3, 0, it.compressed, &it.body));
     }
-    match Command::decode(encoded.clone()).ok().and_then(|command| command.operation) {
-        Some(Operation::StageChunk(it)) => Vec::from_iter(row(&it.blake3, it.chunk, &it.bytes)),
-        Some(other) => other.contents().filter_map(|it| row(&it.blake3, 0, &it.body)).collect(),
-        None => Vec::new(),
-    }
+    let Ok(Command { operation: Some(operation), .. }) = Command::decode(encoded.clone()) else {
+        return Vec::new();
+    };
+    let whole = operation.contents().map(|it| row(&it.blake3, 0, it.compressed, &it.body));
+    let chunks = operation.chunks().iter();
+    let chunks = chunks.map(|it| row(&it.blake3, it.chunk, it.compressed, &it.bytes));
+    whole.chain(chunks).flatten().collect()
 }
 
 #[cfg(test)]
@@ -64,7 +70,7 @@ mod tests {
     use dag_types::Millis;
 
     use super::*;
-    use crate::command::{Append, Content, Deliver, Expunge, Parsed, Recipient};
+    use crate::command::{Append, Content, Deliver, Expunge, Operation, Parsed, Recipient};
 
     #[test]
     fn a_body_is_found_under_its_key_as_a_slice_of_the_command() {

@@ -7,15 +7,15 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::MailboxId;
 
-use super::{need, read};
+use super::{Body, need, read};
 use crate::apply::INBOX;
 use crate::command::{
     CommonPast, Content, MergeEmail, MergeExpunge, MergeFolder, OldPlacement, Operation, Parsed,
-    id_bytes,
+    StageChunk, id_bytes,
 };
 use crate::keys::{self, table};
 use crate::records::{
-    BodyRecord, ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, FolderRecord, GoneFolder,
+    ChangeRecord, DeliveryRecord, EmailRecord, FolderProfile, FolderRecord, GoneFolder,
     KeywordTable, LostNumbers, MailboxRecord, Marker, MergedRecord, MessageRecord, RequestRecord,
 };
 use crate::response::{History, Loss, Merged, Outcome, Presence, Response};
@@ -302,20 +302,28 @@ impl OldMailbox {
 
     fn begin_upload<V: MailboxView>(&mut self, view: &V) -> Result<(), V::Error> {
         let Some(command) = self.next_email(view)? else { return Ok(()) };
-        let mut content = content(view, &keys::email(self.id, command.email))?;
-        self.upload = content.stage().into_iter().map(Operation::from).collect();
+        let (chunks, content) = content(view, &keys::email(self.id, command.email))?;
+        self.upload = chunks.into_iter().map(Operation::from).collect();
         self.upload.push_back(MergeEmail { content: Some(content), ..command }.into());
         Ok(())
     }
 }
 
-fn content<V: MailboxView>(view: &V, key: &Bytes) -> Result<Content, V::Error> {
+/// A message in its stored form, and the chunks that must be staged before it.
+fn content<V: MailboxView>(view: &V, key: &Bytes) -> Result<(Vec<StageChunk>, Content), V::Error> {
     let email: EmailRecord = need(key, read(view, key)?)?;
-    let digest: keys::BodyDigest = need(key, email.blake3.as_ref().try_into().ok())?;
-    let record: BodyRecord = need(key, read(view, &keys::body_record(&digest))?)?;
-    let mut body = Vec::new();
-    for row in (0..record.rows()).filter(|_| record.size > 0) {
-        body.extend_from_slice(&need(key, view.get(&keys::body(&digest, row))?)?);
+    let body = Body::of(view, need(key, email.blake3.as_ref().try_into().ok())?)?;
+    let rows = (0..body.record.rows()).filter(|_| email.size > 0);
+    let mut chunks = rows.map(|row| body.read_chunk(view, row)).collect::<Result<Vec<_>, _>>()?;
+    // Compressed rows cannot be expanded here. The checksums of the store have covered them.
+    if !chunks.iter().any(|chunk| chunk.compressed) {
+        let mut hasher = blake3::Hasher::new();
+        for chunk in &chunks {
+            hasher.update(&chunk.bytes);
+        }
+        if *hasher.finalize().as_bytes() != body.digest {
+            return Err(Fault::damaged(key, "its body has another digest").into());
+        }
     }
     let parsed = Parsed {
         message_id: email.message_id,
@@ -326,11 +334,16 @@ fn content<V: MailboxView>(view: &V, key: &Bytes) -> Result<Content, V::Error> {
         thread_keys: email.thread_keys,
         header_tokens: email.header_tokens,
     };
-    let content = Content::new(body.into(), email.crc32, parsed);
-    match content.blake3 == email.blake3 {
-        true => Ok(content),
-        false => Err(Fault::damaged(key, "its body has another digest").into()),
+    let (size, blake3, crc32) = (email.size, email.blake3, email.crc32);
+    let mut content = Content { size, blake3, crc32, parsed, ..Content::default() };
+    if chunks.len() > 1 {
+        content.staged = true;
+        return Ok((chunks, content));
     }
+    if let Some(only) = chunks.pop() {
+        (content.body, content.compressed) = (only.bytes, only.compressed);
+    }
+    Ok((content.stage(), content))
 }
 
 /// The rows that begin with `prefix`, from a key on.

@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::MailboxId;
 
-use super::{need, read};
+use super::Body;
 use crate::command::{AdoptRows, AdoptedRow, StageChunk};
 use crate::keys::{self, table};
 use crate::limits;
-use crate::records::{BodyRecord, EmailRecord};
+use crate::records::EmailRecord;
 use crate::transaction::decode;
 use crate::view::{MailboxView, Row};
 
@@ -135,13 +135,9 @@ fn body_chunk<V: MailboxView>(
     let Some(value) = value else { return Ok(None) };
     let email: EmailRecord = decode(&row.key, value)?;
     let Ok(digest) = keys::BodyDigest::try_from(email.blake3.as_ref()) else { return Ok(None) };
-    let key = keys::body_record(&digest);
-    let body: BodyRecord = need(&key, read(view, &key)?)?;
-    if chunk >= body.rows() || body.size == 0 {
+    let body = Body::of(view, digest)?;
+    if chunk >= body.record.rows() || body.record.size == 0 {
         return Ok(None);
     }
-    let key = keys::body(&digest, chunk);
-    let bytes = need(&key, view.get(&key)?)?;
-    let (size, crc32) = (body.size, body.crc32);
-    Ok(Some(StageChunk { blake3: email.blake3, size, crc32, chunk, bytes }))
+    body.read_chunk(view, chunk).map(Some)
 }

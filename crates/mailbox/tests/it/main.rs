@@ -2,6 +2,7 @@
 
 mod codec;
 mod commands;
+mod compression;
 mod deliveries;
 mod expunge;
 mod flags;

@@ -119,10 +119,20 @@ impl Group {
         self.0.allow_mount(allowed);
     }
 
-    /// Keeps as much log as for a follower that lags, or no longer: a copy that is seeded goes on
-    /// from where its seed was taken.
-    pub fn keep_log(&self, keep: bool) {
-        self.0.keep_log(keep);
+    /// Says how much log to keep for the other copies.
+    pub fn retain(&self, retention: super::Retention) {
+        self.0.retain(retention);
+    }
+
+    /// Has the log purged through this entry as soon as the state has flushed it, whichever copy still needs it. A
+    /// witness still keeps what the servers have not released. `None` withdraws the request.
+    pub fn purge_through(&self, index: Option<u64>) {
+        self.0.purge_through(index);
+    }
+
+    /// Deletes what an interrupted state transfer left on the disk. Returns false while one is in progress. Blocks.
+    pub fn discard_unfinished_state(&self) -> Result<bool, storage::state::StateError> {
+        self.0.discard_unfinished_state()
     }
 
     /// Lets this copy neither vote nor campaign before its log has an entry that it acknowledged once, as
@@ -290,7 +300,9 @@ trait Calls: Send + Sync {
     fn order_campaigns(&self, order: CampaignOrder);
     fn note_disk(&self, disk: DiskCondition);
     fn allow_mount(&self, allowed: bool);
-    fn keep_log(&self, keep: bool);
+    fn retain(&self, retention: super::Retention);
+    fn purge_through(&self, index: Option<u64>);
+    fn discard_unfinished_state(&self) -> Result<bool, storage::state::StateError>;
     fn owe(&self, entry: LogId);
     fn serving(&self) -> Result<Serving, NotActive>;
     fn demote(&self) -> Future<'_, (), StartError>;
@@ -368,8 +380,16 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
         Self::allow_mount(self, allowed);
     }
 
-    fn keep_log(&self, keep: bool) {
-        Self::keep_log(self, keep);
+    fn retain(&self, retention: super::Retention) {
+        Self::retain(self, retention);
+    }
+
+    fn purge_through(&self, index: Option<u64>) {
+        Self::purge_through(self, index);
+    }
+
+    fn discard_unfinished_state(&self) -> Result<bool, storage::state::StateError> {
+        Self::discard_unfinished_state(self)
     }
 
     fn owe(&self, entry: LogId) {

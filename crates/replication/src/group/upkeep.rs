@@ -26,6 +26,9 @@ pub(super) const HAND_OVER_PAUSE: Duration = Duration::from_millis(200);
 /// How long another copy may take to get what it lacks before the next one is asked.
 pub(super) const LEVEL: Duration = Duration::from_secs(1);
 
+/// Between the steps of a purge that somebody waits for.
+const URGENT_PURGE_PAUSE: Duration = Duration::from_millis(20);
+
 /// What was told last.
 struct Told {
     role: (Role, u64),
@@ -45,10 +48,13 @@ pub(super) async fn run<R: AsyncRuntime>(group: RaftGroup<R>) {
         group.settle_elections();
         let campaign_at = group.ask_for_votes().await;
         group.look(&mut told).await;
-        if Instant::now() >= purge_at {
+        let is_urgent = group.must_purge().is_some();
+        if is_urgent || Instant::now() >= purge_at {
             group.let_purge().await;
             group.inner.copy.expire_kept();
-            purge_at = Instant::now() + group.inner.options.purge.interval;
+            let pause =
+                if is_urgent { URGENT_PURGE_PAUSE } else { group.inner.options.purge.interval };
+            purge_at = Instant::now() + pause;
         }
         tokio::select! {
             () = stop.cancelled() => break,
@@ -342,25 +348,5 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         if let Err(fatal) = told {
             tracing::debug!(%fatal, "the instance ended");
         }
-    }
-
-    /// The last index that may go: flushed, and beyond what is kept for followers.
-    fn purge_upto(&self) -> Option<u64> {
-        let (purge, bounds) = (&self.inner.options.purge, self.inner.log.bounds());
-        let (flushed, last) = (self.inner.copy.flushed()?.index, bounds.last?.index);
-        let range = self.inner.log.purge_range(purge.batch_entries, purge.keep_entries)?;
-        let (worth, mut upto) = (*range.start(), flushed.min(*range.end()));
-        if self.inner.keeps_log.load(Ordering::SeqCst) {
-            upto = upto.min(last.checked_sub(purge.lagging_entries)?);
-        }
-        // A copy that nobody writes to ends here: its followers need not be looked at.
-        if upto < worth {
-            return None;
-        }
-        let followers = self.status().followers;
-        let lagging = followers.iter().map(|follower| follower.matched.map(|at| at.index));
-        let kept = last.saturating_sub(purge.lagging_entries);
-        let needed = lagging.min().map_or(upto, |slowest| slowest.unwrap_or(0).max(kept));
-        Some(upto.min(needed)).filter(|upto| *upto >= worth)
     }
 }

@@ -78,7 +78,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let purged = log.bounds().purged.map_or(0, |at| at.index);
         let pays = |upto: &u64| {
             let bytes = || log.payload_bytes().saturating_sub(log.payload_bytes_after(Some(*upto)));
-            *upto >= purged + self.inner.options.purge.keep_entries || bytes() >= PURGE_BYTES
+            *upto >= purged + self.inner.options.purge.keep_entries
+                || bytes() >= PURGE_BYTES
+                || self.must_purge().is_some_and(|through| *upto >= through)
         };
         let flushed = || Some(copy.flushed()?.index.min(released)).filter(pays);
         if flushed().is_none() && pays(&released) {

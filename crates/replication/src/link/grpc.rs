@@ -36,10 +36,11 @@ pub struct GrpcOptions {
     pub keep_alive_interval: Duration,
     /// How long that sign may take before the connection is given up.
     pub keep_alive_timeout: Duration,
-    /// Bytes of one stream, and of one connection, that the receiver may hold unread.
+    /// The same where the ping can wait behind a window of data on a slow link. Such a connection also ends with the
+    /// control connection to the same node, which has the short timeout.
+    pub busy_keep_alive_timeout: Duration,
+    /// Bytes of one stream, and of one connection, that the receiver may hold unread. It covers 35 ms at 3.8 Gbit/s.
     pub window_bytes: u32,
-    /// The same of a stream by which a copy is built: what arrives while the target syncs.
-    pub seed_window_bytes: u32,
     /// Bytes of one HTTP/2 frame, 16 KiB to 16 MiB - 1.
     pub http_frame_bytes: u32,
 }
@@ -50,8 +51,8 @@ impl Default for GrpcOptions {
             connect_timeout: Duration::from_secs(1),
             keep_alive_interval: Duration::from_secs(1),
             keep_alive_timeout: Duration::from_secs(2),
-            window_bytes: 1 << 20,
-            seed_window_bytes: 4 << 20,
+            busy_keep_alive_timeout: Duration::from_secs(20),
+            window_bytes: 16 << 20,
             http_frame_bytes: 256 << 10,
         }
     }
@@ -63,7 +64,7 @@ impl GrpcOptions {
         Server::builder()
             .tcp_nodelay(true)
             .http2_keepalive_interval(Some(self.keep_alive_interval))
-            .http2_keepalive_timeout(Some(self.keep_alive_timeout))
+            .http2_keepalive_timeout(Some(self.busy_keep_alive_timeout))
             .initial_stream_window_size(self.window_bytes)
             .initial_connection_window_size(self.window_bytes)
             .max_frame_size(self.http_frame_bytes)
@@ -88,18 +89,19 @@ impl GrpcLink {
 
     fn endpoint(&self, to: NodeId, kind: StreamKind) -> Option<Endpoint> {
         let options = &self.options;
-        let window = match kind {
-            StreamKind::Seed => options.seed_window_bytes,
-            _ => options.window_bytes,
+        // No ping is sent while data arrives, so only the side that sends the data has to wait for one.
+        let timeout = match kind {
+            StreamKind::Append | StreamKind::Bulk => options.busy_keep_alive_timeout,
+            _ => options.keep_alive_timeout,
         };
         let endpoint = (self.endpoints)(to)?
             .connect_timeout(options.connect_timeout)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(options.keep_alive_interval)
-            .keep_alive_timeout(options.keep_alive_timeout)
+            .keep_alive_timeout(timeout)
             .keep_alive_while_idle(true)
-            .initial_stream_window_size(window)
-            .initial_connection_window_size(window)
+            .initial_stream_window_size(options.window_bytes)
+            .initial_connection_window_size(options.window_bytes)
             .max_frame_size(options.http_frame_bytes);
         Some(endpoint)
     }

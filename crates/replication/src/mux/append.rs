@@ -16,7 +16,7 @@ use dag_api::peer::v1 as pb;
 use dag_types::NodeId;
 use futures::{Stream, StreamExt};
 use prost::Message;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::PollSender;
 
@@ -45,6 +45,7 @@ pub(crate) struct Credit {
 pub(crate) struct AppendClient {
     dialer: Arc<Dialer>,
     to: NodeId,
+    lost: Arc<Notify>,
     current: tokio::sync::Mutex<Current>,
 }
 
@@ -66,8 +67,8 @@ struct Connection {
 type Sessions = Option<BTreeMap<u64, mpsc::Sender<pb::AppendAck>>>;
 
 impl AppendClient {
-    pub fn new(dialer: Arc<Dialer>, to: NodeId) -> Self {
-        Self { dialer, to, current: tokio::sync::Mutex::default() }
+    pub fn new(dialer: Arc<Dialer>, to: NodeId, lost: Arc<Notify>) -> Self {
+        Self { dialer, to, lost, current: tokio::sync::Mutex::default() }
     }
 
     /// Opens a session. It is known to the follower with its first request.
@@ -100,7 +101,7 @@ impl AppendClient {
         }
         match self.dialer.open(self.to, StreamKind::Append).await {
             Ok(opened) => {
-                let connection = Connection::start(opened, &self.dialer);
+                let connection = Connection::start(opened, &self.dialer, self.lost.clone());
                 current.connection = Some(connection.clone());
                 Ok(connection)
             }
@@ -113,7 +114,7 @@ impl AppendClient {
 }
 
 impl Connection {
-    fn start(opened: Opened, dialer: &Arc<Dialer>) -> Arc<Self> {
+    fn start(opened: Opened, dialer: &Arc<Dialer>, lost: Arc<Notify>) -> Arc<Self> {
         let (outbox, calls) = mpsc::channel(OUTBOX);
         let (ended, endings) = mpsc::unbounded_channel();
         let connection = Arc::new(Self {
@@ -123,7 +124,7 @@ impl Connection {
             sessions: Mutex::new(Some(BTreeMap::new())),
         });
         let (pipe, validity) = opened.split(dialer);
-        tokio::spawn(connection.clone().run(pipe, validity, calls, endings));
+        tokio::spawn(connection.clone().run(pipe, validity, lost, calls, endings));
         connection
     }
 
@@ -136,6 +137,7 @@ impl Connection {
         self: Arc<Self>,
         pipe: Pipe,
         mut validity: Validity,
+        lost: Arc<Notify>,
         calls: mpsc::Receiver<pb::AppendCall>,
         endings: mpsc::UnboundedReceiver<u64>,
     ) {
@@ -149,6 +151,7 @@ impl Connection {
         };
         tokio::select! {
             _ = validity.ended() => {}
+            () = lost.notified() => {}
             () = acks => {}
             () = write(sender, calls, endings) => {}
         }

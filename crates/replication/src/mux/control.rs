@@ -13,7 +13,7 @@ use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::control_answer::Answer;
 use dag_types::NodeId;
 use futures::StreamExt;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::dial::{Dialer, Opened};
@@ -48,9 +48,9 @@ struct Call {
 }
 
 impl ControlClient {
-    pub fn start(dialer: Arc<Dialer>, to: NodeId) -> Self {
+    pub fn start(dialer: Arc<Dialer>, to: NodeId, lost: Arc<Notify>) -> Self {
         let (calls, waiting) = mpsc::channel(QUEUE);
-        tokio::spawn(ControlTask { dialer, to, waiting }.run());
+        tokio::spawn(ControlTask { dialer, to, waiting, lost }.run());
         Self { calls }
     }
 
@@ -89,6 +89,7 @@ struct ControlTask {
     dialer: Arc<Dialer>,
     to: NodeId,
     waiting: mpsc::Receiver<Call>,
+    lost: Arc<Notify>,
 }
 
 impl ControlTask {
@@ -96,7 +97,10 @@ impl ControlTask {
         let stop = self.dialer.stop.clone();
         while let Some(Some(first)) = stop.run_until_cancelled(self.waiting.recv()).await {
             match self.dialer.open(self.to, StreamKind::Control).await {
-                Ok(opened) => self.exchange(opened, first).await,
+                Ok(opened) => {
+                    self.exchange(opened, first).await;
+                    self.lost.notify_waiters();
+                }
                 Err(error) => {
                     tracing::debug!(peer = %self.to, %error, "no control stream");
                     let _ = first.answer.send(Err(error.clone()));

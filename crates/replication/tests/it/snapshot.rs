@@ -1,14 +1,16 @@
-//! A follower that lags beyond the purged log gets the whole state.
+//! A follower that lags beyond the purged log gets the whole state, or the difference.
 
 use std::time::Duration;
 
-use dag_types::NodeId;
-use replication::{Event, Group, Purge};
+use dag_types::{DagVersion, NodeId};
+use replication::{Event, Group, LogLimit, Purge, Retention};
 
 use crate::cluster::{Cluster, DB, Ground, until};
 
 fn eager_purge() -> replication::Options {
     let purge = Purge {
+        keep_bytes: u64::MAX,
+        awaits_retention: false,
         keep_entries: 10,
         lagging_entries: 10,
         batch_entries: 1,
@@ -127,5 +129,75 @@ async fn a_snapshot_that_was_put_in_place_survives_a_power_cut() {
     cluster.start_node(3).await;
     cluster.has(3, "59", &[59; 20_000]).await;
     cluster.digests_are_equal().await;
+    cluster.stop().await;
+}
+
+async fn a_lagging_follower_catches_up_by_difference(ground: Ground) {
+    let mut cluster = Cluster::new(3, ground, eager_purge()).await;
+    cluster.create_database(DB, 3, 3).await;
+    cluster.put("changed", b"1").await;
+    cluster.put("kept", b"1").await;
+    cluster.has(3, "kept", b"1").await;
+    cluster.nodes[&3].flush(DB).await;
+    let has = cluster.status(3).last.expect("a log").index;
+    cluster.kill(3).await;
+    cluster.raise_dag_version(DagVersion::CATCH_UP_BY_DIFFERENCE);
+    cluster.put("changed", b"2").await;
+    purge_beyond(&cluster, 3, has).await;
+    cluster.start_node(3).await;
+    is_given_a_state(&cluster, 3).await;
+    cluster.has(3, "changed", b"2").await;
+    cluster.has(3, "kept", b"1").await;
+    cluster.has(3, "59", &[59; 20_000]).await;
+    cluster.digests_are_equal().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_lags_beyond_the_log_catches_up_by_difference() {
+    a_lagging_follower_catches_up_by_difference(Ground::Simulated).await;
+    a_lagging_follower_catches_up_by_difference(Ground::Real).await;
+}
+
+/// A passive copy, which has no followers, keeps what its node says that others need.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_is_kept_within_its_limits_and_an_erasure_overrides_them() {
+    let mut options = eager_purge();
+    options.purge.awaits_retention = true;
+    let mut cluster = Cluster::new(3, Ground::Simulated, options).await;
+    cluster.create_database(DB, 3, 3).await;
+    for round in 0..60 {
+        cluster.put(&format!("{round}"), &[round as u8; 20_000]).await;
+    }
+    let passive = (1..=3).find(|id| !cluster.status(*id).serving).expect("a passive copy");
+    cluster.has(passive, "59", &[59; 20_000]).await;
+    cluster.nodes[&passive].flush(DB).await;
+    let (group, last) =
+        (cluster.group(passive, DB), cluster.status(passive).flushed.unwrap().index);
+    let is_purged_through = async |index| {
+        until("the log is purged", || group.status().purged.is_some_and(|at| at.index >= index))
+            .await;
+        assert_eq!(group.status().purged.map(|at| at.index), Some(index));
+    };
+    let entries = |count: u64| LogLimit { bytes: count * 20_000 + 10_000, entries: u64::MAX };
+    let retention = |needed_after, is_seeding, absent| Retention {
+        needed_after: Some(needed_after),
+        is_seeding,
+        absent,
+        present: entries(40),
+    };
+
+    group.retain(retention(last - 50, false, entries(100)));
+    is_purged_through(last - 50).await;
+    group.retain(retention(last - 50, true, entries(20)));
+    is_purged_through(last - 40).await;
+    group.retain(retention(last - 40, false, LogLimit { bytes: u64::MAX, entries: 30 }));
+    until("the limit is reached", || group.status().purged.unwrap().index >= last - 30).await;
+    // The copy has now been left behind, so only the tail stays.
+    is_purged_through(last - 10).await;
+    group.retain(retention(last - 10, true, entries(100)));
+    group.purge_through(Some(last));
+    is_purged_through(last).await;
+    drop(group);
     cluster.stop().await;
 }

@@ -63,7 +63,7 @@ fn all_copies(node: &Node, state: &ControlState) -> Vec<api::DatabaseCopy> {
         copies.extend(seeds::copies_more(node, state, record));
         queues::reckon(&mut copies[from..], paces.entry(record.id()).or_default(), now);
         for copy in &mut copies[from..] {
-            queues::tell_of_rest(state, copy, node.wall());
+            queues::tell_of_rest(state, copy);
             queues::tell_of_block(state, copy);
         }
     }
@@ -129,6 +129,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         applied_index: index(status.applied),
         term: status.term,
         scrub: scrub(node, record.id(), replica.id()),
+        erasure: node.erasure_progress(record.id(), replica.id()),
         last_log_term: status.last.map_or(0, |at| at.term),
         group_voters: status.members.iter().filter(|m| m.voter).map(|m| m.replica.0).collect(),
         ailment: status.ailment.map_or(0, dag_api::ailment::to_number),

@@ -29,21 +29,12 @@ pub(super) fn reckon(copies: &mut [api::DatabaseCopy], pace: &mut Pace, now: Mil
     }
 }
 
-/// Who suspended a copy, and how long the others keep the log that it lacks.
-pub(super) fn tell_of_rest(state: &ControlState, copy: &mut api::DatabaseCopy, now: Millis) {
+/// Who suspended a copy.
+pub(super) fn tell_of_rest(state: &ControlState, copy: &mut api::DatabaseCopy) {
     let policy = state.copy_policy(DatabaseId(copy.database_id), NodeId(copy.node_id));
     let rests = policy.suspended && copy.status() == api::CopyStatus::Suspended;
     let Some(decided) = policy.decided.filter(|_| rests) else { return };
-    let kept = replication::Purge::default().lagging_entries;
-    let since = now.saturating_sub(Millis(decided.at_ms));
-    let log = match kept_for(copy.copy_queue_length, since, kept) {
-        None => "it is not missing any entries yet".into(),
-        Some(Millis(0)) => {
-            "the log is no longer retained for it: it will be rebuilt when it is resumed".into()
-        }
-        Some(left) => format!("it will need a reseed in about {}", about(left)),
-    };
-    copy.message = format!("suspended{}; {log}", by(&decided));
+    copy.message = format!("suspended{}; it will catch up when it is resumed", by(&decided));
 }
 
 /// By whose word a copy is not made active, though nothing else is wrong with it.
@@ -67,38 +58,9 @@ fn by(decided: &Decided) -> String {
     format!(" by {}{reason}{}", decided.who, decided.reason)
 }
 
-/// How long the log lasts that a copy lacks, where so much came since then and so much is kept; none
-/// where it lacks nothing.
-fn kept_for(lacks: u64, since: Millis, kept: u64) -> Option<Millis> {
-    let left = u128::from(kept.saturating_sub(lacks)) * u128::from(since.0);
-    let left = left.checked_div(u128::from(lacks))?;
-    Some(Millis(u64::try_from(left).unwrap_or(u64::MAX)))
-}
-
-/// A time in its largest unit of which there are two at least.
-fn about(time: Millis) -> String {
-    let minutes = time.0 / 60_000;
-    match minutes {
-        0..120 => format!("{minutes} min"),
-        120..2_880 => format!("{} h", minutes / 60),
-        _ => format!("{} days", minutes / 1_440),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_suspended_copy_is_told_how_long_its_log_is_kept() {
-        let hours = |hours: u64| Millis(hours * 3_600_000);
-        assert_eq!(kept_for(0, hours(9), 1_000), None);
-        assert_eq!(kept_for(250, hours(1), 1_000), Some(hours(3)));
-        assert_eq!(kept_for(1_000, hours(1), 1_000), Some(Millis(0)));
-        assert_eq!(kept_for(5_000, hours(1), 1_000), Some(Millis(0)));
-        let shown = [Millis(59_000), hours(1), hours(3), hours(48)].map(about);
-        assert_eq!(shown, ["0 min", "60 min", "3 h", "2 days"]);
-    }
 
     #[test]
     fn queues_are_reckoned_against_the_mounted_copy_and_never_guessed() {

@@ -57,6 +57,7 @@ fn round(node: &Node, slow: bool, before: Option<&Seen>) -> Option<Seen> {
     if !slow && before == Some(&now) {
         return Some(now);
     }
+    let _turn = node.seeds.housekeeping.lock().expect(UNPOISONED);
     let folders = node.store.folders().unwrap_or_default();
     let mut clean = true;
     for (database, folder) in folders.into_iter().filter(|(id, _)| *id != DatabaseId::CONTROL) {
@@ -73,6 +74,17 @@ fn round(node: &Node, slow: bool, before: Option<&Seen>) -> Option<Seen> {
         }
     }
     clean.then_some(now)
+}
+
+/// Does now what the rounds would do in time, for a database without a seed: moves replaced copies to the trash, and
+/// removes abandoned seeds and all checkpoints.
+pub fn discard_unused(node: &Node, database: DatabaseId, folder: &Path) -> Result<(), SeedFault> {
+    let _turn = node.seeds.housekeeping.lock().expect(UNPOISONED);
+    if let Some(state) = node.control() {
+        discard_strays(node, &state, database, folder)?;
+    }
+    node.seeds.close_source(database);
+    remove(node, &folder.join(CHECKPOINTS))
 }
 
 fn discard_strays(
@@ -149,7 +161,7 @@ fn expire(node: &Node, database: DatabaseId, folder: &Path) -> Result<(), SeedFa
         }
     }
     let disk = &*node.store.disk;
-    let (now, keep) = node.retention(trash::KEEP);
+    let (now, keep) = node.retention(node.trash_period());
     // Nobody can read an old log of the witness, and its disk is small.
     let keep = if node.is_witness() { Millis(0) } else { keep };
     for name in trash::empty(disk, folder, now, keep, 0)? {

@@ -45,12 +45,13 @@ impl MailboxServer {
             messages: Vec::new(),
         };
         for part in parts.messages {
+            let body = content.split_to(part.size as usize);
             append.messages.push(AppendItem {
                 system_flags: part.system_flags,
                 keywords: part.keywords,
                 internal_date_ms: millis(part.internal_date.as_ref())?,
                 uid: 0,
-                content: parse::content(content.split_to(part.size as usize).into()).await,
+                content: parse::content(body.into(), self.node.compresses()).await,
             });
             tokio::task::yield_now().await;
         }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dag_api::mailbox::v1::BodyPart;
+use dag_node::store::bodies::{damaged, read_body, read_stretch};
 use dag_node::store::machine::{ReadFault, View};
 use mail_mime::limits::{HEADER_BYTES, LOOK_AHEAD_BYTES};
 use mail_mime::{Conversion, UnknownEncoding};
 use mailbox::query::{self, Email};
 use prost::Message as _;
 
-use super::fetch::{damaged, read_body, read_stretch};
 use super::layout::{Layout, SMALL_BYTES};
 use super::{Place, parse};
 
@@ -203,7 +203,7 @@ impl<'a> Content<'a> {
     fn all_stored(&mut self) -> Result<Bytes, ReadFault> {
         if self.stored.is_none() {
             let rows = query::body_rows(&self.view, &self.email)?;
-            self.stored = Some(read_body(self.view, &self.email, &rows)?);
+            self.stored = Some(read_body(self.view, &rows, self.email.crc32)?);
         }
         Ok(self.stored.clone().unwrap_or_default())
     }

@@ -80,7 +80,7 @@ impl MailboxServer {
             self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE)?;
         }
         let bound_id = bound_id(&header, &body.content).await?;
-        let mut content = parse::content(body).await;
+        let mut content = parse::content(body, self.node.compresses()).await;
         let deadline = self.stage(database, &mut content, deadline).await?;
         // A domain beyond ASCII has a second form, with `xn--`.
         let mut operation = match header
@@ -131,7 +131,7 @@ impl MailboxServer {
         let place = self.database_of(header.mailbox.as_ref())?;
         check_request_id(&header.request_id)?;
         let actor = super::actor(header.mailbox.as_ref());
-        let mut content = parse::content(body).await;
+        let mut content = parse::content(body, self.node.compresses()).await;
         let deadline = self.stage(place.database, &mut content, deadline).await?;
         let append = Append {
             mailbox_id: mailbox::command::id_bytes(place.mailbox),
@@ -183,7 +183,7 @@ impl MailboxServer {
                 keywords: message.keywords,
                 internal_date_ms: millis(message.internal_date.as_ref())?,
                 uid: self.readable_uid(message.uid),
-                content: parse::content(message.content.into()).await,
+                content: parse::content(message.content.into(), self.node.compresses()).await,
             });
         }
         let append = AppendMany {

@@ -7,16 +7,17 @@
 
 use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use dag_api::limits::CHUNK_BYTES_MAX;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::request::status;
 use dag_node::request::text::{folder_id, need_folder_id, parse_email_id};
-use dag_node::store::machine::{ReadFault, View};
+use dag_node::store::bodies::{read_body, read_stretch};
+use dag_node::store::machine::View;
 use dag_types::DatabaseId;
 use futures::{Stream, StreamExt, stream};
-use mailbox::query::{self, BodyRow, Email};
+use mailbox::query::{self, Email};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -167,7 +168,7 @@ fn cut(view: View<'_>, place: Place, email: &Email, name: &str, wanted: &Wanted)
     let rows = query::body_rows(&view, email)?;
     let whole = 0..email.size;
     let read = |range: Range<u64>| match range == whole {
-        true => read_body(view, email, &rows),
+        true => read_body(view, &rows, email.crc32),
         false => read_stretch(view, &rows, range),
     };
     let mut range = whole.clone();
@@ -208,51 +209,6 @@ fn decode(encoding: &str, section: &[u8], wanted: &Wanted) -> Result<Cut, Proble
 fn no_section(place: Place, name: &str) -> Problem {
     let text = format!("the message has no section `{name}`; its full view lists its parts");
     Problem::new(Reason::SectionNotFound, text).database(place.database).check("section")
-}
-
-pub(super) fn read_body(
-    view: View<'_>,
-    email: &Email,
-    rows: &[BodyRow],
-) -> Result<Bytes, ReadFault> {
-    let body = match rows {
-        [row] => read_row(view, row, 0..row.bytes)?,
-        _ => read_stretch(view, rows, 0..email.size)?,
-    };
-    if body.len() as u64 != email.size || crc32fast::hash(&body) != email.crc32 {
-        return Err(damaged("a message body does not match what was stored"));
-    }
-    Ok(body)
-}
-
-/// Some of a body, out of those rows alone that have it.
-pub(super) fn read_stretch(
-    view: View<'_>,
-    rows: &[BodyRow],
-    range: Range<u64>,
-) -> Result<Bytes, ReadFault> {
-    let mut found = BytesMut::with_capacity((range.end - range.start) as usize);
-    let mut begin = 0;
-    for row in rows {
-        let (from, to) = (range.start.max(begin), range.end.min(begin + row.bytes));
-        if from < to {
-            found.extend_from_slice(&read_row(view, row, from - begin..to - begin)?);
-        }
-        begin += row.bytes;
-    }
-    Ok(found.freeze())
-}
-
-fn read_row(view: View<'_>, row: &BodyRow, range: Range<u64>) -> Result<Bytes, ReadFault> {
-    match view.0.get_range(&row.key, range.start as usize..range.end as usize)? {
-        Some(value) if value.len() as u64 == range.end - range.start => Ok(value),
-        Some(_) => Err(damaged("a message body does not match its stored length")),
-        None => Err(damaged("a message body is missing")),
-    }
-}
-
-pub(super) fn damaged(detail: &str) -> ReadFault {
-    ReadFault::Record(mailbox::Fault::DamagedRecord { key: "body".into(), detail: detail.into() })
 }
 
 fn no_message(place: Place, number: impl std::fmt::Display) -> Problem {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_node::request::calls::{self, Part};
+use dag_node::store::bodies::compress_content;
 use mailbox::command::{Content, Parsed};
 use mailbox::query::Email;
 use prost::Message as _;
@@ -27,12 +28,20 @@ pub(super) fn bare_line_feeds(email: &Email) -> Option<u64> {
     Appendix::decode(&email.body_structure[..]).ok()?.bare
 }
 
-/// A message as the entry carries it.
-pub(super) async fn content(body: Upload) -> Content {
-    if body.content.len() <= AT_ONCE {
-        return read(body);
+/// A message as the entry carries it, compressed if `compresses` and it fits into one chunk.
+pub(super) async fn content(body: Upload, compresses: bool) -> Content {
+    let is_small = body.content.len() <= AT_ONCE;
+    let prepare = move || {
+        let mut content = read(body);
+        if compresses {
+            compress_content(&mut content);
+        }
+        content
+    };
+    if is_small {
+        return prepare();
     }
-    let reading = tokio::task::spawn_blocking(move || read(body));
+    let reading = tokio::task::spawn_blocking(prepare);
     calls::spend(Part::Parse, reading).await.expect("reading a message does not panic")
 }
 
@@ -54,7 +63,15 @@ fn read(Upload { content: body, crc32, blake3 }: Upload) -> Content {
         header_tokens: parsed.header_tokens.concat().into(),
         thread_key: Bytes::new(),
     };
-    Content { size: body.len() as u64, blake3, crc32, parsed, staged: false, body }
+    Content {
+        size: body.len() as u64,
+        blake3,
+        crc32,
+        parsed,
+        staged: false,
+        compressed: false,
+        body,
+    }
 }
 
 /// The envelope that was stored; none where the message came before envelopes did.
@@ -193,7 +210,7 @@ mod tests {
         let mut large = small.clone();
         large.resize(AT_ONCE + 1, b'x');
         for body in [small, large] {
-            let content = content(Bytes::from(body.clone()).into()).await;
+            let content = content(Bytes::from(body.clone()).into(), false).await;
             assert_eq!((content.size, &content.body[..]), (body.len() as u64, &body[..]));
             assert!(content.parsed.preview.starts_with("hello"));
             assert!(!content.parsed.header_tokens.is_empty());

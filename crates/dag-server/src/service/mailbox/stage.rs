@@ -4,9 +4,12 @@
 //! its chunks to the next one, through whichever node that comes.
 
 use dag_api::Problem;
+use dag_node::request::calls::{self, Part};
+use dag_node::store::bodies::compress_chunk;
 use dag_types::DatabaseId;
 use mailbox::Outcome;
 use mailbox::command::{Content, StageChunk};
+use mailbox::limits::BODY_CHUNK_BYTES;
 use tokio::time::Instant;
 
 use super::{MailboxServer, unexpected};
@@ -32,8 +35,9 @@ impl MailboxServer {
     ) -> Result<Instant, Problem> {
         let mut next = 0;
         while let Some(chunk) = chunks.get(next) {
+            let chunk = self.in_stored_form(chunk.clone()).await;
             // The message's permit counts its bytes already.
-            let carried = self.carry_out(database, "", chunk.clone().into(), 0, deadline).await?;
+            let carried = self.carry_out(database, "", chunk.into(), 0, deadline).await?;
             let Outcome::Staged(staged) = carried.outcome else {
                 return Err(unexpected(database));
             };
@@ -42,5 +46,17 @@ impl MailboxServer {
             deadline = deadline.max(Instant::now() + self.node.settings.attempt);
         }
         Ok(deadline)
+    }
+
+    /// A body of one chunk was compressed when it was parsed, if it could be.
+    async fn in_stored_form(&self, mut chunk: StageChunk) -> StageChunk {
+        if chunk.size <= BODY_CHUNK_BYTES.max || !self.node.compresses() {
+            return chunk;
+        }
+        let compressing = tokio::task::spawn_blocking(move || {
+            compress_chunk(&mut chunk);
+            chunk
+        });
+        calls::spend(Part::Parse, compressing).await.expect("compressing does not panic")
     }
 }

@@ -3,14 +3,15 @@
 
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
+use dag_node::store::bodies::{damaged, read_body};
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use mailbox::query::{self, MessageFilter, Page};
 
+use super::Place;
 use super::folder::api_folder;
 use super::list::api_mailbox;
 use super::meta::{api_message, describe};
-use super::{Place, fetch};
 
 /// Rows of a page of what is read to its end.
 const PAGE: usize = 1_000;
@@ -100,11 +101,11 @@ pub(crate) fn message(
 ) -> Result<Option<(api::MessageMeta, Bytes)>, ReadFault> {
     let Some(message) = query::get_message(&view, mailbox, folder, uid)? else { return Ok(None) };
     let Some(email) = query::get_email(&view, mailbox, message.email_id)? else {
-        return Err(fetch::damaged("a message record is missing"));
+        return Err(damaged("a message record is missing"));
     };
-    let content = fetch::read_body(view, &email, &query::body_rows(&view, &email)?)?;
+    let content = read_body(view, &query::body_rows(&view, &email)?, email.crc32)?;
     if *blake3::hash(&content).as_bytes() != email.digest {
-        return Err(fetch::damaged("a message body does not match its digest"));
+        return Err(damaged("a message body does not match its digest"));
     }
     let place = Place { database, mailbox };
     let meta = api_message(place, (message, Some(email)), api::MessageView::Basic);

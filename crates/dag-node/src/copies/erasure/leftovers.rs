@@ -1,0 +1,83 @@
+//! What a database's directories hold beside the open copy: the trash, snapshots, seeds and old copies.
+
+use std::path::{Path, PathBuf};
+
+use dag_types::{DatabaseId, Millis};
+use seeding::snapshot::Shelf;
+use seeding::{SeedFault, relocate, trash};
+
+use super::Subject;
+use crate::copies::seeds::{self, Folder};
+use crate::node::Node;
+
+/// The IDs of the snapshots, and the number of copies in the trash. Blocks.
+pub fn list(node: &Node, subject: Subject) -> Result<(Vec<String>, u32), SeedFault> {
+    let (mut snapshots, mut discarded) = (Vec::new(), 0);
+    for (_, folder) in folders(node, subject)? {
+        let kept = Shelf::of(node.store.disk.clone(), &folder).list()?;
+        snapshots.extend(kept.iter().map(|snapshot| snapshot.id.to_string()));
+        discarded += trash::list(&*node.store.disk, &folder, node.retention_start())?.len() as u32;
+    }
+    Ok((snapshots, discarded))
+}
+
+/// Empties the trash and removes unused checkpoints. Fails if anything else remains that can hold mail, apart from
+/// the open copy and the snapshots. Blocks.
+pub(super) fn remove(node: &Node, subject: Subject) -> Result<(), String> {
+    let mut remaining = None;
+    for (database, folder) in folders(node, subject).map_err(|fault| fault.to_string())? {
+        let found = clear(node, database, &folder).map_err(|fault| fault.to_string())?;
+        remaining = remaining.or(found);
+    }
+    remaining.map_or(Ok(()), Err)
+}
+
+/// Returns what remains, if anything does.
+fn clear(node: &Node, database: DatabaseId, folder: &Path) -> Result<Option<String>, SeedFault> {
+    const SEED: &str = "a seed of this database is in progress; wait for it to end";
+    let state = node.control();
+    if state.is_none_or(|state| state.seeds.iter().any(|seed| seed.database() == database)) {
+        return Ok(Some(SEED.into()));
+    }
+    seeds::discard_unused(node, database, folder)?;
+    let open = node.member().ok().and_then(|member| member.registry.get(database));
+    let open = open.map(|group| group.replica());
+    for name in node.store.disk.list(folder).map_err(|error| unlisted(folder, &error))? {
+        match seeds::parse_folder(&name) {
+            Some(Folder::Copy(_, replica)) if Some(replica) != open => {
+                let path = folder.join(name);
+                return Ok(Some(format!(
+                    "the old copy {} is kept until its mail has been merged and its replacement \
+                     admitted; check `dagctl status`",
+                    path.display()
+                )));
+            }
+            Some(Folder::Seed(_)) => return Ok(Some(SEED.into())),
+            None if name.as_os_str() == relocate::SOURCE => return Ok(Some(SEED.into())),
+            _ => {}
+        }
+    }
+    for name in trash::empty(&*node.store.disk, folder, node.retention_start(), Millis(0), 0)? {
+        tracing::info!(db = %database, name = %name.display(), "erased from the trash");
+    }
+    Ok(None)
+}
+
+fn folders(node: &Node, subject: Subject) -> Result<Vec<(DatabaseId, PathBuf)>, SeedFault> {
+    let root = node.store.root.folder();
+    let mut folders = node.store.folders().map_err(|error| unlisted(root, &error))?;
+    let state = node.control();
+    folders.retain(|(id, _)| match subject {
+        Subject::Database(database) => *id == database,
+        Subject::RemovedDatabases => {
+            *id != DatabaseId::CONTROL
+                && state.as_ref().is_some_and(|it| it.database(*id).is_none())
+        }
+    });
+    Ok(folders)
+}
+
+fn unlisted(folder: &Path, error: &std::io::Error) -> SeedFault {
+    let (folder, detail) = (folder.display().to_string(), error.to_string());
+    SeedFault::Disk { operation: "list a directory", folder, detail }
+}

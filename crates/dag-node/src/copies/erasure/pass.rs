@@ -1,0 +1,146 @@
+//! Erases one open copy: afterwards none of its files holds what had been removed when the pass began.
+//!
+//! 1. The log moves on to clean files.
+//! 2. The state applies and flushes the last entry of the old ones.
+//! 3. The log is purged through that entry, whoever still needs it, which deletes the old files.
+//! 4. The body files with removed bodies are rewritten.
+//! 5. Once the older views have ended, the engine's files are rewritten.
+//!
+//! Each step is one that a copy takes in normal operation too, so a crash at any point needs no special recovery.
+//! The pass is then repeated from the start.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dag_api::admin::v1::ErasurePhase;
+use replication::{Group, OpenCopy};
+use storage::state::StateError;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::copies::snapshots;
+use crate::node::Node;
+
+const LOOK: Duration = Duration::from_millis(20);
+/// How long each wait may take. The node's other copies wait meanwhile.
+const PATIENCE: Duration = Duration::from_secs(90);
+/// How long a leader waits for followers that respond, so that they do not lose the log by a moment.
+const FOLLOWER_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const WITNESS_HOLDS: &str =
+    "the witness keeps entries until every server has them; bring the servers back";
+const STOPPED: &str = "the copy was stopped";
+
+struct Pass<'a> {
+    node: &'a Arc<Node>,
+    group: &'a Group,
+}
+
+/// Blocks its thread. An error says what stopped the pass.
+pub(super) async fn run(node: &Arc<Node>, group: &Group) -> Result<(), String> {
+    let pass = Pass { node, group };
+    pass.erase_log().await?;
+    if group.spec().log_only {
+        return Ok(());
+    }
+    node.erasures.enter(ErasurePhase::State);
+    pass.erase_state().await
+}
+
+impl Pass<'_> {
+    async fn erase_log(&self) -> Result<(), String> {
+        let log = self.copy()?.log().clone();
+        let (done, left) = oneshot::channel();
+        log.leave_files(Box::new(move |result| drop(done.send(result))));
+        self.answer(left, "the log's disk does not respond").await?.map_err(|it| it.to_string())?;
+        let old = log.old_files().ok_or(STOPPED)?;
+        // Entries that were never committed may be truncated meanwhile.
+        let last = || old.last.min(log.bounds().last.map(|at| at.index));
+
+        let applied = || Ok(self.group.status().applied.map(|at| at.index) >= last());
+        self.wait(PATIENCE, applied, "the copy's last entries are not committed; check its quorum")
+            .await?;
+        let (done, flushed) = oneshot::channel();
+        self.node.store.flush(self.group.spec().database, Box::new(move |it| drop(done.send(it))));
+        self.answer(flushed, "the copy's state was not flushed in time")
+            .await?
+            .map_err(|it| it.to_string())?;
+
+        let followers_have_it = || {
+            let patience_ms = FOLLOWER_PATIENCE.as_millis() as u64;
+            let mut followers = self.group.status().followers;
+            followers.retain(|it| it.silent_ms.is_some_and(|silent_ms| silent_ms < patience_ms));
+            Ok(followers.iter().all(|it| it.matched.map(|at| at.index) >= last()))
+        };
+        let _ = self.wait(FOLLOWER_PATIENCE, followers_have_it, "").await;
+        self.group.purge_through(last());
+        let why = match self.group.spec().log_only {
+            true => WITNESS_HOLDS,
+            false => "the log's old files were not deleted in time",
+        };
+        self.wait(PATIENCE, || log.has_deleted(old).map_err(|error| error.to_string()), why).await
+    }
+
+    async fn erase_state(&self) -> Result<(), String> {
+        let discarded = || self.group.discard_unfinished_state().map_err(|it| it.to_string());
+        self.wait(PATIENCE, discarded, "the copy is still catching up by difference").await?;
+        // A pass must not cost the node its snapshots.
+        let reserve = snapshots::floor(self.node);
+        let explain = |error: StateError| match error {
+            StateError::Full { detail, .. } => {
+                format!("{detail} above budget.snapshot_floor; free up space or delete snapshots")
+            }
+            StateError::Damaged { .. } if self.copy().is_ok() => {
+                self.node.fail_copy(self.group.spec().database, &error.to_string());
+                error.to_string()
+            }
+            _ => error.to_string(),
+        };
+        self.copy()?.with_tidying(|state| state.erase_bodies(reserve)).map_err(explain)?;
+        let erased = || {
+            let folder = self.node.store.folder_of(self.group.spec().database).ok_or(STOPPED)?;
+            let free = self.node.store.disk.free_bytes(&folder).map_err(|it| it.to_string())?;
+            self.copy()?
+                .with_tidying(|state| state.erase_rows(free.saturating_sub(reserve)))
+                .map_err(explain)
+        };
+        let why = "a mailbox move, a deep verification or a copy that is catching up still reads \
+                   the old data; wait for it to end";
+        self.wait(PATIENCE, erased, why).await
+    }
+
+    /// The copy, while it is the one that the pass began with.
+    fn copy(&self) -> Result<Arc<OpenCopy>, String> {
+        let database = self.group.spec().database;
+        let current = self.node.member().ok().and_then(|member| member.registry.get(database));
+        let is_same = current.is_some_and(|group| group.replica() == self.group.replica());
+        let copy = self.node.store.copy(database).filter(|_| is_same);
+        copy.filter(|_| self.node.failed.of(database).is_none()).ok_or_else(|| STOPPED.into())
+    }
+
+    async fn wait(
+        &self,
+        patience: Duration,
+        mut is_done: impl FnMut() -> Result<bool, String>,
+        otherwise: &str,
+    ) -> Result<(), String> {
+        let end = Instant::now() + patience;
+        loop {
+            self.node.disk_took().await;
+            self.copy()?;
+            if is_done()? {
+                return Ok(());
+            }
+            if Instant::now() >= end {
+                return Err(otherwise.into());
+            }
+            if !self.node.pause(LOOK).await {
+                return Err(STOPPED.into());
+            }
+        }
+    }
+
+    async fn answer<T>(&self, answer: oneshot::Receiver<T>, otherwise: &str) -> Result<T, String> {
+        let answer = self.node.stopping.run_until_cancelled(tokio::time::timeout(PATIENCE, answer));
+        answer.await.ok_or(STOPPED)?.map_err(|_| otherwise)?.map_err(|_| STOPPED.into())
+    }
+}
