@@ -57,6 +57,27 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastDiskLow", severity="critical", instance="n1"}', value: 1}
 
+  - name: an overdue erasure is one warning, however many nodes report it, until it is done
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x120'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="ERASURE_OVERDUE"}'
+        values: '1x89 0x30'
+      - series: 'holdfast_health{job="holdfast", instance="n2", code="ERASURE_OVERDUE"}'
+        values: '1x89 0x30'
+    promql_expr_test:
+      - eval_time: 30m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 70m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastErasureOverdue", severity="warning"}', value: 1}
+      - eval_time: 95m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+
   - name: a missing job is critical
     interval: 1m
     input_series:

@@ -65,6 +65,7 @@ pub enum Code {
     ActivationBlocked,
     NoFailoverTarget,
     NodeBlocked,
+    ErasureOverdue,
 }
 
 impl Code {
@@ -100,12 +101,13 @@ impl Code {
                 | Self::DiskSlow
                 | Self::NoFailoverTarget
                 | Self::NodeBlocked
+                | Self::ErasureOverdue
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 40] = [
+pub const CODES: [(Code, &str, &str); 41] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -300,6 +302,7 @@ pub const CODES: [(Code, &str, &str); 40] = [
         "NODE_BLOCKED",
         "if the block is no longer needed, run `dagctl node allow NODE`",
     ),
+    (Code::ErasureOverdue, "ERASURE_OVERDUE", "run `dagctl db erase DB --apply`"),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -634,6 +637,11 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
     }
     if !copy.digest_equal {
         say(Code::ContentDiffers, "its content differed at the last digest mark".into());
+    }
+    if let Some(failure) = &copy.erasure_overdue {
+        let what = "removed mail may remain in its files beyond the erasure deadline";
+        let cause = if failure.is_empty() { "" } else { ", because the last erasure failed: " };
+        say(Code::ErasureOverdue, format!("{what}{cause}{failure}"));
     }
     let behind = copy.copy_queue_age.max(copy.replay_queue_age);
     if (copy_queue > 0 || replay_queue > 0) && behind.0 >= STANDS_STILL_MS && copy.is_sound() {

@@ -134,6 +134,20 @@ fn clocks_that_jumped_and_a_database_in_the_future_are_reported() {
 }
 
 #[test]
+fn an_overdue_erasure_is_a_warning_with_its_cause_and_the_command() {
+    let mut scene = scene();
+    let what = "DB1 on n2: removed mail may remain in its files beyond the erasure deadline";
+    for (failure, cause) in [("", ""), ("no space", ", because the last erasure failed: no space")]
+    {
+        scene.copy("DB1", 2).erasure_overdue = Some(failure.into());
+        let [found] = &findings(&scene.control, &scene.reports)[..] else { panic!("one finding") };
+        assert_eq!((found.code, found.code.is_error()), (Code::ErasureOverdue, false));
+        assert_eq!(found.message.strip_prefix(what), Some(cause));
+        assert_eq!(found.advice(&scene.control), "run `dagctl db erase DB1 --apply`");
+    }
+}
+
+#[test]
 fn errors_come_before_warnings() {
     let mut scene = scene();
     scene.mount("DB1", 2);

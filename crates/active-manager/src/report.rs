@@ -58,6 +58,8 @@ pub struct CopyReport {
     pub old: OldCopyReport,
     /// Its node is opening it, and needs no other node for that.
     pub is_opening: bool,
+    /// Set if its erasure is overdue. The text is the cause of the last failure, and may be empty.
+    pub erasure_overdue: Option<String>,
 }
 
 /// A group as one of its copies sees it.

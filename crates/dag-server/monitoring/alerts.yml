@@ -129,6 +129,16 @@ groups:
           description: "The node is down, or its `web` listener is unreachable. Run `dagctl status` to find out which."
           runbook: docs/runbooks/node-lost.md
 
+      - alert: HoldfastErasureOverdue
+        expr: max by (code) (holdfast_health{code="ERASURE_OVERDUE"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Removed mail may remain on disk beyond the erasure deadline"
+          description: "Run `dagctl status` to see the copy and the cause, and then `dagctl db erase`."
+          runbook: docs/erasure.md
+
       # These conditions do not stop mail and may be intentional, so the alert waits for a day.
       - alert: HoldfastNeedsCare
         expr: max by (code) (holdfast_health{code=~"CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0

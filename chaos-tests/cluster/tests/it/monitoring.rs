@@ -191,19 +191,24 @@ async fn each_alert_fires_by_its_fault_and_the_dashboard_is_answered() -> anyhow
     cluster.kill_all(&[ALPHA.names(), BETA.names()].concat())?;
     seen.fires("HoldfastClusterDown").await?;
 
-    // The gateway's alerts are fired by `each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test`.
+    // The others are fired by `each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test`.
     let rules = RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     let rules: BTreeSet<String> =
-        rules.filter(|name| !name.contains("Gateway")).map(str::to_owned).collect();
+        rules.filter(|name| !has_rule_test(name)).map(str::to_owned).collect();
     ensure!(rules == seen.alerts, "shipped: {rules:?}, fired: {:?}", seen.alerts);
     Ok(())
+}
+
+/// Whether `alerts_test.yml` fires this alert, in place of a fault in a running DAG.
+fn has_rule_test(alert: &str) -> bool {
+    alert.contains("Gateway") || alert == "HoldfastErasureOverdue"
 }
 
 #[test]
 fn each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test() -> anyhow::Result<()> {
     let tests = prometheus::test_rules()?;
     let alerts = RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    for alert in alerts.filter(|name| name.contains("Gateway")) {
+    for alert in alerts.filter(|name| has_rule_test(name)) {
         ensure!(tests.contains(&format!("alertname=\"{alert}\"")), "no test fires {alert}");
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

@@ -47,6 +47,21 @@ pub struct CopyLine {
     pub scrub: Option<ScrubLine>,
     /// Where it lies on its node; null: nobody knows.
     pub folder: Option<String>,
+    /// When removed mail was last erased from it. Null if that is unknown.
+    pub erasure: Option<ErasureLine>,
+}
+
+/// When removed mail was last erased from a copy.
+#[derive(Debug, Serialize)]
+pub struct ErasureLine {
+    /// An erasure is in progress.
+    pub running: bool,
+    /// Mail that was removed before this Unix time is in none of its files. Null before the first erasure.
+    pub erased_at_ms: Option<u64>,
+    /// Its node has missed the erasure deadline, or is about to.
+    pub overdue: bool,
+    /// Why the last attempt failed. Null if it did not.
+    pub failure: Option<String>,
 }
 
 /// How far a copy was read through.
@@ -88,6 +103,12 @@ pub fn line(copy: &DatabaseCopy, names: &Names) -> CopyLine {
             sound_at_ms: (scrub.sound_at_ms != 0).then_some(scrub.sound_at_ms),
         }),
         folder: Some(copy.folder.clone()).filter(|folder| !folder.is_empty()),
+        erasure: copy.erasure.as_ref().map(|erasure| ErasureLine {
+            running: erasure.running,
+            erased_at_ms: (erasure.erased_at_ms != 0).then_some(erasure.erased_at_ms),
+            overdue: erasure.overdue,
+            failure: Some(erasure.failure.clone()).filter(|failure| !failure.is_empty()),
+        }),
     }
 }
 

@@ -36,40 +36,91 @@ pub async fn run(
     form.print(&lines, |lines| format!("{}{logs}\n\n{}", show(lines), folders(lines)))
 }
 
-/// Where copies lie, and when the scrub last read them in full.
+/// When copies were last verified and erased, and where they are stored.
 fn folders(lines: &[CopyLine]) -> String {
     let rows = lines.iter().map(|line| {
         let copy = format!("{}\\{}", line.database, line.node);
-        let verified = line.scrub.as_ref().map(|scrub| {
-            scrub.sound_at_ms.and_then(dag_admin::time::time).unwrap_or_else(|| "not yet".into())
-        });
-        let [verified, folder] =
-            [verified, line.folder.clone()].map(|it| it.unwrap_or_else(|| "?".to_owned()));
-        [copy, verified, folder]
+        [copy, verified(line), erased(line), line.folder.clone().unwrap_or_else(|| "?".to_owned())]
     });
-    table(["COPY", "VERIFIED", "FOLDER"], rows)
+    table(["COPY", "VERIFIED", "ERASED", "FOLDER"], rows)
 }
 
-/// Copies as a table.
-pub fn show(lines: &[CopyLine]) -> String {
+fn last_time(millis: Option<u64>) -> String {
+    millis.and_then(dag_admin::time::time).unwrap_or_else(|| "not yet".into())
+}
+
+/// When the scrub last read the copy in full.
+fn verified(line: &CopyLine) -> String {
+    line.scrub.as_ref().map_or_else(|| "?".to_owned(), |scrub| last_time(scrub.sound_at_ms))
+}
+
+/// Mail that was removed before this time is in none of the copy's files.
+fn erased(line: &CopyLine) -> String {
+    let Some(erasure) = &line.erasure else {
+        // The control group holds no mail.
+        return if line.database == "control" { "-" } else { "?" }.to_owned();
+    };
+    let notes = [
+        (erasure.running, ", running"),
+        (erasure.overdue, ", overdue"),
+        (erasure.failure.is_some(), ", last attempt failed"),
+    ];
+    let notes = notes.into_iter().filter(|(applies, _)| *applies);
+    notes.fold(last_time(erasure.erased_at_ms), |text, (_, note)| text + note)
+}
+
+const HEADS: [&str; 9] =
+    ["COPY", "STATUS", "ROLE", "PREF", "COPYQ", "REPLAYQ", "APPLIED", "AGE", "MESSAGE"];
+
+fn cells(line: &CopyLine) -> [String; 9] {
     let queue = |length: Option<u64>, age: Option<u64>| match (length, age) {
         (None, _) => "?".to_owned(),
         (Some(length), None | Some(0)) => length.to_string(),
         (Some(length), Some(age)) => format!("{length}, {}", span(age)),
     };
-    let rows = lines.iter().map(|line| {
-        [
-            format!("{}\\{}", line.database, line.node),
-            line.status.clone(),
-            if line.voter { "voter" } else { "learner" }.to_owned(),
-            line.activation_preference.to_string(),
-            queue(line.copy_queue_length, line.copy_queue_ms),
-            queue(line.replay_queue_length, line.replay_queue_ms),
-            line.applied_index.to_string(),
-            span(line.age_ms),
-            line.message.clone(),
-        ]
-    });
-    let heads = ["COPY", "STATUS", "ROLE", "PREF", "COPYQ", "REPLAYQ", "APPLIED", "AGE", "MESSAGE"];
-    table(heads, rows)
+    [
+        format!("{}\\{}", line.database, line.node),
+        line.status.clone(),
+        if line.voter { "voter" } else { "learner" }.to_owned(),
+        line.activation_preference.to_string(),
+        queue(line.copy_queue_length, line.copy_queue_ms),
+        queue(line.replay_queue_length, line.replay_queue_ms),
+        line.applied_index.to_string(),
+        span(line.age_ms),
+        line.message.clone(),
+    ]
+}
+
+/// Copies as a table.
+pub fn show(lines: &[CopyLine]) -> String {
+    table(HEADS, lines.iter().map(cells))
+}
+
+/// The same table with the time of each copy's last verification.
+pub fn show_verified(lines: &[CopyLine]) -> String {
+    fn before_message<T>(row: [T; 9], added: T) -> [T; 10] {
+        let [copy, status, role, preference, copy_queue, replay_queue, applied, age, message] = row;
+        [copy, status, role, preference, copy_queue, replay_queue, applied, age, added, message]
+    }
+    let rows = lines.iter().map(|line| before_message(cells(line), verified(line)));
+    table(before_message(HEADS, "VERIFIED"), rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use dag_api::admin::v1::{DatabaseCopy, ErasureProgress, ScrubProgress};
+
+    use super::*;
+
+    #[test]
+    fn the_times_of_verification_and_erasure_are_shown_and_never_guessed() {
+        let scrub = Some(ScrubProgress { sound_at_ms: 86_400_000, ..Default::default() });
+        let erasure =
+            Some(ErasureProgress { overdue: true, failure: "full".into(), ..Default::default() });
+        let known = DatabaseCopy { scrub, erasure, ..DatabaseCopy::default() };
+        let lines = [known, DatabaseCopy::default()].map(|copy| line(&copy, &Names::default()));
+        assert_eq!(lines.each_ref().map(verified), ["1970-01-02T00:00:00Z", "?"]);
+        assert_eq!(lines.each_ref().map(erased), ["not yet, overdue, last attempt failed", "?"]);
+        assert!(show_verified(&lines).contains("0 ms  1970-01-02T00:00:00Z"));
+    }
 }

@@ -163,7 +163,7 @@ pub fn show(shown: &Shown) -> String {
         text.push_str(&format!("\n\n{}", db::show(&shown.databases)));
     }
     if !shown.copies.is_empty() {
-        text.push_str(&format!("\n\n{}", copies::show(&shown.copies)));
+        text.push_str(&format!("\n\n{}", copies::show_verified(&shown.copies)));
     }
     text.push_str(&witness_logs::show(&shown.witness_logs));
     text.push_str(&show_causes(&shown.verdict.causes));

@@ -179,6 +179,7 @@ fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> 
         ailment: dag_api::ailment::from_number(copy.ailment),
         whole: copy.whole_until.and_then(whole),
         is_opening: copy.opening,
+        erasure_overdue: copy.erasure.as_ref().filter(|it| it.overdue).map(|it| it.failure.clone()),
         old: super::seeds::old_copy_report(copy),
     }
 }
