@@ -14,9 +14,11 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 21] = [
+const BULK: [&str; 23] = [
     "cert",
     "completion",
+    "db compress",
+    "db erase",
     "db verify",
     "demo",
     "help",

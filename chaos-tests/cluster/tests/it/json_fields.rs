@@ -14,7 +14,7 @@ const COPY: &str = "database:string node:string status:string voter:bool \
     activation_preference:number copy_queue_length:number? replay_queue_length:number? \
     copy_queue_ms:number? replay_queue_ms:number? last_log_index:number applied_index:number \
     term:number generation:number replica_id:number age_ms:number message:string seed:object? \
-    scrub:object? folder:string?";
+    scrub:object? folder:string? erasure:object?";
 const DATABASE: &str = "database_id:number name:string active:string copies:array voters:array \
     generation:number survive:string?";
 
@@ -62,6 +62,23 @@ const OPERATIONS: [Fields; 2] = [
          succeeded:bool outcome:string",
     ),
 ];
+const COMPRESSION: [Fields; 2] = [
+    ("", "applied:bool complete:bool bodies:number plain_bytes:number stored_bytes:number?"),
+    (
+        "/databases/0",
+        "database:string bodies:number plain_bytes:number stored_bytes:number? problem:string?",
+    ),
+];
+const ERASURE: [Fields; 4] = [
+    ("", "applied:bool complete:bool removed_databases:array? snapshots:array warnings:array"),
+    ("/databases/0", "database:string problem:string?"),
+    (
+        "/databases/0/spared",
+        "held_mailboxes:number deleted_mailboxes:number recoverable_messages:number \
+         moved_mailboxes:number",
+    ),
+    ("/databases/0/nodes/0", "node:string state:string detail:string trash_copies:number?"),
+];
 const EVENT: &str = "index:number time:string? who:string from:string action:string \
     object:string accepted:bool reason:string who_named:string object_named:string role:string \
     change:string outcome_unknown:bool";
@@ -101,12 +118,14 @@ async fn the_json_of_the_overviews_keeps_its_fields() -> anyhow::Result<()> {
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     cluster.dagctl(["db", "move", "DB1", "--to", &ask::passive(&cluster, "DB1")?])?;
     expect_fields("status", &ask::wait_healthy(&cluster, Duration::from_secs(60))?, &STATUS)?;
-    let commands: [(&str, &[Fields]); 5] = [
+    let commands: [(&str, &[Fields]); 7] = [
         ("copies", &[("/0", COPY)]),
         ("db list", &[("/0", DATABASE)]),
         ("site status", &SITES),
         ("ops", &OPERATIONS),
         ("events", &[("/0", EVENT)]),
+        ("db compress", &COMPRESSION),
+        ("db erase DB1 --apply", &ERASURE),
     ];
     for (command, objects) in commands {
         expect_fields(command, &ask::json(&cluster, command)?, objects)?;

@@ -117,6 +117,10 @@ const INDEPENDENT: &[&[Case]] = &[
 const IN_ORDER: &[Case] = &[
     ("copy reseed DB1@b2 --follow", true),
     ("mailbox apply-retention", true),
+    ("db compress DB77", false),
+    ("db compress DB1 DB2", true),
+    ("db erase DB77", false),
+    ("db erase DB1", true),
     ("db create DB4 --copies b2", true),
     ("db set DB1 --survive node", true),
     ("node limit b2 --maximum-active 9", true),
@@ -147,7 +151,7 @@ const IN_ORDER: &[Case] = &[
 ];
 
 /// Without `--apply`, these only plan.
-const NEED_APPLY: [&str; 2] = ["mailbox purge", "db restore"];
+const NEED_APPLY: [&str; 3] = ["mailbox purge", "db restore", "db erase"];
 /// Options that each run gets from the test, whatever the plan suggests.
 const GIVEN: [&str; 4] = ["--cluster", "--nodes", "--timeout", "-o"];
 

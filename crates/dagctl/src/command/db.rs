@@ -1,6 +1,9 @@
 //! `dagctl db`: mailbox databases.
 
+mod bulk;
+mod compress;
 mod deep;
+mod erase;
 pub mod moves;
 mod paths;
 mod reform;
@@ -22,6 +25,8 @@ use dag_api::admin::v1::{
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan};
 use crate::checks::CheckLine;
+use crate::command::db::compress::CompressArgs;
+use crate::command::db::erase::EraseArgs;
 use crate::command::db::moves::MoveArgs;
 use crate::command::db::paths::MovePathArgs;
 use crate::command::db::reform::ReformArgs;
@@ -109,6 +114,17 @@ pub enum Db {
         #[arg(long)]
         deep: bool,
     },
+    /// Compress the message bodies that are stored uncompressed
+    ///
+    /// New messages are compressed when they arrive. This command compresses older ones while their
+    /// databases stay online, and needs DAG version 3. If it is interrupted, run it again to resume.
+    Compress(CompressArgs),
+    /// Erase removed mail from the files of every node now, instead of by the erasure deadline
+    ///
+    /// This cannot be undone, and also empties the databases' trash. Without --apply, the command
+    /// only shows what it would do. Snapshots, litigation holds, recoverable messages and deleted
+    /// mailboxes that have not been purged are not erased.
+    Erase(EraseArgs),
 }
 
 /// How long one attempt to create a database may take: it makes files on several nodes.
@@ -155,6 +171,8 @@ pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
         Db::Rebalance { dry_run: true, .. } => moves::plan_balance(admin, form).await.map(drop),
         Db::Rebalance { how, .. } => moves::rebalance(&how, admin, form).await,
         Db::Verify { name, wait, deep } => verify::run(name, wait, deep, admin, form).await,
+        Db::Compress(args) => compress::run(args, admin, form).await,
+        Db::Erase(args) => erase::run(args, admin, form).await,
     }
 }
 

@@ -68,7 +68,8 @@ pub enum MailboxCommand {
     },
     /// Permanently remove a deleted mailbox and release its addresses
     ///
-    /// This cannot be undone, and requires --apply. Existing snapshots still contain the mail.
+    /// This cannot be undone, and requires --apply. The nodes erase the mail from their files by the
+    /// erasure deadline, or when you run `dagctl db erase`. Existing snapshots still contain it.
     Purge {
         /// Address or ID of the mailbox
         mailbox: String,

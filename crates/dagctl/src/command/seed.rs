@@ -37,7 +37,7 @@ pub enum Build {
     ///
     /// Exchange equivalent: Add-MailboxDatabaseCopy.
     Add(SeedArgs),
-    /// Remove a copy. Its node keeps the files in its trash for seven days
+    /// Remove a copy. Its node keeps the files in its trash for up to seven days
     ///
     /// Exchange equivalent: Remove-MailboxDatabaseCopy.
     Remove {

@@ -43,7 +43,7 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         how: ChangeArgs,
     },
-    /// Delete a snapshot. Its node keeps it in its trash for seven days
+    /// Delete a snapshot. Its node keeps it in its trash for up to seven days
     Delete {
         /// Snapshot ID, or a unique prefix of it
         snapshot: String,
@@ -327,7 +327,7 @@ async fn delete(
     let now = gone.take_time.as_ref().map_or(0, millis);
     form.print(&line(&holder, &gone, now), |_| {
         format!(
-            "Snapshot {} was moved to the trash on {}, where it is kept for seven days.",
+            "Snapshot {} was moved to the trash on {}, where it is kept for up to seven days.",
             gone.snapshot_id, holder.name
         )
     })

@@ -126,7 +126,12 @@ pub async fn purge(mailbox: String, apply: bool, admin: &Admin, form: Form) -> R
     let line = Deleted { mailbox, mailbox_id: purged.mailbox_id, undelete_until: None };
     form.print(&line, |line| {
         format!("{} was permanently deleted; its addresses can be reused", line.mailbox)
-    })
+    })?;
+    form.say(
+        "\nIts content stays in the nodes' files until their erasure deadline at the latest (30 \
+         days by default), and in existing snapshots.\nTo erase it now: dagctl db erase",
+    );
+    Ok(())
 }
 
 /// Gives a mailbox addresses and takes some from it.
