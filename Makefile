@@ -14,6 +14,7 @@ SEED  ?= 1
 N     ?= 200
 MINUTES ?= 30
 SECS  ?= 30
+BENCH ?= all
 ONLY  ?=
 SHARD ?=
 # CI passes --skip-unchanged.
@@ -136,6 +137,6 @@ mutants: prepare ## Plants each fault in the simulator (docs/testing.md); a tabl
 	$(BUILD) run --locked -p sim 9>&2 -- mutants --seeds $(N) --table target/mutants.md
 
 .PHONY: bench
-bench: prepare ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell
+bench: prepare ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell, BENCH=scale
 	$(BUILD) build --locked --release -p dag-server -p dagctl -p mail-front -p bench --bins 9>&2
-	HOLDFAST_BIN=$(CURDIR)/target/release target/release/bench all --seconds $(SECS)
+	HOLDFAST_BIN=$(CURDIR)/target/release target/release/bench $(BENCH) --seconds $(SECS)

@@ -41,6 +41,46 @@ pub struct Target {
     pub mailboxes: Vec<Recipient>,
 }
 
+/// What an arena is made of.
+pub struct Layout<'a> {
+    /// The directory of the programs.
+    pub bins: PathBuf,
+    /// The nodes and their timeouts.
+    pub shape: Shape,
+    /// The number of databases.
+    pub databases: usize,
+    /// The number of mailboxes in each database.
+    pub mailboxes: usize,
+    /// The nodes that hold the copies, the preferred one first. By default the DAG chooses.
+    pub copies: Option<&'a str>,
+    /// Further settings for all nodes.
+    pub settings: Vec<Setting>,
+    /// Whether the nodes use TLS.
+    pub tls: bool,
+}
+
+impl Layout<'_> {
+    /// A directory of `cluster-configs`, run by the programs under test.
+    pub fn new(shape: &str, databases: usize, mailboxes: usize) -> anyhow::Result<Self> {
+        let shape = Shape::read(&testkit::scratch::shapes().join(shape))?;
+        let (bins, settings) = (bins()?, Vec::new());
+        Ok(Self { bins, shape, databases, mailboxes, copies: None, settings, tls: false })
+    }
+
+    /// Adds settings such as `budget.memory=8MiB`.
+    pub fn set(mut self, settings: &[&str]) -> anyhow::Result<Self> {
+        for setting in settings {
+            self.settings.push(setting.parse()?);
+        }
+        Ok(self)
+    }
+
+    fn timeouts(mut self, timeouts: Timeouts) -> Self {
+        self.shape.dag.timeouts = timeouts;
+        self
+    }
+}
+
 impl Arena {
     /// A cluster of a shape, so many databases, so many mailboxes in each.
     pub async fn up(
@@ -62,8 +102,8 @@ impl Arena {
         mailboxes: usize,
         copies: Option<&str>,
     ) -> anyhow::Result<Self> {
-        let content = (databases, mailboxes, copies);
-        Self::up_as(folder, bins()?, shape, timeouts, content, Vec::new(), false).await
+        let layout = Layout::new(shape, databases, mailboxes)?.timeouts(timeouts);
+        Self::of(folder, Layout { copies, ..layout }).await
     }
 
     /// The same as [`up`](Self::up), with further settings for all nodes.
@@ -75,52 +115,46 @@ impl Arena {
         mailboxes: usize,
         settings: Vec<Setting>,
     ) -> anyhow::Result<Self> {
-        Self::up_as(folder, bins()?, shape, timeouts, (databases, mailboxes, None), settings, false)
-            .await
+        let layout = Layout::new(shape, databases, mailboxes)?.timeouts(timeouts);
+        Self::of(folder, Layout { settings, ..layout }).await
     }
 
     /// Three nodes with one database, run by the programs in `bins`.
     pub async fn of_programs(folder: &Path, bins: &Path, mailboxes: usize) -> anyhow::Result<Self> {
-        let content = (1, mailboxes, None);
-        Self::up_as(
-            folder,
-            bins.into(),
-            "three-node",
-            Timeouts::Default,
-            content,
-            Vec::new(),
-            false,
-        )
-        .await
+        let layout = Layout::new("three-node", 1, mailboxes)?;
+        Self::of(folder, Layout { bins: bins.into(), ..layout }).await
     }
 
     /// The same with TLS; mail comes from [`FRONT_END`].
     pub async fn with_tls(folder: &Path, bins: &Path, mailboxes: usize) -> anyhow::Result<Self> {
-        let content = (1, mailboxes, None);
-        Self::up_as(folder, bins.into(), "three-node", Timeouts::Default, content, Vec::new(), true)
-            .await
+        let layout = Layout::new("three-node", 1, mailboxes)?;
+        Self::of(folder, Layout { bins: bins.into(), tls: true, ..layout }).await
     }
 
-    async fn up_as(
+    /// A cluster of this layout.
+    pub async fn of(folder: &Path, layout: Layout<'_>) -> anyhow::Result<Self> {
+        Self::prepared(folder, layout, |_| Ok(())).await
+    }
+
+    /// The same, but `prepare` may change the cluster's files before the nodes start.
+    pub async fn prepared(
         folder: &Path,
-        bins: PathBuf,
-        shape: &str,
-        timeouts: Timeouts,
-        (databases, mailboxes, copies): (usize, usize, Option<&str>),
-        mut settings: Vec<Setting>,
-        tls: bool,
+        layout: Layout<'_>,
+        prepare: impl FnOnce(&LocalCluster) -> anyhow::Result<()>,
     ) -> anyhow::Result<Self> {
+        let Layout { bins, shape, databases, mailboxes, copies, mut settings, tls } = layout;
         let scratch = tempfile::Builder::new().prefix("cluster-").tempdir_in(folder)?;
-        settings.push("log_level=warn".parse()?);
+        settings.insert(0, "log_level=warn".parse()?);
         let cluster = LocalCluster::make(&UpOptions {
-            shape: Shape::read(&testkit::scratch::shapes().join(shape))?,
+            shape,
             folder: scratch.path().to_path_buf(),
             bins: bins.clone(),
             lifetime: Lifetime::WithParent,
             settings,
-            timeouts: Some(timeouts),
+            timeouts: None,
             tls,
         })?;
+        prepare(&cluster)?;
         if tls {
             let certificates = cluster.folder().join(FOLDER);
             let signer = Authority::read(&certificates, CLIENTS_AUTHORITY)?;
@@ -267,6 +301,12 @@ impl Arena {
             .max_frame_size(256 << 10)
             .tcp_nodelay(true);
         Ok(endpoint.connect().await?)
+    }
+
+    /// The process ID of a node.
+    pub fn pid(&self, node: &str) -> anyhow::Result<i32> {
+        let process = self.cluster.node(node)?.process.as_ref();
+        Ok(process.with_context(|| format!("{node} was never started"))?.pid)
     }
 
     /// What the copies are compared for: no figure counts where they differ.

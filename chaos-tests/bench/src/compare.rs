@@ -16,9 +16,10 @@ use testkit::figures::Figures;
 
 use crate::arena::Arena;
 use crate::cells::{MAILBOXES, size_name, wanted};
-use crate::limits;
 use crate::load::{self, Supply, Tally, Way, Window};
 use crate::report::{Line, Report};
+use crate::{disk, limits};
+pub use servers::on_path;
 pub use table::Comparison;
 use table::Sample;
 
@@ -66,30 +67,24 @@ pub async fn run(
     ensure!(!cells.is_empty(), "--only names no cell; there are 4k-1, 4k-64 and 50k-64");
     let systems = systems(&options.against)?;
     for cell in cells {
-        let mut result = Comparison {
-            cell: cell.name(),
-            seconds: seconds.as_secs_f64(),
-            limits: Vec::new(),
-            systems: systems.iter().map(|(name, _)| (name.clone(), Vec::new())).collect(),
-        };
-        for round in 0..usize::from(options.rounds) {
-            result.limits.push(limits::beside(folder, cell.size)?);
-            for place in (0..systems.len()).map(|turn| (round + turn) % systems.len()) {
-                let (name, system) = &systems[place];
-                let sample =
-                    cell.measure(system).await.with_context(|| format!("measure {name}"))?;
-                eprintln!(
-                    "{}, round {}, {name}: {:.0} mails/s",
-                    result.cell,
-                    round + 1,
-                    sample.per_second
-                );
-                result.systems[place].1.push(sample);
-            }
-        }
-        report.add(Line::Comparison(result))?;
+        report.add(Line::Comparison(cell.compare(&systems, options.rounds.into()).await?))?;
     }
     Ok(())
+}
+
+/// Measures messages of one size from 64 clients beside PostgreSQL, or returns `None` if that is not installed.
+pub async fn beside_postgres(
+    folder: &Path,
+    size: usize,
+    seconds: Duration,
+    rounds: usize,
+) -> anyhow::Result<Option<Comparison>> {
+    let Some(program) = postgres::find() else { return Ok(None) };
+    let systems = [
+        ("Holdfast".to_owned(), System::Holdfast(testkit::scratch::bins()?)),
+        (format!("PostgreSQL {}", servers::version(&program)), System::Postgres(program)),
+    ];
+    Cell { folder, size, clients: 64, seconds }.compare(&systems, rounds).await.map(Some)
 }
 
 /// The systems and their names, ours first.
@@ -123,6 +118,35 @@ struct Cell<'a> {
 impl Cell<'_> {
     fn name(&self) -> String {
         format!("{}-{}", size_name(self.size), self.clients)
+    }
+
+    async fn compare(
+        &self,
+        systems: &[(String, System)],
+        rounds: usize,
+    ) -> anyhow::Result<Comparison> {
+        let mut result = Comparison {
+            cell: self.name(),
+            seconds: self.seconds.as_secs_f64(),
+            limits: Vec::new(),
+            systems: systems.iter().map(|(name, _)| (name.clone(), Vec::new())).collect(),
+        };
+        for round in 0..rounds {
+            result.limits.push(limits::beside(self.folder, self.size)?);
+            for place in (0..systems.len()).map(|turn| (round + turn) % systems.len()) {
+                let (name, system) = &systems[place];
+                let sample =
+                    self.measure(system).await.with_context(|| format!("measure {name}"))?;
+                eprintln!(
+                    "{}, round {}, {name}: {:.0} mails/s",
+                    result.cell,
+                    round + 1,
+                    sample.per_second
+                );
+                result.systems[place].1.push(sample);
+            }
+        }
+        Ok(result)
     }
 
     async fn measure(&self, system: &System) -> anyhow::Result<Sample> {
@@ -169,7 +193,7 @@ impl Cell<'_> {
         load: impl AsyncFnOnce(Window) -> anyhow::Result<Tally>,
     ) -> anyhow::Result<Sample> {
         // What the last system left in the page cache is not written at this one's expense.
-        rustix::fs::syncfs(std::fs::File::open(self.folder)?)?;
+        disk::settle(self.folder)?;
         let window = Window::after_warm_up(self.seconds);
         let read = async |at: std::time::Instant| {
             tokio::time::sleep_until(at.into()).await;

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use testkit::Lifetime;
@@ -22,7 +23,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::arena::Arena;
-use crate::front_client::{PASSWORD, Wire, dial, user};
+use crate::front_client::{PASSWORD, Wire, dial, free_addresses, user, wait_listening};
 use crate::load::{self, Supply, Window};
 use crate::report::{Line, Report};
 use crate::series::Series;
@@ -83,6 +84,55 @@ struct Bench {
     results: Vec<Series>,
 }
 
+/// A `holdfast-front` that creates the mailbox of any user. It ends with this value.
+pub struct Gateway {
+    process: Child,
+    /// Its LMTP address.
+    pub lmtp: SocketAddr,
+    imap: SocketAddr,
+    imaps: SocketAddr,
+}
+
+impl Gateway {
+    /// Starts it on the address of `n1`, and waits until it listens.
+    pub async fn start(arena: &Arena, authority: &Authority) -> anyhow::Result<Self> {
+        let host = arena.cluster.node("n1")?.peers.ip();
+        let [lmtp, imap, imaps] = free_addresses(host)?;
+        let (issued, folder) = (authority.issue("front", &[host])?, arena.cluster.folder());
+        let nodes: Vec<String> =
+            arena.cluster.nodes().iter().map(|node| node.clients.to_string()).collect();
+        fs::write(folder.join("front.pem"), issued.certificate + &issued.key)?;
+        fs::write(
+            folder.join("users"),
+            (0..2 * IDLERS).map(|it| user(it) + ":{PLAIN}" + PASSWORD + "\n").collect::<String>(),
+        )?;
+        fs::set_permissions(folder.join("users"), fs::Permissions::from_mode(0o600))?;
+        fs::write(
+            folder.join("front.toml"),
+            format!(
+                "nodes = {nodes:?}\ninsecure = true\nlog_level = 'warn'\nauth.passwd_file = 'users'\nimap.create_mailboxes = true\n\
+         lmtp.create_mailboxes_in = ['example.org']\ntls = {{ certificate = 'front.pem', key = 'front.pem' }}\n\
+         listen = {{ lmtp = '{lmtp}', imap = '{imap}', imaps = '{imaps}' }}"
+            ),
+        )?;
+        let mut command =
+            Command::new(testkit::scratch::bins()?.canonicalize()?.join("holdfast-front"));
+        command.args(["--config", "front.toml"]).current_dir(folder);
+        let process = testkit::process::start(command, Lifetime::WithParent)?;
+        let gateway = Self { process, lmtp, imap, imaps };
+        wait_listening(gateway.lmtp).await.context("holdfast-front did not start")?;
+        wait_listening(gateway.imap).await.context("holdfast-front did not start")?;
+        Ok(gateway)
+    }
+}
+
+impl Drop for Gateway {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
 /// Measures these parts.
 pub async fn run(
     folder: &Path,
@@ -91,30 +141,10 @@ pub async fn run(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let arena = Arena::up(folder, "three-node", Timeouts::Default, 1, 1).await?;
-    let (host, authority) = (arena.cluster.node("n1")?.peers.ip(), Authority::new("bench")?);
-    let (issued, folder) = (authority.issue("front", &[host])?, arena.cluster.folder());
-    let nodes: Vec<String> =
-        arena.cluster.nodes().iter().map(|node| node.clients.to_string()).collect();
-    fs::write(folder.join("front.pem"), issued.certificate + &issued.key)?;
-    fs::write(
-        folder.join("users"),
-        (0..2 * IDLERS).map(|it| user(it) + ":{PLAIN}" + PASSWORD + "\n").collect::<String>(),
-    )?;
-    fs::write(
-        folder.join("front.toml"),
-        format!(
-            "nodes = {nodes:?}\ninsecure = true\nlog_level = 'warn'\nauth.passwd_file = 'users'\nimap.create_mailboxes = true\n\
-         lmtp.create_mailboxes_in = ['example.org']\ntls = {{ certificate = 'front.pem', key = 'front.pem' }}\n\
-         listen = {{ lmtp = '{host}:1024', imap = '{host}:1143', imaps = '{host}:1993' }}"
-        ),
-    )?;
-    let mut command =
-        Command::new(testkit::scratch::bins()?.canonicalize()?.join("holdfast-front"));
-    command.args(["--config", "front.toml"]).current_dir(folder);
-    let mut gateway = testkit::process::start(command, Lifetime::WithParent)?;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let imap = (host, 1143).into();
-    let ours = Server { name: "Holdfast".into(), lmtp: (host, 1024).into(), imap: Some(imap) };
+    let authority = Authority::new("bench")?;
+    let gateway = Gateway::start(&arena, &authority).await?;
+    let imap = gateway.imap;
+    let ours = Server { name: "Holdfast".into(), lmtp: gateway.lmtp, imap: Some(imap) };
     let mut bench = Bench {
         arena,
         servers: [&[ours], &options.peer[..]].concat(),
@@ -126,13 +156,13 @@ pub async fn run(
         match part {
             Part::Lmtp => bench.lmtp().await?,
             Part::Mails => bench.mails().await?,
-            Part::Idle => bench.idle(&authority, gateway.id() as i32).await?,
+            Part::Idle => bench.idle(&authority, &gateway).await?,
             Part::Large => bench.large().await?,
             Part::Failover => bench.failover().await?,
         }
         bench.results.drain(..).try_for_each(|series| report.add(Line::Series(series)))?;
     }
-    Ok(gateway.kill()?)
+    Ok(())
 }
 
 impl Bench {
@@ -241,7 +271,8 @@ impl Bench {
         Ok(())
     }
 
-    async fn idle(&mut self, authority: &Authority, gateway: i32) -> anyhow::Result<()> {
+    async fn idle(&mut self, authority: &Authority, gateway: &Gateway) -> anyhow::Result<()> {
+        let (imaps, gateway) = (gateway.imaps, gateway.process.id() as i32);
         let (mut roots, host) = (RootCertStore::empty(), self.imap.ip());
         roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;
         let tls = TlsConnector::from(Arc::new(
@@ -249,7 +280,7 @@ impl Bench {
         ));
         let open = async |number: usize| {
             let mut wire = Wire::imap(
-                tls.connect(host.into(), dial((host, 1993).into()).await?).await?,
+                tls.connect(host.into(), dial(imaps).await?).await?,
                 IDLERS + number % IDLERS,
             )
             .await?;

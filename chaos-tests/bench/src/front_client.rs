@@ -1,6 +1,7 @@
 //! Clients of LMTP and IMAP that do little themselves.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use tokio::io::{
@@ -23,6 +24,27 @@ pub async fn dial(address: SocketAddr) -> anyhow::Result<TcpStream> {
     Ok(stream)
 }
 
+/// Addresses of this host on which nothing listens. A fixed port might lead to somebody else's server.
+pub fn free_addresses<const COUNT: usize>(host: IpAddr) -> anyhow::Result<[SocketAddr; COUNT]> {
+    let (mut addresses, mut held) = ([SocketAddr::new(host, 0); COUNT], Vec::new());
+    for address in &mut addresses {
+        let listener = TcpListener::bind(*address)?;
+        *address = listener.local_addr()?;
+        held.push(listener);
+    }
+    Ok(addresses)
+}
+
+/// Waits until a server that is starting accepts connections.
+pub async fn wait_listening(address: SocketAddr) -> anyhow::Result<()> {
+    let end = Instant::now() + Duration::from_secs(30);
+    while let Err(error) = dial(address).await {
+        ensure!(Instant::now() < end, "cannot connect to {address}: {error}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    Ok(())
+}
+
 /// A connection of either protocol.
 pub struct Wire<S = TcpStream>(BufReader<S>);
 
@@ -41,7 +63,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         wire.command("SELECT INBOX").await.map(|_| wire)
     }
 
-    /// A mail in which no line begins with a dot.
+    /// A mail without its last line end. A dot at the start of a line must already be doubled.
     pub async fn deliver(&mut self, number: usize, mail: &[u8]) -> anyhow::Result<()> {
         self.ask(
             format!("MAIL FROM:<z@example.net>\r\nRCPT TO:<{}>\r\nDATA\r\n", user(number))

@@ -12,6 +12,7 @@ use testkit::mail::Pool;
 use testkit::shape::Timeouts;
 
 use crate::arena::Arena;
+use crate::disk;
 use crate::report::{Line, Report};
 
 /// What so many databases cost.
@@ -52,13 +53,10 @@ pub async fn run(
     let mut arena = Arena::up(folder, "many-databases", Timeouts::Default, databases, 1).await?;
     let create_seconds = begin.elapsed().as_secs_f64();
     let write_seconds = write_all(&arena, 1).await?;
-    // What the writes left behind is flushed first.
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    let before = arena.cluster.figures();
-    tokio::time::sleep(idle).await;
+    let idle_cores = idle_cores(&arena, idle).await;
     let after = arena.cluster.figures();
     let copies = (databases * arena.cluster.nodes().len()) as f64;
-    let disk_kib_per_copy = disk_bytes(arena.cluster.folder())? as f64 / 1_024.0 / copies;
+    let disk_kib_per_copy = disk::allocated(arena.cluster.folder(), &[])? as f64 / 1_024.0 / copies;
     let names = arena.cluster.names();
     arena.cluster.kill_all(&names)?;
     let begin = Instant::now();
@@ -73,7 +71,7 @@ pub async fn run(
         databases,
         create_seconds,
         write_seconds,
-        idle_cores: (after - before).cpu.as_secs_f64() / idle.as_secs_f64(),
+        idle_cores,
         anonymous_mib: mib(after.anonymous_bytes),
         resident_mib: mib(after.resident_bytes),
         threads: after.threads,
@@ -101,15 +99,11 @@ pub async fn write_all(arena: &Arena, round: u64) -> anyhow::Result<f64> {
     Ok(begin.elapsed().as_secs_f64())
 }
 
-/// Blocks on disk, not lengths of files.
-fn disk_bytes(folder: &Path) -> anyhow::Result<u64> {
-    use std::os::unix::fs::MetadataExt as _;
-    let mut sum = 0;
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        // A file may go while we look.
-        let Ok(facts) = entry.metadata() else { continue };
-        sum += if facts.is_dir() { disk_bytes(&entry.path())? } else { facts.blocks() * 512 };
-    }
-    Ok(sum)
+/// The cores that all nodes use together during `idle`, while nothing is asked of them.
+pub async fn idle_cores(arena: &Arena, idle: Duration) -> f64 {
+    // What the writes left behind is flushed first.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let before = arena.cluster.figures();
+    tokio::time::sleep(idle).await;
+    (arena.cluster.figures() - before).cpu.div_duration_f64(idle)
 }

@@ -21,12 +21,14 @@
 //! | [`watching`] | from a change to its notification; memory with many watchers |
 //! | [`witness`], [`slow_link`] | two servers and a witness: pauses after kills, and what it costs |
 //! | [`front`], [`front_client`] | LMTP and IMAP, beside other servers |
+//! | [`scale`] | large stores, disk space, distant nodes and idle databases, as ratios |
 //! | [`access`] | what roles cost a delivery; how soon a block holds |
 
 mod access;
 mod arena;
 mod cells;
 mod compare;
+mod disk;
 mod flat;
 mod front;
 mod front_client;
@@ -38,6 +40,7 @@ mod mailboxes;
 mod moves;
 mod outages;
 mod report;
+mod scale;
 mod seeds;
 mod series;
 mod site_loss;
@@ -202,6 +205,8 @@ enum What {
         #[arg(long)]
         against: Option<PathBuf>,
     },
+    /// Large stores, disk space, distant nodes and idle databases, as ratios; no part of `all`
+    Scale(scale::Options),
     /// One JSON array and the tables from the results of several runs; later ones count
     Merge {
         /// Files of results
@@ -238,9 +243,9 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
     std::fs::create_dir_all(&cli.folder)?;
     let file = cli.json.clone().unwrap_or_else(|| cli.folder.join("results.jsonl"));
     let mut report = Report::into_file(&file);
-    measure(cli, &mut report).await?;
+    let outcome = measure(cli, &mut report).await;
     eprint!("\n{}", report.tables());
-    Ok(())
+    outcome
 }
 
 fn merge(files: &[PathBuf], into: Option<&Path>) -> anyhow::Result<()> {
@@ -287,6 +292,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         }
         What::Access { against } => access::run(folder, against, seconds, report).await,
         What::Front(options) => front::run(folder, &options, seconds, report).await,
+        What::Scale(options) => scale::run(folder, &options, report).await,
         What::Flat { rate, size } => flat::run(folder, size, rate, seconds, report).await,
         What::All { trials } => everything(folder, seconds, trials, report).await,
         What::Merge { .. } => unreachable!("merging measures nothing"),

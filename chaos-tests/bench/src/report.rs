@@ -21,6 +21,7 @@ use crate::limits::Limits;
 use crate::mailboxes::{Fetches, Sizes};
 use crate::moves::{Drain, Switchovers};
 use crate::outages::{Power, Silence, Steady};
+use crate::scale::{self, Ratio, Stretch};
 use crate::seeds::{PathMove, Replay, Seeded, Sourcing};
 use crate::series::Series;
 use crate::site_loss::SiteLoss;
@@ -93,6 +94,10 @@ pub enum Line {
     Replay(Replay),
     /// Of the witness, or of the gateway.
     Series(Series),
+    /// A figure of `bench scale`.
+    Ratio(Ratio),
+    /// Consecutive deliveries into a growing store.
+    Stretch(Stretch),
     /// Another system.
     Peer(Peer),
 }
@@ -122,6 +127,8 @@ impl Line {
             Self::PathMove(_) => "path-move".to_owned(),
             Self::Replay(_) => "replay".to_owned(),
             Self::Series(series) => series.name.clone(),
+            Self::Ratio(ratio) => format!("ratio-{}", ratio.name),
+            Self::Stretch(stretch) => format!("stretch-{}-{}", stretch.store, stretch.messages),
             Self::Peer(peer) => format!("{}-{}-{}", peer.name, peer.size, peer.clients),
         }
     }
@@ -191,7 +198,7 @@ impl Report {
             _ => None,
         });
         let tables = [self.limit_text(), self.cell_table(), self.peer_table(), self.rest_text()];
-        for table in comparisons.chain(tables) {
+        for table in comparisons.chain(tables).chain(scale::tables(&self.lines)) {
             if !table.is_empty() {
                 let _ = writeln!(text, "{table}");
             }
@@ -351,7 +358,12 @@ fn sentence(line: &Line) -> Option<String> {
         Line::PathMove(moved) => Some(moved.sentence()),
         Line::Series(series) => Some(series.sentence()),
         Line::Replay(replay) => Some(replay.sentence()),
-        Line::Limits(_) | Line::Cell(_) | Line::Comparison(_) | Line::Peer(_) => None,
+        Line::Limits(_)
+        | Line::Cell(_)
+        | Line::Comparison(_)
+        | Line::Peer(_)
+        | Line::Ratio(_)
+        | Line::Stretch(_) => None,
     }
 }
 

@@ -187,7 +187,7 @@ async fn fill(arena: &Arena, mib: u64) -> anyhow::Result<()> {
 }
 
 /// The active node, and the two others.
-async fn roles(arena: &Arena) -> anyhow::Result<[String; 3]> {
+pub async fn roles(arena: &Arena) -> anyhow::Result<[String; 3]> {
     let active = arena.active(arena.databases[0].database).await?;
     let mut others = arena.cluster.names().into_iter().filter(|name| *name != active);
     let (source, target) = others.next().zip(others.next()).context("three nodes")?;
@@ -287,15 +287,16 @@ pub async fn replay(folder: &Path, mib: u64, report: &mut Report) -> anyhow::Res
 }
 
 /// A seed as it was seen.
-struct Seen {
-    seconds: f64,
+pub struct Seen {
+    /// From the command until it ended.
+    pub seconds: f64,
     /// Bytes that were sent.
-    bytes: u64,
+    pub bytes: u64,
     phases: Vec<(String, f64)>,
 }
 
 /// Builds a copy anew, whole.
-async fn reseed(arena: &Arena, target: &str, options: &[&str]) -> anyhow::Result<Seen> {
+pub async fn reseed(arena: &Arena, target: &str, options: &[&str]) -> anyhow::Result<Seen> {
     let copy = format!("DB1@{target}");
     let mut words = vec!["copy", "reseed", &copy, "--whole", "--follow", "-o", "json"];
     words.extend_from_slice(options);
@@ -358,11 +359,8 @@ struct Watch {
 
 impl Watch {
     fn begin(arena: &Arena, nodes: &[&str]) -> anyhow::Result<Self> {
-        let pid = |name: &&str| -> anyhow::Result<i32> {
-            let process = arena.cluster.node(name)?.process.as_ref();
-            Ok(process.context("it was never started")?.pid)
-        };
-        let pids = nodes.iter().map(pid).collect::<anyhow::Result<Vec<i32>>>()?;
+        let pids =
+            nodes.iter().map(|name| arena.pid(name)).collect::<anyhow::Result<Vec<i32>>>()?;
         let bytes = |pid: i32| Figures::of(pid).map_or(0, |figures| figures.anonymous_bytes);
         let before: Vec<u64> = pids.iter().map(|pid| bytes(*pid)).collect();
         let most: Arc<Vec<AtomicU64>> =

@@ -22,7 +22,7 @@ const SETTINGS: [&str; 5] = [
     "--synchronous_commit=on",
     "--synchronous_standby_names=ANY 1 (*)",
 ];
-/// Bodies are not compressed, as ours are not.
+/// Bodies are stored uncompressed, so PostgreSQL spends no processor time on compression.
 const TABLE: &str = "CREATE TABLE mail (id bigserial PRIMARY KEY, body bytea); \
                      ALTER TABLE mail ALTER body SET STORAGE EXTERNAL";
 
