@@ -117,6 +117,20 @@ pub fn wait_for(
     }
 }
 
+/// Waits until a condition holds that the status does not show.
+pub fn eventually(
+    what: &str,
+    within: Duration,
+    mut holds: impl FnMut() -> anyhow::Result<bool>,
+) -> anyhow::Result<()> {
+    let end = Instant::now() + within;
+    while !holds()? {
+        ensure!(Instant::now() < end, "{what}: not within {within:?}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    Ok(())
+}
+
 /// Watches for a while that something never comes about; for what must not happen there is no
 /// event to wait for.
 pub fn watch_never(

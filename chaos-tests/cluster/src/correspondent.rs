@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use testkit::mail::dense_lines;
 use testkit::scratch::ScratchCluster;
 
 use crate::ask;
@@ -73,6 +74,6 @@ impl Correspondent {
 
 /// Every fourth message is large enough for a body file.
 fn message(number: usize) -> String {
-    let lines = if number.is_multiple_of(4) { 8_000 } else { 1 };
-    format!("Subject: {number}\r\n\r\n{}", format!("Line of message {number}.\r\n").repeat(lines))
+    let size = if number.is_multiple_of(4) { 160_000 } else { 20 };
+    format!("Subject: {number}\r\n\r\n{}", dense_lines(number as u64, size))
 }

@@ -169,7 +169,7 @@ fn route(change: &str, cluster: &LocalCluster, node: &str) -> anyhow::Result<()>
     ip(&["route", change, "blackhole", &format!("{address}/32"), "table", "local"])
 }
 
-fn ip(words: &[&str]) -> anyhow::Result<()> {
+pub(crate) fn ip(words: &[&str]) -> anyhow::Result<()> {
     let said = Command::new("ip").args(words).output().context("`ip` of iproute2 is needed")?;
     let why = String::from_utf8_lossy(&said.stderr).into_owned();
     ensure!(said.status.success(), "`ip {}`: {}", words.join(" "), why.trim());

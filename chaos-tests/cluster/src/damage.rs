@@ -52,6 +52,16 @@ pub fn find(file: &Path, text: &[u8]) -> anyhow::Result<Option<u64>> {
     Ok(content.windows(text.len()).position(|window| window == text).map(|at| at as u64))
 }
 
+/// The first bytes of every zstd frame (RFC 8878 3.1.1).
+pub const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+/// The position of a byte inside the first message of a file: one that is compressed, or has a `From` field.
+pub fn find_mail(file: &Path) -> anyhow::Result<Option<u64>> {
+    let compressed = find(file, &ZSTD_MAGIC)?.map(|at| at + 20);
+    let plain = find(file, b"From: ")?.map(|at| at + 3);
+    Ok(compressed.into_iter().chain(plain).min())
+}
+
 /// The file of a log that holds a text, and where it stands; none: it is not there yet. A start reads all
 /// entries that are not purged, so damage there is found at once; that in a table waits for a reader.
 pub fn in_log(log: &Path, text: &[u8]) -> anyhow::Result<Option<(PathBuf, u64)>> {

@@ -17,6 +17,7 @@
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
 //! | [`secured`] | a cluster with TLS, and callers with names |
 //! | [`sickness`] | slow disks, and links that drop large packets |
+//! | [`slow_link`] | a node whose link to the others is throttled and counted |
 //! | [`states`] | a DAG that is healthy, frozen, starting, without a majority, or has an empty node |
 //! | [`volume`] | disks of copies that can be filled |
 
@@ -32,6 +33,7 @@ pub mod scripted_imap;
 pub mod secured;
 pub mod sickness;
 pub mod sites;
+pub mod slow_link;
 pub mod states;
 pub mod trial;
 pub mod volume;

@@ -193,6 +193,16 @@ impl LocalCluster {
         self.record.write(&self.folder)
     }
 
+    /// Changes a setting of every node. It takes effect at each node's next start.
+    pub fn set(&self, setting: &Setting) -> anyhow::Result<()> {
+        for node in self.nodes() {
+            let mut settings = toml::from_str(&fs::read_to_string(&node.settings)?)?;
+            setting.apply(&mut settings)?;
+            fs::write(&node.settings, toml::to_string(&settings)?)?;
+        }
+        Ok(())
+    }
+
     /// Opens the cluster in this folder, which another process may have started.
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
         ensure!(

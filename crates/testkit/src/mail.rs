@@ -115,6 +115,13 @@ pub fn mixed(number: u64) -> Vec<u8> {
     Template::new(number + 1, size as usize).stamped(number)
 }
 
+/// Lines of random text with exactly this size, at least 2. Compression leaves three quarters of them.
+pub fn dense_lines(seed: u64, size: usize) -> String {
+    let mut bytes = Vec::with_capacity(size);
+    base64(&mut Dice::new(seed), &mut bytes, size - 2);
+    String::from_utf8(bytes).expect("base64 is ASCII") + "\r\n"
+}
+
 fn header(dice: &mut Dice, two_parts: bool) -> (Vec<u8>, Range<usize>) {
     let mut text = format!(
         "Received: from mx{}.example.net by in{}.example.org with ESMTPS;\r\n\

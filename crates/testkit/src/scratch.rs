@@ -15,6 +15,8 @@ use crate::shape::{Setting, Shape, Timeouts};
 pub const BINS: &str = "HOLDFAST_BIN";
 /// Set to anything, a test's cluster folder stays where it is.
 pub const KEEP: &str = "HOLDFAST_KEEP";
+/// The variable that gives nodes this many `worker_threads`, unless their test sets a number.
+pub const WORKER_THREADS: &str = "HOLDFAST_WORKER_THREADS";
 
 /// The folder of the programs under test. There is no guess: testing an old build unnoticed would
 /// be worse than a failure.
@@ -59,7 +61,8 @@ impl Scratch {
             tls: false,
             daemons: None,
         };
-        JOURNAL.into_iter().fold(scratch, Self::set)
+        let threads = std::env::var(WORKER_THREADS).map(|count| format!("worker_threads={count}"));
+        JOURNAL.into_iter().chain(threads.as_deref()).fold(scratch, Self::set)
     }
 
     /// Changes a setting on every node: `budget.requests=64`.

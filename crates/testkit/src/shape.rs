@@ -206,7 +206,7 @@ impl std::fmt::Display for Setting {
 }
 
 impl Setting {
-    fn apply(&self, settings: &mut Table) -> anyhow::Result<()> {
+    pub(crate) fn apply(&self, settings: &mut Table) -> anyhow::Result<()> {
         let (last, tables) = self.path.split_last().expect("a setting has a name");
         let mut table = settings;
         for name in tables {

@@ -130,6 +130,8 @@ async fn a_released_store_changes_to_body_files_under_load() -> anyhow::Result<(
     let before = beside_mail(restart(&mut cluster, &nodes[0]).await?.0, step(0));
 
     cluster.use_daemons(&new)?;
+    // The figures below subtract the full size of each message.
+    cluster.set(&"compression=false".parse()?)?;
     for (number, node) in (1..).zip(&nodes) {
         let load = tokio::spawn(deliver(client.clone(), step(number)));
         restart(&mut cluster, node).await?;

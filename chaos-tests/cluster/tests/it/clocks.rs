@@ -92,13 +92,8 @@ fn named<'a>(status: &'a Value, code: &str) -> Vec<&'a str> {
     warnings.map(|warning| warning["node"].as_str().unwrap_or_default()).collect()
 }
 
-fn eventually(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let end = Instant::now() + PATIENCE;
-    while !holds()? {
-        ensure!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Ok(())
+fn eventually(what: &str, holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    ask::eventually(what, PATIENCE, holds)
 }
 
 /// Waits until every node names exactly these for their clocks.

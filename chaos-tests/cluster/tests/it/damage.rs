@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{cut, files_below, find, flip_bit};
+use cluster::damage::{cut, files_below, find_mail, flip_bit};
 use cluster::{ask, trial, work};
 use dag_client::Delivery;
 use dag_types::Write;
@@ -17,8 +17,6 @@ use storage::state::{StateEngine as _, StateStore};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const ADDRESS: &str = "reader@example.org";
-/// Stands in every mail, so that a test finds where mails lie in a file.
-const SIGN: &[u8] = b"From: Sender ";
 
 /// Delivers mails of these numbers.
 async fn deliver(cluster: &ScratchCluster, numbers: std::ops::Range<u64>) -> anyhow::Result<()> {
@@ -56,7 +54,7 @@ pub fn files_of(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Res
 /// The file of a node's log or state that holds mail, and where the first one lies in it.
 fn mail_in(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Result<(PathBuf, u64)> {
     for file in files_of(cluster, node, part)? {
-        if let Some(at) = find(&file, SIGN)? {
+        if let Some(at) = find_mail(&file)? {
             return Ok((file, at));
         }
     }
@@ -104,7 +102,7 @@ fn replica(status: &serde_json::Value, node: &str) -> Option<u64> {
 async fn a_bit_flip_in_the_log_of_a_passive_copy_fails_it_and_nothing_else() -> anyhow::Result<()> {
     expect_failed_copy(|cluster, victim| {
         let (file, at) = mail_in(cluster, victim, "log")?;
-        flip_bit(&file, at + 5)
+        flip_bit(&file, at)
     })
     .await
 }
@@ -211,7 +209,7 @@ async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow:
     };
     ask::wait_for(&cluster, "every copy is read through", Duration::from_secs(30), read)?;
     let (file, at) = mail_in(&cluster, &victim, "state")?;
-    flip_bit(&file, at + 5)?;
+    flip_bit(&file, at)?;
     let new =
         |status: &serde_json::Value| status["healthy"] == true && replica(status, &victim) > before;
     ask::wait_for(&cluster, "a new copy by itself", Duration::from_secs(90), new)?;

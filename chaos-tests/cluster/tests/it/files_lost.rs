@@ -232,10 +232,7 @@ async fn nothing_is_rebuilt_on_the_volume_under_an_unmounted_one() -> anyhow::Re
 
     in_namespace(cluster, "n1", r#"umount --lazy "$1""#, &mount)?;
     expect_failed(cluster, "DB1", "n1")?;
-    let is_refused = |_: &Value| {
-        ask::json(cluster, "ops list").is_ok_and(|it| it.to_string().contains("--path"))
-    };
-    ask::wait_for(cluster, "the rebuild is refused", CALM, is_refused)?;
+    crate::seeding::await_failure(cluster, "--path")?;
     ensure!(fs::read_dir(&mount)?.next().is_none(), "the node wrote under the mount point");
     ask::json(cluster, &format!("copy reseed DB1@n1 --path {} --follow", moved.display()))?;
     ask::wait_healthy(cluster, CALM)?;

@@ -226,7 +226,7 @@ async fn database_lost() -> anyhow::Result<()> {
 }
 
 /// "Old logs" of DB1, deleted on every node by somebody who needed room.
-async fn delete_old_logs(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
+pub async fn delete_old_logs(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
     let all: Vec<String> = cluster.nodes().iter().map(|node| node.name.clone()).collect();
     let folders: Vec<_> =
         cluster.nodes().iter().map(|node| node.folder.join("copies/16")).collect();

@@ -10,6 +10,7 @@ use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::front::{Front, Wire};
 use serde_json::Value;
+use testkit::mail::dense_lines;
 use testkit::scratch::Scratch;
 
 const CALM: Duration = Duration::from_secs(120);
@@ -34,9 +35,9 @@ fn fingerprint(folder: &Path) -> anyhow::Result<Fingerprint> {
 /// Small messages end up in the state's own files, and large ones in body files.
 fn deliver(front: &Front, user: &str, batch: &str) -> anyhow::Result<()> {
     let mut lmtp = Wire::lmtp(front.host)?;
-    for lines in [1, 600, 30_000] {
-        let id = format!("{user}-{batch}-{lines}");
-        let mail = format!("Subject: {id}\r\n\r\n{}", format!("{id}\r\n").repeat(lines));
+    for size in [20, 10_000, 600_000] {
+        let id = format!("{user}-{batch}-{size}");
+        let mail = format!("Subject: {id}\r\n\r\n{}", dense_lines(1, size));
         lmtp.deliver(&id, &format!("{user}@example.org"), &mail)?;
     }
     Ok(())

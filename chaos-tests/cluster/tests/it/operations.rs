@@ -139,14 +139,9 @@ async fn a_suspended_copy_rests_until_it_is_resumed() -> anyhow::Result<()> {
         let copies = status["copies"].as_array().into_iter().flatten();
         let mut own = copies.filter(|copy| copy["database"] == "DB1" && copy["node"] == rests[..]);
         let words = own.next().map(|copy| copy["message"].to_string()).unwrap_or_default();
-        is_suspended(status) && words.contains("a slow disk; it will need a reseed in about")
+        is_suspended(status) && words.contains("a slow disk; it will catch up when it is resumed")
     };
-    ask::wait_for(
-        &cluster,
-        "it rests still, and says what it lacks",
-        Duration::from_secs(20),
-        told,
-    )?;
+    ask::wait_for(&cluster, "it rests still, and says why", Duration::from_secs(20), told)?;
     cluster.dagctl(["copy", "resume", &format!("DB1@{rests}")])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
     let only =

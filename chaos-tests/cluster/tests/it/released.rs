@@ -15,11 +15,11 @@ use dag_types::ReadableVersions;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use testkit::cluster::LocalCluster;
-use testkit::mail::mixed;
+use testkit::mail::{dense_lines, mixed};
 use testkit::process::Lifetime;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::snapshots;
+use crate::{compression, snapshots};
 
 const CALM: Duration = Duration::from_secs(60);
 /// Stands for the folder in settings and records of a sample.
@@ -28,11 +28,11 @@ const ANN: &str = "ann@example.org";
 const BEN: &str = "ben@example.org";
 /// A sample's file that names a node which is started only after the mail was compared.
 const LATE: &str = "late";
-/// The number of a mail of 75 KB.
-const IN_A_BODY_FILE: u64 = 5_000;
+/// The number of a mail of 90 KB, which is still large when it is compressed.
+const IN_A_BODY_FILE: u64 = 6_000;
 
 fn numbered(number: u64) -> Vec<u8> {
-    let lines = "A line of it.\r\n".repeat(number as usize + 1);
+    let lines = dense_lines(1, 15 * (number as usize + 1));
     format!("From: {BEN}\r\nTo: {ANN}\r\nSubject: Matter {number}\r\n\r\n{lines}").into()
 }
 
@@ -168,6 +168,9 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
     cluster.kill_all(&names)?;
     cluster.restart(&names).await?;
     ensure!(shown(&client, &addresses).await? == before, "the raise changed what is shown");
+    ensure!(compression::compress(&cluster, "")? > 0, "no message was compressed");
+    ensure!(shown(&client, &addresses).await? == before, "compression changed what is shown");
+    ask::expect_equal(&cluster, "DB1", copies)?;
     // The next sample may have the same addresses.
     cluster.kill_all(&names)
 }

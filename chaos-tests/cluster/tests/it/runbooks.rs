@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{files_below, find, flip_bit};
+use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::trial::{Trial, now};
 use cluster::{ask, work};
 use testkit::authority::Authority;
@@ -259,9 +259,9 @@ async fn copy_failed() -> anyhow::Result<()> {
     let is_log =
         |path: &&std::path::PathBuf| path.parent().is_some_and(|folder| folder.ends_with("log"));
     let mut logs = files.iter().filter(is_log);
-    let mail = logs.find_map(|log| Some((log, find(log, b"From: ").ok()??)));
+    let mail = logs.find_map(|log| Some((log, find_mail(log).ok()??)));
     let (log, at) = mail.context("a log with mail in it")?;
-    flip_bit(log, at + 3)?;
+    flip_bit(log, at)?;
     trial.cluster.restart(std::slice::from_ref(&victim)).await?;
     let is = |wanted: &'static str| {
         let victim = victim.clone();
@@ -410,15 +410,7 @@ async fn disk_replaced() -> anyhow::Result<()> {
     ensure!(status.to_string().contains("there is no copy in"), "{status:#}");
     // The one below the root comes back by itself; the other one waits for a word.
     ask::wait_for(&trial.cluster, "DB2 is built anew", within, is("DB2", "Healthy"))?;
-    let end = std::time::Instant::now() + within;
-    loop {
-        let operations = ask::json(&trial.cluster, "ops list")?.to_string();
-        if operations.contains("OWNER file is missing") {
-            break;
-        }
-        ensure!(std::time::Instant::now() < end, "no seed was refused: {operations}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    crate::seeding::await_failure(&trial.cluster, "OWNER file is missing")?;
     ensure!(!std::path::Path::new(&path).join("OWNER").exists(), "nothing was built there");
     let reseed = format!("copy reseed DB1@{node} --path {path} --follow");
     let done = ask::json(&trial.cluster, &reseed)?;

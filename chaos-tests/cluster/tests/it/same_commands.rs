@@ -117,6 +117,7 @@ fn fit(operation: Operation) -> Option<Operation> {
         | Operation::AdoptRows(_)
         | Operation::AdoptMailbox(_)
         | Operation::CorrectTime(_)
+        | Operation::CompressBodies(_)
         | Operation::CloseDatabase(_) => None,
     }
 }

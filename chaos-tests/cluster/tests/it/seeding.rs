@@ -4,12 +4,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{files_below, find, flip_bit};
+use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::trial::{Trial, now};
 use cluster::{ask, trial, work};
 use dag_client::Delivery;
 use serde_json::Value;
-use testkit::mail::Template;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const ADDRESS: &str = "reader@example.org";
@@ -54,6 +53,17 @@ pub(crate) fn ended(
         ensure!(Instant::now() < end, "operation {number} runs on: {shown:#?}");
         std::thread::sleep(Duration::from_millis(200));
     }
+}
+
+/// Waits until a seed has ended with this text. A seed that is still running shows its fault too, and blocks the next.
+pub(crate) fn await_failure(cluster: &ScratchCluster, text: &str) -> anyhow::Result<()> {
+    let has_failed = |known: &Value| {
+        known["state"] == "Failed" && known["outcome"].as_str().is_some_and(|it| it.contains(text))
+    };
+    ask::eventually(&format!("a seed fails with `{text}`"), Duration::from_secs(90), || {
+        let listed = ask::json(cluster, "ops list").unwrap_or_default();
+        Ok(listed.as_array().is_some_and(|all| all.iter().any(has_failed)))
+    })
 }
 
 /// Three copies that vote, all healthy and equal, and the replaced one in the trash.
@@ -106,7 +116,7 @@ async fn a_sound_copy_is_reseeded_under_load_and_nothing_is_lost_or_doubled() ->
     trial.end(work).await
 }
 
-/// Mails that do not compress well, so that a slow seed takes a while.
+/// Mails that do not compress, so that a slow seed takes a while.
 pub(crate) async fn fill(cluster: &ScratchCluster, mails: u64) -> anyhow::Result<()> {
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     deliver(cluster, 0..mails).await
@@ -123,15 +133,7 @@ async fn deliver(cluster: &ScratchCluster, numbers: std::ops::Range<u64>) -> any
 }
 
 fn noise(number: u64) -> Vec<u8> {
-    const BODY: usize = 250_000;
-    let mut mail = Template::new(number, 600).stamped(number);
-    let mut body = vec![0; BODY];
-    let seed = blake3::hash(&number.to_le_bytes());
-    blake3::Hasher::new_keyed(seed.as_bytes()).finalize_xof().fill(&mut body);
-    // Bytes of a mail's text: printable, six bits each.
-    body.iter_mut().for_each(|byte| *byte = b'0' + (*byte & 0x3f));
-    mail.extend(body.chunks(70).flat_map(|line| [line, b"\r\n"].concat()));
-    mail
+    crate::sent::noise(number, 257_000)
 }
 
 pub(crate) async fn every_mail_is_there(
@@ -362,9 +364,6 @@ async fn seeds_that_make_no_sense_are_refused_by_check_value_and_limit() -> anyh
     Ok(())
 }
 
-/// Stands in every mail, so that a test finds where mails lie in a file.
-const SIGN: &[u8] = b"From: Sender ";
-
 /// Flips a bit in a record of a copy's log, which its next start finds, and one in a mail of its state.
 fn rot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
     /// In the header of the second batch.
@@ -376,8 +375,8 @@ fn rot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
     flip_bit(segments.min().context("the log has a segment")?, RECORD)?;
     for file in files {
         let inside = file.components().any(|name| name.as_os_str() == "state");
-        if inside && let Some(at) = find(&file, SIGN)? {
-            return flip_bit(&file, at + 5);
+        if inside && let Some(at) = find_mail(&file)? {
+            return flip_bit(&file, at);
         }
     }
     anyhow::bail!("no file of the state of {node} holds mail")

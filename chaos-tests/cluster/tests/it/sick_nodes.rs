@@ -8,6 +8,7 @@ use cluster::sickness::{drop_large_packets, prepare_slow_disks, slow_disk};
 use cluster::volume::Volumes;
 use cluster::{ask, cuts};
 use serde_json::Value;
+use testkit::mail::dense_lines;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const WITHIN: Duration = Duration::from_secs(90);
@@ -35,10 +36,10 @@ impl Service {
         &self.front.cluster
     }
 
-    /// One attempt at the next message, which is larger than a packet.
+    /// One attempt at the next message, which is larger than a packet even when it is compressed.
     fn send(&self) -> anyhow::Result<()> {
         let id = self.acknowledged.to_string();
-        let message = format!("Subject: {id}\r\n\r\n{}", "A line of the body.\r\n".repeat(200));
+        let message = format!("Subject: {id}\r\n\r\n{}", dense_lines(1, 4_200));
         Wire::lmtp(self.front.host)?.deliver(&id, "ann@example.org", &message)
     }
 
@@ -62,9 +63,12 @@ impl Service {
         let has_left = |status: &Value| ask::active_in(status, "DB1").is_some_and(|it| it != sick);
         ask::wait_for(self.cluster(), "a failover", WITHIN, has_left)?;
         self.deliver("after the failover")?;
+        // The sick node's own control log may stay behind.
+        let healthy = self.cluster().node(&ask::active(self.cluster(), "DB1")?)?.admin.to_string();
+        let events = || self.cluster().dagctl(["events", "--nodes", &healthy]);
         let end = Instant::now() + WITHIN;
-        while !self.cluster().dagctl(["events"]).is_ok_and(|events| events.contains(why)) {
-            ensure!(Instant::now() < end, "{why}: {}", self.cluster().dagctl(["events"])?);
+        while !events().is_ok_and(|events| events.contains(why)) {
+            ensure!(Instant::now() < end, "{why}: {}", events()?);
             std::thread::sleep(Duration::from_millis(200));
         }
         Ok(())

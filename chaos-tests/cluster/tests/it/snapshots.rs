@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::damage::{files_below, find, flip_bit};
+use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::{ask, trial};
 use dag_client::v1::{DeleteFolderRequest, Folder, SystemFlag, UidSet};
 use dag_client::{Append, Client, Delivery, Expunge};
@@ -38,7 +38,11 @@ impl Filed {
         let below = client.create_folder(ADDRESS, &sent.folder_id, "Äpfel").await?;
         for number in 0..mails / 2 {
             let folder = if number % 2 == 0 { &sent } else { &below };
-            let large = if number == 3 { vec![b'x'; 3 << 20] } else { Vec::new() };
+            let large = if number == 3 {
+                testkit::mail::dense_lines(1, 3 << 20).into()
+            } else {
+                Vec::new()
+            };
             let content = [testkit::mail::mixed(1_000 + number), large].concat();
             let at = 1_600_000_000 + number as i64;
             client
@@ -181,9 +185,9 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is
     ensure!(good["state"] == "Good", "{good}");
     let folder = PathBuf::from(taken["path"].as_str().context("a path")?);
     let files = files_below(&folder)?;
-    let with_mail = files.iter().find_map(|file| Some((file, find(file, b"From: ").ok()??)));
+    let with_mail = files.iter().find_map(|file| Some((file, find_mail(file).ok()??)));
     let (file, at) = with_mail.context("a file with mail in it")?;
-    flip_bit(file, at + 3)?;
+    flip_bit(file, at)?;
     let (code, words) = ended(&cluster, &format!("snapshot verify {id}"))?;
     let name = file.file_name().context("a name")?.to_string_lossy().into_owned();
     ensure!(code == 3 && words.contains(&name), "{code}: {words}");

@@ -109,7 +109,8 @@ async fn both_lost_in_turn() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_witness_passes_on_mail_of_which_its_disk_shows_no_word() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
+    // Compression would hide the words from the search even if they were not encrypted.
+    let mut cluster = with_database(Scratch::shape(SHAPE).set("compression=false")).await?;
     cluster.kill("n1")?;
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     deliver(&cluster, "small", 100).await?;

@@ -16,7 +16,7 @@ use history::event::Phase;
 use testkit::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::snapshots;
+use crate::{compression, snapshots};
 
 /// The release that writes version 1.
 pub const FIRST_RELEASE: &str = "5eecefc";
@@ -50,6 +50,18 @@ async fn deliver(
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     Ok((sent, longest))
+}
+
+/// Fails unless the messages of [`deliver`] are there, byte for byte.
+async fn expect_delivered(mail: &dag_client::Client, sent: u64) -> anyhow::Result<()> {
+    let inbox = mail.inbox(CATHY).await?.folder_id;
+    let listed = mail.list_all(CATHY, &inbox).await?;
+    ensure!(listed.len() as u64 == sent, "{} of {sent} messages", listed.len());
+    for (number, message) in (0..).zip(listed) {
+        let fetched = mail.fetch(CATHY, &inbox, message.uid).await?;
+        ensure!(fetched.content == mixed(number), "message {number} differs");
+    }
+    Ok(())
 }
 
 /// As the runbook has it: away with the databases, another program, and back.
@@ -181,6 +193,10 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     ensure!(raised["raised"] == true && raised["dag_version"] == newest, "{raised}");
     let again = ask::json(&trial.cluster, "dag version --raise")?;
     ensure!(again["raised"] == false && again["dag_version"] == newest, "{again}");
+    // The other mailboxes are read to their last byte at the end, and the copies are compared.
+    ensure!(compression::compress(&trial.cluster, "")? >= sent, "fewer than {sent} messages");
+    expect_delivered(&client(&trial.cluster, CALM)?, sent).await?;
+    trial.cluster.dagctl(["db", "verify", "DB1", "--deep", "--wait", "60"])?;
     trial.cluster.dagctl(["mailbox", "delete", CATHY])?;
 
     // The older program opens nothing any more.
