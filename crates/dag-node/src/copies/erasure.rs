@@ -227,6 +227,10 @@ fn readiness(node: &Node, subject: Subject, point: ErasurePoint) -> Readiness {
     let Some(state) = node.control() else {
         return Readiness::Waiting("the node is starting".into());
     };
+    // Purging the log would overtake the seed, whose files would remain anyway.
+    if leftovers::is_seeded(node, database) {
+        return Readiness::Impossible(leftovers::SEED.into());
+    }
     if node.failed.of(database).is_some() {
         return Readiness::Impossible("the copy has failed; reseed it first".into());
     }

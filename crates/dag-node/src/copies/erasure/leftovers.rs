@@ -10,6 +10,8 @@ use super::Subject;
 use crate::copies::seeds::{self, Folder};
 use crate::node::Node;
 
+pub(super) const SEED: &str = "a seed of this database is in progress; wait for it to end";
+
 /// The IDs of the snapshots, and the number of copies in the trash. Blocks.
 pub fn list(node: &Node, subject: Subject) -> Result<(Vec<String>, u32), SeedFault> {
     let (mut snapshots, mut discarded) = (Vec::new(), 0);
@@ -32,11 +34,23 @@ pub(super) fn remove(node: &Node, subject: Subject) -> Result<(), String> {
     remaining.map_or(Ok(()), Err)
 }
 
+/// Removes the checkpoints that no seed can need, which would otherwise stay for their lease. Blocks.
+pub(super) fn remove_checkpoints(node: &Node, database: DatabaseId) -> Result<(), SeedFault> {
+    if is_seeded(node, database) {
+        return Ok(());
+    }
+    let folders = folders(node, Subject::Database(database))?;
+    folders.iter().try_for_each(|(_, folder)| seeds::discard_unused(node, database, folder))
+}
+
+/// Whether a seed of the database is in progress, or that is unknown.
+pub(super) fn is_seeded(node: &Node, database: DatabaseId) -> bool {
+    node.control().is_none_or(|state| state.seeds.iter().any(|seed| seed.database() == database))
+}
+
 /// Returns what remains, if anything does.
 fn clear(node: &Node, database: DatabaseId, folder: &Path) -> Result<Option<String>, SeedFault> {
-    const SEED: &str = "a seed of this database is in progress; wait for it to end";
-    let state = node.control();
-    if state.is_none_or(|state| state.seeds.iter().any(|seed| seed.database() == database)) {
+    if is_seeded(node, database) {
         return Ok(Some(SEED.into()));
     }
     seeds::discard_unused(node, database, folder)?;

@@ -2,9 +2,10 @@
 //!
 //! 1. The log moves on to clean files.
 //! 2. The state applies and flushes the last entry of the old ones.
-//! 3. The log is purged through that entry, whoever still needs it, which deletes the old files.
+//! 3. The log is purged through that entry, even if an absent or slow copy needs it, which deletes the old files.
 //! 4. The body files with removed bodies are rewritten.
 //! 5. Once the older views have ended, the engine's files are rewritten.
+//! 6. Checkpoints, which link the old files, are removed unless a seed reads them.
 //!
 //! Each step is one that a copy takes in normal operation too, so a crash at any point needs no special recovery.
 //! The pass is then repeated from the start.
@@ -18,14 +19,15 @@ use storage::state::StateError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::leftovers;
 use crate::copies::snapshots;
 use crate::node::Node;
 
 const LOOK: Duration = Duration::from_millis(20);
 /// How long each wait may take. The node's other copies wait meanwhile.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// How long a leader waits for followers that respond, so that they do not lose the log by a moment.
-const FOLLOWER_PATIENCE: Duration = Duration::from_secs(5);
+/// A follower that has been silent for this long is not waited for.
+const SILENCE_MS: u64 = 5_000;
 pub(super) const WITNESS_HOLDS: &str =
     "the witness keeps entries until every server has them; bring the servers back";
 const STOPPED: &str = "the copy was stopped";
@@ -43,7 +45,8 @@ pub(super) async fn run(node: &Arc<Node>, group: &Group) -> Result<(), String> {
         return Ok(());
     }
     node.erasures.enter(ErasurePhase::State);
-    pass.erase_state().await
+    pass.erase_state().await?;
+    leftovers::remove_checkpoints(node, group.spec().database).map_err(|fault| fault.to_string())
 }
 
 impl Pass<'_> {
@@ -65,19 +68,29 @@ impl Pass<'_> {
             .await?
             .map_err(|it| it.to_string())?;
 
-        let followers_have_it = || {
-            let patience_ms = FOLLOWER_PATIENCE.as_millis() as u64;
-            let mut followers = self.group.status().followers;
-            followers.retain(|it| it.silent_ms.is_some_and(|silent_ms| silent_ms < patience_ms));
-            Ok(followers.iter().all(|it| it.matched.map(|at| at.index) >= last()))
-        };
-        let _ = self.wait(FOLLOWER_PATIENCE, followers_have_it, "").await;
+        self.wait_for_followers(last()).await?;
         self.group.purge_through(last());
         let why = match self.group.spec().log_only {
             true => WITNESS_HOLDS,
             false => "the log's old files were not deleted in time",
         };
         self.wait(PATIENCE, || log.has_deleted(old).map_err(|error| error.to_string()), why).await
+    }
+
+    /// Gives the followers that respond time to get the entries. One that is being sent a state is never overtaken:
+    /// it would have to start again, and its view of the old data would stop the pass anyway.
+    async fn wait_for_followers(&self, last: Option<u64>) -> Result<(), String> {
+        let is_any_behind = |index: Option<u64>| {
+            let mut followers = self.group.status().followers.into_iter();
+            followers.any(|it| {
+                it.silent_ms.is_some_and(|silent_ms| silent_ms < SILENCE_MS)
+                    && it.matched.map(|at| at.index) < index
+            })
+        };
+        let why = "another copy is catching up by difference; wait until it is healthy";
+        let waited = self.wait(PATIENCE, || Ok(!is_any_behind(last)), why).await;
+        let is_sent_a_state = is_any_behind(self.group.status().purged.map(|at| at.index));
+        if is_sent_a_state { waited } else { Ok(()) }
     }
 
     async fn erase_state(&self) -> Result<(), String> {
