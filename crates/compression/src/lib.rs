@@ -17,8 +17,8 @@ use thiserror::Error;
 use zstd_safe::{CCtx, DCtx};
 
 const ZSTD: u8 = 1;
-/// Higher levels save another 1 to 2 % of real mail, for 1.3 to 6 times the CPU time.
-const LEVEL: i32 = 1;
+/// zstd's default. On real mail, level 1 takes 2 % more space, and level 6 takes 3 % less for three times the CPU time.
+const LEVEL: i32 = 3;
 const FIRST_FRAME_BYTES: usize = 16 << 10;
 const FRAME_BYTES: usize = 64 << 10;
 /// A body stays uncompressed unless that saves this part of it.
