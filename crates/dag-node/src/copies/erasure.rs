@@ -29,6 +29,8 @@ const FILE: &str = "erasure";
 /// Between two looks while a request waits for its copy.
 const SOON: Duration = Duration::from_millis(100);
 
+const FIRST_REPORTS: Millis = Millis(3_000);
+
 /// What an operator can have erased on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
@@ -129,7 +131,7 @@ impl Node {
         let record = table.records.of(database, replica)?;
         Some(api::ErasureProgress {
             running: table.running.is_some_and(|(running, ..)| running == database),
-            erased_at_ms: record.erased_index.map_or(0, |_| record.since_ms),
+            erased_at_ms: record.clean_ms,
             overdue: deadline(self).is_overdue(Millis(record.since_ms), now),
             failure: table.failures.get(&database).map(|(why, _)| why.clone()).unwrap_or_default(),
         })
@@ -245,7 +247,7 @@ fn readiness(node: &Node, subject: Subject, point: ErasurePoint) -> Readiness {
     };
     if u64::from(group.spec().generation.0) != point.generation {
         return Readiness::Impossible(
-            "the copy belongs to another generation of the database".into(),
+            "the copy belongs to an earlier generation; wait until it has been replaced".into(),
         );
     }
     let record = node.erasures.table().records.of(database, group.replica());
@@ -268,6 +270,10 @@ fn readiness(node: &Node, subject: Subject, point: ErasurePoint) -> Readiness {
 
 /// Erases the copy that has been due for longest. Returns whether there was one.
 async fn erase_due_copy(node: &Arc<Node>) -> bool {
+    // Until the first reports have arrived, a copy cannot tell how much it has missed.
+    if node.running() < FIRST_REPORTS {
+        return false;
+    }
     let (deadline, now) = (deadline(node), node.wall());
     let due = groups(node).into_iter().filter_map(|group| {
         let (database, table) = (group.spec().database, node.erasures.table());
@@ -286,8 +292,7 @@ async fn erase_due_copy(node: &Arc<Node>) -> bool {
 }
 
 async fn erase(node: &Arc<Node>, group: &Group) -> Result<(), String> {
-    let (db, began) = (group.spec().database, node.wall());
-    let applied = group.status().applied.map_or(0, |at| at.index);
+    let db = group.spec().database;
     node.erasures.table().running = Some((db, ErasurePhase::Log, Instant::now()));
     let outcome = pass::run(node, group).await;
     group.purge_through(None);
@@ -295,10 +300,10 @@ async fn erase(node: &Arc<Node>, group: &Group) -> Result<(), String> {
         let mut table = node.erasures.table();
         table.running = None;
         match &outcome {
-            Ok(()) => {
-                tracing::info!(%db, index = applied, "erased removed mail from the copy");
+            Ok(start) => {
+                tracing::info!(%db, index = start.applied, "erased removed mail from the copy");
                 table.failures.remove(&db);
-                table.records.erased(db, group.replica(), began, applied);
+                table.records.erased(db, group.replica(), *start);
             }
             Err(why) => {
                 tracing::warn!(%db, why, "failed to erase removed mail from the copy");
@@ -307,5 +312,5 @@ async fn erase(node: &Arc<Node>, group: &Group) -> Result<(), String> {
         }
     }
     save(node);
-    outcome
+    outcome.map(drop)
 }

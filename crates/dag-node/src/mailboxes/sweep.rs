@@ -36,13 +36,16 @@ const EXPIRY_LAG_MAX_MS: u64 = 60_000;
 /// Sweeps the databases that are mounted here, until the node is stopped.
 pub async fn run(node: Arc<Node>) {
     let mut looks = 0_u64;
+    // A body is erased only after a sweep has removed it.
+    let allowed = node.settings.erasure.deadline.0 / 24;
+    let looks_per_expiry = (allowed.as_secs() / INTERVAL.as_secs()).clamp(1, LOOKS_PER_EXPIRY);
     while node.pause(INTERVAL).await {
         looks += 1;
         let (Ok(member), Some(control)) = (node.member(), node.control()) else { continue };
         for database in control.databases.iter().filter(|db| db.is_mailbox_database()) {
             if let Some(group) = member.registry.get(database.id())
                 && group.serving().is_ok()
-                && (looks.is_multiple_of(LOOKS_PER_EXPIRY) || has_deleted_folder(&group))
+                && (looks.is_multiple_of(looks_per_expiry) || has_deleted_folder(&group))
             {
                 sweep(&node, &group).await;
             }
@@ -111,7 +114,7 @@ fn database_time(group: &Group) -> Result<u64, ReadFault> {
 
 /// When the first message or body is due, of those that are due by `until_ms`. Behind a backlog of other rows,
 /// which a sweep has to remove first, it is the time of the backlog.
-fn next_content_due(group: &Group, until_ms: u64) -> Result<Option<u64>, ReadFault> {
+pub(crate) fn next_content_due(group: &Group, until_ms: u64) -> Result<Option<u64>, ReadFault> {
     let limit = SWEEP_ROWS.max as usize;
     let rows = group.view().scan(&[table::DUE], &keys::due_after(until_ms), limit)?;
     let mut due = rows.iter().filter_map(|(key, _)| keys::parse_due(key));

@@ -56,7 +56,7 @@ pub enum TransferError {
         behind: u64,
     },
     /// The transfer was begun and got stuck; this copy's Raft instance was replaced.
-    #[error("the transfer got stuck and was repaired; the leader now: {leader:?}")]
+    #[error("the transfer got stuck because the target did not take over; a new leader is elected")]
     Repaired {
         /// Who leads afterwards, if anybody yet.
         leader: Option<LeaderHint>,
@@ -113,9 +113,12 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
         self.tell(Event::HandsOver { to, last: self.last() });
         let instance = self.instance().ok_or_else(|| self.not_active())?;
+        // It becomes a follower before its vote for the target is recorded. Without this it would find that it has
+        // heard no leader for long, and campaign against the target.
+        self.heard_leader(self.inner.node);
         let begun = instance.raft.trigger().transfer_leader(to.0).await;
         begun.map_err(|_| self.not_active())?;
-        match self.wait_for_leader().await {
+        match self.wait_for_leader(term).await {
             Some(leader) if leader == to.0 => return Ok(()),
             // Somebody else was elected, which ends a transfer as well.
             Some(_) => return Err(self.not_active().into()),
@@ -154,15 +157,15 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
     }
 
-    /// Waits until another copy leads, and says which.
-    async fn wait_for_leader(&self) -> Option<u64> {
+    /// Waits until another copy leads, or this one in a later term, and says which.
+    async fn wait_for_leader(&self, term: u64) -> Option<u64> {
         let (instance, own) = (self.instance()?, self.replica().0);
         let mut metrics = instance.raft.server_metrics();
         let led = async {
             loop {
                 let leader = metrics.borrow_watched().current_leader;
-                if let Some(other) = leader.filter(|leader| *leader != own) {
-                    return Some(other);
+                if let Some(new) = leader.filter(|leader| *leader != own || self.role().1 > term) {
+                    return Some(new);
                 }
                 metrics.changed().await.ok()?;
             }

@@ -89,6 +89,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         let copy = api::DatabaseCopy {
             last_log_index: policy.last_index,
             applied_index: policy.last_index,
+            erasure: node.erasure_progress(record.id(), replica.id()),
             ..copy
         };
         return with_status(copy, CopyStatus::Suspended, String::new());

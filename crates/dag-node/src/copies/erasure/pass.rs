@@ -14,13 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dag_api::admin::v1::ErasurePhase;
+use dag_types::{DatabaseId, Millis};
 use replication::{Group, OpenCopy};
 use storage::state::StateError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::leftovers;
+use super::schedule::PassStart;
 use crate::copies::snapshots;
+use crate::mailboxes::sweep;
 use crate::node::Node;
 
 const LOOK: Duration = Duration::from_millis(20);
@@ -38,18 +41,40 @@ struct Pass<'a> {
 }
 
 /// Blocks its thread. An error says what stopped the pass.
-pub(super) async fn run(node: &Arc<Node>, group: &Group) -> Result<(), String> {
+pub(super) async fn run(node: &Arc<Node>, group: &Group) -> Result<PassStart, String> {
     let pass = Pass { node, group };
+    let start = pass.start().await?;
     pass.erase_log().await?;
-    if group.spec().log_only {
-        return Ok(());
+    if !group.spec().log_only {
+        node.erasures.enter(ErasurePhase::State);
+        pass.erase_state().await?;
+        leftovers::remove_checkpoints(node, group.spec().database).map_err(|it| it.to_string())?;
     }
-    node.erasures.enter(ErasurePhase::State);
-    pass.erase_state().await?;
-    leftovers::remove_checkpoints(node, group.spec().database).map_err(|fault| fault.to_string())
+    Ok(start)
 }
 
 impl Pass<'_> {
+    /// Waits until the copy has what the others have applied. Otherwise it would keep what they have removed until
+    /// its next pass.
+    async fn start(&self) -> Result<PassStart, String> {
+        let (at, spec) = (self.node.wall(), self.group.spec());
+        let applied = || self.group.status().applied.map_or(0, |at| at.index);
+        let reports = self.group.status().members.into_iter().filter_map(|member| {
+            let report = self.node.reports.of(member.node)?;
+            Some(report.copies.iter().find(|it| it.replica_id == member.replica.0)?.applied_index)
+        });
+        let wanted = reports.max().filter(|_| !spec.log_only).unwrap_or(0);
+        let why = "the copy is behind the others; wait until it has caught up";
+        self.wait(PATIENCE, || Ok(applied() >= wanted), why).await?;
+        let applied = applied();
+        let has_mail = spec.database >= DatabaseId::FIRST_MAILBOX_DATABASE && !spec.log_only;
+        let unswept = if has_mail { sweep::next_content_due(self.group, at.0) } else { Ok(None) };
+        let unswept = unswept.map_err(|fault| fault.to_string())?;
+        // Items above their quota are due at time 0.
+        let clean = unswept.filter(|due_ms| *due_ms > 0).map_or(at, Millis);
+        Ok(PassStart { at, clean, applied })
+    }
+
     async fn erase_log(&self) -> Result<(), String> {
         let log = self.copy()?.log().clone();
         let (done, left) = oneshot::channel();

@@ -79,6 +79,18 @@ pub(super) struct Record {
     /// The last entry that had been applied when that pass began.
     #[prost(uint64, optional, tag = "3")]
     pub(super) erased_index: Option<u64>,
+    /// What was removed before this time is gone. It is before the pass if a sweep was outstanding; 0: there was none.
+    #[prost(uint64, tag = "4")]
+    pub(super) clean_ms: u64,
+}
+
+/// The copy as a pass found it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PassStart {
+    pub(super) at: Millis,
+    /// Until when everything that was removed had been swept.
+    pub(super) clean: Millis,
+    pub(super) applied: u64,
 }
 
 impl Records {
@@ -92,22 +104,20 @@ impl Records {
         for &(database, replica) in copies {
             let known = self.of(database, replica);
             is_changed |= known.is_none();
-            let new = Record { replica: replica.0, since_ms: now.0, erased_index: None };
+            let new = Record { replica: replica.0, since_ms: now.0, ..Record::default() };
             let record = known.map_or(new, |it| Record { since_ms: it.since_ms.min(now.0), ..it });
             self.copies.insert(database.0, record);
         }
         is_changed
     }
 
-    pub(super) fn erased(
-        &mut self,
-        database: DatabaseId,
-        replica: ReplicaId,
-        at: Millis,
-        index: u64,
-    ) {
-        let record = Record { replica: replica.0, since_ms: at.0, erased_index: Some(index) };
-        self.copies.insert(database.0, record);
+    pub(super) fn erased(&mut self, database: DatabaseId, replica: ReplicaId, start: PassStart) {
+        let PassStart { at, clean, applied } = start;
+        let (replica, erased_index) = (replica.0, Some(applied));
+        self.copies.insert(
+            database.0,
+            Record { replica, since_ms: at.0, erased_index, clean_ms: clean.0 },
+        );
     }
 
     pub(super) fn retain(&mut self, exists: impl Fn(DatabaseId) -> bool) {
@@ -139,7 +149,7 @@ mod tests {
     #[test]
     fn a_restart_keeps_the_time_and_neither_a_new_copy_nor_a_wrong_clock_does() {
         let (db, mut records) = (DatabaseId(16), Records::default());
-        records.erased(db, ReplicaId(1), START, 7);
+        records.erased(db, ReplicaId(1), PassStart { at: START, clean: START, applied: 7 });
         let mut seen = |replica, now| {
             records.note(&[(db, ReplicaId(replica))], Millis(now));
             records.of(db, ReplicaId(replica)).map(|it| (it.since_ms, it.erased_index))

@@ -289,6 +289,7 @@ impl Report {
             }
         }
         text.push_str("\n  bodies that another mailbox still references");
+        text.push_str("\n  rejected or interrupted uploads above 4 MiB, for their first hour");
         text + "\n  the message trace, which keeps addresses and Message-IDs for 30 days"
     }
 
