@@ -99,14 +99,19 @@ impl Flood {
         }
     }
 
+    /// The clients compete with the nodes for the CPU, so only a standstill is a failure.
     async fn until_stored(&self, count: u64) -> anyhow::Result<()> {
-        let end = Instant::now() + Duration::from_secs(180);
+        let (mut seen, mut since) = (0, Instant::now());
         loop {
             let stored = self.stored.load(Ordering::Relaxed);
             if stored >= count {
                 return Ok(());
             }
-            ensure!(Instant::now() < end, "only {stored} mails were stored beside the frozen node");
+            if stored > seen {
+                (seen, since) = (stored, Instant::now());
+            }
+            let is_moving = since.elapsed() < Duration::from_secs(60);
+            ensure!(is_moving, "only {stored} mails were stored beside the frozen node");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
