@@ -91,6 +91,8 @@ async fn space(run: &mut Run<'_>, arena: &mut Arena) -> anyhow::Result<()> {
         anyhow::Ok(())
     };
     note(run, &format!("after deleting {DELETED_PERCENT}%"))?;
+    // Expiry lags by the time for which the node was stopped.
+    arena.dagctl_beside(&["dag", "time", "--accept"]).await?;
     let begin = Instant::now();
     arena.dagctl_beside(&["db", "erase", "--apply", "--timeout", "5m"]).await?;
     run.series("Seconds for `db erase` of the mixed store", vec![begin.elapsed().as_secs_f64()])?;

@@ -91,7 +91,7 @@ pub(crate) async fn remove_expired_content(
             let horizon = node.expiry_horizon().0;
             if due_ms.saturating_sub(horizon) > EXPIRY_LAG_MAX_MS {
                 let text = "expiry is paused or lags behind the clock, so removed mail cannot be \
-                            erased yet; check the nodes' clocks and the time that expiry uses";
+                            erased yet; check both with `dagctl dag time`";
                 let problem = Problem::new(Reason::CheckFailed, text).check("expiry-time");
                 return Err(problem.database(database).next("dagctl dag time"));
             }
