@@ -14,6 +14,7 @@ use crate::seeding::{begin, ended, operation, replica};
 use crate::sent::{CALM, MIB, Sent, activate, noise};
 
 const LARGE: usize = 100_000;
+const TRANSFER_FIELDS: [&str; 2] = ["received_bytes", "reused_bytes"];
 
 /// A copy is flushed after every 2 MiB, and its log may then be purged.
 fn flushing_often() -> Scratch {
@@ -56,7 +57,7 @@ fn logged<const N: usize>(
 
 /// The bytes that a node received and reused each time that its copy of DB1 caught up by difference.
 pub fn differences(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Vec<[u64; 2]>> {
-    logged(cluster, node, "caught up by difference", ["received_bytes", "reused_bytes"])
+    logged(cluster, node, "caught up by difference", TRANSFER_FIELDS)
 }
 
 /// A passive node that was killed while its copy was up to date.
@@ -109,9 +110,13 @@ impl Absentee {
     /// The same for a copy whose entries were purged. It must receive at most 1.5 times what it missed.
     fn expect_difference(&self, cluster: &ScratchCluster, sent: &Sent) -> anyhow::Result<()> {
         let (transfers, missed) = (self.await_level(cluster)?, sent.bytes() - self.had_bytes);
-        eprintln!("{missed} bytes were missed; received and reused: {transfers:?}");
-        let [_, reused] = *transfers.first().context("the copy caught up from the log")?;
-        let received: u64 = transfers.iter().map(|[received, _]| received).sum();
+        ensure!(!transfers.is_empty(), "the copy caught up from the log");
+        // A resumed transfer does not count what an earlier attempt has stored.
+        let interrupted = "catching up by difference was interrupted";
+        let attempts = logged(cluster, &self.node, interrupted, TRANSFER_FIELDS)?;
+        eprintln!("{missed} bytes were missed; received and reused: {attempts:?}, {transfers:?}");
+        let [received, reused] =
+            [0, 1].map(|field| attempts.iter().chain(&transfers).map(|it| it[field]).sum::<u64>());
         ensure!(received <= missed * 3 / 2, "{received} bytes were received for {missed}");
         ensure!(reused >= self.had_bytes, "{reused} of {} bytes were reused", self.had_bytes);
         Ok(())

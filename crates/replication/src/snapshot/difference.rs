@@ -60,19 +60,19 @@ pub(super) async fn fetch<R: AsyncRuntime>(
     let state = offload.run(move || store.unfinished()).await.map_err(state_refusal)?;
     let mut target = DeltaTarget::new(state.clone(), Some(group.view()));
     let mut reply = None;
-    loop {
+    let outcome = loop {
         let work = move || {
             let step = target.step(reply);
             (target, step)
         };
         let step;
         (target, step) = offload.run(work).await;
-        reply = match step {
-            Ok(DeltaStep::Again) => None,
+        let next = match step {
+            Ok(DeltaStep::Again) => Ok(None),
             Ok(DeltaStep::Ask(question)) => {
-                Some(arriving.ask(delta_wire::delta_ask(Bytes::new(), &question)).await?)
+                arriving.ask(delta_wire::delta_ask(Bytes::new(), &question)).await.map(Some)
             }
-            Ok(DeltaStep::Done) => break,
+            Ok(DeltaStep::Done) => break Ok(()),
             Err(fault) => {
                 tracing::error!(%db, %fault, "failed to catch up by difference; starting afresh");
                 drop((target, state));
@@ -82,12 +82,24 @@ pub(super) async fn fetch<R: AsyncRuntime>(
             }
         };
         // The old state must be released when the copy is stopped.
-        group.running()?;
-    }
+        reply = match group.running().and(next) {
+            Ok(reply) => reply,
+            Err(refusal) => break Err(refusal),
+        };
+    };
     let (received_bytes, reused_bytes) =
         (target.tally().received_bytes, target.tally().reused_bytes);
-    tracing::info!(%db, received_bytes, reused_bytes, "caught up by difference");
-    Ok(state)
+    match &outcome {
+        Ok(()) => tracing::info!(%db, received_bytes, reused_bytes, "caught up by difference"),
+        Err(refusal) => tracing::info!(
+            %db,
+            received_bytes,
+            reused_bytes,
+            %refusal,
+            "catching up by difference was interrupted, and will resume"
+        ),
+    }
+    outcome.map(|()| state)
 }
 
 impl Arriving<'_> {
