@@ -12,6 +12,9 @@ use testkit::mail::Template;
 use testkit::scratch::Scratch;
 
 const CLIENTS: u64 = 1_024;
+/// A client waits this long after a failure. Without it, the refusals alone occupy an unoptimised node's only runtime
+/// thread, so that Raft's messages wait for longer than a lease.
+const BACKOFF: Duration = Duration::from_secs(3);
 const ADDRESS: &str = "busy@example.org";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,12 +93,14 @@ impl Flood {
                 Ok(_) => {
                     self.sent.lock().expect("no panic inside").insert(digest, true);
                     self.stored.fetch_add(1, Ordering::Relaxed);
+                    continue;
                 }
                 Err(error) if says_overloaded(&error) => {
                     self.refused.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(_) => {}
             }
+            tokio::time::sleep(BACKOFF + Duration::from_millis(2 * number)).await;
         }
     }
 
