@@ -275,7 +275,9 @@ fn set_bodies(options: &mut Options) {
 }
 
 fn set_expiring(options: &mut Options) {
-    options.set_compression_type(DBCompressionType::Lz4);
+    // These rows are seldom read, so they can afford the slower codec, at its fastest level.
+    options.set_compression_type(DBCompressionType::Zstd);
+    options.set_compression_options(-14, 1, 0, 0);
     options.set_target_file_size_base(16 * MIB as u64);
     options.set_max_bytes_for_level_base(32 * MIB as u64);
     // Expiry deletes from one end: runs of deletions are compacted away early, so that a scan
