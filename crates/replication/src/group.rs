@@ -367,8 +367,6 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let (rounds, proposals) = machine.takes_rounds().then(mpsc::unbounded_channel).unzip();
         let state =
             CopyState::open((!spec.log_only).then_some(machine), copy, fault.clone(), offload)?;
-        let seen = state.clone();
-        let applied = Arc::new(move || seen.applied());
         let link = Arc::new(GroupLink {
             database,
             generation: spec.generation,
@@ -394,7 +392,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 registry: around.registry.clone(),
                 link,
                 log: log.clone(),
-                log_store: LogStore::new(log, applied, fault.clone(), offload),
+                log_store: LogStore::new(log, state.clone(), fault.clone(), offload),
                 copy: state,
                 fault,
                 needs_mount,
@@ -439,7 +437,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let metrics = Metrics::<R>::default();
         let network = Network { link: inner.link.clone(), metrics: metrics.clone() };
         let machine = inner.copy.next_instance().await;
-        let replica = inner.spec.replica.0;
+        let (replica, preparer) = (inner.spec.replica.0, machine.preparer());
         let raft = Raft::new(replica, config, network, inner.log_store.clone(), machine)
             .await
             .map_err(|fatal| {
@@ -447,8 +445,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 StartError::Copy(MachineFault::new(fatal.to_string()))
             })?;
         metrics.get_or_init(|| raft.metrics());
+        let ended = CancellationToken::new();
+        let _preparer =
+            preparer.map(|it| R::spawn(ended.clone().run_until_cancelled_owned(it.run())));
         *inner.instance.write().expect("no panic while held") =
-            Some(Arc::new(Instance { raft, quarantine, ended: CancellationToken::new() }));
+            Some(Arc::new(Instance { raft, quarantine, ended }));
         inner.wake.notify_one();
         Ok(())
     }

@@ -58,6 +58,7 @@ pub mod gate_wire;
 pub mod link;
 pub mod peer;
 
+mod ahead;
 mod bodies;
 mod command;
 mod copy_store;
@@ -106,7 +107,7 @@ pub use machine::{Effect, Machine, MachineFault};
 pub use offload::Offload;
 pub use openraft::AsyncRuntime;
 pub use options::{Options, Purge, Rounds};
-pub use overlay::Overlay;
+pub use overlay::{Changes, Overlay};
 pub use registry::Registry;
 pub use replay::Replay;
 pub use rows::MEMBERSHIP_KEY;

@@ -37,14 +37,19 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The log of one copy, for one Raft instance after the other.
 pub(crate) struct LogStore<R> {
     log: CopyLog,
-    applied: Applied,
+    state: Arc<dyn LogConsumer>,
     fault: Arc<CopyFault>,
     offload: Offload,
     runtime: PhantomData<fn() -> R>,
 }
 
-/// Gives the last entry that the copy applied.
-pub(crate) type Applied = Arc<dyn Fn() -> Option<LogId> + Send + Sync>;
+/// The state that a log's entries are applied to.
+pub(crate) trait LogConsumer: Send + Sync {
+    /// The last entry that the copy applied.
+    fn applied(&self) -> Option<LogId>;
+    /// New entries can be read, although they are not durable yet.
+    fn note_appended(&self);
+}
 
 /// The last entry that is known to be committed. A commit that was noted beyond what survived of
 /// the log says nothing that could be applied here.
@@ -55,13 +60,18 @@ pub(crate) fn committed_in_log(log: &CopyLog) -> Option<LogId> {
 
 impl<R> Clone for LogStore<R> {
     fn clone(&self) -> Self {
-        Self::new(self.log.clone(), self.applied.clone(), self.fault.clone(), self.offload)
+        Self::new(self.log.clone(), self.state.clone(), self.fault.clone(), self.offload)
     }
 }
 
 impl<R> LogStore<R> {
-    pub fn new(log: CopyLog, applied: Applied, fault: Arc<CopyFault>, offload: Offload) -> Self {
-        Self { log, applied, fault, offload, runtime: PhantomData }
+    pub fn new(
+        log: CopyLog,
+        state: Arc<dyn LogConsumer>,
+        fault: Arc<CopyFault>,
+        offload: Offload,
+    ) -> Self {
+        Self { log, state, fault, offload, runtime: PhantomData }
     }
 
     /// Refuses to cut off what was agreed to. A leader without it was elected by a copy that had lost it:
@@ -76,7 +86,7 @@ impl<R> LogStore<R> {
 
     /// The last entry that this copy knows to be agreed to.
     fn agreed(&self) -> Option<u64> {
-        (self.applied)().max(self.log.committed()).map(|agreed| agreed.index)
+        self.state.applied().max(self.log.committed()).map(|agreed| agreed.index)
     }
 
     /// Whether a leader's entries are others than those that were agreed to here; then the copy has failed.
@@ -279,6 +289,7 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogStore<R> {
                 callback.io_completed(result.map_err(|fault| store.failed(fault)));
             }),
         );
+        self.state.note_appended();
         Ok(())
     }
 

@@ -8,7 +8,8 @@ use thiserror::Error;
 /// Gives the effect of a committed command.
 ///
 /// Same view, position and command give the same effect on every copy and for ever: no clock, no
-/// randomness, nothing from outside.
+/// randomness, nothing from outside. A leader also computes the effects of commands that may never commit, so
+/// computing one must leave no trace.
 pub trait Machine: Send + Sync + 'static {
     /// The effect of a command. `view` holds the effects of everything before it.
     ///
@@ -36,6 +37,9 @@ pub trait Machine: Send + Sync + 'static {
     ) -> Result<Effect, MachineFault> {
         Err(MachineFault::new("this group takes one command an entry"))
     }
+
+    /// Announces the writes of the committed entries up to `last`, just before they are stored as one batch.
+    fn storing(&self, _last: LogId, _writes: &[Write]) {}
 
     /// The bodies that a command may store, as rows whose values are slices of it. It decides where bytes lie on
     /// the disk, never what a command does.

@@ -7,6 +7,7 @@
 //! a large batch, as on replay. Therefore a scan visits only the changes within its range, and a
 //! batch ends once it [is full](Overlay::is_full) of deletions, which scans would have to skip.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::OnceLock;
@@ -19,7 +20,7 @@ use storage::state::{Row, StateError, StateRead};
 /// What to do with each changed key: put a value, or delete. Commands ask for single keys all the
 /// time and for a range now and then, so the keys are in no order; but in the same one in each run,
 /// which a simulation is repeated by.
-type Changes = HashMap<Bytes, Option<Bytes>, FixedState>;
+type ChangedRows = HashMap<Bytes, Option<Bytes>, FixedState>;
 
 /// What a delivery changes, about.
 const ROWS_OF_AN_ENTRY: usize = 12;
@@ -29,9 +30,14 @@ const RESERVED_ROWS_MAX: usize = 16 << 10;
 const DELETIONS_MAX: usize = 16;
 
 /// A store, and changes that are not written yet.
-pub struct Overlay<'a> {
+pub struct Overlay<'a, C = Changes> {
     below: &'a dyn StateRead,
-    changes: Changes,
+    changes: C,
+}
+
+/// Changes that are not written yet.
+pub struct Changes {
+    rows: ChangedRows,
     /// The same changes in key order. The first scan builds it, so deliveries do not pay for it.
     ordered: OnceLock<BTreeMap<Bytes, Option<Bytes>>>,
     deletions: usize,
@@ -42,8 +48,8 @@ impl<'a> Overlay<'a> {
     /// moves what it has each time.
     pub fn new(below: &'a dyn StateRead, entries: usize) -> Self {
         let rows = (entries * ROWS_OF_AN_ENTRY).min(RESERVED_ROWS_MAX);
-        let changes = Changes::with_capacity_and_hasher(rows, FixedState::default());
-        Self { below, changes, ordered: OnceLock::new(), deletions: 0 }
+        let rows = ChangedRows::with_capacity_and_hasher(rows, FixedState::default());
+        Self { below, changes: Changes { rows, ordered: OnceLock::new(), deletions: 0 } }
     }
 
     /// Adds a change, which replaces an earlier one of the same key.
@@ -52,31 +58,55 @@ impl<'a> Overlay<'a> {
             Write::Put { key, value } => (key, Some(value)),
             Write::Delete { key } => (key, None),
         };
-        self.deletions += usize::from(value.is_none());
-        if let Some(ordered) = self.ordered.get_mut() {
+        self.changes.deletions += usize::from(value.is_none());
+        if let Some(ordered) = self.changes.ordered.get_mut() {
             ordered.insert(key.clone(), value.clone());
         }
-        self.changes.insert(key, value);
+        self.changes.rows.insert(key, value);
     }
 
     /// Whether the changes must be written to the store before the next entry is applied.
     pub fn is_full(&self) -> bool {
-        self.deletions > DELETIONS_MAX
+        self.changes.is_full()
     }
 
     /// The changes, in no order, one for each key.
     pub fn into_writes(self) -> Vec<Write> {
+        self.changes.into_writes()
+    }
+
+    pub(crate) fn into_changes(self) -> Changes {
+        self.changes
+    }
+}
+
+impl<'a> Overlay<'a, &'a Changes> {
+    /// The state as it will be after changes that were made earlier.
+    pub(crate) fn of(below: &'a dyn StateRead, changes: &'a Changes) -> Self {
+        Self { below, changes }
+    }
+}
+
+impl Changes {
+    pub(crate) fn is_full(&self) -> bool {
+        self.deletions > DELETIONS_MAX
+    }
+
+    pub(crate) fn into_writes(self) -> Vec<Write> {
         let write = |(key, value)| match value {
             Some(value) => Write::Put { key, value },
             None => Write::Delete { key },
         };
-        self.changes.into_iter().map(write).collect()
+        // The applied position follows.
+        let mut writes = Vec::with_capacity(self.rows.len() + 1);
+        writes.extend(self.rows.into_iter().map(write));
+        writes
     }
 
     /// The changes of a range, in key order.
     fn changed(&self, from: &[u8], to: &[u8]) -> impl DoubleEndedIterator<Item = Change<'_>> {
         let ordered = self.ordered.get_or_init(|| {
-            let changes = self.changes.iter().inspect(count_visit);
+            let changes = self.rows.iter().inspect(count_visit);
             changes.map(|(key, value)| (key.clone(), value.clone())).collect()
         });
         ordered.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))).inspect(count_visit)
@@ -96,9 +126,9 @@ fn count_visit(_: &Change<'_>) {
     VISITED.set(VISITED.get() + 1);
 }
 
-impl StateRead for Overlay<'_> {
+impl<C: Borrow<Changes> + Send + Sync> StateRead for Overlay<'_, C> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
-        match self.changes.get(key) {
+        match self.changes.borrow().rows.get(key) {
             Some(value) => Ok(value.clone()),
             None => self.below.get(key),
         }
@@ -114,8 +144,9 @@ impl StateRead for Overlay<'_> {
             next.push(0);
             Bytes::from(next)
         };
-        let changes = self.changed(from, to);
-        merge(changes, below, Bytes::copy_from_slice(from), after, Bytes::lt, limit, self.deletions)
+        let all = self.changes.borrow();
+        let changes = all.changed(from, to);
+        merge(changes, below, Bytes::copy_from_slice(from), after, Bytes::lt, limit, all.deletions)
     }
 
     fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
@@ -123,7 +154,8 @@ impl StateRead for Overlay<'_> {
             return Ok(Vec::new());
         }
         let below = |to: &[u8], limit| self.below.scan_back(from, to, limit);
-        let changes = self.changed(from, to).rev();
+        let all = self.changes.borrow();
+        let changes = all.changed(from, to).rev();
         // `to` is exclusive, so the last key seen is where the next page ends.
         merge(
             changes,
@@ -132,7 +164,7 @@ impl StateRead for Overlay<'_> {
             Bytes::clone,
             Bytes::gt,
             limit,
-            self.deletions,
+            all.deletions,
         )
     }
 }

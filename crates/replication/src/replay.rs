@@ -80,7 +80,7 @@ impl Replay {
     }
 }
 
-fn decode(entry: LogEntry) -> Result<RaftEntry, MachineFault> {
+pub(crate) fn decode(entry: LogEntry) -> Result<RaftEntry, MachineFault> {
     let payload = payload_of(u32::from(entry.kind), entry.payload).map_err(|detail| {
         MachineFault::new(format!("entry {} of the log: {detail}", entry.id.index))
     })?;

@@ -16,30 +16,37 @@
 //! - An instance that was replaced by another (a rebuild) can no longer apply: each batch is
 //!   fenced by the instance's number.
 //!
+//! A leader computes the effects of its own commands [ahead](crate::ahead), so that only the write is left here.
+//!
 //! Two openraft types meet here: the state machine that openraft drives, one per Raft instance,
 //! and [`CopyState`], which outlives instances.
 
+mod preparer;
+
 use std::io;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dac::mount::{Mount, admit_entry, admit_mount};
 use dag_format::envelope::{self, Body, Envelope};
 use dag_format::links;
-use dag_types::{Chain, Lineage, LogId, Mutant, NodeId};
+use dag_types::{Chain, Lineage, LogId, Mutant, NodeId, Write};
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend};
 use storage::log::CopyLog;
 use storage::state::{self, StateRead, StateStore};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use self::preparer::Preparer;
+use crate::ahead::{PreparedEntries, PreparedEntry};
 use crate::copy_store::OpenCopy;
 use crate::event::Event;
 use crate::fault::CopyFault;
+use crate::log_store::LogConsumer;
 use crate::machine::{Effect, Machine, MachineFault};
 use crate::offload::Offload;
 use crate::overlay::Overlay;
@@ -114,6 +121,10 @@ pub(crate) struct CopyState {
     kept: Mutex<Option<Kept>>,
     /// The instance that may apply. Held while a batch is applied.
     instance: Arc<tokio::sync::Mutex<u64>>,
+    /// Used only under the fence.
+    prepared: Mutex<PreparedEntries>,
+    /// Wakes the [`Preparer`].
+    appended: Notify,
 }
 
 /// A state as it was at a mark.
@@ -149,7 +160,28 @@ impl CopyState {
         let seen = watch::Sender::new(seen);
         let instance = Arc::default();
         let kept = Mutex::default();
-        Ok(Arc::new(Self { machine, store, fault, offload, seen, kept, instance }))
+        let (prepared, appended) = Default::default();
+        Ok(Arc::new(Self {
+            machine,
+            store,
+            fault,
+            offload,
+            seen,
+            kept,
+            instance,
+            prepared,
+            appended,
+        }))
+    }
+
+    fn is_leader(&self) -> bool {
+        let own = self.fault.journal().replica.0;
+        self.store.log().vote().is_some_and(|vote| vote.committed && vote.voted_for == own)
+    }
+
+    /// A command that panics while it is prepared leaves the entries before it intact.
+    fn prepared(&self) -> MutexGuard<'_, PreparedEntries> {
+        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn is_log_only(&self) -> bool {
@@ -240,6 +272,7 @@ impl CopyState {
     pub async fn next_instance<R>(self: &Arc<Self>) -> StateMachine<R> {
         let mut current = self.instance.lock().await;
         *current += 1;
+        *self.prepared() = PreparedEntries::default();
         StateMachine {
             copy: self.clone(),
             instance: *current,
@@ -256,7 +289,16 @@ impl CopyState {
         let (store, machine) = (self.store.state(), self.machine.as_deref());
         let mut replies = Vec::with_capacity(entries.len());
         while replies.len() < entries.len() {
-            let (rest, before) = (&entries[replies.len()..], self.seen.borrow().clone());
+            let rest = &entries[replies.len()..];
+            let prepared = self.prepared().take(self.applied(), &rest[0]);
+            if let Some(PreparedEntry { entry, changes, reply }) = prepared {
+                let at = log_id(&entry.log_id);
+                store_batch(machine, self.store.log(), &*store, at, changes.into_writes())?;
+                replies.push(reply);
+                self.seen.send_modify(|seen| seen.applied = Some(at));
+                continue;
+            }
+            let before = self.seen.borrow().clone();
             let (more, seen) = apply_batch(machine, self.store.log(), &*store, before, rest)?;
             replies.extend(more);
             self.seen.send_replace(seen);
@@ -313,11 +355,24 @@ impl CopyState {
 
     /// Puts a received state in place of this one. The caller holds the fence.
     fn adopt(&self, fresh: Arc<dyn StateStore>) -> Result<LogId, MachineFault> {
+        *self.prepared() = PreparedEntries::default();
         self.store.adopt(fresh)?;
         let seen = Seen::read(&*self.store.state())?;
         let applied = seen.applied.ok_or_else(|| MachineFault::new("an empty state arrived"))?;
         self.seen.send_replace(seen);
         Ok(applied)
+    }
+}
+
+impl LogConsumer for CopyState {
+    fn applied(&self) -> Option<LogId> {
+        Self::applied(self)
+    }
+
+    fn note_appended(&self) {
+        if self.is_leader() {
+            self.appended.notify_one();
+        }
     }
 }
 
@@ -357,13 +412,27 @@ pub(crate) fn apply_batch(
         }
     }
     let last = log_id(&entries[replies.len() - 1].log_id);
-    let gone = || MachineFault::new(format!("the log does not know the chain at entry {last}"));
-    let chain = log.chain_at(last.index).ok_or_else(gone)?;
-    let Batch { mut view, mut seen, .. } = batch;
-    view.write(state::applied_write(last, chain));
-    store.write(view.into_writes())?;
+    let Batch { view, mut seen, .. } = batch;
+    store_batch(machine, log, store, last, view.into_writes())?;
     seen.applied = Some(last);
     Ok((replies, seen))
+}
+
+/// Writes the effects of the committed entries up to `last` together with that position.
+fn store_batch(
+    machine: Option<&dyn Machine>,
+    log: &CopyLog,
+    store: &dyn StateStore,
+    last: LogId,
+    mut writes: Vec<Write>,
+) -> Result<(), MachineFault> {
+    let gone = || MachineFault::new(format!("the log does not know the chain at entry {last}"));
+    let chain = log.chain_at(last.index).ok_or_else(gone)?;
+    if let Some(machine) = machine {
+        machine.storing(last, &writes);
+    }
+    writes.push(state::applied_write(last, chain));
+    Ok(store.write(writes)?)
 }
 
 /// A batch while it is applied.
@@ -476,6 +545,12 @@ pub(crate) struct StateMachine<R> {
 }
 
 impl<R: AsyncRuntime> StateMachine<R> {
+    /// The task that prepares entries for this instance. Only mailbox databases gain from one.
+    pub fn preparer(&self) -> Option<Preparer> {
+        let gains = self.copy.machine.as_ref().is_some_and(|machine| machine.takes_rounds());
+        gains.then(|| Preparer { copy: self.copy.clone(), instance: self.instance })
+    }
+
     /// The fence; an error where another instance took over.
     async fn fence(&self) -> io::Result<tokio::sync::OwnedMutexGuard<u64>> {
         let current = self.copy.instance.clone().lock_owned().await;
@@ -527,10 +602,16 @@ impl<R: AsyncRuntime> StateMachine<R> {
         if is_passive {
             copy.store.log().uncache_before(entries[0].log_id.index);
         }
-        let offload = if copy.is_brief(&entries, most) { Offload::InPlace } else { copy.offload };
+        let is_prepared =
+            self.took <= SLOW_TOOK && copy.prepared().are_brief(copy.applied(), &entries);
+        let is_brief = is_prepared || copy.is_brief(&entries, most);
+        let offload = if is_brief { Offload::InPlace } else { copy.offload };
         let applied = offload.run_caught(move || copy.apply_all(&entries)).await;
         drop(fence);
         self.took = began.elapsed();
+        if !is_passive {
+            self.copy.note_appended();
+        }
         let replies = self.well(applied)?;
         for (responder, reply) in responders.into_iter().zip(replies) {
             if let Some(responder) = responder {

@@ -112,8 +112,9 @@ impl StoreBuilder<Config, SuiteLog, SuiteMachine, Made> for Ground {
             Journal { database: DatabaseId(1), replica: ReplicaId(1), sink: Arc::new(|_| {}) };
         let fault = Arc::new(CopyFault::new(journal, Arc::new(Notify::new())));
         let (log, state) = (copy(1), copy(2));
-        let store =
-            LogStore::new(log.log().clone(), Arc::new(|| None), fault.clone(), Offload::InPlace);
+        // The suite cuts entries that it has applied, which the log of a real copy refuses.
+        let unused = CopyState::open(None, log.clone(), fault.clone(), Offload::InPlace).unwrap();
+        let store = LogStore::new(log.log().clone(), unused, fault.clone(), Offload::InPlace);
         let machine: Arc<dyn Machine> = Arc::new(Nothing);
         let behind = state.log().clone();
         let copy_state =

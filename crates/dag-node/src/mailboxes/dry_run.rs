@@ -103,7 +103,6 @@ async fn evaluate(
     let (view, token, (_, term)) =
         (reading.view.clone(), reading.token, node.group(database)?.role());
     let apply = move || {
-        // The node's own watchers would be notified of changes that never happen.
         let machine = machine(database, &Arc::default());
         let (mut state, mut reply) = (overlay(&*view, &evaluation.writes), Bytes::new());
         for (number, command) in (1..).zip(&evaluation.commands).skip(evaluation.covered) {

@@ -55,8 +55,11 @@ impl Machine for MailboxMachine {
     ) -> Result<Effect, MachineFault> {
         let command = mailbox::Command::decode_from(command.clone()).map_err(fault)?;
         let applied = mailbox::apply_part(&View(view), at, part, &command).map_err(fault)?;
-        self.watchers.touch(self.database, &applied.writes);
         Ok(Effect { writes: applied.writes, reply: applied.response.encode_to_bytes() })
+    }
+
+    fn storing(&self, _last: LogId, writes: &[Write]) {
+        self.watchers.touch(self.database, writes);
     }
 
     fn bodies(&self, command: &Bytes) -> Vec<Row> {
