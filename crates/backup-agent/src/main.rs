@@ -1,0 +1,3 @@
+//! The backup agent.
+
+fn main() {}

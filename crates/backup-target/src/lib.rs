@@ -1,0 +1,1 @@
+//! Where the objects of a backup repository are stored.

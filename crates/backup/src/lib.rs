@@ -1,0 +1,1 @@
+//! The format of a backup repository, with its writer and its reader.
