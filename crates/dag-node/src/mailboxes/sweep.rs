@@ -89,9 +89,14 @@ pub(crate) async fn remove_expired_content(
         let until = database_time(group).map_err(unreadable)?.max(node.wall().0);
         while let Some(due_ms) = next_content_due(group, until).map_err(unreadable)? {
             let horizon = node.expiry_horizon().0;
-            if due_ms.saturating_sub(horizon) > EXPIRY_LAG_MAX_MS {
-                let text = "expiry is paused or lags behind the clock, so removed mail cannot be \
-                            erased yet; check both with `dagctl dag time`";
+            let lag_ms = due_ms.saturating_sub(horizon);
+            if lag_ms > EXPIRY_LAG_MAX_MS {
+                let (lag, limit) = (lag_ms / 1000, EXPIRY_LAG_MAX_MS / 1000);
+                let text = format!(
+                    "expiry is paused or lags behind the clock, so removed mail cannot be erased \
+                     for another {lag} s, and an erasure waits at most {limit} s; check both with \
+                     `dagctl dag time`"
+                );
                 let problem = Problem::new(Reason::CheckFailed, text).check("expiry-time");
                 return Err(problem.database(database).next("dagctl dag time"));
             }
