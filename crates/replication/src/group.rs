@@ -52,6 +52,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::MAX_COMMAND_BYTES;
 use crate::bodies::StateBodies;
+use crate::change_journal::ChangeJournals;
 use crate::command::Command;
 use crate::copy_store::OpenCopy;
 use crate::event::{Event, Journal, Role};
@@ -340,6 +341,7 @@ pub(crate) struct Surroundings {
     pub peers: Arc<crate::mux::Peers>,
     pub sink: crate::event::EventSink,
     pub node_room: Arc<Semaphore>,
+    pub journals: Arc<ChangeJournals>,
     pub stop: CancellationToken,
 }
 
@@ -365,8 +367,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             copy: Arc::downgrade(&copy),
         }));
         let (rounds, proposals) = machine.takes_rounds().then(mpsc::unbounded_channel).unzip();
-        let state =
-            CopyState::open((!spec.log_only).then_some(machine), copy, fault.clone(), offload)?;
+        let machine = (!spec.log_only).then_some(machine);
+        let state = CopyState::open(machine, copy, fault.clone(), offload, &around.journals)?;
         let link = Arc::new(GroupLink {
             database,
             generation: spec.generation,
@@ -487,6 +489,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.stop_instance().await;
         // The fence ends what the state machine's task may still be doing.
         let _ended: StateMachine<R> = self.inner.copy.next_instance().await;
+        self.inner.copy.pinned.close();
         self.inner.copy.forget_kept();
     }
 

@@ -20,6 +20,7 @@
 //! | [`registry`](Registry) | all groups of a node: start, stop, find the group of a frame |
 //! | [`group`](Group) | one copy: propose, read, mount, change members, transfer, status |
 //! | `log_store`, `state_machine`, `snapshot` | openraft's storage over a copy's directory |
+//! | [`pinned`](PinnedViews), `change_journal` | the views that a backup reads, and which keys changed between two of them |
 //! | [`gate`](ServingGate), [`gate_wire`] | the seam to the node's gate, and what gates say to each other |
 //! | [`reform`] | a copy becomes the first of a new generation, offline |
 //! | [`seeds`](SeedServer) | streams on which a copy's files are given to another node |
@@ -60,6 +61,7 @@ pub mod peer;
 
 mod ahead;
 mod bodies;
+mod change_journal;
 mod command;
 mod copy_store;
 mod event;
@@ -77,6 +79,7 @@ mod network;
 mod offload;
 mod options;
 mod overlay;
+mod pinned;
 pub mod reform;
 mod registry;
 mod replay;
@@ -94,6 +97,7 @@ mod types;
 mod wire;
 mod witness;
 
+pub use change_journal::Cursor;
 pub use command::Command;
 pub use copy_store::OpenCopy;
 pub use event::{Event, EventSink, GroupEvent, Role};
@@ -108,6 +112,7 @@ pub use offload::Offload;
 pub use openraft::AsyncRuntime;
 pub use options::{Options, Purge, Rounds};
 pub use overlay::{Changes, Overlay};
+pub use pinned::{PinnedView, PinnedViews};
 pub use registry::Registry;
 pub use replay::Replay;
 pub use rows::MEMBERSHIP_KEY;

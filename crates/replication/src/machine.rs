@@ -41,6 +41,12 @@ pub trait Machine: Send + Sync + 'static {
     /// Announces the writes of the committed entries up to `last`, just before they are stored as one batch.
     fn storing(&self, _last: LogId, _writes: &[Write]) {}
 
+    /// The first bytes of the keys whose changes are journaled for backups. If there are any, [`Machine::digest`] may
+    /// be called for every entry, and must be cheap.
+    fn journaled_tables(&self) -> &'static [u8] {
+        &[]
+    }
+
     /// The bodies that a command may store, as rows whose values are slices of it. It decides where bytes lie on
     /// the disk, never what a command does.
     fn bodies(&self, _command: &Bytes) -> Vec<Row> {

@@ -131,6 +131,7 @@ impl Registry {
         let around = Surroundings {
             node: registry.local().node,
             node_room: Arc::new(Semaphore::new(options.node_bytes)),
+            journals: Arc::default(),
             peers: Arc::new(Peers::new(dialer, options.snapshots_at_a_time)),
             options: Arc::new(options),
             registry,
@@ -178,6 +179,11 @@ impl Registry {
     /// All groups, by database.
     pub fn groups(&self) -> Vec<Group> {
         self.table.all()
+    }
+
+    /// From now on the copies journal which keys they change, in this much memory together.
+    pub fn journal_changes(&self, limit_bytes: usize) {
+        self.around.journals.set_limit(limit_bytes);
     }
 
     /// Sends a message about gates to another node. It may be lost, and nobody hears of that.

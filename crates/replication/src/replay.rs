@@ -73,7 +73,8 @@ impl Replay {
         if entries.is_empty() {
             return Err(MachineFault::new(format!("the log has no entry {}", self.next)));
         }
-        let (replies, _) = apply_batch(Some(machine), log, state, Seen::read(state)?, entries)?;
+        let (replies, _) =
+            apply_batch(Some(machine), log, state, Seen::read(state)?, entries, None)?;
         self.consumed += replies.len();
         self.next += replies.len() as u64;
         Ok(())

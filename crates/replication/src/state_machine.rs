@@ -43,6 +43,7 @@ use tokio::time::Instant;
 
 use self::preparer::Preparer;
 use crate::ahead::{PreparedEntries, PreparedEntry};
+use crate::change_journal::{ChangeJournal, ChangeJournals, Cursor};
 use crate::copy_store::OpenCopy;
 use crate::event::Event;
 use crate::fault::CopyFault;
@@ -50,6 +51,7 @@ use crate::log_store::LogConsumer;
 use crate::machine::{Effect, Machine, MachineFault};
 use crate::offload::Offload;
 use crate::overlay::Overlay;
+use crate::pinned::{PinnedView, PinnedViews};
 use crate::rows;
 use crate::snapshot::{Snapshot, SnapshotContent};
 use crate::types::{
@@ -119,6 +121,9 @@ pub(crate) struct CopyState {
     seen: watch::Sender<Seen>,
     /// The state at the last mark that asked for it.
     kept: Mutex<Option<Kept>>,
+    /// The views that backups read.
+    pub pinned: PinnedViews,
+    changes: Arc<ChangeJournal>,
     /// The instance that may apply. Held while a batch is applied.
     instance: Arc<tokio::sync::Mutex<u64>>,
     /// Used only under the fence.
@@ -155,12 +160,14 @@ impl CopyState {
         store: Arc<OpenCopy>,
         fault: Arc<CopyFault>,
         offload: Offload,
+        journals: &Arc<ChangeJournals>,
     ) -> Result<Arc<Self>, MachineFault> {
         let seen = Seen::read(&*store.state())?;
         let seen = watch::Sender::new(seen);
         let instance = Arc::default();
         let kept = Mutex::default();
         let (prepared, appended) = Default::default();
+        let tables = machine.as_ref().map(|it| it.journaled_tables()).unwrap_or_default();
         Ok(Arc::new(Self {
             machine,
             store,
@@ -168,6 +175,8 @@ impl CopyState {
             offload,
             seen,
             kept,
+            pinned: PinnedViews::default(),
+            changes: Arc::new(journals.open(tables)),
             instance,
             prepared,
             appended,
@@ -245,8 +254,16 @@ impl CopyState {
         Some(kept.view.clone())
     }
 
-    /// Lets go of a kept state that nobody has used for a while.
+    /// Pins the state as it is now.
+    pub fn pin_view(&self, id: u64) -> Result<Arc<PinnedView>, MachineFault> {
+        let machine = self.machine.as_deref();
+        let machine = machine.ok_or_else(|| MachineFault::new("a witness has no state"))?;
+        self.pinned.pin(id, || self.view(), machine, self.changes.clone())
+    }
+
+    /// Lets go of the kept state and the pinned views that nobody has used for a while.
     pub fn expire_kept(&self) {
+        self.pinned.expire();
         let mut kept = self.kept();
         let over =
             |kept: &mut Kept| kept.used.elapsed() >= KEPT_IDLE || kept.since.elapsed() >= KEPT_MAX;
@@ -255,9 +272,11 @@ impl CopyState {
         }
     }
 
-    /// Lets go of a kept state: its files are about to be replaced, or closed.
+    /// Lets go of everything that is kept of the state: its files are about to be replaced, or closed.
     pub fn forget_kept(&self) {
         *self.kept() = None;
+        self.pinned.end_all();
+        self.changes.clear();
     }
 
     fn kept(&self) -> MutexGuard<'_, Option<Kept>> {
@@ -290,16 +309,22 @@ impl CopyState {
         let mut replies = Vec::with_capacity(entries.len());
         while replies.len() < entries.len() {
             let rest = &entries[replies.len()..];
+            let journal = Some(&*self.changes).filter(|journal| journal.is_recording());
             let prepared = self.prepared().take(self.applied(), &rest[0]);
             if let Some(PreparedEntry { entry, changes, reply }) = prepared {
-                let at = log_id(&entry.log_id);
-                store_batch(machine, self.store.log(), &*store, at, changes.into_writes())?;
+                let (at, writes) = (log_id(&entry.log_id), changes.into_writes());
+                if let Some(journal) = journal {
+                    let start = cursor(machine, &*store, self.applied());
+                    journal.record(Vec::from_iter(start), at, &writes);
+                }
+                store_batch(machine, self.store.log(), &*store, at, writes)?;
                 replies.push(reply);
                 self.seen.send_modify(|seen| seen.applied = Some(at));
                 continue;
             }
             let before = self.seen.borrow().clone();
-            let (more, seen) = apply_batch(machine, self.store.log(), &*store, before, rest)?;
+            let (more, seen) =
+                apply_batch(machine, self.store.log(), &*store, before, rest, journal)?;
             replies.extend(more);
             self.seen.send_replace(seen);
         }
@@ -398,24 +423,40 @@ pub(crate) fn apply_batch(
     store: &dyn StateStore,
     seen: Seen,
     entries: &[RaftEntry],
+    journal: Option<&ChangeJournal>,
 ) -> Result<(Vec<Reply>, Seen), MachineFault> {
     let expected = seen.applied.map_or(0, |applied| applied.index + 1);
     assert_eq!(entries[0].log_id.index, expected, "entries are applied in order, without a gap");
     let entries = &entries[..entries.len().min(BATCH_ENTRIES)];
     let view = Overlay::new(store, entries.iter().map(commands).sum());
     let mut batch = Batch { machine, view, seen };
-    let mut replies = Vec::new();
+    let (mut replies, mut starts, mut before) = (Vec::new(), Vec::new(), batch.seen.applied);
     for entry in entries {
+        starts.extend(journal.and_then(|_| cursor(machine, &batch.view, before)));
         replies.push(batch.apply(entry)?);
+        before = Some(log_id(&entry.log_id));
         if batch.view.is_full() {
             break;
         }
     }
     let last = log_id(&entries[replies.len() - 1].log_id);
     let Batch { view, mut seen, .. } = batch;
-    store_batch(machine, log, store, last, view.into_writes())?;
+    let writes = view.into_writes();
+    if let Some(journal) = journal {
+        journal.record(starts, last, &writes);
+    }
+    store_batch(machine, log, store, last, writes)?;
     seen.applied = Some(last);
     Ok((replies, seen))
+}
+
+/// The cursor of a state that has applied `at`. A digest that cannot be read only leaves a gap in the journal.
+fn cursor(
+    machine: Option<&dyn Machine>,
+    state: &dyn StateRead,
+    at: Option<LogId>,
+) -> Option<Cursor> {
+    Some(Cursor { at: at?, digest: machine?.digest(state).ok()? })
 }
 
 /// Writes the effects of the committed entries up to `last` together with that position.
@@ -545,9 +586,9 @@ pub(crate) struct StateMachine<R> {
 }
 
 impl<R: AsyncRuntime> StateMachine<R> {
-    /// The task that prepares entries for this instance. Only mailbox databases gain from one.
+    /// The task that prepares entries for this instance. The control group has no use for one.
     pub fn preparer(&self) -> Option<Preparer> {
-        let gains = self.copy.machine.as_ref().is_some_and(|machine| machine.takes_rounds());
+        let gains = self.copy.machine.as_ref().is_some_and(|machine| machine.needs_mount());
         gains.then(|| Preparer { copy: self.copy.clone(), instance: self.instance })
     }
 
@@ -573,8 +614,9 @@ impl<R: AsyncRuntime> StateMachine<R> {
     /// Takes the state away and waits until nobody uses it: its files are about to be replaced.
     async fn end_uses(&self) -> io::Result<()> {
         let store = self.copy.store();
-        self.copy.forget_kept();
+        // In this order, so that no view of the old state can be pinned afterwards.
         store.take_away();
+        self.copy.forget_kept();
         let mut patience = Instant::now() + USES_PATIENCE;
         while store.in_use() {
             // Taking space back is a use that ends by itself, however long it takes.

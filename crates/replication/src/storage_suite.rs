@@ -113,12 +113,15 @@ impl StoreBuilder<Config, SuiteLog, SuiteMachine, Made> for Ground {
         let fault = Arc::new(CopyFault::new(journal, Arc::new(Notify::new())));
         let (log, state) = (copy(1), copy(2));
         // The suite cuts entries that it has applied, which the log of a real copy refuses.
-        let unused = CopyState::open(None, log.clone(), fault.clone(), Offload::InPlace).unwrap();
+        let unused =
+            CopyState::open(None, log.clone(), fault.clone(), Offload::InPlace, &Arc::default())
+                .unwrap();
         let store = LogStore::new(log.log().clone(), unused, fault.clone(), Offload::InPlace);
         let machine: Arc<dyn Machine> = Arc::new(Nothing);
         let behind = state.log().clone();
         let copy_state =
-            CopyState::open(Some(machine), state, fault.clone(), Offload::InPlace).unwrap();
+            CopyState::open(Some(machine), state, fault.clone(), Offload::InPlace, &Arc::default())
+                .unwrap();
         let inner = copy_state.next_instance().await;
         let log = SuiteLog { store, log: log.log().clone(), _copy: log };
         Ok((Made { volume, fault }, log, SuiteMachine { inner, copy: copy_state, log: behind }))

@@ -23,6 +23,7 @@ use super::{
 use crate::command::Command;
 use crate::event::Role;
 use crate::machine::MachineFault;
+use crate::pinned::{PinnedView, PinnedViews};
 use crate::state_machine::DigestAt;
 use crate::types::Member;
 
@@ -71,6 +72,16 @@ impl Group {
     /// mark whose number ends with [`KEEP_STATE`](crate::KEEP_STATE).
     pub fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>> {
         self.0.kept_view(index)
+    }
+
+    /// Pins the state as it is now, for a reader that finds it again by this id. May wait for the disk.
+    pub fn pin_view(&self, id: u64) -> Result<Arc<PinnedView>, MachineFault> {
+        self.0.pin_view(id)
+    }
+
+    /// The views that are pinned.
+    pub fn pinned_views(&self) -> &PinnedViews {
+        self.0.pinned_views()
     }
 
     /// The digests at the last marks, to be compared with those of other copies.
@@ -291,6 +302,8 @@ trait Calls: Send + Sync {
     fn last(&self) -> Option<LogId>;
     fn view(&self) -> Arc<dyn StateRead>;
     fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>>;
+    fn pin_view(&self, id: u64) -> Result<Arc<PinnedView>, MachineFault>;
+    fn pinned_views(&self) -> &PinnedViews;
     fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault>;
     fn is_voter(&self, replica: ReplicaId) -> bool;
     fn leader(&self) -> Option<LeaderHint>;
@@ -342,6 +355,14 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn kept_view(&self, index: u64) -> Option<Arc<dyn StateRead>> {
         Self::kept_view(self, index)
+    }
+
+    fn pin_view(&self, id: u64) -> Result<Arc<PinnedView>, MachineFault> {
+        self.inner.copy.pin_view(id)
+    }
+
+    fn pinned_views(&self) -> &PinnedViews {
+        &self.inner.copy.pinned
     }
 
     fn digest_marks(&self) -> Result<Vec<DigestAt>, MachineFault> {

@@ -38,9 +38,15 @@ pub const PANIC: &str = "panic";
 #[derive(Clone, Default)]
 pub struct Values {
     held: Arc<(Mutex<bool>, Condvar)>,
+    computed: Arc<Mutex<Vec<String>>>,
 }
 
 impl Values {
+    /// How often the effect of a command with this key was computed.
+    pub fn computations(&self, key: &str) -> usize {
+        self.computed.lock().unwrap().iter().filter(|computed| *computed == key).count()
+    }
+
     /// From now on applying waits.
     pub fn hold(&self) {
         *self.held.0.lock().unwrap() = true;
@@ -68,6 +74,7 @@ impl Machine for Values {
         self.wait();
         let (key, value) = command[1..].split_at(usize::from(command[0]));
         let key = std::str::from_utf8(key).expect("keys are text");
+        self.computed.lock().unwrap().push(key.to_owned());
         if key == POISON {
             return Err(MachineFault::new("poison"));
         }
@@ -76,6 +83,10 @@ impl Machine for Values {
         let write = Write::Put { key: state_key(key).into(), value };
         let reply = Bytes::copy_from_slice(&at.index.to_be_bytes());
         Ok(Effect { writes: vec![write], reply })
+    }
+
+    fn journaled_tables(&self) -> &'static [u8] {
+        &[0x80]
     }
 
     fn digest(&self, view: &dyn StateRead) -> Result<[u8; 16], MachineFault> {

@@ -7,6 +7,7 @@ mod closed_gate;
 mod cluster;
 mod machine;
 
+mod ahead;
 mod cut;
 mod entries;
 mod faults;
@@ -14,6 +15,7 @@ mod gate;
 mod kept;
 mod life;
 mod members;
+mod pinned;
 mod quarantine;
 mod refusals;
 mod snapshot;

@@ -7,7 +7,7 @@ use replication::{Event, Group, LogLimit, Purge, Retention};
 
 use crate::cluster::{Cluster, DB, Ground, until};
 
-fn eager_purge() -> replication::Options {
+pub fn eager_purge() -> replication::Options {
     let purge = Purge {
         keep_bytes: u64::MAX,
         awaits_retention: false,
@@ -20,7 +20,7 @@ fn eager_purge() -> replication::Options {
 }
 
 /// Writes until the log of every living copy begins behind what node `lagging` has.
-async fn purge_beyond(cluster: &Cluster, lagging: u64, has: u64) {
+pub async fn purge_beyond(cluster: &Cluster, lagging: u64, has: u64) {
     for round in 0..60 {
         cluster.put(&format!("{round}"), &[round as u8; 20_000]).await;
     }
@@ -37,7 +37,7 @@ async fn purge_beyond(cluster: &Cluster, lagging: u64, has: u64) {
 }
 
 /// The new state is seen a moment before its event is told.
-async fn is_given_a_state(cluster: &Cluster, id: u64) {
+pub async fn is_given_a_state(cluster: &Cluster, id: u64) {
     until("a state was put in place", || {
         cluster.life(id).told(|event| matches!(event, Event::Installed { .. }))
     })
