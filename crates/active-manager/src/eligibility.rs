@@ -200,6 +200,7 @@ mod tests {
             losses: vec![],
             merges: vec![],
             access: Default::default(),
+            backups: vec![],
             next_replica: 9,
             next_database: 16,
         };

@@ -11,6 +11,7 @@ use prost::Message;
 
 use crate::control::access::{AccessEntry, ChangeAccess};
 use crate::control::audit::{NoteEvents, NotedEvent};
+use crate::control::backup::{BackupRecord, Drill, ForgetBackup, NoteBackup, Progress};
 use crate::control::command::SetAddresses;
 use crate::control::command::*;
 use crate::control::definition::{NodeDefinition, example};
@@ -28,6 +29,7 @@ fn creation() -> CreateDag {
     let definition = example("A1 A2 B3 B4 C5w");
     let founder = |node: &NodeDefinition| Founder { node: node.node, store: sixteen(node.node) };
     CreateDag {
+        restoring: false,
         dag: sixteen(7),
         founders: definition.nodes.iter().map(founder).collect(),
         definition: Some(definition),
@@ -62,6 +64,7 @@ fn orders() -> Vec<Order> {
         preferred_active: Some(2),
     };
     let create = CreateDatabase {
+        holding: false,
         survive: 0,
         request_id: "c1".into(),
         name: "DB1".into(),
@@ -123,6 +126,19 @@ fn orders() -> Vec<Order> {
             boot_counter: 2,
             peer_address: "10.1.0.1:1".into(),
             ..SetAddresses::default()
+        }),
+        Order::NoteBackup(NoteBackup {
+            record: BackupRecord {
+                repository: "r".into(),
+                progress: Some(Progress { serial: 1, reported_ms: NOW, ..Progress::default() }),
+                drill: Some(Drill { reported_ms: NOW, ..Drill::default() }),
+            },
+            only_if_known: false,
+        }),
+        Order::ForgetBackup(ForgetBackup { repository: "r".into() }),
+        Order::SetRestoring(crate::control::command::SetRestoring {
+            restoring: true,
+            directory_complete: true,
         }),
         Order::EndOperation(EndOperation { operation: 1, ending: 1, outcome: "done".into() }),
     ]
@@ -188,7 +204,11 @@ fn an_entry_of_the_directory_that_can_be_read_never_stops_a_copy() {
         })
     };
     let confirm = Order::Confirm(Confirm { request_id: "r1".into(), mailbox: sixteen(5) });
-    let orders = [reserve("r1", "ann@example.org"), confirm, reserve("r2", "bob@example.org")];
+    let addresses = vec!["ann@example.org".into(), "cat@example.org".into()];
+    let placed = directory::PlacedMailbox { mailbox: sixteen(6), addresses, ..Default::default() };
+    let place = Order::Place(directory::Place { database: 17, mailboxes: vec![placed] });
+    let orders =
+        [reserve("r1", "ann@example.org"), confirm, reserve("r2", "bob@example.org"), place];
     let mut state = State::default();
     let mut samples = Vec::new();
     for order in orders {

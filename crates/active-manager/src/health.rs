@@ -2,7 +2,9 @@
 //! Exchange administrator knows; the others are about what Exchange does not have.
 
 pub mod advice;
+mod backups;
 pub mod clocks;
+mod restores;
 mod restrictions;
 
 use alloc::format;
@@ -66,6 +68,10 @@ pub enum Code {
     NoFailoverTarget,
     NodeBlocked,
     ErasureOverdue,
+    BackupBehind,
+    BackupIncomplete,
+    BackupDrillFailed,
+    RestoreUnfinished,
 }
 
 impl Code {
@@ -102,12 +108,16 @@ impl Code {
                 | Self::NoFailoverTarget
                 | Self::NodeBlocked
                 | Self::ErasureOverdue
+                | Self::BackupBehind
+                | Self::BackupIncomplete
+                | Self::BackupDrillFailed
+                | Self::RestoreUnfinished
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 41] = [
+pub const CODES: [(Code, &str, &str); 45] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -303,6 +313,29 @@ pub const CODES: [(Code, &str, &str); 41] = [
         "if the block is no longer needed, run `dagctl node allow NODE`",
     ),
     (Code::ErasureOverdue, "ERASURE_OVERDUE", "run `dagctl db erase DB --apply`"),
+    (
+        Code::BackupBehind,
+        "BACKUP_BEHIND",
+        "check the log of holdfast-backup; if the repository is no longer used, run `dagctl \
+         backup forget REPOSITORY`",
+    ),
+    (
+        Code::BackupIncomplete,
+        "BACKUP_INCOMPLETE",
+        "run `dagctl backup status` on the agent's machine to see what is affected; a first \
+         backup may just need more time",
+    ),
+    (
+        Code::BackupDrillFailed,
+        "BACKUP_DRILL_FAILED",
+        "fix the cause, and run `dagctl backup drill` again",
+    ),
+    (
+        Code::RestoreUnfinished,
+        "RESTORE_UNFINISHED",
+        "no action is needed while the restore is running; if it was interrupted, run the same \
+         command again",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -375,6 +408,8 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     found.extend(restrictions::blocked_nodes(state));
     found.extend(of_witness_disk(state, reports));
     found.extend(clocks::findings(state, reports));
+    found.extend(backups::findings(state, reports));
+    found.extend(restores::finding(state));
     for forgotten in maintenance::forgotten(state, reports.at_ms) {
         found.push(Finding {
             code: Code::ForgottenByPeople,

@@ -10,9 +10,11 @@
 //! | `layout` | sites, the witness, the control group's voters, hosts, timeouts |
 //! | `databases` | copies, voters, preferences, where each could become active |
 //! | `settings` | maxima, blocks, balancing, limits, operations that never end |
+//! | `backups` | whether there is one, its lock, its drills |
 //! | `callers` | what front ends call |
 //! | `nodes` | what nodes said of themselves: versions, listeners, clocks, disks |
 
+mod backups;
 mod callers;
 mod databases;
 mod layout;
@@ -53,6 +55,9 @@ pub enum Code {
     NoMaximum,
     NodeBlocked,
     NoRetention,
+    NoBackup,
+    BackupNotLocked,
+    BackupNotDrilled,
     BalancingOff,
     ShortMoveBlock,
     QueueLimitHigh,
@@ -79,7 +84,7 @@ impl Code {
 }
 
 /// Every code, its name, and what follows from it. `docs/lint.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 32] = [
+pub const CODES: [(Code, &str, &str); 35] = [
     (
         Code::FewControlVoters,
         "FEW_CONTROL_VOTERS",
@@ -165,6 +170,21 @@ pub const CODES: [(Code, &str, &str); 32] = [
          snapshot has it",
     ),
     (
+        Code::NoBackup,
+        "NO_BACKUP",
+        "ransomware, a stolen operator key or a bug reaches every copy and every snapshot",
+    ),
+    (
+        Code::BackupNotLocked,
+        "BACKUP_NOT_LOCKED",
+        "an intruder on the agent's machine can delete the backup",
+    ),
+    (
+        Code::BackupNotDrilled,
+        "BACKUP_NOT_DRILLED",
+        "a lost key or a corrupt repository would only be noticed when a restore is needed",
+    ),
+    (
         Code::BalancingOff,
         "BALANCING_OFF",
         "after a failover, databases stay where they are until an operator moves them",
@@ -240,6 +260,7 @@ pub fn lint(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     lint.layout();
     lint.databases();
     lint.settings();
+    lint.backups();
     lint.nodes();
     let mut found = lint.found;
     found.sort_by_key(|finding| (finding.code, finding.database, finding.node));

@@ -6,6 +6,7 @@ use alloc::vec;
 use dag_types::{DagVersion, Millis};
 
 use super::*;
+use crate::control::backup::{BackupRecord, Drill, NoteBackup, Progress};
 use crate::control::command::{
     BeginOperation, CopySuspension, NodeOrder, PlaceControlVoters, RemoveCopy, SetNodePolicy,
 };
@@ -22,8 +23,18 @@ fn tidy(shape: &str, names: &[&str]) -> Scene {
     for node in nodes {
         limit(&mut scene, node, 10);
     }
+    back_up(&mut scene);
     set(&mut scene, |settings| settings.retention_ms = Settings::RETENTION_MS);
     scene
+}
+
+fn back_up(scene: &mut Scene) {
+    let record = BackupRecord {
+        repository: "r".into(),
+        progress: Some(Progress { locked: true, ..Progress::default() }),
+        drill: Some(Drill { passed: true, reported_ms: scene.now, ..Drill::default() }),
+    };
+    scene.done(Order::NoteBackup(NoteBackup { record, only_if_known: false }));
 }
 
 fn limit(scene: &mut Scene, node: u64, maximum: u32) {
@@ -70,9 +81,10 @@ fn a_sound_layout_has_no_findings() {
 }
 
 #[test]
-fn two_servers_and_a_witness_pass_as_they_are_created_unless_the_witness_is_far() {
+fn two_servers_and_a_witness_pass_with_a_backup_unless_the_witness_is_far() {
     let to_fix = |round_trip_us: Option<u64>| {
         let mut scene = Scene::of_version(3, "A1 A2 B3w", &["DB1"]);
+        back_up(&mut scene);
         for node in [1, 2] {
             scene.node(node).round_trips_us.extend(round_trip_us.map(|us| (NodeId(3), us)));
         }
@@ -126,7 +138,7 @@ fn a_site_that_holds_the_control_majority_is_named_once() {
 
 #[test]
 fn every_other_code_has_a_world_that_shows_it_alone() {
-    let worlds: [(Code, fn(&mut Scene)); 20] = [
+    let worlds: [(Code, fn(&mut Scene)); 26] = [
         (Code::SharedHost, |scene| {
             let host = scene.control.nodes[0].peer_address.replace(":1", ":9");
             scene.control.nodes[1].peer_address = host;
@@ -176,6 +188,16 @@ fn every_other_code_has_a_world_that_shows_it_alone() {
         (Code::NoMaximum, |scene| limit(scene, 2, 0)),
         (Code::NodeBlocked, |scene| block(scene, 4)),
         (Code::NoRetention, |scene| set(scene, |settings| settings.retention_ms = 0)),
+        (Code::NoBackup, |scene| scene.control.backups.clear()),
+        (Code::NoBackup, |scene| scene.control.backups[0].progress = None),
+        (Code::BackupNotLocked, |scene| {
+            scene.control.backups[0].progress = Some(Progress::default());
+        }),
+        (Code::BackupNotDrilled, |scene| scene.control.backups[0].drill = None),
+        (Code::BackupNotDrilled, |scene| {
+            scene.control.backups[0].drill.as_mut().unwrap().passed = false;
+        }),
+        (Code::BackupNotDrilled, |scene| scene.reports.at_ms += 36 * 86_400_000),
         (Code::BalancingOff, |scene| set(scene, |settings| settings.auto_balance = false)),
         (Code::ShortMoveBlock, |scene| set(scene, |settings| settings.move_block_ms = 59_999)),
         (Code::QueueLimitHigh, |scene| set(scene, |settings| settings.replay_queue_max = 10_001)),
@@ -245,4 +267,9 @@ fn a_missing_retention_period_is_no_finding_while_it_cannot_be_set() {
     let scene = Scene::of_version(2, SOUND, &["DB1"]);
     assert_eq!(scene.control.settings.retention_ms, 0);
     assert!(!codes(&scene).contains(&Code::NoRetention));
+}
+
+#[test]
+fn a_missing_backup_is_no_finding_while_none_can_be_taken() {
+    assert!(!codes(&Scene::of_version(2, SOUND, &["DB1"])).contains(&Code::NoBackup));
 }

@@ -12,6 +12,7 @@ use dag_types::{
 };
 
 use crate::control::DatabaseRecord;
+use crate::control::backup::BackupRecord;
 use crate::old_copy::OldCopyReport;
 
 /// One copy of one database.
@@ -195,6 +196,8 @@ pub struct ControlReport {
 pub struct Reports {
     /// Milliseconds since 1970.
     pub at_ms: u64,
+    /// What the nodes have heard from backup agents, which may be newer than the control log.
+    pub backups: Vec<BackupRecord>,
     /// The time that expiry uses, if it is known.
     pub steady_time: Option<Millis>,
     /// The times of the databases whose active copies find them to be in the future.

@@ -42,6 +42,7 @@ impl Scene {
         let definition = example(shape);
         let founder = |node: u64| Founder { node, store: store(node) };
         let creation = CreateDag {
+            restoring: false,
             dag: vec![7; 16].into(),
             founders: definition.nodes.iter().map(|node| founder(node.node)).collect(),
             activation: vec![8; 16].into(),
@@ -152,6 +153,7 @@ impl Scene {
         self.reports = Reports {
             at_ms: self.now,
             steady_time: None,
+            backups: vec![],
             future_times: Default::default(),
             control: ControlReport { leader: Some(NodeId(1)), term: self.term },
             nodes: self.control.nodes.iter().map(node).collect(),

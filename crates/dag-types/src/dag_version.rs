@@ -50,6 +50,8 @@ impl DagVersion {
     pub const COMPRESSION: Self = Self(3);
     /// A copy whose entries were purged from the log asks only for the rows that it lacks.
     pub const CATCH_UP_BY_DIFFERENCE: Self = Self(3);
+    /// The role `backup` can be granted, and the control log records the reports of backups.
+    pub const BACKUP: Self = Self(3);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

@@ -21,11 +21,13 @@ pub enum Role {
     Viewer = 6,
     /// A member of the DAG. It follows from the certificate's addresses, and is never granted.
     Node = 7,
+    /// Reads all mail for a backup, and changes none. From DAG version 3.
+    Backup = 8,
 }
 
 impl Role {
     /// Of several roles that allow a call, the first in this order is the one that it is made in.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Operator,
         Self::Support,
         Self::Mail,
@@ -34,6 +36,7 @@ impl Role {
         Self::Creator,
         Self::Viewer,
         Self::Node,
+        Self::Backup,
     ];
 
     /// As people write it.
@@ -47,6 +50,7 @@ impl Role {
             Self::Creator => "creator",
             Self::Viewer => "viewer",
             Self::Node => "node",
+            Self::Backup => "backup",
         }
     }
 
@@ -64,7 +68,7 @@ impl Roles {
     /// The empty set.
     pub const NONE: Self = Self(0);
     /// All that can be granted.
-    pub const GRANTABLE: Self = Self((1 << Role::Node as u32) - 1);
+    pub const GRANTABLE: Self = Self(Self::of(&Role::ALL).0 & !(1 << Role::Node as u32));
     /// Those of programs that handle mail.
     pub const FRONT_END: Self = Self::of(&[Role::Mail, Role::Delivery, Role::Creator]);
 

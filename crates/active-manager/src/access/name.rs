@@ -106,7 +106,9 @@ impl Name {
     pub fn possible_roles(&self) -> Roles {
         match (self.0 == ANONYMOUS, self.is_of_clients()) {
             (true, _) => Roles::FRONT_END,
-            (false, true) => Roles::GRANTABLE.without(Roles::of(&[Role::Operator, Role::Viewer])),
+            (false, true) => {
+                Roles::GRANTABLE.without(Roles::of(&[Role::Operator, Role::Viewer, Role::Backup]))
+            }
             (false, false) => Roles::GRANTABLE,
         }
     }

@@ -5,12 +5,12 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::{LogId, Mutant, Role, Roles, StateView};
+use dag_types::{DagVersion, LogId, Mutant, Role, Roles, StateView};
 
 use super::apply::Verdict;
 use super::audit;
 use super::command::Command;
-use super::record::{AuditRow, text_key};
+use super::record::{AuditRow, DAG, DagRecord, text_key};
 use super::response::FailedCheck;
 use crate::access::{Grant, Name};
 use crate::change::{Change, Fault, read, read_table};
@@ -172,11 +172,14 @@ pub fn plan<V: StateView>(
     if let Some(failed) = malformed(order) {
         return Ok(Err(failed));
     }
+    let dag = read::<V, DagRecord>(view, DAG, "the DAG's record")?.unwrap_or_default();
+    let unknown =
+        if dag.version() < DagVersion::BACKUP { Role::Backup.into() } else { Roles::NONE };
     let mut records: BTreeMap<&str, (GrantRecord, GrantRecord)> = BTreeMap::new();
     for entry in &order.entries {
         let stored = record(&entry.name)?;
         let (_, after) = records.entry(&entry.name).or_insert((stored.clone(), stored));
-        if let Err(failed) = change_one(after, who, order.change(), Roles(entry.roles)) {
+        if let Err(failed) = change_one(after, who, order.change(), Roles(entry.roles), unknown) {
             return Ok(Err(failed));
         }
     }
@@ -202,14 +205,16 @@ fn malformed(order: &ChangeAccess) -> Option<FailedCheck> {
     Some(FailedCheck::new("names", "access", format!("a name of {bytes} bytes"), "a name"))
 }
 
+/// `unknown`: the roles that came with a later DAG version.
 fn change_one(
     record: &mut GrantRecord,
     who: &str,
     change: AccessChange,
     roles: Roles,
+    unknown: Roles,
 ) -> Result<(), FailedCheck> {
     let name = record.name.clone();
-    let possible = Name::stored(name.clone()).possible_roles();
+    let possible = Name::stored(name.clone()).possible_roles().without(unknown);
     match change {
         AccessChange::Grant if roles.is_empty() || !roles.without(possible).is_empty() => {
             let needed = format!("some of {possible}");

@@ -62,6 +62,17 @@ fn whoever_was_revoked_changes_nothing_unless_settings_name_them() {
 }
 
 #[test]
+fn the_role_backup_needs_version_3_and_a_name_that_reaches_the_listener_for_operators() {
+    assert_eq!(enforced().refused(of(Grant, "vault", &[Role::Backup])), "role-possible");
+    let mut scene = Scene::of_version(3, "A1", &[]);
+    scene.done(of(Grant, "ann", &[Role::Operator]));
+    scene.done(of(Grant, "vault", &[Role::Backup]));
+    for name in ["clients/vault", "anonymous"] {
+        assert_eq!(scene.refused(of(Grant, name, &[Role::Backup])), "role-possible");
+    }
+}
+
+#[test]
 fn an_order_is_carried_out_whole_or_not_at_all() {
     let mut scene = enforced();
     scene.done(of(Block, "eve", &[]));

@@ -27,7 +27,7 @@ use super::state::ControlState;
 use super::{
     access, apply_activation as activation, apply_addresses, apply_joining as joining,
     apply_members as members, apply_operation as operation, apply_reform as reform, apply_removal,
-    apply_seed as seed, apply_site as site, apply_version, apply_witness, audit, merge,
+    apply_seed as seed, apply_site as site, apply_version, apply_witness, audit, backup, merge,
 };
 use crate::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
 use crate::check::refusal;
@@ -80,6 +80,9 @@ pub fn apply<V: StateView>(
         Order::ChangeAccess(order) => access::apply(&mut change, at, command, order)?,
         Order::NoteEvents(order) => audit::note_events(&mut change, at, order)?,
         Order::SetAddresses(order) => apply_addresses::set(&mut change, order)?,
+        Order::NoteBackup(order) => backup::note(&mut change, order)?,
+        Order::ForgetBackup(order) => backup::forget(&mut change, order)?,
+        Order::SetRestoring(order) => super::apply_restoring::set(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };
     let response = match verdict {
@@ -107,7 +110,7 @@ pub(super) enum Verdict {
     Done(Outcome),
     /// An equal command did it before: nothing is changed, and the audit has its row already.
     AlreadyDone(Outcome),
-    /// It changed something, and has written its rows of the audit itself.
+    /// It changed something, and has written its rows of the audit itself, if it has any.
     Audited,
     Refused(Rejection),
 }
@@ -196,6 +199,8 @@ fn put_dag<V: StateView>(
             database_timeouts: definition.database_timeouts,
             control_timeouts: definition.control_timeouts,
             version: order.version,
+            restoring: order.restoring,
+            directory_complete: false,
         },
     );
     change.put(
@@ -399,6 +404,7 @@ fn create_database<V: StateView>(
     counters.next_database += 1;
     let mut database =
         database_record(id, &order.name, command.at_ms, placed, &state.nodes, &mut counters);
+    database.holding = order.holding;
     if state.dag.version() >= DagVersion::WITNESS_VOTES {
         apply_witness::equip(&mut database, order.survive(), &state.nodes, &mut counters);
         if let Some(check) = refusal(&layout::checks(&state, &database), &order.name) {

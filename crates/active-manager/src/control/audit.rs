@@ -224,7 +224,16 @@ fn audited(order: &Order) -> (&'static str, String) {
             (order.change().verb(), names.chain(more).collect::<Vec<String>>().join(", "))
         }
         Order::NoteEvents(order) => ("note events", format!("node {}", order.node)),
+        Order::SetRestoring(order) => match (order.restoring, order.directory_complete) {
+            (true, false) => ("begin restore", "dag".into()),
+            (true, true) => ("restore directory", "dag".into()),
+            (false, _) => ("end restore", "dag".into()),
+        },
         Order::SetAddresses(order) => ("set addresses", format!("node {}", order.node)),
+        Order::NoteBackup(order) => {
+            ("note backup", format!("repository {}", order.record.repository))
+        }
+        Order::ForgetBackup(order) => ("forget backup", format!("repository {}", order.repository)),
         Order::NoteSnapshot(order) => {
             let action = match order.what() {
                 SnapshotNote::Unspecified => "note snapshot",

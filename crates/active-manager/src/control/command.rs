@@ -9,6 +9,7 @@ use dag_types::{Boot, GrantId, Lineage, NodeId, StoreId};
 use super::access::ChangeAccess;
 use super::activation::{ActivationPolicy, MoveCause, Settings};
 use super::audit::NoteEvents;
+use super::backup::{ForgetBackup, NoteBackup};
 use super::definition::{Definition, NodeDefinition};
 use super::merge::MergeResult;
 use super::operation::OperationKind;
@@ -39,7 +40,7 @@ pub struct Command {
     #[prost(
         oneof = "Order",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
-                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92"
+                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110"
     )]
     pub order: Option<Order>,
 }
@@ -182,6 +183,26 @@ pub enum Order {
     /// A node has other addresses, by an operator's word.
     #[prost(message, tag = "92")]
     SetAddresses(SetAddresses),
+    /// A restore from a backup starts, advances or ends. From DAG version 3.
+    #[prost(message, tag = "110")]
+    SetRestoring(SetRestoring),
+    /// A backup agent or a drill has reported. From DAG version 3.
+    #[prost(message, tag = "100")]
+    NoteBackup(NoteBackup),
+    /// A repository is no longer used. From DAG version 3.
+    #[prost(message, tag = "101")]
+    ForgetBackup(ForgetBackup),
+}
+
+/// See [`Order::SetRestoring`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetRestoring {
+    /// See [`DagRecord::restoring`](super::DagRecord::restoring).
+    #[prost(bool, tag = "1")]
+    pub restoring: bool,
+    /// See [`DagRecord::directory_complete`](super::DagRecord::directory_complete).
+    #[prost(bool, tag = "2")]
+    pub directory_complete: bool,
 }
 
 /// See [`Order::SetAddresses`]. An empty address stays as it is.
@@ -844,6 +865,9 @@ pub struct CreateDag {
     /// The version that all founders can read; 0: the first. A founder that knows only that one never sees this.
     #[prost(uint32, tag = "5")]
     pub version: u32,
+    /// The DAG is created in order to be restored from a backup. From DAG version 3.
+    #[prost(bool, tag = "6")]
+    pub restoring: bool,
 }
 
 /// A node as it was when the DAG was created.
@@ -892,6 +916,9 @@ pub struct CreateDatabase {
     /// Unspecified: the default.
     #[prost(enumeration = "Survive", tag = "5")]
     pub survive: i32,
+    /// See [`DatabaseRecord::holding`]. From DAG version 3.
+    #[prost(bool, tag = "6")]
+    pub holding: bool,
 }
 
 /// See [`Order::SetSurvive`].

@@ -8,6 +8,7 @@
 //! | [`activation`] | policies, suspensions, maintenance, settings, openings of gates |
 //! | [`access`] | grants and blocks |
 //! | [`audit`], [`describe`] | who did what; from what to what |
+//! | [`backup`] | what backup agents and drills have reported |
 //! | [`operation`] | long operations and their steps |
 //! | [`seed`] | copies that are being built |
 //! | [`merge`] | what a site's loss left missing, and who may still hold it |
@@ -26,12 +27,14 @@ mod apply_members;
 mod apply_operation;
 mod apply_reform;
 mod apply_removal;
+mod apply_restoring;
 mod apply_seed;
 mod apply_site;
 mod apply_takeover;
 mod apply_version;
 mod apply_witness;
 pub mod audit;
+pub mod backup;
 pub mod command;
 pub mod definition;
 pub mod describe;

@@ -23,6 +23,7 @@
 //! | 0x23 | (one) | [`AccessRecord`](super::access::AccessRecord) |
 //! | 0x24 | name | [`GrantRecord`](super::access::GrantRecord) |
 //! | 0x25 | node | its last event that has a row in the audit |
+//! | 0x26 | repository | [`BackupRecord`](super::backup::BackupRecord) |
 //! | 0xc0, 0xc1 | request id; time and request id | remembered requests |
 //!
 //! Numbers in keys are big endian, so that keys sort as numbers do.
@@ -93,6 +94,12 @@ pub struct DagRecord {
     /// What all nodes can read; 0: the first version.
     #[prost(uint32, tag = "7")]
     pub version: u32,
+    /// The DAG is being restored from a backup, so an address that the directory lacks may still get a mailbox.
+    #[prost(bool, tag = "8")]
+    pub restoring: bool,
+    /// The restore has entered all live mailboxes in the directory. Set only together with `restoring`.
+    #[prost(bool, tag = "9")]
+    pub directory_complete: bool,
 }
 
 impl DagRecord {
@@ -417,6 +424,9 @@ pub struct DatabaseRecord {
     /// gave out. From DAG version 3.
     #[prost(uint32, tag = "30")]
     pub abandoned_generations: u32,
+    /// It only receives mail for mailboxes that are being restored from a backup. This never changes.
+    #[prost(bool, tag = "31")]
+    pub holding: bool,
 }
 
 impl DatabaseRecord {
@@ -433,6 +443,11 @@ impl DatabaseRecord {
     /// Whether it holds mail.
     pub fn is_mailbox_database(&self) -> bool {
         self.id() >= DatabaseId::FIRST_MAILBOX_DATABASE
+    }
+
+    /// Whether mailboxes may be created in it, or moved there.
+    pub fn accepts_mailboxes(&self) -> bool {
+        self.is_mailbox_database() && !self.holding
     }
 
     /// The copy on a node.

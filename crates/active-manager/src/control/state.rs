@@ -15,6 +15,7 @@ use super::activation::{
     COPY_POLICIES, CopyPolicy, DATABASE_POLICIES, DatabasePolicy, NODE_POLICIES, NodePolicy,
     OPENINGS, OpeningRecord, SETTINGS, Settings,
 };
+use super::backup::{BACKUPS, BackupRecord};
 use super::merge::{LOSSES, LossRecord, MERGES, MergeRecord};
 use super::operation::{OPERATIONS, Operation};
 use super::record::{
@@ -58,6 +59,8 @@ pub struct ControlState {
     pub merges: Vec<MergeRecord>,
     /// The grants, in short.
     pub access: AccessRecord,
+    /// The backup repositories, in the order of their ids.
+    pub backups: Vec<BackupRecord>,
     /// Replica ids below this one were given out.
     pub next_replica: u64,
     /// Mailbox databases below this one were made; one that is not there any more was removed.
@@ -87,6 +90,7 @@ impl ControlState {
             losses: read_table(view, LOSSES, "a loss")?,
             merges: read_table(view, MERGES, "a merge")?,
             access: read(view, ACCESS, "the grants")?.unwrap_or_default(),
+            backups: read_table(view, BACKUPS, "a backup")?,
             next_replica: counters.next_replica,
             next_database: counters.next_database,
         }))

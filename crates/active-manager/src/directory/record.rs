@@ -13,6 +13,9 @@ pub(crate) const MAILBOXES: u8 = 0x11;
 const COUNTS: u8 = 0x12;
 pub(crate) const MOVES: u8 = 0x13;
 
+/// The tables that a backup saves, in ascending order. The addresses and counts follow from them.
+pub const BACKED_UP: [u8; 2] = [MAILBOXES, MOVES];
+
 pub(crate) fn address_key(address: &Address) -> Vec<u8> {
     [&[ADDRESSES], address.as_str().as_bytes()].concat()
 }
