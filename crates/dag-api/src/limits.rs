@@ -25,6 +25,14 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 pub const DELIVERY_ID_BYTES_MAX: usize = 512;
 /// Bytes that one gRPC message may have on the wire: tonic's own default for what it receives.
 pub const WIRE_BYTES_MAX: usize = 4 << 20;
+/// Bytes of a response of the `BackupService` that a client must accept.
+pub const BACKUP_RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// Mailboxes or bodies in one request to the `BackupService`.
+pub const BACKUP_BATCH_MAX: usize = 10_000;
+/// Bytes of a request to the `RestoreService`: the largest message, and some rows.
+pub const RESTORE_REQUEST_BYTES_MAX: usize = 72 << 20;
+/// Mailboxes in one `HoldMailboxes` call.
+pub const HELD_PER_CALL_MAX: usize = 1_000;
 /// The longest time that a node works on one attempt.
 pub const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 

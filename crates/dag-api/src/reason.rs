@@ -87,6 +87,8 @@ reasons! {
     ShuttingDown = "SHUTTING_DOWN", Unavailable, Elsewhere;
     /// The node has not replayed its control log yet, so it cannot tell what exists.
     Starting = "STARTING", Unavailable, Elsewhere;
+    /// This node's copy has not reached the position that a backup asked for.
+    CopyBehind = "COPY_BEHIND", Unavailable, Elsewhere;
     /// The node belongs to no DAG yet. Fact: the command that helps.
     Unprovisioned = "UNPROVISIONED", FailedPrecondition, Elsewhere;
     /// More bytes or requests are in flight than the node admits. Facts: value and limit.
@@ -95,6 +97,8 @@ reasons! {
     DiskLow = "DISK_LOW", ResourceExhausted, Later;
     /// The deadline passed before anything was proposed.
     DeadlineExceeded = "DEADLINE_EXCEEDED", DeadlineExceeded, Later;
+    /// The mailbox is being restored from a backup, or the DAG is and does not know the address yet.
+    MailboxRestoring = "MAILBOX_RESTORING", Unavailable, Relocate;
     /// A node or a client knows a newer lineage. Fact: the lineage.
     StaleLineage = "STALE_LINEAGE", FailedPrecondition, Relocate;
     /// The node belongs to another DAG than the caller names.
@@ -151,6 +155,8 @@ reasons! {
     DatabaseExists = "DATABASE_EXISTS", AlreadyExists, Never;
     /// There is no such snapshot on this node.
     SnapshotNotFound = "SNAPSHOT_NOT_FOUND", NotFound, Never;
+    /// The view that a backup was reading has ended; a new one has to be opened.
+    ViewExpired = "VIEW_EXPIRED", FailedPrecondition, Never;
     /// There is no such node in the DAG.
     NodeNotFound = "NODE_NOT_FOUND", NotFound, Never;
     /// The copies asked for cannot be placed. Fact: the check that failed.

@@ -5,10 +5,12 @@
 
 mod access;
 pub(crate) mod audit;
+pub mod backup;
 mod compression;
 mod creation;
 mod erasure;
 mod listing;
+pub mod restore;
 
 use std::sync::Arc;
 
@@ -67,11 +69,7 @@ impl AdminService {
 
     /// Refuses a caller that believes this node to be of another DAG.
     fn check_dag(&self, named: &[u8]) -> Result<(), Problem> {
-        let own = self.node.member()?.formation.dag();
-        if named.is_empty() || *named == own.0 {
-            return Ok(());
-        }
-        Err(Problem::new(Reason::WrongDag, format!("this node belongs to the DAG {own}")))
+        if named.is_empty() { self.node.member().map(drop) } else { self.node.check_own_dag(named) }
     }
 
     /// What is wrong with layout and settings. The rules are `active_manager::lint`'s.
@@ -400,6 +398,14 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::AcceptTimeResponse>, Status> {
         let caller = caller(&request, |request| &request.reason);
         respond(self.node.accept_time(request.into_inner().plan_only, &caller).await)
+    }
+
+    async fn forget_backup(
+        &self,
+        request: Request<api::ForgetBackupRequest>,
+    ) -> Result<Response<api::ForgetBackupResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.leader.forget_backup(request.into_inner(), caller, deadline).await)
     }
 
     async fn raise_dag_version(

@@ -5,6 +5,7 @@
 //! | [`peers`], [`peer_calls`] | knows the other nodes and calls them |
 //! | [`duplicates`] | keeps a clone from taking the place of a running node |
 //! | [`reports`] | collects what every node reports, and derives the DAG's health |
+//! | [`backups`] | keeps what backup agents have reported |
 //! | [`startup`] | knows whether this node can judge the DAG yet |
 //! | [`outages`] | logs when another node is lost, and when it returns |
 //! | [`gate`] | holds the lease without which no database serves |
@@ -12,6 +13,7 @@
 //! | [`steps`] | executes each step of a long operation once |
 //! | [`notes`], [`failovers`] | sends events to the control leader |
 
+pub mod backups;
 pub mod duplicates;
 pub mod failovers;
 pub mod gate;

@@ -22,10 +22,12 @@
 use std::path::{Path, PathBuf};
 
 use active_manager::control::definition::NodeDefinition;
-use active_manager::control::{Definition, FoundingReplica, Timeouts};
+use active_manager::control::{ControlState, Definition, FoundingReplica, NodeRecord, Timeouts};
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
-use dag_types::{ActivationId, DagId, Lineage, LineageChain, NodeId, ReplicaId, StoreId};
+use dag_types::{
+    ActivationId, DagId, DagVersion, DatabaseId, Lineage, LineageChain, NodeId, ReplicaId, StoreId,
+};
 use prost::Message as _;
 use storage::disk::{Disk, read_whole, replace_whole};
 use thiserror::Error;
@@ -60,6 +62,9 @@ pub struct Formation {
     /// The lineage that it joined in; empty: the first link alone.
     #[prost(bytes = "bytes", tag = "9")]
     links: Bytes,
+    /// The DAG is created in order to be restored from a backup.
+    #[prost(bool, tag = "10")]
+    restoring: bool,
 }
 
 /// How far a node is.
@@ -171,6 +176,11 @@ impl Formation {
         self.version
     }
 
+    /// Whether the DAG is created with the flag `restoring`.
+    pub fn restoring(&self) -> bool {
+        self.restoring
+    }
+
     /// The store of each member.
     pub fn members(&self) -> &[api::FoundingMember] {
         &self.members
@@ -252,12 +262,17 @@ impl Stage {
             return Err(Refusal::Digest);
         }
         check_members(own, known, asked)?;
+        if asked.restoring && DagVersion::of(asked.dag_version) < DagVersion::BACKUP {
+            let why = "a restore from a backup needs a newer release on every node";
+            return Err(Refusal::Members(why.into()));
+        }
         let formed = Formation {
             members: asked.members.clone(),
             activation: asked.first_activation_id.clone(),
             formed: true,
             // A repetition by another program does not change it.
             version: if known.formed { known.version } else { asked.dag_version },
+            restoring: if known.formed { known.restoring } else { asked.restoring },
             ..known.clone()
         };
         match self {
@@ -299,6 +314,7 @@ impl Stage {
             control_replica: asked.control_replica,
             version: 0,
             links: asked.links.clone(),
+            restoring: false,
         };
         let round = api::FormDagRequest {
             members: asked.members.clone(),
@@ -403,6 +419,36 @@ pub fn definition(api: &api::DagDefinition) -> Definition {
         database_timeouts: Some(timeouts(api.database_timeouts.as_ref())),
         control_timeouts: Some(timeouts(api.control_timeouts.as_ref())),
     }
+}
+
+/// The definition of a DAG with the sites and nodes that it has now.
+pub fn current_definition(state: &ControlState) -> Option<api::DagDefinition> {
+    let node = |node: &NodeRecord| api::NodeDefinition {
+        node_id: node.node,
+        name: node.name.clone(),
+        site: node.site.clone(),
+        api_address: node.client_address.clone(),
+        peer_address: node.peer_address.clone(),
+        witness: node.witness,
+        admin_address: node.admin_address.clone(),
+    };
+    let shape = |Timeouts { heartbeat_ms, election_ms_min, election_ms_max }| api::TimeoutShape {
+        name: String::new(),
+        heartbeat_ms,
+        election_ms_min,
+        election_ms_max,
+    };
+    let mut sites: Vec<&str> = state.sites.iter().map(|site| site.name.as_str()).collect();
+    sites.sort_by_key(|site| *site != state.dag.primary_site);
+    let voters = state.database(DatabaseId::CONTROL)?.replicas.iter().filter(|copy| copy.voter);
+    Some(api::DagDefinition {
+        name: state.dag.name.clone(),
+        sites: sites.iter().map(|name| api::SiteDefinition { name: (*name).to_owned() }).collect(),
+        nodes: state.nodes.iter().map(node).collect(),
+        control_voters: voters.map(|copy| copy.node).collect(),
+        database_timeouts: state.dag.database_timeouts.map(shape),
+        control_timeouts: state.dag.control_timeouts.map(shape),
+    })
 }
 
 /// A shape by its name, or by its numbers where it has some.

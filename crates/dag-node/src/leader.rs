@@ -12,6 +12,7 @@
 //! reads the same records.
 
 pub(crate) mod access;
+mod backups;
 mod balance;
 mod databases;
 mod hook;
@@ -165,6 +166,7 @@ impl Duties {
         raise_version::look(&look);
         witness::look(&look);
         access::look(&look);
+        backups::look(&look);
         site_failover::look(&look);
         site_return::look(&look, &mut self.whole);
         balance::look(&look, &mut self.balance).await;

@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
 use crate::access::audit_outbox::Outbox;
+use crate::cluster::backups::OwnReports;
 use crate::cluster::failovers::Failover;
 use crate::cluster::gate::{self, NodeGate};
 use crate::cluster::notes::Notes;
@@ -47,6 +48,7 @@ use crate::host::Host;
 use crate::journal::{Acknowledged, CopyOf, Event, Journal, Role};
 use crate::leader::operation::Operations;
 use crate::mailboxes::merge::Merges;
+use crate::mailboxes::restore::Awaited;
 use crate::request::admission::{Admission, Kind, Permit};
 use crate::request::calls::{self, Calls, Part};
 use crate::request::deadline;
@@ -76,6 +78,8 @@ pub struct Node {
     pub journal: Arc<dyn Journal>,
     /// What the others say.
     pub reports: PeerReports,
+    /// What backup agents have reported to it.
+    pub backups: OwnReports,
     /// How far this start has come.
     pub startup: Startup,
     /// What it knows of the time.
@@ -116,6 +120,8 @@ pub struct Node {
     pub marks: Marks,
     /// How far its old copies are merged.
     pub merges: Merges,
+    /// The mailboxes of a holding database that clients are waiting for.
+    pub awaited: Awaited,
     /// Held while it forms the control group anew.
     pub forming: tokio::sync::Mutex<()>,
     /// Where the logs of the active copies ended, and when.
@@ -195,6 +201,7 @@ impl Node {
             settings,
             journal,
             reports: PeerReports::default(),
+            backups: OwnReports::default(),
             startup: Startup::default(),
             time: Timekeeper::open(&store, &*host),
             watchers: Arc::default(),
@@ -214,6 +221,7 @@ impl Node {
             differing: Differing::default(),
             marks: Marks::of(&store),
             merges: Merges::default(),
+            awaited: Awaited::default(),
             forming: tokio::sync::Mutex::default(),
             seeds: Seeds::default(),
             paces: Mutex::default(),
@@ -277,6 +285,9 @@ impl Node {
     /// Publishes the applied control log.
     pub fn publish(&self, state: ControlState) {
         self.startup.note_state();
+        if !state.backups.is_empty() {
+            self.journal_changes();
+        }
         self.control.send_replace(Some(Arc::new(state)));
     }
 

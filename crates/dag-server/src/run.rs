@@ -13,9 +13,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dag_api::access::v1::identity_service_server;
-use dag_api::admin::v1::{dag_admin_service_server, snapshot_service_server};
+use dag_api::admin::v1::{
+    backup_service_server, dag_admin_service_server, snapshot_service_server,
+};
 use dag_api::mailbox::v1::mailbox_service_server;
 use dag_node::admin::AdminService;
+use dag_node::admin::backup::BackupServer;
+use dag_node::admin::restore::RestoreServer;
 use dag_node::copies::leave;
 use dag_node::formation::{LoadError, Stage};
 use dag_node::host::Host as _;
@@ -177,9 +181,11 @@ const FOR_FRONT_ENDS: [&str; 3] = [
     identity_service_server::SERVICE_NAME,
     "grpc.health.v1.Health",
 ];
-const FOR_OPERATORS: [&str; 3] = [
+const FOR_OPERATORS: [&str; 5] = [
+    backup_service_server::SERVICE_NAME,
     dag_admin_service_server::SERVICE_NAME,
     snapshot_service_server::SERVICE_NAME,
+    dag_api::admin::v1::restore_service_server::SERVICE_NAME,
     identity_service_server::SERVICE_NAME,
 ];
 
@@ -221,6 +227,8 @@ async fn serve(
     let operators = Routes::new(AdminService::service(node.clone()))
         .add_service(IdentityServer::service(node.clone()))
         .add_service(SnapshotServer::service(node.clone()))
+        .add_service(RestoreServer::service(node.clone()))
+        .add_service(BackupServer::service(node.clone()))
         .add_service(reflection(&FOR_OPERATORS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_OPERATORS).build_v1alpha().map_err(unreadable)?);
     let stopping = || node.stopping.clone();

@@ -11,11 +11,12 @@ use tonic::Request;
 use super::AdminService;
 use crate::access::{Admitted, Caller, refusal};
 use crate::leader::access::show;
+use crate::node::Node;
 
-impl AdminService {
-    pub(super) fn grants(&self) -> Result<api::ListAccessResponse, Problem> {
-        self.node.member()?;
-        let policy = self.node.access.policy();
+impl Node {
+    /// In the order of their names.
+    pub(super) fn grants(&self) -> Vec<api::Grant> {
+        let policy = self.access.policy();
         let grants = policy.grants.iter().map(|(name, grant)| {
             show(&GrantRecord {
                 name: name.to_string(),
@@ -23,8 +24,15 @@ impl AdminService {
                 blocked: grant.blocked,
             })
         });
+        grants.collect()
+    }
+}
+
+impl AdminService {
+    pub(super) fn grants(&self) -> Result<api::ListAccessResponse, Problem> {
+        self.node.member()?;
         let (enforced, age) = (self.node.enforces_roles(), Some(self.node.age()));
-        Ok(api::ListAccessResponse { grants: grants.collect(), enforced, age })
+        Ok(api::ListAccessResponse { grants: self.node.grants(), enforced, age })
     }
 
     /// Processes what a request for copies says about its caller and about addresses, and returns the request

@@ -34,6 +34,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use active_manager::control::backup::BackupRecord;
 use active_manager::control::command::EndMerge;
 use dag_api::admin::v1::{
     CopyStatus, DatabaseCopy, GateStatus, ListCopiesResponse, Warning, WitnessLog,
@@ -82,6 +83,8 @@ pub struct Report {
     pub witness_logs: Vec<WitnessLog>,
     /// What is wrong with its certificates, and with those of its front ends.
     pub certificate_warnings: Vec<Warning>,
+    /// What backup agents have reported to it.
+    pub backups: Vec<BackupRecord>,
 }
 
 /// What a node said of itself.
@@ -186,6 +189,7 @@ impl PeerReports {
         let mounted = copies.iter().filter(|copy| copy.status() == CopyStatus::Mounted);
         self.saw_active(node, mounted.map(|copy| DatabaseId(copy.database_id)));
         let gate = gate.filter(|gate| gate.node_id == node.0);
+        let backups = said.iter().flat_map(|facts| &facts.backups).cloned();
         let report = Report {
             at: Instant::now(),
             copies,
@@ -194,6 +198,7 @@ impl PeerReports {
             chain: word.chain,
             merged,
             witness_logs,
+            backups: backups.filter_map(|record| BackupRecord::decode(record).ok()).collect(),
             certificate_warnings: said.map(|it| it.certificate_warnings).unwrap_or_default(),
         };
         self.by_node.lock().expect(UNPOISONED).insert(node, Arc::new(report));
@@ -227,6 +232,12 @@ impl PeerReports {
             .iter()
             .filter_map(|(node, last)| Some((*node, last.iter().min()?.as_micros() as u64)))
             .collect()
+    }
+
+    /// What backup agents have reported to the other nodes.
+    pub fn backups(&self) -> Vec<BackupRecord> {
+        let reports = self.by_node.lock().expect(UNPOISONED);
+        reports.values().flat_map(|report| report.backups.iter().cloned()).collect()
     }
 
     /// A node's last word. It is asked for once for every copy, so it is not copied.

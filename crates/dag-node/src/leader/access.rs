@@ -49,7 +49,9 @@ impl Leader {
             return self.forward_access(leader, request, &caller).await;
         }
         let state = self.confirm(deadline).await.map_err(without_majority)?.state;
-        self.check_version(&state).await?;
+        let names_backup = order.entries.iter().any(|it| Roles(it.roles).contains(Role::Backup));
+        let needed = if names_backup { DagVersion::BACKUP } else { DagVersion::ACCESS };
+        self.check_version(&state, needed).await?;
         let view = self.node.group(CONTROL)?.view();
         let plan = access::plan(&View(&*view), &caller.who, &order)
             .map_err(|fault| Problem::new(Reason::RecordCorrupt, fault.to_string()))?
@@ -76,12 +78,12 @@ impl Leader {
     }
 
     /// Refuses while a node could not read the order, and names that node.
-    async fn check_version(&self, state: &ControlState) -> Result<(), Problem> {
-        if state.dag.version() >= DagVersion::ACCESS {
+    async fn check_version(&self, state: &ControlState, needed: DagVersion) -> Result<(), Problem> {
+        if state.dag.version() >= needed {
             return Ok(());
         }
         refuse(&plan_raising(state, &self.node.ask_all(STALE).await).checks, "access")?;
-        Err(status::older_nodes(state.dag.version(), DagVersion::ACCESS))
+        Err(status::older_nodes(state.dag.version(), needed))
     }
 
     async fn check_callers(

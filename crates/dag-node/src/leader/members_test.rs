@@ -27,6 +27,7 @@ pub(in crate::leader) fn leaving(site: &[u64]) -> ControlState {
         losses: Vec::new(),
         merges: Vec::new(),
         access: Default::default(),
+        backups: Vec::new(),
         next_replica: 9,
         next_database: 16,
     }

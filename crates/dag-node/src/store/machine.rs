@@ -62,6 +62,10 @@ impl Machine for MailboxMachine {
         self.watchers.touch(self.database, writes);
     }
 
+    fn journaled_tables(&self) -> &'static [u8] {
+        &mailbox::keys::OF_MAILBOXES
+    }
+
     fn bodies(&self, command: &Bytes) -> Vec<Row> {
         mailbox::command::bodies(command)
     }
@@ -109,6 +113,10 @@ impl Machine for DirectoryMachine {
             active_manager::read_command(command.clone()).map_err(fault)?;
         let applied = directory::apply(&View(view), at, &command).map_err(fault)?;
         Ok(Effect { writes: applied.writes, reply: applied.response.encode_to_vec().into() })
+    }
+
+    fn journaled_tables(&self) -> &'static [u8] {
+        &directory::record::BACKED_UP
     }
 
     fn digest(&self, view: &dyn StateRead) -> Result<[u8; 16], MachineFault> {

@@ -50,6 +50,7 @@ impl Node {
         };
         Reports {
             at_ms: self.wall().0,
+            backups: self.heard_backups(),
             steady_time: self.steady_time().map(|steady| Millis(steady.time_ms)),
             future_times: self.reported_future_times(gates),
             control: ControlReport {

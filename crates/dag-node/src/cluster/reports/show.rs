@@ -177,6 +177,7 @@ impl Node {
         let endpoint = active.and_then(|active| self.endpoint(active, record.id()));
         api::Database {
             survive: record.survive,
+            holding: record.holding,
             database_id: record.database,
             name: record.name.clone(),
             generation: record.generation,
@@ -239,6 +240,7 @@ impl Node {
             access_revision: self.access.revision(),
             settings_operator: self.settings_operator(),
             certificate_warnings: self.own_certificate_warnings(),
+            backups: self.backups.all().iter().map(|it| it.encode_to_vec().into()).collect(),
         };
         let acknowledged = self.store.acknowledged.of(asking);
         let (age, gate) = (Some(self.age()), self.own_gate());
@@ -289,6 +291,8 @@ impl Node {
         response.copies = self.explained_copies();
         if let Some(state) = self.control() {
             response.dag_version = state.dag.version().0;
+            response.backups = self.backup_status(&state);
+            response.restoring = state.dag.restoring;
             let databases = state.databases.iter().filter(|record| record.is_mailbox_database());
             response.databases = databases.map(|record| self.api_database(record)).collect();
             response.interruptions = self.interruptions(&state, &response.databases);

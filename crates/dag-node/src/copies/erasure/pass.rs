@@ -137,9 +137,15 @@ impl Pass<'_> {
         let erased = || {
             let folder = self.node.store.folder_of(self.group.spec().database).ok_or(STOPPED)?;
             let free = self.node.store.disk.free_bytes(&folder).map_err(|it| it.to_string())?;
-            self.copy()?
+            let is_erased = self
+                .copy()?
                 .with_tidying(|state| state.erase_rows(free.saturating_sub(reserve)))
-                .map_err(explain)
+                .map_err(explain)?;
+            if !is_erased {
+                // A backup is not waited for. It opens a new view, which does not see the old data.
+                self.group.pinned_views().end_all();
+            }
+            Ok(is_erased)
         };
         let why = "a mailbox move, a deep verification or a copy that is catching up still reads \
                    the old data; wait for it to end";

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use active_manager::control::definition::NodeDefinition;
-use active_manager::control::{ControlState, NodeRecord, Timeouts};
+use active_manager::control::{ControlState, NodeRecord};
 use active_manager::joining::{Answer, Candidate, Kind};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
@@ -11,6 +11,7 @@ use dag_types::{DagId, NodeId, StoreId};
 
 use super::{Join, Place, begun};
 use crate::cluster::reports::readable;
+use crate::formation::current_definition;
 use crate::leader::{CONTROL, Leader};
 
 /// How long a node may take to say who it is.
@@ -178,43 +179,18 @@ fn listener(
 pub(super) fn formation(state: &ControlState, own: NodeId) -> Option<api::JoinDagRequest> {
     let control = state.database(CONTROL)?;
     let control_replica = control.replica_on(own)?.replica;
-    let node = |node: &NodeRecord| api::NodeDefinition {
-        node_id: node.node,
-        name: node.name.clone(),
-        site: node.site.clone(),
-        api_address: node.client_address.clone(),
-        peer_address: node.peer_address.clone(),
-        witness: node.witness,
-        admin_address: node.admin_address.clone(),
-    };
     let member = |node: &NodeRecord| api::FoundingMember {
         node_id: node.node,
         store_id: node.store.clone(),
     };
-    let mut sites: Vec<&str> = state.sites.iter().map(|site| site.name.as_str()).collect();
-    sites.sort_by_key(|site| *site != state.dag.primary_site);
-    let voters = control.replicas.iter().filter(|copy| copy.voter);
-    let definition = api::DagDefinition {
-        name: state.dag.name.clone(),
-        sites: sites.iter().map(|name| api::SiteDefinition { name: (*name).to_owned() }).collect(),
-        nodes: state.nodes.iter().map(node).collect(),
-        control_voters: voters.map(|copy| copy.node).collect(),
-        database_timeouts: state.dag.database_timeouts.map(timeouts),
-        control_timeouts: state.dag.control_timeouts.map(timeouts),
-    };
     Some(api::JoinDagRequest {
         dag_id: state.dag.dag.clone(),
-        definition: Some(definition),
+        definition: Some(current_definition(state)?),
         members: state.nodes.iter().map(member).collect(),
         first_activation_id: state.lineage.first()?.activation.clone(),
         control_replica,
         links: dag_format::links::beside(&state.chain().ok()?),
     })
-}
-
-fn timeouts(known: Timeouts) -> api::TimeoutShape {
-    let Timeouts { heartbeat_ms, election_ms_min, election_ms_max } = known;
-    api::TimeoutShape { name: String::new(), heartbeat_ms, election_ms_min, election_ms_max }
 }
 
 #[cfg(test)]
