@@ -56,6 +56,7 @@ extern crate alloc;
 extern crate std;
 
 mod apply;
+pub mod backup;
 pub mod command;
 pub mod delivery_id;
 pub mod digest;

@@ -13,7 +13,8 @@
 //! A reader who knows a number between the two knows mail that is not there, and has to read anew.
 //!
 //! This is no command: the first copy of the generation is changed before it opens, and all others are
-//! built of it. A single mailbox that is restored from a snapshot jumps as it arrives.
+//! built of it. A single mailbox that is restored from a snapshot jumps as it arrives, and one from a backup before it
+//! is sent ([`crate::backup::prepare`]).
 //!
 //! A database that continues while another branch of its history is abandoned lost nothing itself, but clients know
 //! the numbers of that branch, which has jumped. It passes them by commands: [`JumpDatabase`] before it serves again,
@@ -28,6 +29,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{MailboxId, Millis, Mutant, Write};
 
+use crate::backup::Counters;
 use crate::command::{BRANCHES_CONVERGE, JumpDatabase, JumpMailbox, OLD_COPIES_MERGE, UidRange};
 use crate::keys::{self, table};
 use crate::limits;
@@ -133,6 +135,34 @@ pub(crate) fn jump_mailbox<V: MailboxView>(
     Jump::beyond(0, random).mailbox(transaction, id, mailbox).map(drop)
 }
 
+/// The distance of a restore from a backup, beyond that of an `earlier` one and the numbers assigned after it.
+pub(crate) fn distance_of_restore(earlier: u32, random: u32) -> u32 {
+    Jump::beyond(if earlier == 0 { 0 } else { earlier.saturating_add(JUMP) }, random).0
+}
+
+/// The writes that let a mailbox from a backup jump by a distance, starting at the highest counters that it ever had.
+pub(crate) fn jump_restored<V: MailboxView>(
+    view: &V,
+    id: MailboxId,
+    (highest, distance): (&Counters, u32),
+    saved_at: Millis,
+) -> Result<Vec<Write>, V::Error> {
+    let mut transaction = Transaction::begin(view, saved_at)?;
+    let jumped = transaction.need(&keys::mailbox(id)).and_then(|mailbox| {
+        Jump(distance.max(JUMP)).mailbox_above(&mut transaction, id, mailbox, highest)
+    });
+    match jumped {
+        Ok(_) => Ok(transaction.finish()),
+        Err(Stop::Fault(fault)) => Err(fault),
+        Err(Stop::Rejected(_)) => unreachable!("nothing here can be refused"),
+    }
+}
+
+/// The UIDVALIDITY counter after a restore from a backup.
+pub(crate) fn uid_validity_of_restore(highest: u32, distance: u32, now: Millis) -> u32 {
+    Jump(distance.max(JUMP)).uid_validity_after(highest, now.0)
+}
+
 /// Lets the next batch of mailboxes pass the jumps of other branches.
 pub(crate) fn pass_foreign_jumps<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
@@ -198,9 +228,13 @@ impl Jump {
 
     /// A lost folder's UIDVALIDITY is the second of its creation, however old the last one is.
     fn uid_validity<V: MailboxView>(&self, transaction: &mut Transaction<'_, V>) {
-        let now = u32::try_from(transaction.now_ms() / 1_000).unwrap_or(0);
+        let now_ms = transaction.now_ms();
         let last = &mut transaction.database.last_uid_validity;
-        *last = self.narrow(now.max(*last));
+        *last = self.uid_validity_after(*last, now_ms);
+    }
+
+    fn uid_validity_after(&self, last: u32, now_ms: u64) -> u32 {
+        self.narrow(u32::try_from(now_ms / 1_000).unwrap_or(0).max(last))
     }
 
     /// However often a database loses something, numbers are left.
@@ -224,15 +258,27 @@ impl Jump {
         &self,
         transaction: &mut Transaction<'_, V>,
         id: MailboxId,
-        mut mailbox: MailboxRecord,
+        mailbox: MailboxRecord,
     ) -> Result<usize, Stop<V::Error>> {
+        self.mailbox_above(transaction, id, mailbox, &Counters::default())
+    }
+
+    /// Each counter jumps from its own value or from that in `highest`, whichever is greater.
+    fn mailbox_above<V: MailboxView>(
+        &self,
+        transaction: &mut Transaction<'_, V>,
+        id: MailboxId,
+        mut mailbox: MailboxRecord,
+        highest: &Counters,
+    ) -> Result<usize, Stop<V::Error>> {
+        let wide = |last: u64, highest: u64| self.wide(last.max(highest.min(limits::MODSEQ_MAX)));
         let after = mailbox.highest_modseq;
         let (last_email, stamp_ms) = (mailbox.last_email, transaction.now_ms());
         let mut lost = LostNumbers { after, last_email, stamp_ms, ..LostNumbers::default() };
-        mailbox.highest_modseq = self.wide(after);
-        mailbox.last_email = self.wide(mailbox.last_email);
-        mailbox.last_item = self.wide(mailbox.last_item);
-        mailbox.last_folder = self.narrow(mailbox.last_folder);
+        mailbox.highest_modseq = wide(after, highest.modseq);
+        mailbox.last_email = wide(mailbox.last_email, highest.last_email);
+        mailbox.last_item = wide(mailbox.last_item, highest.last_item);
+        mailbox.last_folder = self.narrow(mailbox.last_folder.max(highest.last_folder));
         transaction.update(&keys::mailbox(id), &mailbox);
         let folders = keys::of_mailbox(table::FOLDER, id);
         let most = limits::FOLDERS_PER_MAILBOX.max as usize;
@@ -240,7 +286,8 @@ impl Jump {
         let rows = folders.len() + 2;
         for (key, mut folder) in folders {
             let first = folder.uid_next;
-            folder.uid_next = self.narrow(first);
+            let known = highest.uid_next.get(&keys::last_u32(&key));
+            folder.uid_next = self.narrow(known.map_or(first, |known| first.max(*known)));
             let last = folder.uid_next - 1;
             lost.uids.push(LostUids { folder: keys::last_u32(&key), first, last, to_folder: 0 });
             folder.highest_modseq = mailbox.highest_modseq;

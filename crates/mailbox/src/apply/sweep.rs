@@ -161,6 +161,13 @@ fn expire_in<V: MailboxView>(
             // They keep their own row, which may have moved to a later time.
             Ok(Step { rows: purged as usize, finished: !more, is_settled: true })
         }
+        // Left from a later state of the mailbox, which was purged to make room for this one.
+        Due::DeadFolder(mailbox, folder)
+            if record.from_backup
+                && transaction.get::<FolderRecord>(&keys::folder(mailbox, folder))?.is_some() =>
+        {
+            Ok(ONE_ROW)
+        }
         Due::DeadFolder(mailbox, folder) => {
             folder_delete::sweep(transaction, mailbox, folder, budget, swept).map(Step::of)
         }
