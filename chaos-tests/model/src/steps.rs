@@ -132,6 +132,7 @@ fn created() -> Rows {
     rows.run(
         1,
         Order::CreateDag(CreateDag {
+            restoring: false,
             version: 2,
             dag: id.clone(),
             definition: Some(definition),

@@ -218,6 +218,7 @@ fn make_databases(world: &mut World) -> bool {
         let mut all = calls.at_leader(MAKE, ask).await.is_ok();
         for database in mailbox_databases() {
             let create = api::CreateDatabaseRequest {
+                holding: false,
                 reason: String::new(),
                 survive: if weather.witness_votes && database.0 != LAST_DATABASE {
                     api::Survive::Site.into()

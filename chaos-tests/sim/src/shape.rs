@@ -121,6 +121,7 @@ pub fn form(disk: &dyn Disk, root: &Path, id: u64, weather: &Weather) {
     let member =
         |id: u64| api::FoundingMember { node_id: id, store_id: store(id).0.to_vec().into() };
     let form = api::FormDagRequest {
+        restoring: false,
         dag_id: dag_id.into(),
         definition_digest: digest.into(),
         members: (1..=NODES).map(member).collect(),

@@ -134,6 +134,17 @@ fn clocks_that_jumped_and_a_database_in_the_future_are_reported() {
 }
 
 #[test]
+fn a_restore_is_reported_until_its_flag_and_its_holding_database_are_gone() {
+    let mut scene = scene();
+    for (restoring, holding) in [(true, false), (true, true), (false, true), (false, false)] {
+        scene.control.dag.restoring = restoring;
+        scene.control.databases.last_mut().expect("DB1").holding = holding;
+        let expected = (restoring || holding).then_some(Code::RestoreUnfinished);
+        assert_eq!(codes(&scene), Vec::from_iter(expected));
+    }
+}
+
+#[test]
 fn an_overdue_erasure_is_a_warning_with_its_cause_and_the_command() {
     let mut scene = scene();
     let what = "DB1 on n2: removed mail may remain in its files beyond the erasure deadline";

@@ -70,6 +70,7 @@ fn creation(shape: &str) -> CreateDag {
     let definition = example(shape);
     let founder = |node: &NodeDefinition| Founder { node: node.node, store: store(node.node) };
     CreateDag {
+        restoring: false,
         dag: vec![7; 16].into(),
         founders: definition.nodes.iter().map(founder).collect(),
         definition: Some(definition),
@@ -86,12 +87,21 @@ fn boot(node: u64, counter: u64, id: u64) -> Order {
 fn database(request: &str, name: &str) -> Order {
     let (request_id, name) = (request.into(), name.into());
     Order::CreateDatabase(CreateDatabase {
+        holding: false,
         request_id,
         name,
         nodes: vec![],
         site: String::new(),
         survive: 0,
     })
+}
+
+#[test]
+fn a_dag_for_a_restore_has_its_flag_from_the_first_entry() {
+    let mut group = Group::empty();
+    group.run(Order::CreateDag(CreateDag { restoring: true, ..creation("A1 A2 A3") }));
+    let dag = ControlState::read(&group.state).unwrap().unwrap().dag;
+    assert!(dag.restoring && !dag.directory_complete);
 }
 
 #[test]
@@ -247,6 +257,7 @@ fn a_name_is_taken_in_any_case_and_must_be_one() {
 fn a_placement_that_cannot_be_is_refused_with_reasons() {
     let mut group = Group::with("A1 A2 B3 B4 C5w");
     let order = CreateDatabase {
+        holding: false,
         survive: 0,
         request_id: "r".into(),
         name: "DB1".into(),

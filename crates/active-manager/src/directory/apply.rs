@@ -12,7 +12,7 @@ use super::response::{
     AddressTaken, BeingMade, InvalidAddress, NoDatabase, NoMailbox, Outcome, Rejection,
     RequestIdReused, Reservation, Response, TakenOver,
 };
-use super::{moves, query};
+use super::{moves, placing, query};
 use crate::address::Address;
 use crate::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
 use crate::request::{self, Seen};
@@ -37,6 +37,7 @@ pub fn apply<V: StateView>(
         Order::Claim(order) => moves::claim(&mut change, at, order)?,
         Order::Relocate(order) => moves::relocate(&mut change, order)?,
         Order::EndMove(order) => moves::end(&mut change, order)?,
+        Order::Place(order) => placing::place(&mut change, command.at_ms, order)?,
     };
     match verdict {
         Ok(outcome) => change.finish(outcome.into()),
@@ -139,7 +140,7 @@ fn reserve_anew<V: StateView>(
 }
 
 /// Whether a deleted mailbox cannot be brought back any more.
-fn is_gone(record: &MailboxRecord, now_ms: u64) -> bool {
+pub(super) fn is_gone(record: &MailboxRecord, now_ms: u64) -> bool {
     (1..=now_ms).contains(&record.deleted_until_ms)
 }
 

@@ -12,7 +12,7 @@ pub struct Command {
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
     /// What.
-    #[prost(oneof = "Order", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18")]
+    #[prost(oneof = "Order", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19")]
     pub order: Option<Order>,
 }
 
@@ -46,6 +46,37 @@ pub enum Order {
     /// Nothing is left to do of a move.
     #[prost(message, tag = "18")]
     EndMove(EndMove),
+    /// Mailboxes from a backup are in a database. From DAG version 3.
+    #[prost(message, tag = "19")]
+    Place(Place),
+}
+
+/// Enters mailboxes from a backup, or points their entries at another database. See [`super::placing`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Place {
+    /// The database that has them.
+    #[prost(uint64, tag = "1")]
+    pub database: u64,
+    /// Each has its own result.
+    #[prost(message, repeated, tag = "2")]
+    pub mailboxes: Vec<PlacedMailbox>,
+}
+
+/// One mailbox of a [`Place`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PlacedMailbox {
+    /// Sixteen bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub mailbox: Bytes,
+    /// The primary address first. A mailbox that is listed already keeps the addresses that it has.
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: Vec<String>,
+    /// The database in which it must be listed now; 0 if it must not be listed.
+    #[prost(uint64, tag = "3")]
+    pub from: u64,
+    /// See [`MailboxRecord::deleted_until_ms`](super::MailboxRecord::deleted_until_ms).
+    #[prost(uint64, tag = "4")]
+    pub deleted_until_ms: u64,
 }
 
 /// A mailbox shall move to another database, or stay.

@@ -6,7 +6,8 @@
 //! [`RESERVED_MS`]. So an address is never lost to a caller that died, and two callers never make
 //! two mailboxes of one address.
 //!
-//! What changes about a mailbox later is one order each; see `alter` and [`moves`].
+//! What changes about a mailbox later is one order each; see `alter` and [`moves`]. Mailboxes from a backup are
+//! entered by [`placing`].
 //!
 //! What the directory says may be out of date where it is read from a passive copy. It may then
 //! send a caller to the wrong place, which refuses; a message is never delivered by the directory's
@@ -25,14 +26,15 @@ mod alter;
 mod apply;
 pub mod command;
 pub mod moves;
+pub mod placing;
 pub mod query;
 pub mod record;
 pub mod response;
 
 pub use apply::{RESERVED_MS, apply, digest};
 pub use command::{
-    ChangeAddresses, Claim, Command, Confirm, EndMove, Forget, Move, Order, Relocate, Reserve,
-    Retire,
+    ChangeAddresses, Claim, Command, Confirm, EndMove, Forget, Move, Order, Place, PlacedMailbox,
+    Relocate, Reserve, Retire,
 };
 pub use record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
 pub use response::{Altered, Outcome, Rejection, Reservation, Response};

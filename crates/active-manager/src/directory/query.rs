@@ -36,6 +36,19 @@ pub fn all<V: StateView>(view: &V) -> Result<Vec<MailboxRecord>, Fault<V::Error>
     read_table(view, MAILBOXES, "a mailbox")
 }
 
+/// Up to `limit` mailboxes in the order of their ids, starting after the given one. Reserved and deleted ones are
+/// included.
+pub fn page_by_id<V: StateView>(
+    view: &V,
+    after: Option<MailboxId>,
+    limit: usize,
+) -> Result<Vec<MailboxRecord>, Fault<V::Error>> {
+    let from =
+        after.map_or(alloc::vec![MAILBOXES], |id| [mailbox_key(&id.0), alloc::vec![0]].concat());
+    let rows = view.scan(&from, &[MAILBOXES + 1], limit).map_err(Fault::Store)?;
+    rows.into_iter().map(|(_, value)| decode("a mailbox", value)).collect()
+}
+
 /// How many mailboxes the directory knows in a database.
 pub fn count<V: StateView>(view: &V, database: DatabaseId) -> Result<u64, Fault<V::Error>> {
     let count: Option<MailboxCount> = read(view, &count_key(database.0), "a count")?;

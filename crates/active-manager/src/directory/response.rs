@@ -12,7 +12,7 @@ use super::record::MoveRecord;
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Response {
     /// What became of it.
-    #[prost(oneof = "Outcome", tags = "1, 2, 3, 4, 15")]
+    #[prost(oneof = "Outcome", tags = "1, 2, 3, 4, 5, 15")]
     pub outcome: Option<Outcome>,
 }
 
@@ -31,6 +31,9 @@ pub enum Outcome {
     /// A move as it stands; where it goes nowhere, the mailbox is there.
     #[prost(message, tag = "4")]
     Moving(MoveRecord),
+    /// Where the mailboxes of a [`super::Place`] are listed now.
+    #[prost(message, tag = "5")]
+    Placed(Placed),
     /// Nothing was changed.
     #[prost(message, tag = "15")]
     Rejected(Rejected),
@@ -65,6 +68,14 @@ pub struct Altered {
     /// What it receives for, the first one first.
     #[prost(string, repeated, tag = "3")]
     pub addresses: Vec<String>,
+}
+
+/// See [`Outcome::Placed`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Placed {
+    /// One for each mailbox, in the same order. Its database is 0 if it is not listed.
+    #[prost(message, repeated, tag = "1")]
+    pub mailboxes: Vec<Altered>,
 }
 
 /// See [`Outcome::Rejected`].
