@@ -41,6 +41,7 @@ fn form_request() -> api::FormDagRequest {
         store_id: vec![number; 16].into(),
     };
     api::FormDagRequest {
+        restoring: false,
         dag_id: vec![7; 16].into(),
         definition_digest: wanted().digest().to_vec().into(),
         members: (1..=3).map(member).collect(),

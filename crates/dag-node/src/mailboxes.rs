@@ -5,6 +5,7 @@
 //! | [`directory`], `register`, `reconcile` | keeps the directory of addresses in step with the databases |
 //! | [`relocation`] | moves a mailbox to another database |
 //! | [`merge`] | brings back the mail of a site that was lost |
+//! | [`restore`] | receives mailboxes from a backup, and holds their mail meanwhile |
 //! | `jump` | raises UIDs and MODSEQs above those of an abandoned branch |
 //! | `sweep` | removes what has expired |
 //! | `future_time` | corrects a database whose time is in the future |
@@ -20,4 +21,5 @@ pub mod merge;
 pub(crate) mod reconcile;
 pub(crate) mod register;
 pub mod relocation;
+pub mod restore;
 pub(crate) mod sweep;

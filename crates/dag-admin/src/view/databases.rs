@@ -21,6 +21,8 @@ pub struct DatabaseLine {
     pub generation: u32,
     /// The loss that it shall outlast: node or site; null: it is older than this choice.
     pub survive: Option<String>,
+    /// It only receives mail for mailboxes that are being restored from a backup.
+    pub holding: bool,
 }
 
 /// A database as people see it.
@@ -32,6 +34,7 @@ pub fn line(database: &Database, names: &Names) -> DatabaseLine {
         copies: names.list(&database.copy_nodes),
         voters: names.list(&database.voters),
         generation: database.generation,
+        holding: database.holding,
         survive: (database.survive != 0)
             .then(|| state_name(database.survive().as_str_name(), "SURVIVE_").to_lowercase()),
     }

@@ -634,6 +634,7 @@ fn creation(member: &Member) -> CreateDag {
         founders: formation.members().iter().map(founder).collect(),
         activation: formation.lineage().activation.0.to_vec().into(),
         version: formation.version(),
+        restoring: formation.restoring(),
     }
 }
 

@@ -8,7 +8,7 @@ use active_manager::control::{CreateDatabase, Order, Outcome, Rejection, Respons
 use active_manager::report::CopyReport;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
-use dag_types::{CopyStatus, DatabaseId};
+use dag_types::{CopyStatus, DagVersion, DatabaseId};
 use mailbox::command::CloseDatabase;
 use prost::Message as _;
 use tokio::time::Instant;
@@ -32,7 +32,11 @@ impl Leader {
         if request.survive != 0 {
             check_choice(&self.confirm(deadline).await?.state, request.survive())?;
         }
+        if request.holding {
+            self.node.check_dag_version(DagVersion::BACKUP)?;
+        }
         let order = CreateDatabase {
+            holding: request.holding,
             survive: request.survive,
             request_id: request.request_id.clone(),
             name: request.name,

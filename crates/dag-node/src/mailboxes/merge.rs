@@ -380,7 +380,7 @@ impl OldCopy<'_> {
             return Ok(place);
         };
         if place.is_none() {
-            let all = self.state.databases.iter().filter(|record| record.is_mailbox_database());
+            let all = self.state.databases.iter().filter(|record| record.accepts_mailboxes());
             let is_gone = self.state.database(self.database).is_none();
             let ids = all.map(|record| record.id()).filter(|id| is_gone || *id == self.database);
             place =

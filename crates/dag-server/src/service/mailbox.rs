@@ -24,6 +24,7 @@ mod notify;
 mod parse;
 mod plan;
 mod recoverable;
+pub(crate) mod restoring;
 mod rights;
 mod search;
 mod session;
@@ -104,8 +105,16 @@ impl MailboxServer {
         deadline::of_call(request.metadata(), self.node.settings.attempt)
     }
 
-    /// The database of a mailbox: as the caller says, or as this node's directory knows.
+    /// The database of a mailbox that clients may use. Every call for a mailbox starts here, except those that a
+    /// delivery needs.
     fn database_of(&self, mailbox: Option<&api::MailboxRef>) -> Result<Place, Problem> {
+        let place = self.place_of(mailbox)?;
+        restoring::check_not_held(&self.node, place)?;
+        Ok(place)
+    }
+
+    /// The database of a mailbox: as the caller says, or as this node's directory knows.
+    fn place_of(&self, mailbox: Option<&api::MailboxRef>) -> Result<Place, Problem> {
         let mailbox = mailbox.ok_or_else(|| missing("mailbox"))?;
         let id = dag_api::convert::mailbox_id(&mailbox.mailbox_id)?;
         let database = match mailbox.database_id {

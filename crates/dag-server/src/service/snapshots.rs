@@ -223,6 +223,7 @@ impl SnapshotServer {
         let (lost, _) = self.apart(move |node| node.snapshots.open(node, id)).await?;
         let state = self.node.control_state()?;
         let to = named(&state, &request.to_database_name)?.id();
+        super::mailbox::restoring::check_not_holding(&self.node, to)?;
         if to == lost || self.node.active_node(to).is_none() {
             let text = format!("the target database {} is not mounted", request.to_database_name);
             return Err(Problem::new(Reason::CheckFailed, text).check("target-mounted"));

@@ -379,6 +379,7 @@ pub fn form(
     members: &[admin::FoundingMember],
 ) -> admin::FormDagRequest {
     admin::FormDagRequest {
+        restoring: false,
         dag_id: dag_id.to_vec().into(),
         definition_digest: definition.digest().to_vec().into(),
         members: members.to_vec(),

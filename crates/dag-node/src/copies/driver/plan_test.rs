@@ -49,6 +49,7 @@ fn formation() -> Formation {
     let member =
         |node| api::FoundingMember { node_id: node, store_id: store(node).0.to_vec().into() };
     let form = api::FormDagRequest {
+        restoring: false,
         dag_id: dag_id.clone(),
         definition_digest,
         members: (1..=5).map(member).collect(),
@@ -63,6 +64,7 @@ fn formation() -> Formation {
 fn control() -> ControlState {
     let founder = |node| Founder { node, store: store(node).0.to_vec().into() };
     let mut orders = vec![Order::CreateDag(CreateDag {
+        restoring: false,
         version: 2,
         dag: vec![7; 16].into(),
         definition: Some(formation().definition()),

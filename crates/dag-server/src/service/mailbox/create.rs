@@ -25,7 +25,9 @@ use tokio::time::Instant;
 
 use super::folder::api_folder;
 use super::locate::{by_address, forms, stored_form};
-use super::{MailboxServer, Place, Seen, check_is_mailbox_database, check_request_id, unexpected};
+use super::{
+    MailboxServer, Place, Seen, check_is_mailbox_database, check_request_id, restoring, unexpected,
+};
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
 /// The folder that every mailbox begins with.
@@ -99,6 +101,8 @@ impl MailboxServer {
     ) -> Result<(MailboxId, api::CreateMailboxRequest), Problem> {
         // Without a DAG there is nobody to wait for.
         self.node.member()?;
+        restoring::check_not_restoring(&self.node)?;
+        restoring::check_not_holding(&self.node, DatabaseId(request.database_id))?;
         request.address = stored_form(&self.node, &request.address)?;
         let reserved = match self.reserve(&request, deadline).await {
             Err(problem) if problem.reason == Reason::MailboxExists => {
@@ -134,7 +138,7 @@ impl MailboxServer {
     ) -> Result<Reservation, Problem> {
         let control = self.node.control();
         let databases = control.iter().flat_map(|state| &state.databases);
-        let candidates = databases.filter(|record| record.is_mailbox_database());
+        let candidates = databases.filter(|record| record.accepts_mailboxes());
         let candidates: Vec<u64> = candidates.map(|record| record.database).collect();
         let wanted = DatabaseId(request.database_id);
         // This node may only not have heard of it yet. Where none is wanted, the first will do.

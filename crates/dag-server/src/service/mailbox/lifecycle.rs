@@ -19,7 +19,7 @@ use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
 use super::locate::{by_address, directory_fault, forms, stored_form};
-use super::{MailboxServer, unexpected};
+use super::{MailboxServer, restoring, unexpected};
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
 
@@ -237,6 +237,7 @@ impl MailboxServer {
                     directory::response::NoDatabase {},
                 )));
             }
+            restoring::check_not_holding(&self.node, database)?;
             let mailbox = record.mailbox.clone();
             let order = Move { mailbox, database: database.0, ..Move::default() };
             let name = |id| {
@@ -290,9 +291,13 @@ impl MailboxServer {
             record.confirmed && (record.is_live() || record.deleted_until_ms > now_ms)
         });
         let Some(record) = record else {
+            restoring::check_not_restoring(&self.node)?;
             let text = format!("there is no mailbox {text}");
             return Err(Problem::new(Reason::MailboxNotFound, text).database(DIRECTORY));
         };
+        if self.node.is_holding(record.database()) {
+            return Err(restoring::held(record.database()));
+        }
         let moving = moves::of(&view, &record.mailbox).map_err(|fault| directory_fault(&fault))?;
         reading.still()?;
         self.anywhere.check_versions().await?;

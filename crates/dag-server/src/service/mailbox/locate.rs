@@ -19,7 +19,7 @@ use dag_types::{DatabaseId, MailboxId};
 use storage::state::StateRead;
 use tokio::time::Instant;
 
-use super::MailboxServer;
+use super::{MailboxServer, restoring};
 use crate::service::names;
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
@@ -29,6 +29,14 @@ enum Wanted {
     /// In each form that it may be stored in.
     Address(Vec<Address>),
     Id(MailboxId),
+}
+
+impl Wanted {
+    /// Gateways of every release ask for this address, and are ready only if the directory says that it is unknown.
+    fn is_probe(&self) -> bool {
+        let is_probe = |form: &Address| form.as_str() == "ready@holdfast.invalid";
+        matches!(self, Self::Address(forms) if forms.iter().any(is_probe))
+    }
 }
 
 impl MailboxServer {
@@ -53,6 +61,9 @@ impl MailboxServer {
         match found {
             Some(record) => Ok(located(node, &record, reading.token)),
             None => {
+                if !wanted.is_probe() {
+                    restoring::check_not_restoring(node)?;
+                }
                 let text = "there is no such mailbox";
                 Err(Problem::new(Reason::MailboxNotFound, text).database(DIRECTORY))
             }

@@ -23,7 +23,7 @@ impl MailboxServer {
         request: api::LocateFolderRequest,
         deadline: Instant,
     ) -> Result<api::LocateFolderResponse, Problem> {
-        let place = self.database_of(request.mailbox.as_ref())?;
+        let place = self.place_of(request.mailbox.as_ref())?;
         let wanted = request.folder.ok_or_else(|| missing("folder"))?;
         let read = self.read(place.database, None, deadline, move |view| {
             match live_mailbox(view, place)? {
@@ -34,6 +34,8 @@ impl MailboxServer {
         let Seen { value: folders, token, .. } = read.await?;
         let found = match wanted {
             Wanted::Path(path) => at_path(&folders, &path),
+            // A holding mailbox has only its INBOX.
+            Wanted::Junk(_) if self.node.is_holding(place.database) => None,
             Wanted::Junk(_) => {
                 Some(self.junk(place, request.mailbox.as_ref(), &folders, deadline).await?)
             }

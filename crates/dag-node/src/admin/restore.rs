@@ -1,0 +1,136 @@
+//! `holdfast.admin.v1.RestoreService`. The work is done by [`crate::mailboxes::restore`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use active_manager::control::command::SetRestoring;
+use active_manager::control::{Order, Outcome};
+use dag_api::Problem;
+use dag_api::admin::v1 as api;
+use dag_api::admin::v1::restore_service_server::{RestoreService, RestoreServiceServer};
+use dag_api::limits::RESTORE_REQUEST_BYTES_MAX;
+use dag_types::DagVersion;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+
+use super::{caller, respond};
+use crate::access::Caller;
+use crate::leader::Leader;
+use crate::mailboxes::restore::Restore;
+use crate::node::Node;
+use crate::request::{deadline, status};
+
+/// How long a call without a deadline may take.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How long any call may take.
+const PATIENCE_MAX: Duration = Duration::from_secs(600);
+
+/// The service of one node.
+#[derive(Clone)]
+pub struct RestoreServer {
+    node: Arc<Node>,
+    leader: Leader,
+}
+
+impl RestoreServer {
+    /// The service to add to a server.
+    pub fn service(node: Arc<Node>) -> RestoreServiceServer<Self> {
+        RestoreServiceServer::new(Self { leader: Leader::of(&node), node })
+            .max_decoding_message_size(RESTORE_REQUEST_BYTES_MAX)
+    }
+
+    fn restore<T>(&self, request: &Request<T>) -> Result<Restore, Problem> {
+        let has_deadline = request.metadata().contains_key("grpc-timeout");
+        let longest = if has_deadline { PATIENCE_MAX } else { PATIENCE };
+        Restore::new(self.node.clone(), deadline::of_call(request.metadata(), longest))
+    }
+}
+
+#[tonic::async_trait]
+impl RestoreService for RestoreServer {
+    async fn set_restoring(
+        &self,
+        request: Request<api::SetRestoringRequest>,
+    ) -> Result<Response<api::SetRestoringResponse>, Status> {
+        self.node.check_dag_version(DagVersion::BACKUP)?;
+        let caller = caller(&request, |request| &request.reason);
+        let api::SetRestoringRequest { restoring, directory_complete, .. } = request.into_inner();
+        let order = Order::SetRestoring(SetRestoring { restoring, directory_complete });
+        let outcome = self.leader.order(order, &caller).await?;
+        let changed = matches!(outcome, Outcome::Changed(changed) if !changed.was_so);
+        Ok(Response::new(api::SetRestoringResponse { changed }))
+    }
+
+    async fn list_directory(
+        &self,
+        request: Request<api::ListDirectoryRequest>,
+    ) -> Result<Response<api::ListDirectoryResponse>, Status> {
+        respond(self.restore(&request)?.list_directory(request.into_inner()).await)
+    }
+
+    async fn hold_mailboxes(
+        &self,
+        request: Request<api::HoldMailboxesRequest>,
+    ) -> Result<Response<api::HoldMailboxesResponse>, Status> {
+        let caller = Caller::of(&request);
+        respond(self.restore(&request)?.hold(request.into_inner(), &caller).await)
+    }
+
+    async fn list_awaited_mailboxes(
+        &self,
+        request: Request<api::ListAwaitedMailboxesRequest>,
+    ) -> Result<Response<api::ListAwaitedMailboxesResponse>, Status> {
+        respond(self.restore(&request)?.awaited(request.into_inner()).await)
+    }
+
+    async fn begin_mailbox(
+        &self,
+        request: Request<api::BeginMailboxRequest>,
+    ) -> Result<Response<api::BeginMailboxResponse>, Status> {
+        respond(self.restore(&request)?.begin(request.into_inner()).await)
+    }
+
+    async fn adopt_rows(
+        &self,
+        request: Request<api::AdoptRowsRequest>,
+    ) -> Result<Response<api::AdoptRowsResponse>, Status> {
+        respond(self.restore(&request)?.adopt_rows(request.into_inner()).await)
+    }
+
+    async fn finish_mailbox(
+        &self,
+        request: Request<api::FinishMailboxRequest>,
+    ) -> Result<Response<api::FinishMailboxResponse>, Status> {
+        let caller = caller(&request, |request| &request.reason);
+        respond(self.restore(&request)?.finish(request.into_inner(), &caller).await)
+    }
+
+    async fn merge_held_messages(
+        &self,
+        request: Request<api::MergeHeldMessagesRequest>,
+    ) -> Result<Response<api::MergeHeldMessagesResponse>, Status> {
+        respond(self.restore(&request)?.merge_saved(request.into_inner()).await)
+    }
+
+    /// A sealed holding mailbox defers mail until the directory has switched, so the work outlives its caller.
+    async fn hand_over_mailbox(
+        &self,
+        request: Request<api::HandOverMailboxRequest>,
+    ) -> Result<Response<api::HandOverMailboxResponse>, Status> {
+        let restore = Restore::new(self.node.clone(), Instant::now() + PATIENCE_MAX)?;
+        let (stopping, (done, result)) = (self.node.stopping.clone(), oneshot::channel());
+        self.node.spawn(async move {
+            let work = restore.hand_over(request.into_inner());
+            drop(done.send(stopping.run_until_cancelled(work).await));
+        });
+        respond(result.await.ok().flatten().unwrap_or_else(|| Err(status::shutting_down())))
+    }
+
+    async fn empty_holding_database(
+        &self,
+        request: Request<api::EmptyHoldingDatabaseRequest>,
+    ) -> Result<Response<api::EmptyHoldingDatabaseResponse>, Status> {
+        respond(self.restore(&request)?.empty(request.into_inner()).await)
+    }
+}

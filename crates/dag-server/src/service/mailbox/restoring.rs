@@ -1,0 +1,65 @@
+//! What clients are refused while mailboxes are restored from a backup.
+//!
+//! A holding mailbox takes deliveries and nothing else, so that no client sees a mailbox without its old messages,
+//! or changes what is about to be replaced.
+
+use std::time::Duration;
+
+use dag_api::{ADDRESS_NOT_RESTORED, Problem, Reason};
+use dag_node::node::Node;
+use dag_node::request::status;
+use dag_types::DatabaseId;
+
+use super::{Place, locate, moved};
+
+/// Between two attempts of a client that waits for its mailbox.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// Refuses a call for a holding mailbox, and notes that somebody is waiting for it.
+pub(super) fn check_not_held(node: &Node, place: Place) -> Result<(), Problem> {
+    let Place { database, mailbox } = place;
+    if !node.is_holding(database) {
+        return Ok(());
+    }
+    let home = locate::known_here(node, mailbox).ok();
+    if home.is_some_and(|home| home != database) {
+        return Err(moved(place));
+    }
+    // The restore asks only the active node who is waiting.
+    if node.group(database)?.serving().is_err() {
+        return Err(status::not_active(database, node.hint(database)));
+    }
+    if home.is_some() {
+        node.awaited.note(database, mailbox);
+    }
+    Err(held(database))
+}
+
+/// The error for a mailbox in a holding database.
+pub(super) fn held(database: DatabaseId) -> Problem {
+    let text = "the mailbox is being restored from a backup; it receives mail, and can be used \
+                as soon as it is complete";
+    Problem::new(Reason::MailboxRestoring, text).database(database).retry_after(RETRY_AFTER)
+}
+
+/// Refuses to call a mailbox unknown, or to create one, while a restore may still bring it.
+pub(super) fn check_not_restoring(node: &Node) -> Result<(), Problem> {
+    let state = node.control().ok_or_else(status::starting)?;
+    if !state.dag.restoring {
+        return Ok(());
+    }
+    let text = "the DAG is being restored from a backup and has no such mailbox yet; mailboxes \
+                can be created when the restore has finished";
+    let problem = Problem::new(Reason::MailboxRestoring, text).database(DatabaseId::DIRECTORY);
+    let problem = problem.next("dagctl status");
+    Err(if state.dag.directory_complete { problem.check(ADDRESS_NOT_RESTORED) } else { problem })
+}
+
+/// Refuses a holding database as the place for an ordinary mailbox.
+pub(crate) fn check_not_holding(node: &Node, database: DatabaseId) -> Result<(), Problem> {
+    if !node.is_holding(database) {
+        return Ok(());
+    }
+    let text = "this is the holding database of a restore, and will be removed; choose another";
+    Err(Problem::new(Reason::CheckFailed, text).check("not-holding").database(database))
+}
