@@ -74,6 +74,7 @@ pub struct Client {
     pub(crate) shared: Arc<Shared>,
     actor: Arc<[String]>,
     reason: Option<Arc<str>>,
+    awaits_restore: bool,
 }
 
 impl Client {
@@ -91,6 +92,7 @@ impl Client {
             shared: Arc::new(Shared { options, nodes, places, lineage, node_lineages }),
             actor: Arc::default(),
             reason: None,
+            awaits_restore: true,
         })
     }
 
@@ -103,6 +105,12 @@ impl Client {
     pub fn because(&self, reason: &str) -> Self {
         let reason: String = reason.chars().take(REASON_MAX).collect();
         Self { reason: Some(reason).filter(|it| !it.is_empty()).map(Arc::from), ..self.clone() }
+    }
+
+    /// A clone whose calls fail at once with `MAILBOX_RESTORING` if their mailbox is being restored from a backup.
+    /// By default they wait for it within their patience, for at most 30 seconds.
+    pub fn without_awaiting_restore(&self) -> Self {
+        Self { awaits_restore: false, ..self.clone() }
     }
 
     /// A question with this client's reason.
@@ -356,6 +364,12 @@ impl Client {
             prepare(&mut question);
             match shared.ask(question, trial, |attempt| call(attempt, place)).await {
                 Ok(value) => return Ok(value),
+                Err(Stop::Relocate(problem))
+                    if problem.reason == Reason::MailboxRestoring
+                        && !(self.awaits_restore && trial.may_await_restore(&problem)) =>
+                {
+                    return Err(trial.gave_up(problem));
+                }
                 Err(Stop::Relocate(problem)) => {
                     trial.not_done(problem.to_string());
                     if fresh {
@@ -400,6 +414,10 @@ impl Shared {
             match self.ask(Question::new(whom, name.subject()), trial, call).await {
                 Ok(answer) => return self.located(name, &answer),
                 Err(Stop::Failed(error)) => return Err(error),
+                // The address may stay unknown for as long as the whole restore takes.
+                Err(Stop::Relocate(problem)) if problem.reason == Reason::MailboxRestoring => {
+                    return Err(trial.gave_up(problem));
+                }
                 Err(Stop::Relocate(problem)) => {
                     trial.not_done(problem.to_string());
                     trial.pause(problem.retry_after).await;

@@ -56,7 +56,7 @@ mod watch;
 
 pub use client::{Client, InvalidEndpoint, NewMailbox};
 pub use dag_api::mailbox::v1;
-pub use dag_api::{Problem, Reason};
+pub use dag_api::{ADDRESS_NOT_RESTORED, Problem, Reason};
 pub use deliver::{Delivery, DeliveryReport, RecipientReport, Stored};
 pub use error::{Error, Outcome};
 pub use message::{Append, AppendSeveral, Expunge, Fetched, FlagChange, Page, SystemFlags};

@@ -113,6 +113,9 @@ impl Client {
                 Stop::Failed(error) => {
                     return Err(self.shared.conclude(&trial, name.subject(), error).await);
                 }
+                Stop::Relocate(problem) if problem.reason == dag_api::Reason::MailboxRestoring => {
+                    return Err(trial.gave_up(problem));
+                }
                 Stop::Relocate(problem) => {
                     trial.not_done(problem.to_string());
                     trial.pause(problem.retry_after).await;

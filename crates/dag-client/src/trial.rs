@@ -11,6 +11,9 @@ use crate::error::{Error, Outcome};
 use crate::nodes::Node;
 use crate::options::Options;
 
+/// The longest wait for a mailbox that is being restored. Mail clients give up on a login after about a minute.
+const RESTORE_WAIT: Duration = Duration::from_secs(30);
+
 /// The attempts of a change that may have been executed; [`crate::doubt`] judges them.
 #[derive(Clone, Default)]
 pub(crate) struct Doubts {
@@ -126,6 +129,17 @@ impl Trial {
             return problem.into();
         }
         outcome_unknown(problem)
+    }
+
+    /// Whether there is time for the pause that a mailbox's restore asks for, and for another attempt after it.
+    pub(crate) fn may_await_restore(&self, problem: &Problem) -> bool {
+        let unused = self.options.patience.saturating_sub(RESTORE_WAIT);
+        Instant::now() + 2 * problem.retry_after.unwrap_or(self.pause) + unused < self.deadline
+    }
+
+    /// How it ends when a refusal that will pass is not waited for. It says nothing of the changes sent before it.
+    pub(crate) fn gave_up(&self, problem: Problem) -> Error {
+        if self.lock().lineages.is_empty() { problem.into() } else { outcome_unknown(problem) }
     }
 
     pub(crate) fn timed_out(&self) -> Error {

@@ -30,7 +30,7 @@ pub fn connect_to(endpoints: Vec<String>, patience: Duration, admin: &Admin) -> 
     let way = admin.way();
     let options = Options { patience, tls: way.tls(), ..Options::default() };
     Client::connect(endpoints, options)
-        .map(|client| client.because(&way.reason))
+        .map(|client| client.because(&way.reason).without_awaiting_restore())
         .map_err(|error| Failure::new(Exit::Failed, "Cannot connect to the nodes.").why(error))
 }
 

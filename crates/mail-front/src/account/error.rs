@@ -68,6 +68,10 @@ impl Error {
             Some(Reason::TooLarge) => Refusal::TooLarge,
             Some(Reason::LimitExceeded) if check == Some("append_limit") => Refusal::TooLarge,
             Some(Reason::LimitExceeded | Reason::CounterExhausted) => Refusal::Limit,
+            Some(Reason::MailboxRestoring) => {
+                let why = "the mailbox is being restored from a backup; try again later";
+                return Self::refused(Refusal::Unavailable, why);
+            }
             _ if error.to_string().contains(Reason::DiskLow.as_str()) => {
                 tracing::warn!(%error, "the mail store's disk is full");
                 let why = "the mail store's disk is full; deleting still works";

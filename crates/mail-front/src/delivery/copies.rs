@@ -136,13 +136,16 @@ impl Copies<'_> {
             after_uid: at.uid.saturating_sub(1),
             ..Default::default()
         };
-        match self.gateway.client.query(earlier.mailbox, request).await {
+        let client = self.gateway.client.without_awaiting_restore();
+        match client.query(earlier.mailbox, request).await {
             Ok(found) => Ok(found.count > 0),
             Err(error) => match reason(&error) {
                 // The role `delivery` may not look, and a second copy is better than none.
                 Some(Reason::FolderNotFound | Reason::UidValidityChanged | Reason::RoleMissing) => {
                     Ok(false)
                 }
+                // Nobody can delete a message from a holding mailbox.
+                Some(Reason::MailboxRestoring) => Ok(true),
                 _ => Err(error),
             },
         }

@@ -1,6 +1,6 @@
 //! Why a recipient did not get a message, in terms that every protocol can translate.
 
-use dag_client::{Outcome, Reason};
+use dag_client::{ADDRESS_NOT_RESTORED, Outcome, Reason};
 
 use crate::outages::Outage;
 
@@ -12,6 +12,8 @@ pub enum Error {
     Refused(Refusal),
     /// The message was not stored, and a retry may succeed.
     Deferred(String),
+    /// The address had no mailbox at the point that the store is being restored to. A retry may succeed.
+    NotRestored,
     /// The gateway has no room to keep the message while it arrives. A retry may succeed.
     SpoolFull,
     /// The message may have been stored. A retry is safe, and will be recognised.
@@ -57,6 +59,7 @@ impl Error {
             (Reason::InvalidRequest, Some("address")) => {
                 Self::Refused(Refusal::InvalidAddress(error.to_string()))
             }
+            (Reason::MailboxRestoring, Some(ADDRESS_NOT_RESTORED)) => Self::NotRestored,
             (Reason::OverQuota, _) => Self::Refused(Refusal::OverQuota),
             (Reason::TooLarge, _) | (Reason::LimitExceeded, Some("append_limit")) => {
                 Self::Refused(Refusal::AboveLimit { limit: problem.facts.limit })
@@ -101,6 +104,8 @@ mod tests {
             (failed(Reason::LimitExceeded, "recipients"), "Deferred"),
             (failed(Reason::InvalidRequest, "delivery_id"), "Deferred"),
             (failed(Reason::RoleMissing, ""), "Deferred"),
+            (failed(Reason::MailboxRestoring, ""), "Deferred"),
+            (failed(Reason::MailboxRestoring, ADDRESS_NOT_RESTORED), "NotRestored"),
             (failed(Reason::OutcomeUnknown, "OVER_QUOTA"), "UnknownOutcome"),
             (timed_out(Outcome::NotCarriedOut), "Deferred"),
             (timed_out(Outcome::Unknown), "UnknownOutcome"),

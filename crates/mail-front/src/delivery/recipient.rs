@@ -45,9 +45,11 @@ impl Recipient {
             found = mailbox(gateway, &address).await;
         }
         let is_domain = |it: &String| it.to_lowercase() == domain.to_lowercase();
+        let is_missing =
+            matches!(found, Err(Error::Refused(Refusal::NoMailbox) | Error::NotRestored));
         if is_unknown(&found) && settings.lmtp.create_mailboxes_in.iter().any(is_domain) {
             found = create(gateway, &address).await;
-        } else if found == Err(Error::Refused(Refusal::NoMailbox)) {
+        } else if is_missing {
             address = format!("*@{domain}");
             detail = None;
             found = locate(gateway, &address).await;
@@ -59,7 +61,10 @@ impl Recipient {
 }
 
 fn is_unknown(found: &Result<Place>) -> bool {
-    matches!(found, Err(Error::Refused(Refusal::NoMailbox | Refusal::InvalidAddress(_))))
+    matches!(
+        found,
+        Err(Error::Refused(Refusal::NoMailbox | Refusal::InvalidAddress(_)) | Error::NotRestored)
+    )
 }
 
 /// A user whose first login would create the mailbox gets it with the first message too.
@@ -78,6 +83,13 @@ async fn mailbox(gateway: &Gateway, address: &str) -> Result<Place> {
                         .into(),
                 )),
             }
+        }
+        // Such a user gets a mailbox after the restore, so the message must not go to a catch-all mailbox.
+        Err(Error::NotRestored)
+            if gateway.settings.imap.create_mailboxes
+                && !matches!(gateway.authenticator.listing(address), Listing::Absent) =>
+        {
+            Err(Error::Deferred("no mailbox is created while the mail store is restored".into()))
         }
         found => found,
     }

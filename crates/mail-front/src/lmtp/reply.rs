@@ -76,6 +76,9 @@ impl From<Error> for Reply {
                     format!("the message exceeds this mailbox's size limit{limit}"),
                 )
             }
+            Error::NotRestored => {
+                Self::fixed(450, (2, 1), "the mail store is being restored; try again later")
+            }
             Error::SpoolFull => {
                 Self::fixed(452, (3, 1), "the gateway has insufficient storage for the message")
             }
@@ -103,6 +106,7 @@ mod tests {
             ),
             (Error::Refused(Refusal::TooLarge), "552 5.3.4 the message is larger than 64 MiB"),
             (Error::SpoolFull, "452 4.3.1 the gateway has insufficient storage for the message"),
+            (Error::NotRestored, "450 4.2.1 the mail store is being restored; try again later"),
             (Error::Deferred("down".into()), "451 4.3.0 down"),
             (Error::UnknownOutcome("lost".into()), "451 4.3.0 lost"),
         ] {
