@@ -1,0 +1,199 @@
+//! One HTTP exchange with deadlines. It follows no redirect and uses no proxy.
+//!
+//! A signed URL is a credential, so no error contains one.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::{Body, Frame, SizeHint};
+use hyper::{HeaderMap, StatusCode};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use jiff::Timestamp;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+
+use crate::ErrorKind;
+use crate::error::Cause;
+
+/// A transfer below this many bytes per second counts as stalled.
+const SLOWEST: u64 = 16 * 1024;
+/// How much of an upload may be in buffers while the upload looks stalled from here.
+const BUFFERED: u64 = 2 << 20;
+const CHUNK: usize = 64 * 1024;
+
+/// A complete response.
+#[derive(Debug)]
+pub(super) struct Response {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+impl Response {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    /// The server's time.
+    pub fn date(&self) -> Option<Timestamp> {
+        jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(self.header("date")?).ok()
+    }
+}
+
+/// A pool of connections.
+#[derive(Debug, Clone)]
+pub(super) struct Client {
+    pool: legacy::Client<HttpsConnector<HttpConnector>, Upload>,
+    /// How long an exchange may make no progress.
+    pub patience: Duration,
+}
+
+impl Client {
+    pub fn new(is_https: bool, ca: Option<&Path>, patience: Duration) -> Result<Self, String> {
+        let roots = if is_https { roots(ca)? } else { RootCertStore::empty() };
+        let tls = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(patience / 2));
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(tcp);
+        let pool = legacy::Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(Duration::from_secs(15))
+            .build(connector);
+        Ok(Self { pool, patience })
+    }
+
+    /// Sends a request, and reads a response of at most `limit` bytes.
+    pub async fn exchange(
+        &self,
+        request: hyper::Request<Bytes>,
+        limit: u64,
+    ) -> Result<Response, Cause> {
+        let unseen = transfer_time((request.body().len() as u64).min(BUFFERED));
+        let progress = Arc::new(Notify::new());
+        let request = request.map(|rest| Upload { rest, progress: progress.clone() });
+        let mut responding = pin!(self.pool.request(request));
+        let response = loop {
+            tokio::select! {
+                response = &mut responding => break response.map_err(|error| broken(&error))?,
+                sent = timeout(self.patience + unseen, progress.notified()) => {
+                    sent.map_err(|_| stalled("the server did not respond", self.patience + unseen))?;
+                }
+            }
+        };
+
+        let (head, mut incoming) = response.into_parts();
+        let too_long = || {
+            Cause::new(ErrorKind::BadResponse, format!("the response is longer than {limit} bytes"))
+        };
+        let announced = incoming.size_hint().lower();
+        if announced > limit {
+            return Err(too_long());
+        }
+        let (mut body, started) = (Vec::with_capacity(announced as usize), Instant::now());
+        loop {
+            let allowed = self.patience + transfer_time(body.len() as u64);
+            let wait = self.patience.min(allowed.saturating_sub(started.elapsed()));
+            let frame = timeout(wait, incoming.frame()).await;
+            let frame =
+                frame.map_err(|_| stalled("the response did not end", started.elapsed()))?;
+            let Some(frame) = frame else { break };
+            if let Some(data) = frame.map_err(|error| broken(&error))?.data_ref() {
+                if (body.len() + data.len()) as u64 > limit {
+                    return Err(too_long());
+                }
+                body.extend_from_slice(data);
+            }
+        }
+        Ok(Response { status: head.status, headers: head.headers, body: body.into() })
+    }
+}
+
+fn transfer_time(bytes: u64) -> Duration {
+    Duration::from_millis(bytes * 1_000 / SLOWEST)
+}
+
+fn stalled(what: &str, after: Duration) -> Cause {
+    Cause::new(ErrorKind::TimedOut, format!("{what} within {:.0} s", after.as_secs_f64()))
+}
+
+/// The outer errors only name the layer, so the innermost one is the detail.
+fn broken(mut error: &dyn std::error::Error) -> Cause {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    let text = error.to_string();
+    if text.contains("invalid peer certificate") {
+        let detail =
+            format!("the server's certificate is not trusted ({text}); see the setting `ca`");
+        return Cause::new(ErrorKind::Invalid, detail);
+    }
+    Cause::new(ErrorKind::Unavailable, format!("the connection failed: {text}"))
+}
+
+fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    let Some(ca) = ca else {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let none = "this machine has no CA certificates; install ca-certificates, or set `ca`";
+        return if roots.is_empty() { Err(none.to_owned()) } else { Ok(roots) };
+    };
+    let certificates = CertificateDer::pem_file_iter(ca)
+        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        .map_err(|error| format!("cannot read the CA file {}: {error}", ca.display()))?;
+    roots.add_parsable_certificates(certificates);
+    if roots.is_empty() {
+        return Err(format!("the CA file {} contains no certificate in PEM form", ca.display()));
+    }
+    Ok(roots)
+}
+
+/// A request's body, which reports each piece that the connection takes.
+#[derive(Debug)]
+struct Upload {
+    rest: Bytes,
+    progress: Arc<Notify>,
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        self.progress.notify_one();
+        let length = self.rest.len().min(CHUNK);
+        Poll::Ready((length > 0).then(|| Ok(Frame::data(self.rest.split_to(length)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.rest.len() as u64)
+    }
+}

@@ -1,0 +1,119 @@
+//! The lock test. Some servers accept every request about Object Lock and delete anyway, so only an attempt tells.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jiff::SignedDuration;
+use rusty_s3::Method;
+
+use super::{Request, S3, lock_request};
+use crate::{Error, ErrorKind, Operation, Target, Version};
+
+/// The prefix of the test objects, which readers ignore.
+pub const LOCK_TESTS: &str = "lock-tests/";
+
+const CONTENT: Bytes = Bytes::from_static(b"Holdfast tested the lock of this bucket.\n");
+const BYPASS: &str = "x-amz-bypass-governance-retention";
+
+/// The result of the test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// A new object cannot be destroyed for this long.
+    Locked(Duration),
+    /// The lock is absent or does not hold.
+    NotLocked(Flaw),
+}
+
+/// Why a bucket is not locked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flaw {
+    /// A new object has no lock.
+    NoRetention,
+    /// A new object is locked in governance mode.
+    Governance,
+    /// The lock of the test object was shortened.
+    Shortened,
+    /// The test object was deleted or replaced in spite of its lock.
+    Destroyed,
+}
+
+impl fmt::Display for Flaw {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoRetention => {
+                "the server did not lock the test object: it has no Object Lock, or the bucket has \
+                 no default retention"
+            }
+            Self::Governance => {
+                "the bucket locks objects in governance mode, which a privileged user can override"
+            }
+            Self::Shortened => "the server let the lock of the test object be shortened",
+            Self::Destroyed => "the server reported a lock, but let the test object be destroyed",
+        })
+    }
+}
+
+impl S3 {
+    /// Stores an object as the agent would, and then tries to shorten its lock, to overwrite it, to hide it and to
+    /// delete it. `id` makes its name unique. If the lock holds, two small versions remain.
+    pub async fn test_lock(&self, id: &str) -> Result<Verdict, Error> {
+        let name = format!("{LOCK_TESTS}{id}");
+        self.put(&name, CONTENT).await?;
+        let Some(stored) = self.intact(&name).await? else {
+            let detail = "the server accepted the test object, but does not return it";
+            return Err(Error::new(
+                ErrorKind::BadResponse,
+                Operation::Get,
+                &self.location,
+                &name,
+                detail,
+            ));
+        };
+        let verdict = self.challenge(&stored).await?;
+        for version in self.list(&name, None).await? {
+            // What is locked stays.
+            let _ = self.delete(&version.name, &version.id).await;
+        }
+        Ok(verdict)
+    }
+
+    /// The oldest version of the test object, if it has the original content.
+    async fn intact(&self, name: &str) -> Result<Option<Version>, Error> {
+        let Some(version) = crate::find(self, name).await? else { return Ok(None) };
+        match self.get(name, &version.id, None).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+            content => Ok((content? == CONTENT).then_some(version)),
+        }
+    }
+
+    async fn challenge(&self, stored: &Version) -> Result<Verdict, Error> {
+        let Version { name, id, received, .. } = stored;
+        let lock = match self.retention(name, id).await?.filter(|lock| lock.until > *received) {
+            None => return Ok(Verdict::NotLocked(Flaw::NoRetention)),
+            Some(lock) if !lock.is_compliance => return Ok(Verdict::NotLocked(Flaw::Governance)),
+            Some(lock) => lock,
+        };
+        let period = lock.until.duration_since(*received);
+
+        // The status of an attempt proves nothing either way; what remains afterwards does.
+        let sooner = lock.until - (period / 2).min(SignedDuration::from_hours(1));
+        let shorten = lock_request(name, id, sooner).header(BYPASS, "true");
+        self.call(Operation::Retain, name, self.exchange(&shorten)).await?;
+        if self.retention(name, id).await?.is_none_or(|now| now.until < lock.until) {
+            return Ok(Verdict::NotLocked(Flaw::Shortened));
+        }
+        for attempt in [
+            Request::object(Method::Put, name, &Default::default()).body("overwritten\n"),
+            Request::object(Method::Delete, name, &Default::default()),
+            Request::object(Method::Delete, name, id),
+            Request::object(Method::Delete, name, id).header(BYPASS, "true"),
+        ] {
+            self.call(Operation::Delete, name, self.exchange(&attempt)).await?;
+        }
+        Ok(match self.intact(name).await? {
+            Some(_) => Verdict::Locked(period.unsigned_abs()),
+            None => Verdict::NotLocked(Flaw::Destroyed),
+        })
+    }
+}
