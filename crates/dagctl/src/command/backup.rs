@@ -1,0 +1,77 @@
+//! `dagctl backup`: the off-site repository that `holdfast-backup` fills.
+
+mod drill;
+mod erase;
+mod forget;
+mod history;
+mod hold;
+mod init;
+mod status;
+mod subject;
+
+use std::time::Duration;
+
+use crate::admin::Admin;
+use crate::failure::Result;
+use crate::output::{Form, span};
+use crate::way::TlsArgs;
+
+/// What can be done with a repository.
+#[derive(Debug, clap::Subcommand)]
+pub enum BackupCommand {
+    /// Create a repository, its key and the agent's configuration file
+    ///
+    /// For S3, the command tests whether the bucket's Object Lock prevents deletion. It reports a
+    /// bucket that fails the test, and any directory, as `not locked`.
+    Init(Box<init::InitArgs>),
+    /// Show the restore points, the lock and any problems of the repository. Needs no DAG
+    Status(status::StatusArgs),
+    /// Show when messages were added to a mailbox, moved, removed or lost. Needs no DAG
+    ///
+    /// Each time in the output selects its restore point when it is passed to --at or
+    /// --deleted-since.
+    History(history::HistoryArgs),
+    /// Prove the backup: restore mailboxes into a temporary DAG and compare every message
+    ///
+    /// The drill runs a node on this machine, only reads the repository, and reports its result to
+    /// the DAG for `dagctl status`. It exits with code 3 if it finds a problem.
+    Drill(drill::DrillArgs),
+    /// Keep a mailbox's present restore points until a date, for a litigation hold. Needs no DAG
+    ///
+    /// A hold cannot be shortened or removed. It also keeps other mailboxes' data in the objects
+    /// that they share with this mailbox. Without --apply, the command only shows its plan.
+    Hold(hold::HoldArgs),
+    /// Exclude a purged mailbox from all restores and exports. Needs no DAG
+    ///
+    /// Its data stays in the repository until it expires; the command shows when. Without --apply,
+    /// the command only shows its plan.
+    Erase(erase::EraseArgs),
+    /// Remove a repository that is no longer used from `dagctl status` and its warnings
+    ///
+    /// The repository itself is not changed. Stop its agent first, or it returns with the next
+    /// report.
+    Forget(forget::ForgetArgs),
+}
+
+/// Executes a command. `admin` is an error if no cluster is known, which most commands do not need.
+pub async fn run(command: BackupCommand, admin: &Result<Admin>, tls: &TlsArgs, form: Form) -> Result {
+    match command {
+        BackupCommand::Init(args) => init::run(&args, admin, tls, form).await,
+        BackupCommand::Status(args) => status::run(&args, form).await,
+        BackupCommand::Drill(args) => drill::run(&args, admin, form).await,
+        BackupCommand::History(args) => history::run(&args, form).await,
+        BackupCommand::Hold(args) => hold::run(&args, form).await,
+        BackupCommand::Erase(args) => erase::run(&args, form).await,
+        BackupCommand::Forget(args) => {
+            forget::run(args, admin.as_ref().map_err(Clone::clone)?, form).await
+        }
+    }
+}
+
+/// A period of retention, in days if it is that long.
+fn days(period: Duration) -> String {
+    match (period.as_secs() + 43_200) / 86_400 {
+        0 | 1 => span(period.as_millis() as u64),
+        days => format!("{days} days"),
+    }
+}

@@ -1,0 +1,318 @@
+//! `dagctl backup init`: the repository, its key and the configuration file.
+//!
+//! The repository's `config` is written last, so a repository never exists without a key and its spare copy. Every
+//! step accepts what an interrupted run has left.
+
+mod files;
+mod storage;
+
+use std::path::{Path, PathBuf, absolute};
+use std::time::Duration;
+
+use backup::{Config, Repository, Settings, Tls};
+use backup_target::{CONFIG, Location};
+use dag_admin::identity::who_am_i;
+use dag_types::DagId;
+use serde::Serialize;
+
+use self::storage::Lock;
+use super::days;
+use crate::admin::Admin;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::output::Form;
+use crate::repository::{SettingsArgs, cannot_use};
+use crate::suggestion::quoted;
+use crate::way::TlsArgs;
+
+/// The metrics address of an installed agent.
+const METRICS: ([u8; 4], u16) = ([127, 0, 0, 1], 7406);
+
+/// What is created where.
+#[derive(Debug, clap::Args)]
+pub struct InitArgs {
+    /// An empty directory, or s3://BUCKET with an optional /PREFIX
+    location: String,
+    /// File for the secret key. If the file exists, its key is used
+    #[arg(long, value_name = "FILE", visible_alias = "key")]
+    key_out: PathBuf,
+    /// File for a spare copy of the key, for example on a removable drive. Without this option, the
+    /// command asks you to paste the key from your own copy
+    #[arg(long, value_name = "FILE")]
+    spare_key: Option<PathBuf>,
+    /// How long every restore point is retained [default: 30d]
+    #[arg(long, value_name = "TIME")]
+    keep: Option<units::Span>,
+    /// Time between two full backups of a mailbox [default: 30d]
+    #[arg(long, value_name = "TIME")]
+    cycle: Option<units::Span>,
+    /// URL of the S3 server, for example https://s3.example.org
+    #[arg(long, value_name = "URL")]
+    #[allow(rustdoc::bare_urls, reason = "the text is shown as help")]
+    endpoint: Option<String>,
+    /// File with the agent's access_key_id and secret_access_key for S3
+    #[arg(long, value_name = "FILE")]
+    credentials: Option<PathBuf>,
+    /// S3 region [default: the one in the endpoint's host name, or us-east-1]
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
+    /// CA certificates (PEM) used to verify the S3 server [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// Put the bucket's name in the host name instead of the path
+    #[arg(long)]
+    virtual_host: bool,
+    /// Use these S3 credentials once to create the bucket and set its default retention. Every new
+    /// object in the bucket then cannot be deleted by anyone for keep + cycle + 5 days
+    #[arg(long, value_name = "FILE", requires = "endpoint")]
+    setup_credentials: Option<PathBuf>,
+    #[command(flatten)]
+    file: SettingsArgs,
+}
+
+/// What the command has done.
+#[derive(Debug, Serialize)]
+struct Outcome {
+    location: String,
+    repository_id: String,
+    /// False if the repository existed.
+    created: bool,
+    #[serde(flatten)]
+    lock: Lock,
+    key: PathBuf,
+    public_key: String,
+    settings: PathBuf,
+    warnings: Vec<String>,
+    next: String,
+}
+
+/// Executes the command. `admin` is the DAG that the configuration file will refer to.
+pub async fn run(args: &InitArgs, admin: &Result<Admin>, tls: &TlsArgs, form: Form) -> Result {
+    // No DAG has to be known, but a mistake in the options that select one is an error.
+    let admin = match admin {
+        Err(failure) if failure.exit != Exit::Unreachable => return Err(failure.clone()),
+        admin => admin.as_ref().ok(),
+    };
+    let path = absolute(args.file.path())?;
+    let wanted = args.settings(&path)?;
+    let written = path.try_exists()?.then(|| args.written_settings(&path, &wanted)).transpose()?;
+    let mut settings = written.clone().unwrap_or(wanted);
+    let location = settings.repository.location.to_string();
+    let failed = || cannot_use(format!("create a repository at {location}"));
+    let target = settings.repository.open().map_err(cannot_use(format!("use {location}")))?;
+    let spare = args.spare_key.as_deref().map(absolute).transpose()?;
+    files::check_places(&settings, &path, spare.as_deref())?;
+
+    let mut warnings = Vec::new();
+    let exists = match backup_target::find(&*target, CONFIG).await {
+        Ok(found) => found.is_some(),
+        Err(error) if storage::can_create(&settings, args.setup_credentials.is_some(), &error) => {
+            false
+        }
+        Err(error) => return Err(storage::explain(&settings, error)),
+    };
+    let (repository, lock) = if exists {
+        let repository = attach(&settings).await?;
+        let lock = Lock::recorded(repository.config());
+        // After a disaster, the nodes that `dagctl` knows may be empty or gone.
+        if written.is_none() {
+            warnings.extend(connect(&mut settings, admin, tls).await.map_or_else(
+                |_| vec!["The DAG is unreachable; set `nodes` before you start the agent.".into()],
+                |found| found.warnings,
+            ));
+            files::write_settings(&settings, &path)?;
+        }
+        (repository, lock)
+    } else {
+        files::check_spare(&settings.key, spare.as_deref())?;
+        let mut connected = settings.clone();
+        let dag = connect(&mut connected, admin, tls).await?;
+        // A repository that has lost its `config` gets a new one with the id that its segments have.
+        let former = settings.open(None).await.ok();
+        if former.is_none() {
+            storage::check_empty(&settings, &*target).await?;
+        }
+        let lock =
+            storage::prepare(&settings, args.setup_credentials.as_deref(), &mut warnings).await?;
+        let key = files::key(&settings.key)?;
+        files::read_back(&key, &settings.key, spare.as_deref())?;
+        if written.is_none() {
+            warnings.extend(dag.warnings);
+            files::write_settings(&connected, &path)?;
+        }
+        if args.file.is_installed() {
+            warnings.extend(files::give_to_agent(&settings));
+        }
+        let created = target.now().await.map_err(cannot_use(format!("use {location}")))?;
+        let (locked, lock_seconds) = (lock.locked, lock.lock_seconds);
+        let mut config = Config { dag: dag.id, locked, lock_seconds, ..Config::new(created) };
+        if let Some(former) = former {
+            config.id = former.config().id.clone();
+            config.dag = former.dag().await.map_err(failed())?;
+            warnings.push("The repository had lost its object `config`, and has a new one.".into());
+        }
+        (Repository::create(target, key, config).await.map_err(failed())?, lock)
+    };
+
+    let file = quoted(&path.display().to_string());
+    let next = match (exists, args.file.is_installed()) {
+        (true, true) => "dagctl backup status".to_owned(),
+        (true, false) => format!("dagctl backup status --backup-settings {file}"),
+        (false, true) => "holdfast-backup --check && systemctl enable --now holdfast-backup".into(),
+        (false, false) => format!("holdfast-backup --config {file}"),
+    };
+    let outcome = Outcome {
+        location,
+        repository_id: repository.config().id.clone(),
+        created: !exists,
+        lock,
+        public_key: files::key(&settings.key)?.public(),
+        key: settings.key,
+        settings: path,
+        warnings,
+        next,
+    };
+    form.print(&outcome, Outcome::page)
+}
+
+impl InitArgs {
+    /// The settings that the options describe, with absolute paths.
+    fn settings(&self, path: &Path) -> Result<Settings> {
+        let usage = |why| Failure::new(Exit::Usage, "Cannot create the repository.").why(why);
+        // The location is parsed here, because the parser of the command line would quote a password in it.
+        let location = match self.location.parse().map_err(usage)? {
+            Location::Directory(path) => Location::Directory(absolute(path)?),
+            bucket => bucket,
+        };
+        let file = |path: &Option<PathBuf>| path.as_deref().map(absolute).transpose();
+        let repository = backup_target::Settings {
+            location,
+            endpoint: self.endpoint.clone(),
+            region: self.region.clone(),
+            credentials: file(&self.credentials)?,
+            ca: file(&self.ca)?,
+            virtual_host: self.virtual_host,
+        };
+        let mut settings = Settings::new(repository, absolute(&self.key_out)?);
+        settings.keep = self.keep.map_or(settings.keep, |span| span.0);
+        settings.cycle = self.cycle.map_or(settings.cycle, |span| span.0);
+        match self.file.is_installed() {
+            true => settings.metrics = Some(METRICS.into()),
+            false => settings.mirror = path.with_extension("mirror"),
+        }
+        settings.check().map_err(usage)?;
+        Ok(settings)
+    }
+
+    /// Reads the configuration file that exists. It is never rewritten, so it must agree with the options.
+    fn written_settings(&self, path: &Path, wanted: &Settings) -> Result<Settings> {
+        let written = Settings::read(path).map_err(cannot_use("create the repository"))?;
+        let (old, new) = (&written.repository, &wanted.repository);
+        let differences = [
+            ("location", old.location != new.location),
+            ("key", written.key != wanted.key),
+            ("keep", self.keep.is_some() && written.keep != wanted.keep),
+            ("cycle", self.cycle.is_some() && written.cycle != wanted.cycle),
+            ("endpoint", new.endpoint.is_some() && old.endpoint != new.endpoint),
+            ("region", new.region.is_some() && old.region != new.region),
+            ("credentials", new.credentials.is_some() && old.credentials != new.credentials),
+            ("ca", new.ca.is_some() && old.ca != new.ca),
+            ("virtual_host", new.virtual_host && !old.virtual_host),
+        ];
+        match differences.into_iter().find(|(_, differs)| *differs) {
+            None => Ok(written),
+            Some((name, _)) => Err(refusal(format!(
+                "{} exists and has another `{name}`; edit that file, or choose another with \
+                 --backup-settings",
+                path.display()
+            ))),
+        }
+    }
+}
+
+fn refusal(why: impl ToString) -> Failure {
+    Failure::new(Exit::Failed, "Cannot create the repository.").why(why)
+}
+
+/// Opens a repository that exists, without writing to it.
+async fn attach(settings: &Settings) -> Result<Repository> {
+    let location = &settings.repository.location;
+    if !settings.key.try_exists()? {
+        return Err(refusal(format!(
+            "{location} already holds a repository; give its key file with --key, or choose \
+             another location"
+        )));
+    }
+    settings.open(None).await.map_err(cannot_use(format!("use the repository at {location}")))
+}
+
+/// What was learned from the DAG.
+#[derive(Default)]
+struct Dag {
+    id: Option<DagId>,
+    warnings: Vec<String>,
+}
+
+/// Enters the nodes and the agent's certificate in the settings.
+async fn connect(settings: &mut Settings, admin: Option<&Admin>, tls: &TlsArgs) -> Result<Dag> {
+    let Some(admin) = admin else {
+        let warning =
+            "No DAG is known; set `nodes` in the configuration file before you start the agent.";
+        return Ok(Dag { id: None, warnings: vec![warning.into()] });
+    };
+    let status = admin.get_status().await?;
+    let reported = status.nodes.iter().filter(|it| !it.witness).map(|it| it.admin_address.clone());
+    for address in admin.nodes().iter().map(|it| it.admin.to_string()).chain(reported) {
+        if !address.is_empty() && !settings.nodes.contains(&address) {
+            settings.nodes.push(address);
+        }
+    }
+    let mut dag = Dag { id: DagId::from_slice(&status.dag_id), ..Dag::default() };
+    // A node of an earlier release cannot tell, and cannot be backed up either, which the agent reports.
+    let caller = who_am_i(admin).await.unwrap_or_default();
+    if caller.certificate_end_ms == 0 {
+        return Ok(dag);
+    }
+    // An operator's certificate on the agent's machine would let one intruder destroy the DAG and stop its backup.
+    match (&tls.tls_authority, &tls.tls_certificate, &tls.tls_key) {
+        (Some(authority), Some(certificate), Some(key)) if caller.roles == ["backup"] => {
+            let (authority, certificate) = (absolute(authority)?, absolute(certificate)?);
+            settings.tls = Some(Tls { authority, certificate, key: absolute(key)? });
+        }
+        _ => dag.warnings.push(
+            "The agent needs a certificate that has only the role `backup`. Issue one with \
+             `dagctl cert backup NAME`, and enter it under [tls] in the configuration file."
+                .into(),
+        ),
+    }
+    Ok(dag)
+}
+
+impl Outcome {
+    fn page(&self) -> String {
+        let mut lines = vec![match self.created {
+            true => format!("Created the backup repository {}.", self.location),
+            false => {
+                format!("The backup repository {} exists, and the key opens it.", self.location)
+            }
+        }];
+        lines.push(match &self.lock.not_locked_because {
+            None => format!(
+                "Lock:           locked for {}",
+                days(Duration::from_secs(self.lock.lock_seconds))
+            ),
+            Some(why) => format!("Lock:           not locked: {why}"),
+        });
+        lines.push(format!("Key:            {} ({})", self.key.display(), self.public_key));
+        lines.push(format!("Configuration:  {}", self.settings.display()));
+        if let Some(policy) = &self.lock.policy {
+            let user = storage::PRINCIPAL;
+            lines.push(format!(
+                "\nBucket policy; replace {user} with the ARN of the agent's user:\n{policy}"
+            ));
+        }
+        lines.extend(self.warnings.iter().map(|warning| format!("Warning: {warning}")));
+        lines.push(format!("Next: {}", self.next));
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,284 @@
+//! `dagctl backup status`: what the repository itself shows, whatever the agent or the DAG report.
+
+use std::time::Duration;
+
+use backup::{Error, Kind, MarkKind, Point, PointInfo, Problem, Repository, Settings};
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::days;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::output::{Form, bytes, span};
+use crate::repository::{RepositoryArgs, cannot_use};
+
+/// A backup is behind when it is older than this and than three intervals, as in `dagctl status`.
+const BEHIND: Duration = Duration::from_secs(600);
+/// How much shorter than at `backup init` the lock of a new object may look.
+const LOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
+/// How many findings of a kind a person is shown.
+const SHOWN: usize = 10;
+
+/// Which repository is shown.
+#[derive(Debug, clap::Args)]
+pub struct StatusArgs {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Status {
+    location: String,
+    repository_id: String,
+    dag_id: Option<String>,
+    /// The target passed the lock test, and still locks new objects.
+    locked: bool,
+    lock_seconds: u64,
+    /// The first point of the last `keep`.
+    oldest_point: Option<PointLine>,
+    latest_point: Option<PointLine>,
+    /// Everything that was acknowledged before this time is in the latest point.
+    complete_until: Option<String>,
+    age_ms: Option<u64>,
+    mailboxes: Option<usize>,
+    messages: Option<u64>,
+    /// The address, or else the id, of each mailbox that cannot be restored at the latest point.
+    unprotected_mailboxes: Vec<String>,
+    erased_mailboxes: usize,
+    holds: Vec<HoldLine>,
+    objects: u64,
+    size_bytes: u64,
+    /// The objects that `--trust-until` ignores.
+    untrusted_objects: usize,
+    healthy: bool,
+    problems: Vec<String>,
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct PointLine {
+    number: u64,
+    /// With milliseconds, so that `--at` selects exactly this point.
+    time: String,
+}
+
+#[derive(Debug, Serialize)]
+struct HoldLine {
+    mailbox: String,
+    until: String,
+}
+
+impl From<PointInfo> for PointLine {
+    fn from(point: PointInfo) -> Self {
+        Self { number: point.number, time: format!("{:.3}", point.time) }
+    }
+}
+
+/// Shows the status. Exits with code 3 if it has a problem.
+pub async fn run(args: &StatusArgs, form: Form) -> Result {
+    let (settings, repository) = (args.repository.file.read()?, args.repository.open().await?);
+    let status = Status::read(&repository, &settings).await;
+    let status = status.map_err(cannot_use("read the status of the backup"))?;
+    form.print(&status, Status::page)?;
+    match status.healthy {
+        true => Ok(()),
+        false => Err(Failure::new(Exit::Unhealthy, "The backup has a problem.")
+            .why("see docs/runbooks/backup-failing.md")),
+    }
+}
+
+impl Status {
+    async fn read(repository: &Repository, settings: &Settings) -> Result<Self, Error> {
+        let (config, (objects, size_bytes)) = (repository.config(), repository.totals());
+        let now = repository.target().now().await?;
+        let kept_since = now.checked_sub(settings.keep).unwrap_or(Timestamp::MIN);
+        let expired = repository.points().into_iter().rfind(|point| point.time <= kept_since);
+        let oldest = expired.into_iter().chain(repository.oldest()).max_by_key(|it| it.number);
+        let is_erasure = |kind| matches!(kind, Kind::Mark { kind: MarkKind::Erasure(_), .. });
+        let mut status = Self {
+            location: repository.location().to_owned(),
+            repository_id: config.id.clone(),
+            dag_id: config.dag.map(|id| id.to_string()),
+            oldest_point: oldest.map(PointLine::from),
+            latest_point: repository.latest().map(PointLine::from),
+            erased_mailboxes: repository.objects(|name| is_erasure(name.kind)).len(),
+            objects,
+            size_bytes,
+            untrusted_objects: repository.untrusted_objects(),
+            ..Self::default()
+        };
+
+        let latest = status.note(repository.point_at(None).await)?;
+        if let Some(latest) = &latest {
+            status.read_point(repository, latest, settings, now);
+        }
+        status.read_lock(repository, settings).await?;
+        let marks = repository.marks().await?;
+        status.holds.extend(marks.holds.iter().filter(|hold| hold.until > now).map(|hold| {
+            HoldLine {
+                mailbox: name(latest.as_ref(), hold.mailbox),
+                until: format!("{:.0}", hold.until),
+            }
+        }));
+        status.warnings.extend(marks.unfinished_restores().iter().map(|restore| {
+            format!("The restore that started at {:.0} has not finished.", restore.time)
+        }));
+
+        // Expiry leaves gaps before the segments that are needed.
+        let mut first_needed = 0;
+        if let Some(oldest) = oldest.filter(|_| latest.is_some()) {
+            let needs = status.note(repository.needs(oldest.number..=u64::MAX, None).await)?;
+            first_needed = needs.map_or(0, |needs| needs.first_segment());
+        }
+        for problem in repository.problems(first_needed) {
+            match problem {
+                Problem::Covered { .. } | Problem::Unsigned { .. } => &mut status.warnings,
+                _ => &mut status.problems,
+            }
+            .push(problem.to_string());
+        }
+        status.healthy = status.problems.is_empty();
+        Ok(status)
+    }
+
+    /// Turns an error in the repository's content into a problem. An error of the target ends the command.
+    fn note<T>(&mut self, read: Result<T, Error>) -> Result<Option<T>, Error> {
+        match read {
+            Ok(value) => return Ok(Some(value)),
+            Err(error @ Error::Target(_)) => return Err(error),
+            Err(error) => self.problems.push(error.to_string()),
+        }
+        Ok(None)
+    }
+
+    fn read_point(
+        &mut self,
+        repository: &Repository,
+        point: &Point,
+        settings: &Settings,
+        now: Timestamp,
+    ) {
+        let entries = || point.mailboxes.values();
+        let saved = entries().filter(|it| !repository.is_protected(point.number, it));
+        let unsaved =
+            point.directory.values().filter(|it| it.is_live() && point.entry(it.id()).is_err());
+        let unprotected = saved.map(|it| it.mailbox.id).chain(unsaved.map(|it| it.id()));
+        self.unprotected_mailboxes = unprotected.map(|id| name(Some(point), id)).collect();
+        self.dag_id = Some(point.header.dag.to_string());
+        self.mailboxes = Some(entries().filter(|it| !it.mailbox.is_holding).count());
+        self.messages = Some(entries().map(|it| it.messages).sum());
+        if !self.unprotected_mailboxes.is_empty() {
+            let names = shortened(&self.unprotected_mailboxes).join(", ");
+            self.problems.push(format!(
+                "These mailboxes cannot be restored until the agent has written a base: {names}."
+            ));
+        }
+
+        let complete = point.all_complete_until();
+        let age = complete.map(|it| Duration::try_from(now.duration_since(it)).unwrap_or_default());
+        self.complete_until = complete.map(|time| format!("{time:.0}"));
+        self.age_ms = age.map(|age| age.as_millis() as u64);
+        let limit = BEHIND.max(settings.interval * 3);
+        // With --trust-until, an old point is what was asked for.
+        if repository.trust_until().is_none() && age.is_some_and(|age| age > limit) {
+            let behind = span(self.age_ms.unwrap_or_default());
+            self.problems.push(format!("The backup is {behind} behind. Check holdfast-backup."));
+        }
+        for database in &point.header.databases {
+            match database.complete_until {
+                None => self.problems.push(format!("{} has never been saved.", database.name)),
+                Some(time) if point.time().duration_since(time).unsigned_abs() > limit => {
+                    self.problems.push(format!("{} was last saved at {time:.0}.", database.name));
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    /// Reads the lock of the newest segment, because the bucket's default retention may have been changed.
+    async fn read_lock(
+        &mut self,
+        repository: &Repository,
+        settings: &Settings,
+    ) -> Result<(), Error> {
+        (self.locked, self.lock_seconds) =
+            (repository.config().locked, repository.config().lock_seconds);
+        let newest = repository.latest().and_then(|point| repository.object(point.segment));
+        let Some(newest) = newest.filter(|_| self.locked) else { return Ok(()) };
+        let lock = repository.target().retention(&newest.name.to_string(), &newest.version).await?;
+        let lock = lock.filter(|lock| lock.is_compliance);
+        let seconds = lock.map_or(0, |lock| lock.until.duration_since(newest.received).as_secs());
+        // A hold may have extended this segment's lock.
+        let usual = self.lock_seconds.max(settings.lock_period().as_secs());
+        self.lock_seconds = u64::try_from(seconds).unwrap_or(0).min(usual);
+        self.locked = self.lock_seconds > 0;
+        let (found, needed) = (Duration::from_secs(self.lock_seconds), settings.lock_period());
+        if found + LOCK_TOLERANCE < needed {
+            let found = if self.locked {
+                format!("locked for {}", days(found))
+            } else {
+                "not locked".into()
+            };
+            self.problems.push(format!(
+                "The newest segment is {found}. Set the bucket's default retention to {} in \
+                 compliance mode, and find out who changed it or `keep` and `cycle`.",
+                days(needed)
+            ));
+        }
+        Ok(())
+    }
+
+    fn page(&self) -> String {
+        let mut lines = vec![format!(
+            "Backup {}: {}",
+            self.location,
+            if self.healthy { "HEALTHY" } else { "NOT HEALTHY" }
+        )];
+        let mut row =
+            |label: &str, value: String| lines.push(format!("{:<16}{value}", format!("{label}:")));
+        row(
+            "Lock",
+            match self.locked {
+                true => format!("locked for {}", days(Duration::from_secs(self.lock_seconds))),
+                false => "not locked".to_owned(),
+            },
+        );
+        if let (Some(time), Some(age)) = (&self.complete_until, self.age_ms) {
+            row("Complete until", format!("{time} ({} ago)", span(age)));
+        }
+        if let (Some(oldest), Some(latest)) = (&self.oldest_point, &self.latest_point) {
+            row("Restore points", format!("{} to {}", oldest.time, latest.time));
+        }
+        if let (Some(mailboxes), Some(messages)) = (self.mailboxes, self.messages) {
+            let unprotected = self.unprotected_mailboxes.len();
+            row("Mailboxes", format!("{mailboxes} ({unprotected} unprotected)"));
+            row("Messages", messages.to_string());
+        }
+        row("Stored", format!("{} in {} objects", bytes(self.size_bytes), self.objects));
+        for hold in &self.holds {
+            row("Hold", format!("{} until {}", hold.mailbox, hold.until));
+        }
+        if self.erased_mailboxes > 0 {
+            row("Erasures", self.erased_mailboxes.to_string());
+        }
+        if self.untrusted_objects > 0 {
+            row(
+                "Ignored",
+                format!("{} objects that arrived after --trust-until", self.untrusted_objects),
+            );
+        }
+        lines.extend(shortened(&self.problems).iter().map(|it| format!("Problem: {it}")));
+        lines.extend(shortened(&self.warnings).iter().map(|it| format!("Warning: {it}")));
+        lines.join("\n")
+    }
+}
+
+fn name(point: Option<&Point>, id: dag_types::MailboxId) -> String {
+    let record = point.and_then(|point| point.directory.get(&id));
+    record.map_or_else(|| id.to_string(), |record| record.address.clone())
+}
+
+fn shortened(all: &[String]) -> Vec<String> {
+    let more = (all.len() > SHOWN).then(|| format!("and {} more (see -o json)", all.len() - SHOWN));
+    all.iter().take(SHOWN).cloned().chain(more).collect()
+}
