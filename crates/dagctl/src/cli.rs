@@ -11,8 +11,8 @@ use crate::admin::Admin;
 use crate::command::mailbox::MailboxCommand;
 use crate::command::node::members;
 use crate::command::{
-    access, cert, completion, copies, dag, db, events, gate, lint, local, mail, mailbox, manual,
-    node as nodes, ops, site, snapshot, status,
+    access, backup, cert, completion, copies, dag, db, events, gate, lint, local, mail, mailbox,
+    manual, node as nodes, ops, site, snapshot, status,
 };
 use crate::demo;
 use crate::examples;
@@ -136,6 +136,9 @@ pub enum Command {
     /// Create, verify and browse point-in-time snapshots of databases
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
+    /// Set up, inspect and test the off-site backup
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Import, export, list, restore and trace messages
     Mail {
         #[command(subcommand)]
@@ -214,6 +217,11 @@ pub async fn run(cli: Cli) -> Result {
     {
         return mail::export::offline::run(args, root, form).await;
     }
+    if let Command::Mail { command, .. } = &cli.command
+        && let Some(args) = command.backup_export()
+    {
+        return mail::export::saved::run(args, form).await;
+    }
     let deadline = Invocation::current().deadline(cli.timeout);
     let admin = cli.target.resolve().map(|target| Invocation::current().admin(target, &deadline));
     let needs_others = cli.command.needs_others();
@@ -228,7 +236,7 @@ pub async fn run(cli: Cli) -> Result {
 
 async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Result {
     let (form, timeout) = (cli.output, cli.timeout);
-    let admin = || admin.clone();
+    let (known, admin) = (admin, || admin.clone());
     match cli.command {
         Command::Local(local) => local::run(local, &cli.target, timeout, form).await,
         Command::Dag(dag) => dag::run(dag, &cli.target, deadline, form).await,
@@ -249,6 +257,7 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
             mailbox::run(command, &admin()?.because(reason), form).await
         }
         Command::Snapshot(command) => snapshot::run(command, &admin()?, form).await,
+        Command::Backup(command) => backup::run(command, known, &cli.target.tls, form).await,
         Command::Mail { command, reason } => {
             mail::run(command, &admin()?.because(reason), form).await
         }

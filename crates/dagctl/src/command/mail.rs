@@ -4,17 +4,16 @@ mod accounts;
 pub mod export;
 mod import;
 mod recoverable;
+mod restore;
 mod trace;
 
 use std::path::Path;
-use std::time::Duration;
 
 use dag_client::Client;
 use dag_client::v1::MessageMeta;
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::change::{plan_result, typed_command};
 use crate::checks::CheckLine;
 use crate::command::mail::export::ExportArgs;
 use crate::command::mail::import::ImportArgs;
@@ -22,11 +21,8 @@ use crate::command::mail::trace::TraceArgs;
 use crate::connect::{cannot, connect};
 use crate::failure::Result;
 use crate::mail::export::{flag_names, internal_date};
-use crate::mail::progress::Progress;
-use crate::mail::restore::{self, FolderPlan, Restore, Wish};
 use crate::mail::{headline, reader};
-use crate::output::{Form, bytes, print_message, table};
-use crate::snapshots::Reader;
+use crate::output::{Form, print_message};
 
 /// What can be done with mail.
 #[derive(Debug, clap::Subcommand)]
@@ -66,46 +62,23 @@ pub enum MailCommand {
     /// Recovered messages get new UIDs. Messages that are still in a folder are left out, so
     /// running the same command again does not create duplicates.
     Recover(recoverable::RecoverArgs),
-    /// Restore messages from a snapshot
+    /// Restore messages from a snapshot or a backup
     ///
     /// Restored messages get new UIDs. Running the same restore again does not create duplicates.
-    Restore(RestoreArgs),
+    Restore(restore::RestoreArgs),
 }
-
-/// What comes back, and where to.
-#[derive(Debug, clap::Args)]
-pub struct RestoreArgs {
-    /// Address of the mailbox
-    address: String,
-    /// Snapshot ID, or a unique prefix of it
-    #[arg(long, value_name = "ID")]
-    from_snapshot: String,
-    /// Restore only this folder [default: the whole mailbox]
-    #[arg(long)]
-    folder: Option<String>,
-    /// Restore only this message, as shown by `dagctl snapshot messages`
-    #[arg(long, value_name = "EMAILID")]
-    message: Option<String>,
-    /// Destination folder (the parent folder when restoring a whole mailbox), or the address of
-    /// another mailbox [default: the original location]
-    #[arg(long, value_name = "FOLDER|ADDRESS")]
-    to: Option<String>,
-    /// Also restore messages that are already in the destination folder
-    #[arg(long)]
-    again: bool,
-    /// Show what would be restored without changing anything
-    #[arg(long)]
-    plan: bool,
-}
-
-/// The least time that a restore waits for a node to take over.
-const RESTORE_PATIENCE: Duration = Duration::from_secs(120);
 
 impl MailCommand {
     /// The arguments and the data directory of an export that contacts no node.
     pub fn offline_export(&self) -> Option<(&ExportArgs, &Path)> {
         let Self::Export(args) = self else { return None };
         Some((args, args.from_data_dir.as_deref()?))
+    }
+
+    /// The arguments of an export from a backup, which contacts no node either.
+    pub fn backup_export(&self) -> Option<&ExportArgs> {
+        let Self::Export(args) = self else { return None };
+        args.backup.from_backup.then_some(args)
     }
 }
 
@@ -127,7 +100,7 @@ pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {
         MailCommand::Trace(args) => trace::run(&args, admin, form).await,
         MailCommand::Recoverable(selection) => recoverable::list(&selection, admin, form).await,
         MailCommand::Recover(args) => recoverable::recover(&args, admin, form).await,
-        MailCommand::Restore(args) => restore(args, admin, form).await,
+        MailCommand::Restore(args) => restore::run(&args, admin, form).await,
         MailCommand::Export(args) => export::run(&args, admin, form).await,
     }
 }
@@ -167,74 +140,8 @@ async fn fetch(client: &Client, address: &str, uid: u32, folder: Option<String>)
     print_message(&fetched.content)
 }
 
-async fn restore(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
-    let admin = &admin.at_least(RESTORE_PATIENCE);
-    let reader = Reader::open(admin, &args.from_snapshot).await?;
-    let client = connect(admin).await?;
-    let is_address = args.to.as_ref().is_some_and(|to| to.contains('@'));
-    let (into, to) = match args.to {
-        Some(address) if is_address => (address, None),
-        folder => (args.address.clone(), folder),
-    };
-    let wish = Wish {
-        address: args.address,
-        into: into.clone(),
-        folder: args.folder,
-        message: args.message,
-        to,
-        again: args.again,
-    };
-    let plan = restore::plan(&reader, &client, &wish).await?;
-    if args.plan {
-        form.print(&plan.folders, |folders| show_plan(folders))?;
-        let checks = [quota_not_checked()];
-        let would =
-            plan_result(&checks, &format!("Mailbox {into}"), "be changed", &typed_command());
-        return if plan.changes() { Err(would) } else { Ok(()) };
-    }
-    let total = plan.folders.iter().map(|folder| folder.bytes).sum();
-    let progress = Progress::new(total, form.is_lively());
-    let told = |bytes| progress.add(bytes);
-    let work = Restore { reader: &reader, client: &client, address: &into, told: &told };
-    let done = work.run(&plan).await?;
-    progress.end();
-    let there: usize = plan.folders.iter().map(|folder| folder.there).sum();
-    let answer = serde_json::json!({
-        "address": into,
-        "snapshot_id": reader.snapshot.snapshot_id,
-        "restored": done.restored,
-        "bytes": done.bytes,
-        "folders_made": done.folders_made,
-        "already_there": done.already_there + there as u64,
-    });
-    form.print(&answer, |_| {
-        format!(
-            "{}: {} messages restored ({}), {} already present, {} folders created",
-            into,
-            done.restored,
-            bytes(done.bytes),
-            done.already_there + there as u64,
-            done.folders_made
-        )
-    })
-}
-
 /// The store judges each message as it arrives, so a plan that stores none cannot.
 fn quota_not_checked() -> CheckLine {
     let why = "the store applies them as each message arrives";
     CheckLine::not_checked("quota", why, "the mailbox's quotas and limits")
-}
-
-fn show_plan(folders: &[FolderPlan]) -> String {
-    let rows = folders.iter().map(|folder| {
-        [
-            folder.from.clone(),
-            if folder.made { format!("{} (new)", folder.to) } else { folder.to.clone() },
-            folder.in_snapshot.to_string(),
-            folder.there.to_string(),
-            folder.messages.to_string(),
-            bytes(folder.bytes),
-        ]
-    });
-    table(["FROM", "TO", "IN SNAPSHOT", "THERE", "TO RESTORE", "SIZE"], rows)
 }

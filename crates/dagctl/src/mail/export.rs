@@ -135,7 +135,8 @@ impl Target {
     }
 }
 
-fn index_of(into: &Path) -> PathBuf {
+/// The index that lies beside the export of one folder.
+pub fn index_of(into: &Path) -> PathBuf {
     let mut name = into.as_os_str().to_owned();
     name.push(INDEX_ENDING);
     PathBuf::from(name)

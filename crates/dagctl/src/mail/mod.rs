@@ -9,5 +9,6 @@ pub mod places;
 pub mod progress;
 pub mod reader;
 pub mod restore;
+pub mod saved;
 pub mod stopped_node;
 pub mod sync;

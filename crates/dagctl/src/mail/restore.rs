@@ -1,4 +1,4 @@
-//! Brings messages back out of a snapshot, each once, however often it is asked for.
+//! Brings messages back out of a snapshot or a backup, each once, however often it is asked for.
 //!
 //! Messages go the ordinary way: they are appended where the mailbox is active now, get new UIDs,
 //! and keep content, flags, keywords and date. Nothing that is in the mailbox is changed.
@@ -7,13 +7,14 @@
 //!
 //! * what is in the folder already is left out: by its email id, else by content and date, because
 //!   what was brought back before has a new email id;
-//! * each message has a request id made of the snapshot, its place in it, and the folder it goes
+//! * each message has a request id made of its source, its place there, and the folder it goes
 //!   to. An append whose answer was lost, or that a killed command left on its way, is found again
 //!   by it. Where that request was carried out long ago and the message is gone since, the next
 //!   number of the same id is used.
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
 use dag_client::v1::{Appended, Folder, MessageMeta, UidSet};
 use dag_client::{Append, Client};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -25,10 +26,14 @@ use crate::failure::{Failure, Result};
 use crate::mail::folders::Folders;
 use crate::mail::folders::path;
 use crate::mail::reader::named;
+use crate::mail::saved::Saved;
 use crate::snapshots::Reader;
 
 /// Messages that are on their way at the same time.
 const IN_FLIGHT: usize = 8;
+/// Messages are read in batches of at most this number and about this size.
+const BATCH_MESSAGES: usize = 256;
+const BATCH_BYTES: u64 = 16 << 20;
 /// How often one message may be brought back within the time that request ids are remembered.
 const TURNS: u32 = 1_000;
 
@@ -47,6 +52,105 @@ pub struct Wish {
     pub to: Option<String>,
     /// What is there already as well.
     pub again: bool,
+}
+
+/// Where the messages are read from.
+#[derive(Clone, Copy)]
+pub enum Source<'a> {
+    /// One mailbox of a snapshot.
+    Snapshot { reader: &'a Reader, mailbox_id: &'a str },
+    /// One mailbox of a backup.
+    Backup(&'a Saved<'a>),
+}
+
+/// A folder of the source with the messages that are wanted from it.
+#[derive(Debug)]
+pub struct Original {
+    /// The folder as it was.
+    pub folder: Folder,
+    /// Its path at that time.
+    pub path: String,
+    /// Ascending by UID.
+    pub messages: Vec<MessageMeta>,
+}
+
+impl Source<'_> {
+    fn mailbox_id(self) -> String {
+        match self {
+            Self::Snapshot { mailbox_id, .. } => mailbox_id.to_owned(),
+            Self::Backup(saved) => saved.id().to_string(),
+        }
+    }
+
+    /// The folders and messages that a wish selects among these folders of the source.
+    pub async fn select(self, folders: &[Folder], wish: &Wish) -> Result<Vec<Original>> {
+        let (kind, listing) = match self {
+            Self::Snapshot { reader, .. } => {
+                let id = &reader.snapshot.snapshot_id;
+                ("snapshot", format!("dagctl snapshot folders {id} {}", wish.address))
+            }
+            Self::Backup(_) => {
+                ("restore point", format!("dagctl backup history {} --removed", wish.address))
+            }
+        };
+        let chosen: Vec<&Folder> = match &wish.folder {
+            Some(name) => vec![named(folders, name, &format!("The mailbox, in the {kind},"))?],
+            None => folders.iter().collect(),
+        };
+        let mut originals = Vec::new();
+        for folder in chosen {
+            let mut messages = match self {
+                Self::Snapshot { reader, mailbox_id } => {
+                    reader.messages(mailbox_id, &folder.folder_id).await?
+                }
+                Self::Backup(saved) => saved.messages(folder)?,
+            };
+            if let Some(email_id) = &wish.message {
+                messages.retain(|message| message.email_id == *email_id);
+                if messages.is_empty() {
+                    continue;
+                }
+            }
+            let path = path(folder, folders);
+            originals.push(Original { folder: folder.clone(), path, messages });
+        }
+        if let (Some(email_id), true) = (&wish.message, originals.is_empty()) {
+            let what = format!("The {kind} has no message {email_id} in that mailbox.");
+            return Err(Failure::new(Exit::Failed, what).next(listing));
+        }
+        Ok(originals)
+    }
+
+    /// The content of each message, or why the backup has lost it.
+    async fn contents(
+        self,
+        folder: &Folder,
+        messages: &[MessageMeta],
+    ) -> Result<Vec<Result<Bytes, String>>> {
+        match self {
+            Self::Snapshot { reader, mailbox_id } => {
+                let fetch = async |message: &MessageMeta| {
+                    let fetched = reader.fetch(mailbox_id, &folder.folder_id, message.uid).await;
+                    fetched.map(|fetched| Ok(fetched.content))
+                };
+                stream::iter(messages).map(fetch).buffered(IN_FLIGHT).try_collect().await
+            }
+            Self::Backup(saved) => saved.contents(messages).try_collect().await,
+        }
+    }
+
+    /// The part of a request id that says where a message is from. For a backup it does not depend on the restore
+    /// point, because a rerun usually finds a newer one.
+    fn tag(self, message: &MessageMeta) -> String {
+        match self {
+            Self::Snapshot { reader, .. } => reader.snapshot.snapshot_id.clone(),
+            Self::Backup(_) => {
+                let marks = (message.system_flags, message.keywords_as_spelled());
+                let all = format!("{} {:?} {marks:?}", message.email_id, content(message));
+                blake3::hash(all.as_bytes()).to_hex()[..32].to_owned()
+            }
+        }
+    }
 }
 
 /// What would come back to one folder.
@@ -72,15 +176,34 @@ pub struct FolderPlan {
     wanted: Vec<MessageMeta>,
 }
 
+impl FolderPlan {
+    /// The folder that gets the messages, for a table.
+    pub fn destination(&self) -> String {
+        if self.made { format!("{} (new)", self.to) } else { self.to.clone() }
+    }
+
+    /// The same without the list of its messages, for a report on many mailboxes.
+    pub fn summary(&self) -> Self {
+        let (from, to, source) = (self.from.clone(), self.to.clone(), self.source.clone());
+        Self { from, to, source, wanted: Vec::new(), ..*self }
+    }
+}
+
 /// A plan for a mailbox.
 pub struct Plan {
     /// By the folders' paths.
     pub folders: Vec<FolderPlan>,
-    mailbox_id: String,
+    /// Messages that are left out because they are in another folder now.
+    pub moved: usize,
     again: bool,
 }
 
 impl Plan {
+    /// The bytes of the messages that come back.
+    pub fn bytes(&self) -> u64 {
+        self.folders.iter().map(|folder| folder.bytes).sum()
+    }
+
     /// Whether carrying it out changes anything.
     pub fn changes(&self) -> bool {
         self.folders.iter().any(|folder| folder.made || folder.messages > 0)
@@ -88,7 +211,7 @@ impl Plan {
 }
 
 /// What a restore came to.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[derive(Debug, Clone, Default)]
 pub struct Restored {
     /// Messages that are in the mailbox now and were not before.
     pub restored: u64,
@@ -98,70 +221,101 @@ pub struct Restored {
     pub bytes: u64,
     /// Folders that were made.
     pub folders_made: u64,
+    /// The messages whose content the backup has lost.
+    pub problems: Vec<String>,
 }
 
-/// Compares the snapshot with the mailbox as it is now. Nothing is changed.
-pub async fn plan(reader: &Reader, client: &Client, wish: &Wish) -> Result<Plan> {
-    let address = wish.address.as_str();
-    let into = wish.into.as_str();
-    let what = || format!("Cannot restore into mailbox {into}.");
-    let place = client
-        .locate(into)
-        .await
-        .map_err(|error| failure(what(), &error).next(format!("dagctl mailbox create {into}")))?;
+/// The id of the mailbox that has this address now, if there is one. Fails if the messages have nowhere to go.
+pub async fn live_id(client: &Client, wish: &Wish) -> Result<Option<dag_types::MailboxId>> {
+    let (address, into) = (wish.address.as_str(), wish.into.as_str());
+    let place = client.locate(into).await;
+    let place = place.map_err(|error| {
+        cannot_restore(into, &error).next(format!("dagctl mailbox create {into}"))
+    })?;
     let own = into.eq_ignore_ascii_case(address);
     let source = if own { Some(place) } else { client.locate(address).await.ok() };
-    let source = source.map_or(address.to_owned(), |place| place.mailbox.to_string());
-    let (mailbox, theirs) = then(reader, &source, address).await?;
-    let ours = client.folders(into).await.map_err(|error| failure(what(), &error))?;
-    let same_mailbox = mailbox == place.mailbox.to_string();
-    let chosen: Vec<&Folder> = match &wish.folder {
-        Some(name) => vec![named(&theirs, name, "The mailbox, in the snapshot,")?],
-        None => theirs.iter().collect(),
-    };
-    let mut plan = Plan { folders: Vec::new(), mailbox_id: mailbox, again: wish.again };
-    for source in chosen {
-        let mut messages = reader.messages(&plan.mailbox_id, &source.folder_id).await?;
-        if let Some(email_id) = &wish.message {
-            messages.retain(|message| message.email_id == *email_id);
-            if messages.is_empty() {
-                continue;
-            }
+    Ok(source.map(|place| place.mailbox))
+}
+
+fn cannot_restore(into: &str, error: &dag_client::Error) -> Failure {
+    failure(format!("Cannot restore into mailbox {into}."), error)
+}
+
+/// What counts as already being there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// A message in the folder that it would go to.
+    Folder,
+    /// A message in any folder. Only folders that get messages are created.
+    Mailbox,
+}
+
+/// Compares folders of the source with the mailbox as it is now. Nothing is changed.
+pub async fn plan(
+    source: Source<'_>,
+    originals: Vec<Original>,
+    scope: Scope,
+    client: &Client,
+    wish: &Wish,
+) -> Result<Plan> {
+    let into = wish.into.as_str();
+    let unreadable = |error| cannot_restore(into, &error);
+    let place = client.locate_cached(into).await.map_err(unreadable)?;
+    let same_mailbox = source.mailbox_id() == place.mailbox.to_string();
+    let ours = client.folders(into).await.map_err(unreadable)?;
+    let goals: Vec<_> =
+        originals.iter().map(|it| goal(wish, &it.folder, &it.path, &ours, same_mailbox)).collect();
+    let mut present = HashMap::new();
+    for folder in ours.iter().filter(|_| !wish.again) {
+        let is_goal =
+            |(_, it): &(_, Option<&Folder>)| it.is_some_and(|it| std::ptr::eq(it, folder));
+        if scope == Scope::Mailbox || goals.iter().any(is_goal) {
+            let listed = client.list_all(into, &folder.folder_id).await.map_err(unreadable)?;
+            present.insert(folder.folder_id.as_str(), Present::new(&listed));
         }
-        let from = path(source, &theirs);
-        let (to, target) = goal(wish, source, &from, &ours, same_mailbox);
+    }
+    let mut plan = Plan { folders: Vec::new(), moved: 0, again: wish.again };
+    for (Original { folder, path, messages }, (to, target)) in originals.into_iter().zip(goals) {
         let in_snapshot = messages.len();
-        let wanted = match target {
-            Some(folder) if !wish.again => {
-                let listed = client.list_all(into, &folder.folder_id).await;
-                missing(messages, &listed.map_err(|error| failure(what(), &error))?)
-            }
-            _ => messages,
+        let wanted = match target.and_then(|it| present.get_mut(it.folder_id.as_str())) {
+            Some(there) => there.missing(messages),
+            None => messages,
         };
         plan.folders.push(FolderPlan {
-            from,
+            from: path,
             to,
             made: target.is_none(),
             in_snapshot,
             there: in_snapshot - wanted.len(),
-            messages: wanted.len(),
-            bytes: wanted.iter().map(|message| message.size).sum(),
-            source: source.clone(),
+            messages: 0,
+            bytes: 0,
+            source: folder,
             wanted,
         });
     }
-    if let (Some(email_id), true) = (&wish.message, plan.folders.is_empty()) {
-        let what = format!("The snapshot has no message {email_id} in that mailbox.");
-        let id = &reader.snapshot.snapshot_id;
-        let next = format!("dagctl snapshot folders {id} {address}");
-        return Err(Failure::new(Exit::Failed, what).next(next));
+    if scope == Scope::Mailbox {
+        let mut elsewhere = Present::rest_of(present.into_values());
+        for folder in &mut plan.folders {
+            let absent = folder.wanted.len();
+            folder.wanted = elsewhere.missing(std::mem::take(&mut folder.wanted));
+            plan.moved += absent - folder.wanted.len();
+        }
+        plan.folders.retain(|folder| !folder.wanted.is_empty());
+    }
+    for folder in &mut plan.folders {
+        folder.messages = folder.wanted.len();
+        folder.bytes = folder.wanted.iter().map(|message| message.size).sum();
     }
     plan.folders.sort_by(|one, next| one.to.cmp(&next.to));
     Ok(plan)
 }
 
 /// The mailbox as it was: by its id, which stays, else by the address that it had.
-async fn then(reader: &Reader, mailbox_id: &str, address: &str) -> Result<(String, Vec<Folder>)> {
+pub async fn then(
+    reader: &Reader,
+    mailbox_id: &str,
+    address: &str,
+) -> Result<(String, Vec<Folder>)> {
     let found = match reader.folders(mailbox_id).await {
         Err(failure) if failure.reason == Some("MAILBOX_NOT_FOUND") => {
             reader.folders(address).await?
@@ -208,55 +362,70 @@ fn find<'f>(folders: &'f [Folder], wanted: &str) -> Option<&'f Folder> {
 }
 
 /// What a message is by its content: what was brought back before has another email id.
-type Content = (Vec<u8>, Option<(i64, i32)>);
+pub type Content = (Bytes, Option<(i64, i32)>);
 
-fn content(message: &MessageMeta) -> Content {
+/// See [`Content`].
+pub fn content(message: &MessageMeta) -> Content {
     let date = message.internal_date.as_ref().map(|date| (date.seconds, date.nanos));
-    (message.blake3.to_vec(), date)
+    (message.blake3.clone(), date)
 }
 
-/// Messages of a snapshot that are not in a folder now. Each message there counts for one: two equal
-/// ones of the snapshot need two.
-fn missing(wanted: Vec<MessageMeta>, there: &[MessageMeta]) -> Vec<MessageMeta> {
-    // After a loss that nobody noticed another message may have the same id.
-    let mut by_id: HashMap<(&str, &[u8]), Vec<usize>> = HashMap::new();
-    let mut by_content: HashMap<Content, Vec<usize>> = HashMap::new();
-    for (at, message) in there.iter().enumerate() {
-        by_id.entry((&message.email_id, &message.blake3)).or_default().push(at);
-        by_content.entry(content(message)).or_default().push(at);
-    }
-    let mut used = vec![false; there.len()];
-    let mut take = |known: Option<&mut Vec<usize>>| {
-        let known = known?;
-        while let Some(at) = known.pop() {
-            if !used[at] {
-                used[at] = true;
-                return Some(());
-            }
+/// The email ids of the messages that are in the mailbox and have not been matched yet, by their content.
+#[derive(Debug, Default)]
+struct Present(HashMap<Content, Vec<String>>);
+
+impl Present {
+    fn new(messages: &[MessageMeta]) -> Self {
+        let mut present = Self::default();
+        for message in messages {
+            present.0.entry(content(message)).or_default().push(message.email_id.clone());
         }
-        None
-    };
-    let by_their_id: Vec<bool> = wanted
-        .iter()
-        .map(|message| {
-            take(by_id.get_mut(&(message.email_id.as_str(), &message.blake3[..]))).is_some()
-        })
-        .collect();
-    let rest = wanted.into_iter().zip(by_their_id).filter(|(_, found)| !found);
-    let rest: Vec<MessageMeta> = rest.map(|(message, _)| message).collect();
-    rest.into_iter().filter(|one| take(by_content.get_mut(&content(one))).is_none()).collect()
+        present
+    }
+
+    fn rest_of(folders: impl Iterator<Item = Self>) -> Self {
+        let mut rest = Self::default();
+        for (content, ids) in folders.flat_map(|folder| folder.0) {
+            rest.0.entry(content).or_default().extend(ids);
+        }
+        rest
+    }
+
+    /// Those of these messages that are not there. Each message there counts for one, so two equal ones need two,
+    /// and it counts for the one with its own email id before any other.
+    fn missing(&mut self, mut wanted: Vec<MessageMeta>) -> Vec<MessageMeta> {
+        wanted.retain(|message| {
+            let Some(ids) = self.0.get_mut(&content(message)) else { return true };
+            let own = ids.iter().position(|id| *id == message.email_id);
+            own.map(|at| ids.swap_remove(at)).is_none()
+        });
+        wanted.retain(|message| self.0.get_mut(&content(message)).and_then(Vec::pop).is_none());
+        wanted
+    }
+}
+
+fn batches(messages: &[MessageMeta]) -> impl Iterator<Item = &[MessageMeta]> {
+    let (mut count, mut bytes) = (0, 0);
+    messages.split_inclusive(move |message| {
+        (count, bytes) = (count + 1, bytes + message.size);
+        let is_full = count == BATCH_MESSAGES || bytes >= BATCH_BYTES;
+        if is_full {
+            (count, bytes) = (0, 0);
+        }
+        is_full
+    })
 }
 
 /// A restore on its way.
 pub struct Restore<'a> {
-    /// Out of which snapshot.
-    pub reader: &'a Reader,
+    /// Out of which snapshot or backup.
+    pub source: Source<'a>,
     /// Connected to the DAG.
     pub client: &'a Client,
     /// Whose mailbox.
     pub address: &'a str,
     /// Is told of each message that is there, with its bytes.
-    pub told: &'a (dyn Fn(u64) + Sync),
+    pub told: &'a dyn Fn(u64),
 }
 
 impl Restore<'_> {
@@ -270,20 +439,32 @@ impl Restore<'_> {
             let target = folders.make(&levels, folder.source.special_use()).await;
             let target = target.map_err(|error| self.failed(&error))?;
             restored.folders_made = folders.made;
-            let one = |message: &MessageMeta| {
-                let (message, target) = (message.clone(), target.clone());
-                async move { self.bring(plan, &folder.source, &message, &target).await }
-            };
-            let mut messages = stream::iter(&folder.wanted).map(one).buffered(IN_FLIGHT);
-            while let Some((is_new, bytes)) = messages.try_next().await? {
-                match is_new {
-                    true => {
-                        (restored.restored, restored.bytes) =
-                            (restored.restored + 1, restored.bytes + bytes)
+            for batch in batches(&folder.wanted) {
+                let mut readable = Vec::new();
+                for (message, content) in
+                    batch.iter().zip(self.source.contents(&folder.source, batch).await?)
+                {
+                    match content {
+                        Ok(content) => readable.push((message, content)),
+                        Err(why) => restored
+                            .problems
+                            .push(format!("folder {}, UID {}: {why}", folder.from, message.uid)),
                     }
-                    false => restored.already_there += 1,
                 }
-                (self.told)(bytes);
+                let one = |(message, content)| {
+                    self.bring(plan, &folder.source, message, content, &target)
+                };
+                let mut messages = stream::iter(readable).map(one).buffered(IN_FLIGHT);
+                while let Some((is_new, bytes)) = messages.try_next().await? {
+                    match is_new {
+                        true => {
+                            restored.restored += 1;
+                            restored.bytes += bytes;
+                        }
+                        false => restored.already_there += 1,
+                    }
+                    (self.told)(bytes);
+                }
             }
         }
         Ok(restored)
@@ -300,15 +481,14 @@ impl Restore<'_> {
         plan: &Plan,
         source: &Folder,
         message: &MessageMeta,
+        content: Bytes,
         target: &Folder,
     ) -> Result<(bool, u64)> {
-        let folder = source.folder_id.as_str();
-        let fetched = self.reader.fetch(&plan.mailbox_id, folder, message.uid).await?;
-        let bytes = fetched.content.len() as u64;
+        let bytes = content.len() as u64;
         for turn in 1..=TURNS {
             let append = Append {
                 folder_id: target.folder_id.clone(),
-                content: fetched.content.clone(),
+                content: content.clone(),
                 system_flags: message.system_flags,
                 keywords: message.keywords_as_spelled().to_vec(),
                 internal_date: message.internal_date,
@@ -341,7 +521,10 @@ impl Restore<'_> {
         let again = if plan.again { "again" } else { "" };
         format!(
             "restore{again}-{}-{}-{}-{}-{turn}",
-            self.reader.snapshot.snapshot_id, source.folder_id, message.uid, target.folder_id
+            self.source.tag(message),
+            source.folder_id,
+            message.uid,
+            target.folder_id
         )
     }
 
@@ -369,7 +552,7 @@ mod tests {
     }
 
     fn left(wanted: &[MessageMeta], there: &[MessageMeta]) -> Vec<String> {
-        let missing = missing(wanted.to_vec(), there);
+        let missing = Present::new(there).missing(wanted.to_vec());
         missing.into_iter().map(|message| message.email_id).collect()
     }
 
@@ -387,6 +570,23 @@ mod tests {
         assert_eq!(left(&wanted, &other), ["m-1", "m-2", "m-3"], "its id was given out twice");
         let later = [message("m-9", 2, 21)];
         assert_eq!(left(&wanted, &later), ["m-1", "m-2", "m-3"], "another date is another one");
+    }
+
+    #[test]
+    fn a_message_that_matched_in_its_folder_cannot_also_stand_for_a_moved_one() {
+        let (first, copy) = (message("m-1", 1, 10), message("m-2", 2, 20));
+        let mut inbox = Present::new(&[first.clone(), copy.clone()]);
+        assert_eq!(inbox.missing(vec![first.clone()]), []);
+        let mut elsewhere = Present::rest_of([inbox].into_iter());
+        assert_eq!(elsewhere.missing(vec![first.clone(), copy]), [first]);
+    }
+
+    #[test]
+    fn a_batch_is_bounded_in_number_and_size() {
+        let mut messages = vec![MessageMeta::default(); BATCH_MESSAGES + 3];
+        messages[1].size = 4 * BATCH_BYTES;
+        let lengths: Vec<usize> = batches(&messages).map(<[_]>::len).collect();
+        assert_eq!(lengths, [2, BATCH_MESSAGES, 1]);
     }
 
     fn folder(id: &str, parent: &str, name: &str, uid_validity: u32) -> Folder {

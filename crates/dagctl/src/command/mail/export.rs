@@ -1,13 +1,17 @@
 //! `dagctl mail export`: a folder or a whole mailbox into files, as it is now or as it was.
 
 pub mod offline;
+pub mod saved;
+mod staging;
 
+use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
 use dag_client::v1::{Folder, Mailbox};
 use dag_client::{Client, Fetched};
+use futures::TryStreamExt as _;
 use mail_files::INDEX_ENDING;
 
 use crate::admin::Admin;
@@ -16,15 +20,18 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{ExportForm, Target};
 use crate::mail::folders::path;
+use crate::mail::saved::Saved;
 use crate::mail::stopped_node::StoppedNode;
 use crate::mail::{places, reader};
 use crate::output::{Form, bytes};
+use crate::repository::FromBackupArgs;
 use crate::snapshots::Reader;
 
 /// What goes where.
 #[derive(Debug, clap::Args)]
 pub struct ExportArgs {
-    /// Address of the mailbox. With --from-data-dir, `all` exports every folder of every mailbox
+    /// Address of the mailbox. With --from-data-dir or --from-backup, `all` exports every folder of
+    /// every mailbox. With --from-backup, `@example.org` does so for one domain
     address: String,
     /// Directory to create, or file for a single mbox. It must not exist yet
     into: PathBuf,
@@ -39,11 +46,14 @@ pub struct ExportArgs {
     form: ExportForm,
     /// Export from this snapshot instead of the live mailbox. Takes a snapshot ID or a unique
     /// prefix of it
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["from_backup", "at", "trust_until"])]
     from_snapshot: Option<String>,
+    #[command(flatten)]
+    pub backup: FromBackupArgs,
     /// Export from the data directory of a stopped node. This needs no running DAG and does not
     /// change the directory
-    #[arg(long, value_name = "DIR", conflicts_with = "from_snapshot")]
+    #[arg(long, value_name = "DIR",
+        conflicts_with_all = ["from_snapshot", "from_backup", "at", "trust_until"])]
     pub from_data_dir: Option<PathBuf>,
     /// With --from-data-dir: the directory of a database that is no longer at the path that
     /// `db move-path` gave it, or of one particular copy. Can be repeated
@@ -56,6 +66,7 @@ enum Source<'a> {
     Mailbox(Box<Client>),
     Snapshot { reader: Box<Reader>, mailbox_id: String },
     Stopped { node: &'a StoppedNode, mailbox: &'a Mailbox },
+    Backup { saved: &'a Saved<'a>, problems: &'a RefCell<Vec<String>> },
 }
 
 /// What was written.
@@ -69,7 +80,7 @@ struct Count {
 pub async fn run(args: &ExportArgs, admin: &Admin, form: Form) -> Result {
     check_is_free(&args.into)?;
     let (source, folders) = open(args, admin).await?;
-    let Count { messages, bytes: size } = source.export_wanted(args, &folders).await?;
+    let Count { messages, bytes: size } = source.export_wanted(args, &folders, &args.into).await?;
     let answer = serde_json::json!({ "messages": messages, "bytes": size, "into": args.into });
     form.print(&answer, |_| {
         let into = args.into.display();
@@ -109,17 +120,23 @@ impl Source<'_> {
             Self::Mailbox(_) => format!("Mailbox {address}"),
             Self::Snapshot { .. } => format!("Mailbox {address}, in the snapshot,"),
             Self::Stopped { .. } => format!("Mailbox {address}, in the data directory,"),
+            Self::Backup { .. } => format!("Mailbox {address}, in the backup,"),
         }
     }
 
     /// Exports the folder that the arguments name, or all folders.
-    async fn export_wanted(&self, args: &ExportArgs, folders: &[Folder]) -> Result<Count> {
+    async fn export_wanted(
+        &self,
+        args: &ExportArgs,
+        folders: &[Folder],
+        into: &Path,
+    ) -> Result<Count> {
         if args.all_folders {
-            return self.export_all(&args.address, folders, &args.into, args.form).await;
+            return self.export_all(&args.address, folders, into, args.form).await;
         }
         let wanted = args.folder.as_deref().unwrap_or("INBOX");
         let folder = reader::named(folders, wanted, &self.name(&args.address))?;
-        self.export(&args.address, folder, &args.into, args.form).await
+        self.export(&args.address, folder, into, args.form).await
     }
 
     async fn export(
@@ -148,6 +165,21 @@ impl Source<'_> {
                 }
             }
             Self::Stopped { node, mailbox } => node.fetch_all(mailbox, folder, take)?,
+            Self::Backup { saved, problems } => {
+                let messages = saved.messages(folder)?;
+                let (mut contents, mut messages) =
+                    (saved.contents(&messages), messages.into_iter());
+                while let Some((content, message)) = contents.try_next().await?.zip(messages.next())
+                {
+                    match content {
+                        Ok(content) => take(Fetched { message, content })?,
+                        Err(why) => {
+                            let (name, uid) = (&folder.display_name, message.uid);
+                            problems.borrow_mut().push(format!("folder {name}, UID {uid}: {why}"));
+                        }
+                    }
+                }
+            }
         }
         target.end()?;
         Ok(count)

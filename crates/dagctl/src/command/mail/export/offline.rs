@@ -81,7 +81,7 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
             let count = source.export_all(name, &folders, &place, args.form).await?;
             (place, count)
         } else {
-            (args.into.clone(), source.export_wanted(args, &folders).await?)
+            (args.into.clone(), source.export_wanted(args, &folders, &args.into).await?)
         };
         all.messages += count.messages;
         all.bytes += count.bytes;

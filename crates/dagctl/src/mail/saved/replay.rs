@@ -1,0 +1,115 @@
+//! Reads one mailbox at every restore point at which it changed.
+
+use backup::{Error, MailboxEntry, Point, Repository, RowChange, SavedMailbox, Step};
+use dag_types::MailboxId;
+use jiff::Timestamp;
+use mailbox::Fault;
+
+use super::rows::Rows;
+use super::{Saved, inconsistent, is_of_mailbox};
+use crate::failure::Result;
+use crate::repository::cannot_use;
+
+/// The mailbox at one restore point.
+pub struct Visit<'a> {
+    /// The point's number.
+    pub number: u64,
+    /// The point's time.
+    pub time: Timestamp,
+    /// There are none after a purge.
+    pub rows: Rows<'a>,
+    /// The rows that differ from the previous visit; nothing at the first one.
+    pub changes: Option<&'a [RowChange]>,
+}
+
+/// The result of a replay.
+pub struct Replayed<'a> {
+    /// It can read the messages of every visit. Nothing if there was no visit.
+    pub saved: Option<Saved<'a>>,
+    /// Why points were skipped. Messages that only they had were not seen.
+    pub gaps: Vec<Error>,
+}
+
+/// Visits a mailbox at `start`, if it existed then, and at each change up to the point `until`. After damage it
+/// continues with the mailbox's next base.
+pub async fn replay<'a>(
+    repository: &'a Repository,
+    id: MailboxId,
+    start: &Point,
+    until: u64,
+    mut visit: impl FnMut(Visit<'_>) -> Result<(), Fault>,
+) -> Result<Replayed<'a>> {
+    let unreadable = || cannot_use(format!("read the history of mailbox {id}"));
+    let history = repository.history(id, start.number, until).await.map_err(unreadable())?;
+    let (steps, mut gaps) = (history.steps, history.unreadable);
+    // The last point at which each state holds. A base may have been written at any point up to it.
+    let ends = steps.iter().map(|step| step.number - 1).chain([until]);
+    let (mut saved, mut is_behind) = (None::<SavedMailbox>, false);
+    for (step, end) in [None].into_iter().chain(steps.iter().map(Some)).zip(ends) {
+        let (number, time, entry) = match step {
+            Some(step) => (step.number, step.time, step.entry),
+            None => (start.number, start.time(), start.entry(id).ok().copied()),
+        };
+        let read = match (&mut saved, step, entry) {
+            (Some(saved), Some(step), _) => {
+                advance(repository, saved, step, end, is_behind).await.map(Some)
+            }
+            (None, _, Some(entry)) => first(repository, &entry, number, end).await.map(|first| {
+                saved = Some(first);
+                None
+            }),
+            _ => continue,
+        };
+        let was_behind = std::mem::replace(&mut is_behind, read.is_err());
+        match (read, &saved) {
+            (Ok(changes), Some(saved)) => {
+                let (rows, changes) = (Rows { view: &saved.view, id }, changes.as_deref());
+                visit(Visit { number, time, rows, changes }).map_err(inconsistent(id))?;
+            }
+            (Err(error), _) if !is_of_mailbox(&error) => return Err(unreadable()(error)),
+            (Err(error), _) if !was_behind => gaps.push(error),
+            _ => {}
+        }
+    }
+    Ok(Replayed { saved: saved.map(|mailbox| Saved { repository, mailbox }), gaps })
+}
+
+/// Reads a state that holds from the point `number` to the point `end`.
+async fn first(
+    repository: &Repository,
+    entry: &MailboxEntry,
+    number: u64,
+    end: u64,
+) -> Result<SavedMailbox, Error> {
+    match repository.mailbox_of(number, entry).await {
+        Err(error) if is_of_mailbox(&error) && end > number => {
+            repository.mailbox_of(end, entry).await.map_err(|_| error)
+        }
+        read => read,
+    }
+}
+
+/// Applies a step, or else reads its state from a later base.
+async fn advance(
+    repository: &Repository,
+    saved: &mut SavedMailbox,
+    step: &Step,
+    end: u64,
+    is_behind: bool,
+) -> Result<Vec<RowChange>, Error> {
+    let mut cause = None;
+    if !is_behind {
+        match repository.advance(saved, step).await {
+            Err(error) if is_of_mailbox(&error) => cause = Some(error),
+            read => return read,
+        }
+    }
+    // A mailbox that entered after the present state is read whole, without the segments in between.
+    let mut detour = *step;
+    detour.number = end;
+    if let Some(entry) = detour.entry.as_mut().filter(|entry| entry.entered <= saved.point) {
+        (entry.entered, entry.needs_base) = (saved.point + 1, true);
+    }
+    let read = repository.advance(saved, &detour).await;
+    read.map_err(|error| cause.filter(|_| is_of_mailbox(&error)).unwrap_or(error))
+}
