@@ -34,9 +34,9 @@ build: prepare ## The daemon and the admin CLI for daily work: target/debug/hold
 	@tools/dependencies keep || echo "the next clone compiles the dependencies again: they could not be kept"
 
 .PHONY: dist
-dist: prepare ## The daemon and the admin CLI as they are shipped, optimised as a whole: target/dist
-	$(BUILD) build --locked --profile dist -p dag-server -p dagctl -p mail-front --bins 9>&2
-	@! grep -l "$(MARKER)" target/dist/holdfastd target/dist/dagctl || \
+dist: prepare ## The programs as they are shipped, optimised as a whole: target/dist
+	$(BUILD) build --locked --profile dist -p dag-server -p dagctl -p mail-front -p backup-agent --bins 9>&2
+	@! grep -l "$(MARKER)" target/dist/holdfastd target/dist/dagctl target/dist/holdfast-backup || \
 		{ echo "built with planted faults: do not ship"; exit 1; }
 
 .PHONY: deb
@@ -138,5 +138,5 @@ mutants: prepare ## Plants each fault in the simulator (docs/testing.md); a tabl
 
 .PHONY: bench
 bench: prepare ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell, BENCH=scale
-	$(BUILD) build --locked --release -p dag-server -p dagctl -p mail-front -p bench --bins 9>&2
+	$(BUILD) build --locked --release -p dag-server -p dagctl -p mail-front -p backup-agent -p bench --bins 9>&2
 	HOLDFAST_BIN=$(CURDIR)/target/release target/release/bench $(BENCH) --seconds $(SECS)

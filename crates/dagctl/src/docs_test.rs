@@ -41,7 +41,7 @@ fn the_command_reference_is_current() {
 #[test]
 fn the_configuration_reference_is_current() {
     let mut page = read("docs/configuration.md");
-    for file in ["holdfast.toml", "dag.toml", "front.toml"] {
+    for file in ["holdfast.toml", "dag.toml", "front.toml", "backup.toml"] {
         let marker = format!("<!-- Generated from packaging/{file}. Edit that file instead. -->\n");
         let start = page.find(&marker).expect(&marker) + marker.len();
         let length = page[start..].find("<!-- End of generated text. -->").expect("an end marker");
@@ -97,6 +97,11 @@ fn with_links(text: &str) -> String {
 #[test]
 fn the_packaged_dag_file_documents_every_key_with_its_type_and_default() {
     assert_eq!(sample("dag.toml").problems::<DagFile>(), Vec::<String>::new());
+}
+
+#[test]
+fn the_packaged_backup_file_documents_every_key_with_its_type_and_default() {
+    assert_eq!(sample("backup.toml").problems::<backup::Settings>(), Vec::<String>::new());
 }
 
 #[test]
