@@ -161,3 +161,108 @@ tests:
         expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
         exp_samples:
           - {labels: '{alertname="HoldfastGatewayClientCertificateEnds", severity="warning", instance="g1"}', value: 1}
+
+  - name: a healthy backup is silent with or without a lock, and each bad value has its own alert
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x220'
+      - series: 'up{job="holdfast-backup", instance="s3"}'
+        values: '1x220'
+      - series: 'holdfast_backup_complete_until_timestamp_seconds{job="holdfast-backup", instance="s3"}'
+        values: '0+60x200 12000x19'
+      - series: 'holdfast_backup_unprotected_mailboxes{job="holdfast-backup", instance="s3"}'
+        values: '0x9 3x69 0x140'
+      - series: 'holdfast_backup_damaged_objects{job="holdfast-backup", instance="s3"}'
+        values: '0x79 1x39 0x100'
+      - series: 'holdfast_backup_locked{job="holdfast-backup", instance="s3"}'
+        values: '1x220'
+      - series: 'holdfast_backup_lock_remaining_seconds{job="holdfast-backup", instance="s3"}'
+        values: '3000000x119 86400x69 3000000x30'
+      - series: 'holdfast_backup_last_drill_timestamp_seconds{job="holdfast-backup", instance="s3"}'
+        values: '1x220'
+      - series: 'holdfast_backup_failures_total{job="holdfast-backup", instance="s3", task="expiry"}'
+        values: '0x9 1+1x210'
+      - series: 'up{job="holdfast-backup", instance="dir"}'
+        values: '1x220'
+      - series: 'holdfast_backup_complete_until_timestamp_seconds{job="holdfast-backup", instance="dir"}'
+        values: '0+60x220'
+      - series: 'holdfast_backup_unprotected_mailboxes{job="holdfast-backup", instance="dir"}'
+        values: '0x220'
+      - series: 'holdfast_backup_damaged_objects{job="holdfast-backup", instance="dir"}'
+        values: '0x220'
+      - series: 'holdfast_backup_locked{job="holdfast-backup", instance="dir"}'
+        values: '0x220'
+      - series: 'holdfast_backup_failures_total{job="holdfast-backup", instance="dir", task="round"}'
+        values: '0x9 1x210'
+      # The tests start in 1970, so a time 40 days ago is negative.
+      - series: 'holdfast_backup_last_drill_timestamp_seconds{job="holdfast-backup", instance="dir"}'
+        values: '1x89 -3456000x130'
+    promql_expr_test:
+      - eval_time: 65m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 75m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupUnprotected", severity="warning", instance="s3"}', value: 1}
+      - eval_time: 115m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupDamaged", severity="warning", instance="s3"}', value: 1}
+      - eval_time: 185m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupLockExpiring", severity="warning", instance="s3"}', value: 1}
+      - eval_time: 200m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupTaskFailing", severity="warning", instance="s3"}', value: 1}
+      - eval_time: 220m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupTaskFailing", severity="warning", instance="s3"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupBehind", severity="critical", instance="s3"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupDrillOverdue", severity="warning", instance="dir"}', value: 1}
+
+  - name: the backup alerts fire for an agent that is down, and for one whose metrics are missing
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x125'
+      - series: 'up{job="holdfast-backup", instance="down"}'
+        values: '0x125'
+      - series: 'up{job="holdfast-backup", instance="mute"}'
+        values: '1x125'
+    promql_expr_test:
+      - eval_time: 6m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupBehind", severity="critical", instance="down"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupBehind", severity="critical", instance="mute"}', value: 1}
+      - eval_time: 125m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupBehind", severity="critical", instance="down"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupBehind", severity="critical", instance="mute"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupUnprotected", severity="warning", instance="down"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupUnprotected", severity="warning", instance="mute"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupDamaged", severity="warning", instance="down"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupDamaged", severity="warning", instance="mute"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupLockExpiring", severity="warning", instance="down"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupLockExpiring", severity="warning", instance="mute"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupDrillOverdue", severity="warning", instance="down"}', value: 1}
+          - {labels: '{alertname="HoldfastBackupDrillOverdue", severity="warning", instance="mute"}', value: 1}
+
+  - name: a backup job that disappears is reported
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x30'
+      - series: 'up{job="holdfast-backup", instance="s3"}'
+        values: '1x2 stale'
+    promql_expr_test:
+      - eval_time: 30m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastBackupJobMissing", severity="warning"}', value: 1}

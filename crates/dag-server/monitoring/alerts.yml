@@ -1,5 +1,5 @@
-# Alert rules for Prometheus 2.42 or later. They expect the nodes to be scraped under the job `holdfast`, and
-# the gateways under the job `holdfast-front`; see docs/monitoring.md.
+# Alert rules for Prometheus 2.42 or later. They expect the nodes to be scraped under the job `holdfast`, the
+# gateways under `holdfast-front` and the backup agents under `holdfast-backup`; see docs/monitoring.md.
 #
 # Every node reports the health of the whole cluster as it sees it. `max by (code)` merges these reports into one
 # alert, which fires as long as at least one node is reporting. `dagctl status` shows the affected databases and
@@ -141,7 +141,7 @@ groups:
 
       # These conditions do not stop mail and may be intentional, so the alert waits for a day.
       - alert: HoldfastNeedsCare
-        expr: max by (code) (holdfast_health{code=~"CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
+        expr: max by (code) (holdfast_health{code=~"BACKUP_BEHIND|BACKUP_DRILL_FAILED|BACKUP_INCOMPLETE|CLOCKS_JUMPED|CLOCK_SKEW|COPY_INITIALIZING|COPY_QUEUE_LONG|COPY_SUSPENDED|DATABASE_ONE_COPY|DATABASE_TIME_AHEAD|DISK_SLOW|DUPLICATE_NODE|FORGOTTEN|INSECURE_LISTENER|MAIL_TO_RESTORE|NODE_BLOCKED|NO_FAILOVER_TARGET|NOT_IN_PREFERRED_SITE|NOT_ON_PREFERRED_COPY|REPLAY_QUEUE_LONG|RESTORE_UNFINISHED|SITE_GIVEN_UP|TLS_FILES_UNUSABLE|TLS_KEY_EXPOSED"}) > 0
         for: 1d
         labels:
           severity: info
@@ -204,3 +204,80 @@ groups:
           summary: "The client certificate of the gateway {{ $labels.instance }} has less than 14 days left"
           description: "Once it has expired, the nodes reject the gateway. Replace the files listed under `[nodes_tls]` in front.toml."
           runbook: docs/runbooks/certificate-renewed.md
+
+  # Most of these rules select every agent and exclude those that report a good value. They therefore also fire if an
+  # agent is down or its metric is missing. They are silent if the job `holdfast-backup` has never existed.
+  - name: holdfast-backup
+    rules:
+      - alert: HoldfastBackupBehind
+        expr: up{job="holdfast-backup"} unless on (job, instance) (time() - holdfast_backup_complete_until_timestamp_seconds < 600)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The backup of {{ $labels.instance }} is more than ten minutes old, or its age is unknown"
+          description: "Newer mail is not in the repository. Run `dagctl backup status` and `journalctl -u holdfast-backup` on the agent's machine."
+          runbook: docs/runbooks/backup-failing.md
+
+      - alert: HoldfastBackupJobMissing
+        expr: absent(up{job="holdfast-backup"}) and on () count(present_over_time(up{job="holdfast-backup"}[7d]))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus no longer scrapes any backup agent"
+          description: "The job `holdfast-backup` had a target within the last week and has none now, so no other backup alert can fire."
+          runbook: docs/runbooks/backup-failing.md
+
+      - alert: HoldfastBackupUnprotected
+        expr: up{job="holdfast-backup"} unless on (job, instance) (holdfast_backup_unprotected_mailboxes == 0)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Some mailboxes cannot be restored from the backup of {{ $labels.instance }}, or their number is unknown"
+          description: "They have no usable full backup. This is expected until the first backup has finished. Run `dagctl backup status`."
+          runbook: docs/runbooks/backup-failing.md
+
+      - alert: HoldfastBackupDamaged
+        expr: up{job="holdfast-backup"} unless on (job, instance) (holdfast_backup_damaged_objects == 0)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The repository of {{ $labels.instance }} has missing or corrupt objects, or its state is unknown"
+          description: "Some restore points are unusable. The agent logs the objects, and writes new full backups of the affected mailboxes."
+          runbook: docs/runbooks/backup-failing.md
+
+      # A repository without a lock has no lock time to report.
+      - alert: HoldfastBackupLockExpiring
+        expr: up{job="holdfast-backup"} unless on (job, instance) (holdfast_backup_lock_remaining_seconds > 3 * 86400 or holdfast_backup_locked == 0)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The lock on the latest backup of {{ $labels.instance }} expires within three days, or its expiry is unknown"
+          description: "Once it has expired, anyone with the bucket's credentials can delete the backup. Run `dagctl backup status`."
+          runbook: docs/runbooks/backup-failing.md
+
+      # The metric is 0 until the first drill.
+      - alert: HoldfastBackupDrillOverdue
+        expr: up{job="holdfast-backup"} unless on (job, instance) (time() - holdfast_backup_last_drill_timestamp_seconds < 35 * 86400)
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: "No restore from the backup of {{ $labels.instance }} is known to have been tested in 35 days"
+          description: "Run `dagctl backup drill` on another machine, with the spare key."
+          runbook: docs/runbooks/backup-failing.md
+
+      # The window is shorter than the wait, so a single failure does not fire the alert.
+      - alert: HoldfastBackupTaskFailing
+        expr: increase(holdfast_backup_failures_total[90m]) > 0
+        for: 3h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The task `{{ $labels.task }}` of the backup agent {{ $labels.instance }} keeps failing"
+          description: "Run `journalctl -u holdfast-backup -p warning` on the agent's machine to see why."
+          runbook: docs/runbooks/backup-failing.md
