@@ -142,7 +142,27 @@ impl Arena {
         layout: Layout<'_>,
         prepare: impl FnOnce(&LocalCluster) -> anyhow::Result<()>,
     ) -> anyhow::Result<Self> {
-        let Layout { bins, shape, databases, mailboxes, copies, mut settings, tls } = layout;
+        let Layout { databases, mailboxes, copies, .. } = layout;
+        let mut arena = Self::empty(folder, layout, prepare).await?;
+        arena.dagctl(&["dag", "create"])?;
+        let names: Vec<String> = (1..=databases).map(|number| format!("DB{number}")).collect();
+        for name in &names {
+            let words = ["db", "create", name.as_str()].into_iter();
+            let placed = copies.into_iter().flat_map(|copies| ["--copies", copies]);
+            arena.dagctl(&words.chain(placed).collect::<Vec<_>>())?;
+        }
+        arena.wait_mounted(databases, Duration::from_secs(120)).await?;
+        arena.make_mailboxes(mailboxes).await?;
+        Ok(arena)
+    }
+
+    /// Running nodes that belong to no DAG yet. The layout's databases and mailboxes are not created.
+    pub async fn empty(
+        folder: &Path,
+        layout: Layout<'_>,
+        prepare: impl FnOnce(&LocalCluster) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Self> {
+        let Layout { bins, shape, mut settings, tls, .. } = layout;
         let scratch = tempfile::Builder::new().prefix("cluster-").tempdir_in(folder)?;
         settings.insert(0, "log_level=warn".parse()?);
         let cluster = LocalCluster::make(&UpOptions {
@@ -162,17 +182,7 @@ impl Arena {
         }
         testkit::scratch::take_out_what_is_new(&cluster)?;
         let cluster = cluster.started(Lifetime::WithParent).await?;
-        let mut arena = Self { cluster, databases: Vec::new(), bins, _folder: scratch };
-        arena.dagctl(&["dag", "create"])?;
-        let names: Vec<String> = (1..=databases).map(|number| format!("DB{number}")).collect();
-        for name in &names {
-            let words = ["db", "create", name.as_str()].into_iter();
-            let placed = copies.into_iter().flat_map(|copies| ["--copies", copies]);
-            arena.dagctl(&words.chain(placed).collect::<Vec<_>>())?;
-        }
-        arena.wait_mounted(databases, Duration::from_secs(120)).await?;
-        arena.make_mailboxes(mailboxes).await?;
-        Ok(arena)
+        Ok(Self { cluster, databases: Vec::new(), bins, _folder: scratch })
     }
 
     /// Runs `dagctl` against the cluster.
@@ -186,7 +196,8 @@ impl Arena {
         answer(words, tokio::task::spawn_blocking(move || command.output()).await??)
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    /// A `dagctl` command for the cluster, still to be started.
+    pub fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(self.bins.join("dagctl"));
         command.args(words).env("HOLDFAST_CLUSTER", self.cluster.folder());
         command.env_remove("HOLDFAST_NODES");

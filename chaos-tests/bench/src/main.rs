@@ -22,6 +22,7 @@
 //! | [`witness`], [`slow_link`] | two servers and a witness: pauses after kills, and what it costs |
 //! | [`front`], [`front_client`] | LMTP and IMAP, beside other servers |
 //! | [`scale`] | large stores, disk space, distant nodes and idle databases, as ratios |
+//! | [`scale::backup`] | the age, cost and size of backups, and the speed of restores, beside restic |
 //! | [`access`] | what roles cost a delivery; how soon a block holds |
 
 mod access;
@@ -207,6 +208,8 @@ enum What {
     },
     /// Large stores, disk space, distant nodes and idle databases, as ratios; no part of `all`
     Scale(scale::Options),
+    /// The age, cost and size of backups and the speed of restores; no part of `all`
+    Backup(scale::backup::Options),
     /// One JSON array and the tables from the results of several runs; later ones count
     Merge {
         /// Files of results
@@ -293,6 +296,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         What::Access { against } => access::run(folder, against, seconds, report).await,
         What::Front(options) => front::run(folder, &options, seconds, report).await,
         What::Scale(options) => scale::run(folder, &options, report).await,
+        What::Backup(options) => scale::backup::run(folder, options, report).await,
         What::Flat { rate, size } => flat::run(folder, size, rate, seconds, report).await,
         What::All { trials } => everything(folder, seconds, trials, report).await,
         What::Merge { .. } => unreachable!("merging measures nothing"),

@@ -3,6 +3,7 @@
 //! The measurements are independent. Each makes its own clusters and removes them when it ends, and
 //! one that fails does not stop the others. docs/benchmarks.md describes their methods.
 
+pub mod backup;
 mod bytes;
 mod corpus;
 mod deliveries;
@@ -67,7 +68,7 @@ const fn step(part: &'static str, name: &'static str, disk_gb: f64, measure: Mea
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Parts, or single measurements of them [default: all]
-    #[arg(value_parser = names())]
+    #[arg(value_parser = names(&STEPS))]
     parts: Vec<String>,
     /// Multiplies the numbers of messages and the lengths of timed samples
     #[arg(long, default_value_t = 1.0, value_parser = parse_size)]
@@ -86,9 +87,9 @@ pub struct Options {
     against: Option<PathBuf>,
 }
 
-fn names() -> PossibleValuesParser {
+fn names(steps: &[Step]) -> PossibleValuesParser {
     let mut names = Vec::new();
-    for name in STEPS.iter().flat_map(|step| [step.part, step.name]) {
+    for name in steps.iter().flat_map(|step| [step.part, step.name]) {
         if !names.contains(&name) {
             names.push(name);
         }
@@ -112,11 +113,20 @@ struct Run<'a> {
 
 /// Makes the chosen measurements. Fails at the end if any of them failed.
 pub async fn run(folder: &Path, options: &Options, report: &mut Report) -> anyhow::Result<()> {
+    run_steps(folder, options, &STEPS, report).await
+}
+
+async fn run_steps(
+    folder: &Path,
+    options: &Options,
+    steps: &[Step],
+    report: &mut Report,
+) -> anyhow::Result<()> {
     let is_chosen = |step: &&Step| {
         let parts = &options.parts;
         parts.is_empty() || parts.iter().any(|name| name == step.part || name == step.name)
     };
-    let steps: Vec<&Step> = STEPS.iter().filter(is_chosen).collect();
+    let steps: Vec<&Step> = steps.iter().filter(is_chosen).collect();
     let folder = &folder.canonicalize()?;
     check(folder, options, &steps)?;
     let (mut failures, deadline) = (Vec::new(), DEADLINE.mul_f64(options.size.max(1.0)));

@@ -71,7 +71,7 @@ async fn deliver(
 }
 
 /// All files below a directory in the order of their paths.
-fn read(corpus: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
+pub fn read(corpus: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
     let (mut folders, mut files) = (vec![corpus.to_path_buf()], Vec::<PathBuf>::new());
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
@@ -103,7 +103,7 @@ fn for_lmtp(mail: &[u8]) -> Vec<u8> {
 }
 
 /// A message of the repeated corpus. Equal bodies would be stored only once.
-fn unique(corpus: &[Vec<u8>], number: usize) -> Vec<u8> {
+pub fn unique(corpus: &[Vec<u8>], number: usize) -> Vec<u8> {
     let header = format!("X-Repeat: {}\r\n", number / corpus.len());
     [header.as_bytes(), &corpus[number % corpus.len()]].concat()
 }
