@@ -1,0 +1,185 @@
+//! Why a repository cannot be read or written, in words for an operator.
+
+use dag_types::MailboxId;
+use jiff::Timestamp;
+use mailbox::keys::BodyDigest;
+
+use crate::text::Hex;
+use crate::{MailboxRef, ObjectName};
+
+/// What is wrong with an object.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Damage {
+    /// It is referred to or was listed, but the target does not have it.
+    #[error("is missing")]
+    Missing,
+    /// It is shorter than it was written.
+    #[error("is truncated")]
+    Truncated,
+    /// Its bytes cannot be decrypted or decoded, or do not match their hash.
+    #[error("is corrupt ({0})")]
+    Corrupt(String),
+    /// It can be decrypted, but is not the object that was written under this name.
+    #[error("was replaced: its content does not match the MAC in its name")]
+    Forged,
+    /// It is authentic, but belongs to another repository or another branch of this one.
+    #[error("does not belong to this repository's chain of segments")]
+    Foreign,
+}
+
+impl Damage {
+    pub(crate) fn corrupt(detail: impl ToString) -> Self {
+        Self::Corrupt(detail.to_string())
+    }
+
+    pub(crate) fn of(self, object: ObjectName) -> Error {
+        Error::Damaged { object, damage: self }
+    }
+}
+
+/// A failure. Its text names what is affected and the next step, and never contains a secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants and their fields")]
+pub enum Error {
+    #[error(transparent)]
+    Target(#[from] backup_target::Error),
+    #[error("Cannot use the backup's configuration {path}: {detail}.")]
+    Settings { path: String, detail: String },
+    #[error(
+        "Cannot read the backup's key from {source_name}: {detail}. Use the file that \
+         `dagctl backup init` wrote, or its spare copy."
+    )]
+    Key { source_name: String, detail: String },
+    #[error(
+        "There is no backup repository at {location}: {detail}. Check the location, and that its \
+         file system is mounted. `dagctl backup init` creates a repository."
+    )]
+    NoRepository { location: String, detail: String },
+    #[error("There is already a backup repository at {location}. Choose another location.")]
+    Exists { location: String },
+    #[error(
+        "The key does not belong to the repository at {location}. Its public key is {given}, and \
+         the repository needs the secret key of {expected}."
+    )]
+    WrongKey { location: String, given: String, expected: String },
+    #[error(
+        "The repository has format {0}, which this program cannot read. Use a newer release of \
+         Holdfast."
+    )]
+    NewerFormat(u64),
+    #[error("The object {object} {damage}.")]
+    Damaged { object: ObjectName, damage: Damage },
+    #[error("{}", gap(*.first, *.last))]
+    Gap { first: u64, last: u64 },
+    #[error("{}", no_point(*.at, *.oldest))]
+    NoPoint { at: Option<Timestamp>, oldest: Option<Timestamp> },
+    /// The point that was asked for is lost. `earlier` selects the last point before the damage.
+    #[error("The restore point cannot be read. {cause}{}", use_earlier(*.earlier))]
+    PointLost { cause: Box<Error>, earlier: Option<Timestamp> },
+    #[error("Restore point {point} has no mailbox {mailbox}. Choose a time at which it existed.")]
+    UnknownMailbox { mailbox: MailboxRef, point: u64 },
+    #[error(
+        "Mailbox {mailbox} has no base at or before restore point {point}: its first backup was \
+         not complete, or that base has expired. Choose a later time."
+    )]
+    Unprotected { mailbox: MailboxRef, point: u64 },
+    #[error("Mailbox {0} was erased with `dagctl backup erase`, so it is not read.")]
+    Erased(MailboxId),
+    #[error(
+        "Mailbox {mailbox} cannot be read at restore point {point}. {cause} Choose a time before \
+         the damage, or after the mailbox's next base."
+    )]
+    MailboxLost { mailbox: MailboxRef, point: u64, cause: Box<Error> },
+    #[error("The saved rows do not have the digest that was recorded for them.")]
+    WrongDigest,
+    #[error("No saved object has the message body {}.", Hex(.0))]
+    UnknownBody(BodyDigest),
+    /// A writer was given something that would make a wrong object.
+    #[error("Cannot write the backup: {0}.")]
+    Invalid(String),
+}
+
+impl Error {
+    /// A stable code for programs and logs.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Target(error) => error.kind.code(),
+            Self::Settings { .. } => "BACKUP_SETTINGS_INVALID",
+            Self::Key { .. } => "BACKUP_KEY_INVALID",
+            Self::NoRepository { .. } => "REPOSITORY_MISSING",
+            Self::Exists { .. } => "REPOSITORY_EXISTS",
+            Self::WrongKey { .. } => "BACKUP_KEY_WRONG",
+            Self::NewerFormat(_) => "REPOSITORY_TOO_NEW",
+            Self::Damaged { damage, .. } => match damage {
+                Damage::Missing => "OBJECT_MISSING",
+                Damage::Truncated => "OBJECT_TRUNCATED",
+                Damage::Corrupt(_) => "OBJECT_CORRUPT",
+                Damage::Forged => "OBJECT_FORGED",
+                Damage::Foreign => "OBJECT_FOREIGN",
+            },
+            Self::Gap { .. } => "SEGMENTS_MISSING",
+            Self::NoPoint { .. } => "NO_RESTORE_POINT",
+            Self::PointLost { cause, .. } | Self::MailboxLost { cause, .. } => cause.code(),
+            Self::UnknownMailbox { .. } => "MAILBOX_NOT_SAVED",
+            Self::Unprotected { .. } => "MAILBOX_UNPROTECTED",
+            Self::Erased(_) => "MAILBOX_ERASED",
+            Self::WrongDigest => "ROWS_CORRUPT",
+            Self::UnknownBody(_) => "BODY_MISSING",
+            Self::Invalid(_) => "BACKUP_INPUT_INVALID",
+        }
+    }
+
+    /// Whether stored data is missing or wrong, so that trying again will not help.
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::Damaged { .. }
+                | Self::Gap { .. }
+                | Self::PointLost { .. }
+                | Self::MailboxLost { .. }
+                | Self::WrongDigest
+                | Self::UnknownBody(_)
+        )
+    }
+
+    /// Whether the settings or the key must change.
+    pub fn is_configuration(&self) -> bool {
+        match self {
+            Self::Target(error) => error.kind == backup_target::ErrorKind::Invalid,
+            _ => matches!(self, Self::Settings { .. } | Self::Key { .. } | Self::WrongKey { .. }),
+        }
+    }
+
+    /// The damaged object that caused this error, if there is one.
+    pub fn object(&self) -> Option<ObjectName> {
+        match self {
+            Self::Damaged { object, .. } => Some(*object),
+            Self::PointLost { cause, .. } | Self::MailboxLost { cause, .. } => cause.object(),
+            _ => None,
+        }
+    }
+}
+
+fn gap(first: u64, last: u64) -> String {
+    match first == last {
+        true => format!("Segment {first} is missing."),
+        false => format!("Segments {first} to {last} are missing."),
+    }
+}
+
+fn no_point(at: Option<Timestamp>, oldest: Option<Timestamp>) -> String {
+    match at.zip(oldest) {
+        Some((at, oldest)) => {
+            format!("There is no restore point at or before {at}. The oldest is at {oldest}.")
+        }
+        None => "The repository has no restore point. Check that holdfast-backup is running, and \
+                 that --trust-until is not too early."
+            .to_owned(),
+    }
+}
+
+fn use_earlier(earlier: Option<Timestamp>) -> String {
+    earlier.map_or_else(String::new, |time| {
+        format!(" The last point before the damage is selected by --at {time}.")
+    })
+}

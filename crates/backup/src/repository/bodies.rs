@@ -1,0 +1,231 @@
+//! Reads message bodies. Neighbours in an object are read with one request, and several requests run at once.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::mem;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt as _};
+use mailbox::keys::BodyDigest;
+
+use super::Repository;
+use super::fetch::{blocking, joined};
+use super::listing::Link;
+use super::walk::Piece;
+use crate::{BodyLocation, Damage, Error, Kind, MailboxRef, ObjectName, archive};
+
+/// Bodies are read in batches of about this size or number, and some batches ahead.
+const BATCH_BYTES: u64 = 4 << 20;
+const BATCH_BODIES: usize = 2_048;
+const BATCHES_AHEAD: usize = 4;
+/// The requests of one batch that run at the same time.
+const REQUESTS: usize = 16;
+/// Bodies share a request if no more than this lies between them, up to a length of the request.
+const GAP_BYTES: u64 = 128 << 10;
+const REQUEST_BYTES: u64 = 8 << 20;
+
+/// A body that was asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Body {
+    /// Its hash.
+    pub hash: BodyDigest,
+    /// Its whole content, which has that hash, or why this body cannot be read.
+    pub content: Result<Bytes, Error>,
+}
+
+/// Where the bodies of a mailbox are, including those of the earlier states that the reader passed.
+#[derive(Debug, Clone)]
+pub struct SavedBodies {
+    mailbox: MailboxRef,
+    /// The newest location of a body comes first, because older objects expire earlier.
+    locations: BTreeSet<(BodyDigest, Reverse<Option<u64>>, Option<BodyLocation>)>,
+}
+
+impl SavedBodies {
+    pub(super) fn new(mailbox: MailboxRef) -> Self {
+        Self { mailbox, locations: BTreeSet::new() }
+    }
+
+    pub(super) fn extend(&mut self, locations: Vec<(BodyDigest, BodyLocation)>) {
+        let rank = |(hash, at): (_, BodyLocation)| (hash, Reverse(rank(at.object)), Some(at));
+        self.locations.extend(locations.into_iter().map(rank));
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
+        self.locations.extend(other.locations);
+    }
+
+    fn all(&self, hash: BodyDigest) -> impl Iterator<Item = BodyLocation> {
+        let later = self.locations.range((hash, Reverse(Some(u64::MAX)), None)..);
+        later.take_while(move |(other, ..)| *other == hash).filter_map(|(.., at)| *at)
+    }
+
+    /// Where a body is read from, if its location is known.
+    pub fn location(&self, hash: &BodyDigest) -> Option<BodyLocation> {
+        self.all(*hash).next()
+    }
+
+    /// These hashes, each once, in the order in which they are fastest to read.
+    pub fn in_stored_order(&self, hashes: impl IntoIterator<Item = BodyDigest>) -> Vec<BodyDigest> {
+        let sorted: BTreeSet<_> = hashes.into_iter().map(|it| (self.location(&it), it)).collect();
+        sorted.into_iter().map(|(_, hash)| hash).collect()
+    }
+}
+
+/// A base is newer than the segment of its point.
+fn rank(object: ObjectName) -> Option<u64> {
+    let is_base = matches!(object.kind, Kind::Base { .. });
+    object.kind.point().map(|number| 2 * number + u64::from(is_base))
+}
+
+/// A hash, and the locations to try in turn.
+type Wanted = (BodyDigest, Vec<BodyLocation>);
+/// Bodies that are close together in one object, in their order there, each with its position in the batch.
+type Run = Vec<(usize, BodyDigest, BodyLocation)>;
+
+impl Repository {
+    /// Reads bodies, and returns one item for each hash, in the same order. It holds about 16 MiB. A body in a damaged
+    /// object is read from another if the repository has one, and a failure does not end the stream.
+    pub fn bodies(
+        &self,
+        saved: &SavedBodies,
+        hashes: impl IntoIterator<Item = BodyDigest>,
+    ) -> BoxStream<'static, Body> {
+        let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::<Wanted>::new(), 0);
+        for hash in hashes {
+            let locations: Vec<_> = saved.all(hash).collect();
+            bytes += locations.first().map_or(0, |at| u64::from(at.size));
+            batch.push((hash, locations));
+            if bytes >= BATCH_BYTES || batch.len() == BATCH_BODIES {
+                batches.push(mem::take(&mut batch));
+                bytes = 0;
+            }
+        }
+        batches.push(batch);
+        let (repository, mailbox) = (self.clone(), saved.mailbox);
+        // Tasks, so that reading continues while the caller uses the previous bodies.
+        let read = move |batch| joined(tokio::spawn(repository.clone().read_batch(mailbox, batch)));
+        stream::iter(batches).map(read).buffered(BATCHES_AHEAD).flat_map(stream::iter).boxed()
+    }
+
+    /// Reads one body.
+    pub async fn body(&self, saved: &SavedBodies, hash: &BodyDigest) -> Result<Bytes, Error> {
+        let body = self.bodies(saved, [*hash]).next().await;
+        body.expect("there is an item for each hash").content
+    }
+
+    async fn read_batch(self, mailbox: MailboxRef, batch: Vec<Wanted>) -> Vec<Body> {
+        let unknown =
+            |(hash, _): &Wanted| Body { hash: *hash, content: Err(Error::UnknownBody(*hash)) };
+        let mut bodies: Vec<Body> = batch.iter().map(unknown).collect();
+        self.read_into(&mut bodies, |at| batch[at].1.first().copied()).await;
+        for turn in 1..batch.iter().map(|(_, locations)| locations.len()).max().unwrap_or(0) {
+            self.read_into(&mut bodies, |at| batch[at].1.get(turn).copied()).await;
+        }
+        let bases: Vec<_> = match bodies.iter().any(is_lost) {
+            true => self.listing().bases(mailbox, 0..=u64::MAX).rev().collect(),
+            false => Vec::new(),
+        };
+        for base in bases {
+            let lost: BTreeSet<_> =
+                bodies.iter().filter(|it| is_lost(it)).map(|it| it.hash).collect();
+            if lost.is_empty() {
+                break;
+            }
+            let mut spare = SavedBodies::new(mailbox);
+            let mut note = |_, mut piece: Piece| {
+                piece.bodies.retain(|(hash, _)| lost.contains(hash));
+                spare.extend(piece.bodies);
+            };
+            // A base that cannot be read leaves the first error in place.
+            drop(self.walk(mailbox, vec![Link::Object(base)], &mut note).await);
+            let untried =
+                |at: usize| spare.location(&batch[at].0).filter(|it| !batch[at].1.contains(it));
+            self.read_into(&mut bodies, untried).await;
+        }
+        bodies
+    }
+
+    /// Reads the bodies that are still lost from the locations that `locate` gives for their positions.
+    async fn read_into(&self, bodies: &mut [Body], locate: impl Fn(usize) -> Option<BodyLocation>) {
+        let lost = bodies.iter().enumerate().filter(|(_, body)| is_lost(body));
+        let wanted: Run =
+            lost.filter_map(|(at, body)| Some((at, body.hash, locate(at)?))).collect();
+        let reads: Vec<_> = runs(wanted).into_iter().map(|run| self.read_run(run)).collect();
+        let mut results = stream::iter(reads).buffer_unordered(REQUESTS).boxed();
+        while let Some(run) = results.next().await {
+            for (at, content) in run {
+                let is_first = matches!(bodies[at].content, Err(Error::UnknownBody(_)));
+                if is_first || !content.as_ref().is_err_and(Error::is_damage) {
+                    bodies[at].content = content;
+                }
+            }
+        }
+    }
+
+    /// One damaged chunk fails a whole request, so the halves of a run are tried until only its own bodies are lost.
+    async fn read_run(&self, run: Run) -> Vec<(usize, Result<Bytes, Error>)> {
+        let fail = |run: Run, error: Error| -> Vec<_> {
+            run.into_iter().map(|(at, ..)| (at, Err(error.clone()))).collect()
+        };
+        let object = run[0].2.object;
+        let opened = match self.opened(object).await {
+            Ok(opened) => opened,
+            Err(error) => return fail(run, error),
+        };
+        let (mut results, mut runs) = (Vec::new(), vec![run]);
+        while let Some(mut run) = runs.pop() {
+            let start = run[0].2.offset;
+            let length = run.iter().map(|(.., at)| end(at)).max().unwrap_or(start) - start;
+            match self.read_range(&opened, opened.layout.after_index(start, length)).await {
+                Ok(bytes) => {
+                    let expanded = blocking(move || expand(run, start, &bytes)).await;
+                    let found = |damage| self.found(object, damage);
+                    results.extend(expanded.into_iter().map(|(at, it)| (at, it.map_err(found))));
+                }
+                Err(error) if error.is_damage() && run.len() > 1 => {
+                    runs.push(run.split_off(run.len() / 2));
+                    runs.push(run);
+                }
+                Err(error) => results.extend(fail(run, error)),
+            }
+        }
+        results
+    }
+}
+
+fn is_lost(body: &Body) -> bool {
+    body.content.as_ref().is_err_and(Error::is_damage)
+}
+
+fn end(at: &BodyLocation) -> u64 {
+    at.offset.saturating_add(at.length.into())
+}
+
+fn runs(mut wanted: Run) -> Vec<Run> {
+    wanted.sort_unstable_by_key(|(.., at)| *at);
+    let mut runs: Vec<Run> = Vec::new();
+    for body in wanted {
+        let joins = |run: &&mut Run| {
+            let (first, last, next) = (&run[0].2, &run[run.len() - 1].2, &body.2);
+            first.object == next.object
+                && next.offset.saturating_sub(end(last)) <= GAP_BYTES
+                && end(next) - first.offset <= REQUEST_BYTES
+        };
+        match runs.last_mut().filter(joins) {
+            Some(run) => run.push(body),
+            None => runs.push(vec![body]),
+        }
+    }
+    runs
+}
+
+/// Decompresses and verifies the bodies of a run, which starts at this offset.
+fn expand(run: Run, start: u64, bytes: &[u8]) -> Vec<(usize, Result<Bytes, Damage>)> {
+    let expand = |hash: BodyDigest, at: BodyLocation| {
+        let stored = bytes.get((at.offset - start) as usize..(end(&at) - start) as usize);
+        let body = archive::expand(stored.ok_or(Damage::Truncated)?, at.size.into())?;
+        if blake3::hash(&body) == hash { Ok(body) } else { Err(Damage::Forged) }
+    };
+    run.into_iter().map(|(position, hash, at)| (position, expand(hash, at))).collect()
+}

@@ -1,0 +1,264 @@
+//! What is known from the names of the objects, and which objects a reader chooses. No IO.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use backup_target::{Version, VersionId};
+use dag_types::MailboxId;
+use jiff::Timestamp;
+
+use super::Object;
+use crate::{Damage, Error, HEAD, Key, Kind, MailboxRef, MarkKind, ObjectName};
+
+/// The names without a valid MAC that are remembered.
+const UNSIGNED_NAMES: usize = 1_000;
+
+#[derive(Debug)]
+struct Stored {
+    version: Box<str>,
+    size: u64,
+    received: Timestamp,
+}
+
+/// A part of the way from one point back to an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Link {
+    /// A segment, or the head of a rollup, a base or a `dag/` object.
+    Object(ObjectName),
+    Gap {
+        first: u64,
+        last: u64,
+    },
+}
+
+/// Whether a rollup that starts before the wanted range may stand in for segments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overlap {
+    /// A rollup has the last value of each row, so it is right for any state within its range.
+    Allowed,
+    Forbidden,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub trust_until: Option<Timestamp>,
+    /// The trusted objects, and all restore marks.
+    objects: BTreeMap<ObjectName, Stored>,
+    pub untrusted: BTreeSet<ObjectName>,
+    pub unsigned: BTreeSet<String>,
+    /// Objects with a delete marker, or with a later version of another size.
+    pub covered: BTreeSet<ObjectName>,
+    /// The numbers that several segments have, and those of these segments that are not part of the chain.
+    pub forks: BTreeSet<u64>,
+    pub abandoned: BTreeSet<ObjectName>,
+    /// The last point that an object other than a segment refers to.
+    pub last_mentioned: u64,
+    pub last_mark: u64,
+    pub erased: BTreeSet<MailboxId>,
+    /// What reading has found.
+    pub damage: BTreeMap<ObjectName, Damage>,
+    /// The heads that cannot be used, and why.
+    pub avoided: BTreeMap<ObjectName, Error>,
+    /// Why `config` was not used.
+    pub config_error: Option<Error>,
+}
+
+impl Listing {
+    pub fn new(trust_until: Option<Timestamp>) -> Self {
+        Self { trust_until, ..Self::default() }
+    }
+
+    /// Adds what the target listed: all versions of some names, ordered by name and then by age.
+    pub fn add(&mut self, key: &Key, versions: &[Version]) {
+        for versions in versions.chunk_by(|one, other| one.name == other.name) {
+            let text = &versions[0].name;
+            let Some(name) = text.parse().ok().filter(|it: &ObjectName| it.is_signed(key)) else {
+                if self.unsigned.len() < UNSIGNED_NAMES {
+                    self.unsigned.insert(text.clone());
+                }
+                continue;
+            };
+            let Some(oldest) = versions.iter().find(|it| !it.is_delete_marker) else { continue };
+            if versions.iter().any(|it| it.is_delete_marker || it.size != oldest.size) {
+                self.covered.insert(name);
+            }
+            self.insert(name, oldest);
+        }
+    }
+
+    fn insert(&mut self, name: ObjectName, version: &Version) {
+        if let Kind::Mark { number, .. } = name.kind {
+            self.last_mark = self.last_mark.max(number);
+        }
+        if self.trust_until.is_some_and(|limit| version.received > limit) {
+            self.untrusted.insert(name);
+            if !matches!(name.kind, Kind::Mark { kind: MarkKind::Restore, .. }) {
+                return;
+            }
+        }
+        let Version { id, size, received, .. } = version;
+        let stored = Stored { version: id.0.as_str().into(), size: *size, received: *received };
+        self.objects.insert(name, stored);
+        match name.kind {
+            Kind::Segment { number, .. } if self.segments(number..=number).count() > 1 => {
+                self.forks.insert(number);
+            }
+            Kind::Rollup { last: number, .. }
+            | Kind::Base { number, .. }
+            | Kind::Dag { number, .. } => {
+                self.last_mentioned = self.last_mentioned.max(number);
+            }
+            Kind::Mark { kind: MarkKind::Erasure(mailbox), .. } => {
+                self.erased.insert(mailbox);
+            }
+            _ => {}
+        }
+    }
+
+    pub fn remove(&mut self, name: ObjectName) {
+        self.objects.remove(&name);
+        self.covered.remove(&name);
+        self.abandoned.remove(&name);
+        self.damage.remove(&name);
+        self.avoided.remove(&name);
+        if let Kind::Segment { number, .. } = name.kind
+            && self.segments(number..=number).next().is_none()
+        {
+            self.forks.remove(&number);
+        }
+    }
+
+    /// Takes over what reading has found, as far as it still applies.
+    pub fn inherit(&mut self, earlier: Self) {
+        // A missing object has returned if it is listed, and a damaged one has gone if it is not.
+        let applies = |name: &ObjectName, damage: &Damage| {
+            self.objects.contains_key(name) != (*damage == Damage::Missing)
+        };
+        let mut damage = earlier.damage;
+        damage.retain(|name, damage| applies(name, damage));
+        self.avoided = earlier.avoided;
+        self.avoided.retain(|head, cause| {
+            self.objects.contains_key(head)
+                && cause.object().is_some_and(|it| damage.contains_key(&it))
+        });
+        self.damage = damage;
+        self.config_error = earlier.config_error;
+    }
+
+    pub fn object(&self, name: ObjectName) -> Option<Object> {
+        let Stored { version, size, received } = self.objects.get(&name)?;
+        Some(Object {
+            name,
+            version: VersionId(version.to_string()),
+            size: *size,
+            received: *received,
+        })
+    }
+
+    pub fn names(&self) -> impl DoubleEndedIterator<Item = ObjectName> {
+        self.objects.keys().copied()
+    }
+
+    pub fn totals(&self) -> (u64, u64) {
+        (self.objects.len() as u64, self.objects.values().map(|it| it.size).sum())
+    }
+
+    pub fn is_usable(&self, head: &ObjectName) -> bool {
+        !self.avoided.contains_key(head)
+    }
+
+    fn between(&self, low: Kind, high: Kind) -> impl DoubleEndedIterator<Item = ObjectName> {
+        let range = (low <= high).then(|| ObjectName::first(low)..=ObjectName::last(high));
+        range.into_iter().flat_map(|range| self.objects.range(range)).map(|(name, _)| *name)
+    }
+
+    /// All segments with these numbers, including abandoned ones.
+    pub fn segments(
+        &self,
+        numbers: RangeInclusive<u64>,
+    ) -> impl DoubleEndedIterator<Item = ObjectName> {
+        let low = Kind::Segment { number: *numbers.start(), time_ms: 0 };
+        self.between(low, Kind::Segment { number: *numbers.end(), time_ms: u64::MAX })
+    }
+
+    /// The segments of the chain.
+    pub fn chain(
+        &self,
+        numbers: RangeInclusive<u64>,
+    ) -> impl DoubleEndedIterator<Item = ObjectName> {
+        self.segments(numbers).filter(|name| !self.abandoned.contains(name))
+    }
+
+    pub fn segment(&self, number: u64) -> Option<ObjectName> {
+        self.chain(number..=number).next()
+    }
+
+    /// The heads of a mailbox's bases.
+    pub fn bases(
+        &self,
+        mailbox: MailboxRef,
+        numbers: RangeInclusive<u64>,
+    ) -> impl DoubleEndedIterator<Item = ObjectName> {
+        let head = |number| Kind::Base { mailbox, number, part: HEAD };
+        self.between(head(*numbers.start()), head(*numbers.end()))
+            .filter(|name| matches!(name.kind, Kind::Base { part: HEAD, .. }))
+    }
+
+    /// The heads of `dag/` objects.
+    pub fn dags(
+        &self,
+        numbers: RangeInclusive<u64>,
+    ) -> impl DoubleEndedIterator<Item = ObjectName> {
+        let head = |number| Kind::Dag { number, part: HEAD };
+        self.between(head(*numbers.start()), head(*numbers.end()))
+            .filter(|name| matches!(name.kind, Kind::Dag { part: HEAD, .. }))
+    }
+
+    /// The heads of the rollups that end at these numbers, each with its first number. The longer ones come first.
+    pub fn rollups(
+        &self,
+        ends: RangeInclusive<u64>,
+    ) -> impl DoubleEndedIterator<Item = (u64, ObjectName)> {
+        let low = Kind::Rollup { last: *ends.start(), first: 0, part: HEAD };
+        let high = Kind::Rollup { last: *ends.end(), first: u64::MAX, part: HEAD };
+        self.between(low, high).filter_map(|name| match name.kind {
+            Kind::Rollup { first, part: HEAD, .. } => Some((first, name)),
+            _ => None,
+        })
+    }
+
+    pub fn marks(&self) -> impl DoubleEndedIterator<Item = ObjectName> {
+        let mark = |number| Kind::Mark { number, kind: MarkKind::Restore };
+        self.between(mark(0), mark(u64::MAX))
+    }
+
+    /// The fewest objects that have the changes of these points, newest first.
+    pub fn cover(&self, numbers: RangeInclusive<u64>, overlap: Overlap) -> Vec<Link> {
+        let (from, mut at) = ((*numbers.start()).max(1), *numbers.end());
+        let mut links = Vec::new();
+        while at >= from {
+            let (first, link) = match self.step_back(from, at, overlap) {
+                Some((first, name)) => (first, Link::Object(name)),
+                None => {
+                    let segment = self.chain(from..=at - 1).next_back();
+                    let rollup = self.rollups(from..=at - 1).next_back().map(|(_, name)| name);
+                    let known = segment.into_iter().chain(rollup).filter_map(|it| it.kind.point());
+                    let first = known.max().map_or(from, |number| number + 1);
+                    (first, Link::Gap { first, last: at })
+                }
+            };
+            links.push(link);
+            at = first.saturating_sub(1);
+        }
+        links
+    }
+
+    /// The best object that ends at the point `at`, and the first point that it covers.
+    fn step_back(&self, from: u64, at: u64, overlap: Overlap) -> Option<(u64, ObjectName)> {
+        let rollups = self.rollups(at..=at).filter(|(_, name)| self.is_usable(name));
+        let allowed = rollups.filter(|(first, _)| overlap == Overlap::Allowed || *first >= from);
+        let candidates = allowed.chain(self.segment(at).map(|name| (at, name)));
+        // The one that reaches furthest, and of those that reach `from`, the shortest.
+        candidates.min_by_key(|(first, _)| ((*first).max(from), at - first))
+    }
+}
