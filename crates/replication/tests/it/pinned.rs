@@ -47,7 +47,7 @@ async fn a_cursor_of_one_copy_is_accepted_by_every_copy_unless_its_digest_is_ano
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_ends_the_views_of_the_old_state_and_empties_the_journal() {
-    let cluster = journaling(Ground::Real, eager_purge()).await;
+    let cluster = journaling(Ground::Simulated, eager_purge()).await;
     let has = cluster.status(3).last.expect("a log").index;
     let before = cluster.group(3, DB).pin_view(1).unwrap();
     cluster.network.cut(NodeId(1), NodeId(3));
