@@ -3,6 +3,7 @@
 // A field that has no comment means what its name says.
 #![allow(missing_docs)]
 
+pub mod backups;
 pub mod copies;
 pub mod databases;
 pub mod events;

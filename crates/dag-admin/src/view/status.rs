@@ -4,6 +4,7 @@ use dag_api::admin::v1::{CopyStatus, GetStatusResponse, Interruption, Severity};
 use dag_types::DatabaseId;
 use serde::Serialize;
 
+use super::backups::{self, BackupLine};
 use super::copies::{self, CopyLine};
 use super::databases::{self, DatabaseLine};
 use super::gates;
@@ -68,6 +69,8 @@ pub struct Shown {
     pub healthy: bool,
     /// It is not healthy yet, and nothing but a start a moment ago is the cause.
     pub starting: bool,
+    /// The whole DAG is being restored from a backup.
+    pub restoring: bool,
     pub answered_by: String,
     pub state: &'static str,
     pub age_ms: Option<u64>,
@@ -82,6 +85,7 @@ pub struct Shown {
     pub databases: Vec<DatabaseLine>,
     pub copies: Vec<CopyLine>,
     pub witness_logs: Vec<WitnessLine>,
+    pub backups: Vec<BackupLine>,
     pub warnings: Vec<WarningLine>,
     pub message: String,
     /// The groups without an active copy, and since when.
@@ -158,6 +162,7 @@ pub fn shown(survey: &Survey) -> Shown {
     Shown {
         healthy: is_healthy(status),
         starting: is_only_starting(status),
+        restoring: status.restoring,
         answered_by: status.answered_by.as_ref().map_or(String::new(), |node| node.name.clone()),
         state: state_name(status.state().as_str_name(), "NODE_STATE_"),
         age_ms: status.age.as_ref().map(|age| age.age_ms),
@@ -179,6 +184,7 @@ pub fn shown(survey: &Survey) -> Shown {
             .iter()
             .map(|log| witness_logs::line(log, &names))
             .collect(),
+        backups: status.backups.iter().map(backups::line).collect(),
         warnings: warning_lines(status, &names),
         message: status.message.clone(),
         interruptions: status.interruptions.iter().map(interruption).collect(),

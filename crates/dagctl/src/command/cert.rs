@@ -65,6 +65,16 @@ pub enum Cert {
         #[command(flatten)]
         how: IssueArgs,
     },
+    /// Issue a certificate for the backup agent, holdfast-backup
+    ///
+    /// The certificate is signed by the DAG's CA, because the agent connects to the listener for
+    /// operators.
+    Backup {
+        /// The agent's name, as used in grants
+        name: String,
+        #[command(flatten)]
+        how: IssueArgs,
+    },
 }
 
 /// Options of every certificate that an authority signs.
@@ -118,6 +128,11 @@ pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
                 "dagctl access grant {}=operator    (or: viewer, support, provisioner)",
                 quoted(&line.name)
             );
+            (vec![line], next)
+        }
+        Cert::Backup { name, how } => {
+            let line = issue(Signer::Dag, &name, Vec::new(), &how)?;
+            let next = format!("dagctl access grant {}=backup", quoted(&line.name));
             (vec![line], next)
         }
         Cert::FrontEnd { name, how } => {

@@ -1,5 +1,7 @@
 //! `dagctl status`: how the DAG is, from any single node, and how many nodes it can still lose.
 
+mod backups;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -15,6 +17,8 @@ use crate::output::{Form, span, table};
 
 /// How long a node that is starting is waited for, before the status says only that.
 const START: Duration = Duration::from_secs(5);
+/// Within this time, the other nodes notice that one has stopped.
+const NOTICE: Duration = Duration::from_secs(6);
 
 /// How the status is shown.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -39,6 +43,7 @@ pub struct StatusArgs {
 pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
     let end = std::time::Instant::now() + admin.patience();
     let started = std::time::Instant::now() + START.min(admin.patience() / 2);
+    let mut silent_since = None;
     loop {
         let survey = admin.survey().await;
         if survey.as_ref().is_ok_and(|it| it.responses[0].is_starting())
@@ -47,8 +52,11 @@ pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         }
-        let shown = survey.map(|it| shown(&it));
+        let mut shown = survey.map(|it| shown(&it));
         if args.wait_healthy {
+            if let Ok(shown) = &mut shown {
+                shown.healthy &= is_past_doubt(shown, &mut silent_since);
+            }
             match &shown {
                 Ok(shown) if shown.healthy => return form.print(shown, show),
                 _ if std::time::Instant::now() < end => {}
@@ -70,6 +78,17 @@ pub async fn run(args: &StatusArgs, admin: &Admin, form: Form) -> Result {
         }
         tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
     }
+}
+
+/// A member that does not respond may have stopped a moment ago, or may only be unreachable from here. It counts as
+/// healthy once the others have had time to miss it.
+fn is_past_doubt(shown: &Shown, silent_since: &mut Option<std::time::Instant>) -> bool {
+    let is_member = |name: &str| shown.nodes.iter().any(|node| node.name == name);
+    if !shown.unanswered.iter().any(|silent| is_member(&silent.node)) {
+        *silent_since = None;
+        return true;
+    }
+    silent_since.get_or_insert_with(std::time::Instant::now).elapsed() >= NOTICE
 }
 
 /// Waits until all is well.
@@ -166,6 +185,7 @@ pub fn show(shown: &Shown) -> String {
         text.push_str(&format!("\n\n{}", copies::show_verified(&shown.copies)));
     }
     text.push_str(&witness_logs::show(&shown.witness_logs));
+    text.push_str(&backups::show(&shown.backups));
     text.push_str(&show_causes(&shown.verdict.causes));
     if has_news(shown) {
         text.push_str(&format!("\n\n{}", shown.message));

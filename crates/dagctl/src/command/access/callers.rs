@@ -14,13 +14,14 @@ use crate::output::{Form, span, table};
 use crate::time::time;
 
 /// From the role that allows least to the one that allows most.
-const MODEST_FIRST: [Role; 7] = [
+const MODEST_FIRST: [Role; 8] = [
     Role::Viewer,
     Role::Delivery,
     Role::Creator,
     Role::Mail,
     Role::Support,
     Role::Provisioner,
+    Role::Backup,
     Role::Operator,
 ];
 
@@ -145,6 +146,7 @@ mod tests {
             "mail, creator"
         );
         assert_eq!(needed(&["GetStatus", "ListEvents"]), "viewer");
+        assert_eq!(needed(&["GetStatus", "OpenView", "ReportBackup"]), "backup");
         assert_eq!(needed(&["GetStatus", "RemoveNode"]), "operator");
     }
 }
