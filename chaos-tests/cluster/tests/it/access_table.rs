@@ -15,8 +15,8 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 use tonic::{Code, Status};
 
-const ROLES: [&str; 7] =
-    ["operator", "viewer", "support", "provisioner", "mail", "delivery", "creator"];
+const ROLES: [&str; 8] =
+    ["operator", "viewer", "support", "provisioner", "mail", "delivery", "creator", "backup"];
 /// How long a call waits for its answer.
 const SILENCE: Duration = Duration::from_secs(60);
 

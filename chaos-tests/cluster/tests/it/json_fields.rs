@@ -24,7 +24,7 @@ const STATUS: [Fields; 5] = [
         "healthy:bool starting:bool answered_by:string state:string age_ms:number \
          dag_name:string dag_id:string lineage_epoch:number control_leader:string \
          control_voters:array failure_tolerance:number nodes:array databases:array copies:array \
-         witness_logs:array warnings:array message:string",
+         witness_logs:array backups:array warnings:array message:string",
     ),
     (
         "/nodes/0",

@@ -51,9 +51,9 @@ async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Re
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     all_heard(&cluster).await?;
     let before = ask::json(&cluster, "events")?;
-    expect(&cluster, &[], &["SINGLE_SITE", "NO_MAXIMUM"])?;
-    let allowing = ["--allow", "SINGLE_SITE", "--allow", "NO_MAXIMUM"];
-    expect(&cluster, &allowing, &["SINGLE_SITE", "NO_MAXIMUM"])?;
+    expect(&cluster, &[], &["SINGLE_SITE", "NO_MAXIMUM", "NO_BACKUP"])?;
+    let allowing = ["--allow", "SINGLE_SITE", "--allow", "NO_MAXIMUM", "--allow", "NO_BACKUP"];
+    expect(&cluster, &allowing, &["SINGLE_SITE", "NO_MAXIMUM", "NO_BACKUP"])?;
     let unknown = cluster.try_dagctl(["lint", "--allow", "SINGLESITE"])?;
     let words = String::from_utf8_lossy(&unknown.stderr).into_owned();
     ensure!(unknown.status.code() == Some(2) && words.contains("perhaps SINGLE_SITE"), "{words}");
@@ -62,7 +62,7 @@ async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Re
     for name in &names {
         cluster.dagctl(["node", "limit", name.as_str(), "--maximum-active", "1"])?;
     }
-    expect(&cluster, &[], &["SINGLE_SITE"])?;
+    expect(&cluster, &[], &["SINGLE_SITE", "NO_BACKUP"])?;
     // Each thing that people do is named as long as it holds.
     let last = names.last().context("three nodes")?.clone();
     cluster.dagctl(["db", "create", "DB2", "--copies", last.as_str()])?;
@@ -74,6 +74,7 @@ async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Re
         "ONE_COPY",
         "MAXIMA_TOO_LOW",
         "NODE_BLOCKED",
+        "NO_BACKUP",
         "BALANCING_OFF",
         "QUEUE_LIMIT_HIGH",
     ];
@@ -83,7 +84,7 @@ async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Re
     ensure!(shown.contains("a noisy fan") && shown.contains("dagctl node allow"), "{shown}");
     cluster.dagctl(["node", "allow", last.as_str()])?;
     cluster.dagctl(["dag", "set", "--auto-balance", "true", "--copy-queue-max", "1000"])?;
-    expect(&cluster, &[], &["SINGLE_SITE", "ONE_COPY", "MAXIMA_TOO_LOW"])?;
+    expect(&cluster, &[], &["SINGLE_SITE", "ONE_COPY", "MAXIMA_TOO_LOW", "NO_BACKUP"])?;
     // A single node is left: it answers without a quorum, and says whom it did not hear.
     cluster.kill_all(&names[1..])?;
     let silent = || Ok::<_, anyhow::Error>(codes(&cluster, &[])?.0);
@@ -102,7 +103,7 @@ async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Re
 async fn lint_judges_two_sites_with_and_without_a_witness() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     for (shape, wanted) in [
-        ("two-site-witness", vec!["SHORT_TIMEOUTS", "SHORT_TIMEOUTS", "NO_MAXIMUM"]),
+        ("two-site-witness", vec!["SHORT_TIMEOUTS", "SHORT_TIMEOUTS", "NO_MAXIMUM", "NO_BACKUP"]),
         (
             "two-site",
             vec![
@@ -111,6 +112,7 @@ async fn lint_judges_two_sites_with_and_without_a_witness() -> anyhow::Result<()
                 "SHORT_TIMEOUTS",
                 "SHORT_TIMEOUTS",
                 "NO_MAXIMUM",
+                "NO_BACKUP",
             ],
         ),
     ] {
@@ -124,15 +126,15 @@ async fn lint_judges_two_sites_with_and_without_a_witness() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_servers_and_a_witness_pass_as_they_are_created() -> anyhow::Result<()> {
+async fn two_servers_and_a_witness_lack_only_a_backup_as_they_are_created() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-servers").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     // On a busy machine, the first calls to the witness are slow.
     let end = std::time::Instant::now() + Duration::from_secs(60);
     loop {
-        let found = codes(&cluster, &[])?;
-        if found == (vec!["SINGLE_SITE".to_owned()], Some(0)) {
+        let found = codes(&cluster, &["--allow", "NO_BACKUP"])?;
+        if found.0 == ["SINGLE_SITE", "NO_BACKUP"] && found.1 == Some(0) {
             return Ok(());
         }
         ensure!(std::time::Instant::now() < end, "{found:?}");

@@ -59,6 +59,8 @@ const INDEPENDENT: &[&[Case]] = &[
         ("mail import MESSAGE --to fay@example.org --create --db DB1", true),
     ],
     &[("mail recover ann@example.org --item 77", false)],
+    &[("dag restore", false), ("mailbox restore ann@example.org --from-backup", false)],
+    &[("backup forget unknown", false), ("backup forget retired", true)],
     &[("mail restore ann@example.org --from-snapshot SNAPSHOT --to Restored", true)],
     &[
         ("snapshot create DB1 --node b2", true),
@@ -151,7 +153,7 @@ const IN_ORDER: &[Case] = &[
 ];
 
 /// Without `--apply`, these only plan.
-const NEED_APPLY: [&str; 3] = ["mailbox purge", "db restore", "db erase"];
+const NEED_APPLY: [&str; 5] = ["dag restore", "mailbox restore", "mailbox purge", "db restore", "db erase"];
 /// Options that each run gets from the test, whatever the plan suggests.
 const GIVEN: [&str; 4] = ["--cluster", "--nodes", "--timeout", "-o"];
 
@@ -184,6 +186,8 @@ impl Trial {
             // Nothing listens on this port of a node's own address.
             ("VACANT", format!("{}:1", cluster.node("b2")?.admin.ip())),
         ];
+        let channel = cluster.channel_as("operator", cluster.node("b2")?.admin)?;
+        crate::backup_reads::report(channel, "retired", 0).await?;
         ask::wait_healthy(cluster, CALM)?;
         stage.enter(state).await?;
         Ok(Self { stage, state, values })
@@ -319,8 +323,12 @@ fn every_changing_command_has_a_case() -> anyhow::Result<()> {
     };
     let all: Vec<&str> = all_cases().map(|(line, _)| *line).collect();
     let accepted = all_cases().filter(|(_, is_accepted)| *is_accepted).map(|(line, _)| *line);
+    let accepted = accepted.chain(crate::backup_restore::ACCEPTED);
     let accepted: Vec<&str> = accepted.chain(prepared::ACCEPTED).collect();
-    let has_case = |path: &&str| is_among(path, &all) && is_among(path, &accepted);
+    // These ask no DAG. `backup_admin` tests their plans.
+    let is_offline = |path: &str| is_among(path, &["backup erase", "backup hold"]);
+    let has_case =
+        |path: &&str| is_offline(path) || (is_among(path, &all) && is_among(path, &accepted));
     let uncovered: Vec<&str> = changing.into_iter().filter(|path| !has_case(path)).collect();
     ensure!(
         uncovered.is_empty(),
