@@ -115,12 +115,15 @@ impl Saved {
     }
 
     fn finish(&self, attempt: u64) -> api::FinishMailboxRequest {
+        let mut sum = backup::RowSum::from_digest(self.prepared.digest);
+        let requests = self.prepared.rows.iter().filter(|(key, _)| key[0] == table::REQUEST);
+        requests.for_each(|(key, value)| sum.subtract(key, value));
         api::FinishMailboxRequest {
             database_id: DB1,
             mailbox_id: id_bytes(self.id),
             attempt,
             record: self.prepared.record.clone(),
-            digest: self.prepared.digest.to_vec().into(),
+            digest: sum.digest().to_vec().into(),
             last_uid_validity: self.prepared.last_uid_validity,
             reason: String::new(),
         }
@@ -361,6 +364,7 @@ async fn a_mailbox_that_is_incomplete_or_in_use_is_refused() -> anyhow::Result<(
         let finished = call!(nodes, finish_mailbox, ann.finish(attempt));
         assert_refused(finished, Reason::DigestMismatch, "rows");
     }
+    // The rejected deletion leaves a request row in the arriving mailbox, which must not spoil it.
     for deleted in [false, true] {
         let early = api::HandOverMailboxRequest { deleted, ..ann.hand_over() };
         assert_refused(

@@ -292,6 +292,9 @@ fn pack(blank: &AdoptRows, chunks: Vec<StageChunk>, rows: Vec<api::RestoredRow>)
 }
 
 /// Checks the stored rows of an arriving mailbox together with the record that it is about to get.
+///
+/// A database remembers its rejections as request rows, even for a mailbox that is absent or arriving. A client that
+/// still has the mailbox's old location can therefore add rows, so `digest` may leave out the request rows.
 fn verify(
     view: View<'_>,
     (database, id): (DatabaseId, MailboxId),
@@ -305,11 +308,15 @@ fn verify(
     };
     let (mut checker, mut after) = (Checker::new(id), keys::mailbox(id));
     checker.add(&after, record).map_err(invalid)?;
+    let mut without_requests = backup::RowSum::of([(&after, record)]);
     loop {
         let rows = backup::page(&view, id, &after, PAGE).map_err(unreadable(database))?;
         for (key, value) in &rows {
             // Each row was valid when it came, so one that is not valid now misses another.
             checker.add(key, value).map_err(|damage| mismatch(&damage.to_string()))?;
+            if key[0] != keys::table::REQUEST {
+                without_requests.add(key, value);
+            }
             if let Some(body) = backup::body_of(key, value).map_err(invalid)?
                 && !has_body(view, body).map_err(unreadable(database))?
             {
@@ -322,7 +329,7 @@ fn verify(
         }
     }
     let summary = checker.finish().map_err(invalid)?;
-    if summary.digest != digest {
+    if summary.digest != digest && without_requests.digest() != digest {
         return Err(mismatch("the rows that have arrived do not have the expected digest"));
     }
     let MailboxRecord { deleted_ms, moving_to, sealed_by, from_backup, .. } = summary.record;
