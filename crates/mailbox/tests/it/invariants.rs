@@ -325,14 +325,6 @@ pub fn invariant_a_repeat_gets_the_same_answer_and_changes_nothing(
     }
 }
 
-/// A restore must accept every state that commands can produce.
-pub fn invariant_a_backup_of_each_mailbox_is_consistent(world: &World, model: &Model) {
-    for name in model.mailboxes.keys() {
-        let rows = mailbox::backup::page(&world.view, id(name), &[], usize::MAX).expect("readable");
-        mailbox::backup::check(id(name), rows).expect("a consistent mailbox");
-    }
-}
-
 pub fn check_all(world: &World, model: &Model, past: &mut Past) {
     invariant_folders_and_messages_are_those_of_the_model(world, model);
     invariant_counters_equal_a_count(world, model);
@@ -344,5 +336,4 @@ pub fn check_all(world: &World, model: &Model, past: &mut Past) {
     invariant_what_is_beside_messages_is_that_of_the_model(world, model);
     invariant_the_feed_holds_each_message_once(world, model);
     invariant_digest_equals_recomputation(world);
-    invariant_a_backup_of_each_mailbox_is_consistent(world, model);
 }

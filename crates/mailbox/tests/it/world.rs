@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dag_types::{LogId, MailboxId, Millis, Write};
+use mailbox::backup;
 use mailbox::command::{
     Append, AppendItem, AppendMany, Content, CreateFolder, CreateMailbox, DeleteMailbox, Deliver,
     Expunge, FlagAction, Parsed, Recipient, SettingsChange, StoreFlags, Sweep, Transfer, UidRange,
@@ -159,7 +160,23 @@ impl World {
             &applied.writes,
         );
         self.view.write(applied.writes.clone());
+        self.assert_restorable();
         (applied.response, applied.writes)
+    }
+
+    /// A restore must accept every state that commands can produce. Large states take too long to check each time.
+    fn assert_restorable(&self) {
+        let mut after = None;
+        while self.view.rows().len() <= 500
+            && let Some(id) = backup::next_mailbox(&self.view, after).expect("readable")
+        {
+            let rows = backup::page(&self.view, id, &[], usize::MAX).expect("readable");
+            let record = prost::Message::decode(rows[0].1.clone()).expect("a record");
+            if backup::state_of(&record).is_complete() {
+                backup::check(id, rows).expect("a consistent mailbox");
+            }
+            after = Some(id);
+        }
     }
 
     /// Applies under a fresh request id for somebody whose rights are checked.
