@@ -53,7 +53,7 @@ pub use lines::{bare_line_feeds, to_crlf};
 pub use section::{Section, find};
 pub use seek::{Conversion, may_have_binary};
 pub use structure::structure;
-pub use text::{body_text, header_text};
+pub use text::{body_text, header_text, visit_body_text};
 pub use transfer::{UnknownEncoding, decode, is_identity};
 pub use words::{FIELDS, tokens_of};
 

@@ -44,7 +44,7 @@ fn first_text<'t>(part: &'t BodyPart, subtype: &str) -> Option<&'t BodyPart> {
     parts.into_iter().find_map(|part| first_text(part, subtype))
 }
 
-fn in_unicode(part: &BodyPart, bytes: Vec<u8>) -> String {
+pub(crate) fn in_unicode(part: &BodyPart, bytes: Vec<u8>) -> String {
     let charset = part.parameters.iter().find(|parameter| parameter.name == "charset");
     let charset = charset.map(|charset| charset.value.to_ascii_lowercase()).unwrap_or_default();
     let needs_decoding = !(bytes.is_ascii() && extends_ascii(&charset));

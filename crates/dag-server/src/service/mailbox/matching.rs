@@ -21,6 +21,8 @@ use crate::service::cancellation::Cancellation;
 const CONDITIONS_MAX: usize = 10_000;
 /// Matches of a page.
 const MATCHES_MAX: usize = 100_000;
+/// The text of a larger message is not kept between conditions, but searched in pieces each time.
+const KEPT_TEXT_BYTES_MAX: u64 = 4 << 20;
 
 impl MailboxServer {
     pub(super) async fn matches(
@@ -202,6 +204,12 @@ impl<'a> Candidate<'a> {
             Condition::ThreadId(id) => thread_id(mailbox, self.content()?.email.thread_id) == *id,
             Condition::Field(wanted) => fields::all(&self.content()?.header_in_utf8()?)
                 .any(|field| field.is(&wanted.name) && has_text(field, &wanted.text)),
+            Condition::Body(text) if message.size > KEPT_TEXT_BYTES_MAX => {
+                self.large_message_has(text, false)?
+            }
+            Condition::Text(text) if message.size > KEPT_TEXT_BYTES_MAX => {
+                self.large_message_has(text, true)?
+            }
             Condition::Body(text) => self.texts()?[0].contains(text),
             Condition::Text(text) => self.texts()?.iter().any(|it| it.contains(text)),
         })
@@ -228,6 +236,24 @@ impl<'a> Candidate<'a> {
         Ok(self.content.insert(content))
     }
 
+    fn large_message_has(&mut self, folded: &str, with_headers: bool) -> Result<bool, ReadFault> {
+        let cancellation = self.cancellation;
+        let content = self.content()?;
+        let (whole, tree) = (content.whole()?, content.tree()?);
+        if with_headers && fold(&mail_mime::header_text(&whole, &tree)).contains(folded) {
+            return Ok(true);
+        }
+        let mut search = PieceSearch { folded, window: String::new() };
+        let end = mail_mime::visit_body_text(&whole, &tree, &mut |piece| match search.finds(piece)
+            || cancellation.check().is_err()
+        {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        });
+        cancellation.check()?;
+        Ok(end.is_break() || folded.is_empty())
+    }
+
     fn texts(&mut self) -> Result<&[String; 2], ReadFault> {
         if self.texts.is_none() {
             let content = self.content()?;
@@ -238,5 +264,36 @@ impl<'a> Candidate<'a> {
             );
         }
         Ok(self.texts.get_or_insert_default())
+    }
+}
+
+/// A search in a text that arrives in pieces.
+struct PieceSearch<'a> {
+    folded: &'a str,
+    /// The folded end of the pieces so far, in which a match may begin.
+    window: String,
+}
+
+impl PieceSearch<'_> {
+    fn finds(&mut self, piece: &str) -> bool {
+        let kept = self.window.len().saturating_sub(self.folded.len());
+        self.window.drain(..self.window.floor_char_boundary(kept));
+        self.window.push_str(&fold(piece));
+        self.window.contains(self.folded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_match_that_spans_pieces_is_found() {
+        let finds = |pieces: &[&str]| {
+            let mut search = PieceSearch { folded: "ÄÖ\nÜ", window: String::new() };
+            pieces.iter().any(|piece| search.finds(piece))
+        };
+        assert!(finds(&["üüüüüä", "ö", "\n", "üx"]));
+        assert!(!finds(&["üüüüüä", "x", "ö\n", "ü"]));
     }
 }
