@@ -132,7 +132,7 @@ impl Node {
         Some(api::ErasureProgress {
             running: table.running.is_some_and(|(running, ..)| running == database),
             erased_at_ms: record.clean_ms,
-            overdue: deadline(self).is_overdue(Millis(record.since_ms), now),
+            overdue: deadline(self).is_overdue(record.complete_since(), now),
             failure: table.failures.get(&database).map(|(why, _)| why.clone()).unwrap_or_default(),
         })
     }
@@ -296,10 +296,16 @@ async fn erase(node: &Arc<Node>, group: &Group) -> Result<(), String> {
     node.erasures.table().running = Some((db, ErasurePhase::Log, Instant::now()));
     let outcome = pass::run(node, group).await;
     group.purge_through(None);
+    let is_seeded = !group.spec().log_only && leftovers::is_seeded(node, db);
     {
         let mut table = node.erasures.table();
         table.running = None;
         match &outcome {
+            Ok(start) if is_seeded => {
+                tracing::warn!(%db, "erased the copy, but the files of a seed keep removed mail");
+                table.failures.insert(db, (leftovers::SEED.into(), Instant::now()));
+                table.records.spared_seed(db, *start);
+            }
             Ok(start) => {
                 tracing::info!(%db, index = start.applied, "erased removed mail from the copy");
                 table.failures.remove(&db);

@@ -82,6 +82,16 @@ pub(super) struct Record {
     /// What was removed before this time is gone. It is before the pass if a sweep was outstanding; 0: there was none.
     #[prost(uint64, tag = "4")]
     pub(super) clean_ms: u64,
+    /// While passes leave the files of a seed behind: `since_ms` before the first of them.
+    #[prost(uint64, optional, tag = "5")]
+    seeded_since_ms: Option<u64>,
+}
+
+impl Record {
+    /// When the last pass began that left no old file behind.
+    pub(super) fn complete_since(self) -> Millis {
+        Millis(self.seeded_since_ms.unwrap_or(self.since_ms))
+    }
 }
 
 /// The copy as a pass found it.
@@ -116,8 +126,22 @@ impl Records {
         let (replica, erased_index) = (replica.0, Some(applied));
         self.copies.insert(
             database.0,
-            Record { replica, since_ms: at.0, erased_index, clean_ms: clean.0 },
+            Record {
+                replica,
+                since_ms: at.0,
+                erased_index,
+                clean_ms: clean.0,
+                seeded_since_ms: None,
+            },
         );
+    }
+
+    /// Notes a pass that had to spare the files of a seed. It is not repeated early, since it overtakes the seed.
+    pub(super) fn spared_seed(&mut self, database: DatabaseId, start: PassStart) {
+        if let Some(record) = self.copies.get_mut(&database.0) {
+            record.seeded_since_ms = Some(record.complete_since().0);
+            record.since_ms = start.at.0;
+        }
     }
 
     pub(super) fn retain(&mut self, exists: impl Fn(DatabaseId) -> bool) {
@@ -144,6 +168,23 @@ mod tests {
         assert!(!deadline.may_wait(START, Millis(START.0 + 12 * DAY)));
         assert!(!deadline.is_overdue(START, Millis(START.0 + 20 * DAY)));
         assert!(deadline.is_overdue(START, Millis(START.0 + 21 * DAY)));
+    }
+
+    #[test]
+    fn passes_during_a_seed_do_not_count_towards_the_deadline() {
+        let (db, replica, mut records) = (DatabaseId(16), ReplicaId(1), Records::default());
+        let day = |day: u64| {
+            let at = Millis(START.0 + day * DAY);
+            PassStart { at, clean: at, applied: day }
+        };
+        records.erased(db, replica, day(0));
+        records.spared_seed(db, day(10));
+        records.spared_seed(db, day(20));
+        let record = records.of(db, replica).unwrap();
+        assert_eq!((record.complete_since(), record.clean_ms), (START, START.0));
+        assert_eq!(record.since_ms, day(20).at.0);
+        records.erased(db, replica, day(30));
+        assert_eq!(records.of(db, replica).unwrap().complete_since(), day(30).at);
     }
 
     #[test]
