@@ -88,3 +88,14 @@ async fn gateway_down() -> anyhow::Result<()> {
     Wire::lmtp(front.host)?.deliver("2", "ann@example.org", "Subject: during")?;
     front.login("ann")?.expect("SELECT INBOX", "* 2 EXISTS")
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_for_health_does_not_pass_before_a_stopped_node_is_missed() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    cluster.dagctl(["status", "--wait-healthy"])?;
+    cluster.kill("n3")?;
+    let waited = cluster.try_dagctl(["status", "--wait-healthy", "--timeout", "10s"])?;
+    ensure!(waited.status.code() == Some(3), "{waited:?}");
+    Ok(())
+}
