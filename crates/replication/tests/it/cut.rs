@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, DB, Ground, options, patience, until};
 use crate::machine::put;
 
-fn others(active: u64) -> [u64; 2] {
+pub fn others(active: u64) -> [u64; 2] {
     match active {
         1 => [2, 3],
         2 => [1, 3],
@@ -17,7 +17,7 @@ fn others(active: u64) -> [u64; 2] {
     }
 }
 
-fn isolate(cluster: &Cluster, id: u64) {
+pub fn isolate(cluster: &Cluster, id: u64) {
     others(id).iter().for_each(|other| cluster.network.cut(NodeId(id), NodeId(*other)));
 }
 
