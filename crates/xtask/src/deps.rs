@@ -13,20 +13,24 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use crate::layers;
 
 /// Crates whose decisions must be the same on every copy, for ever.
-const PURE: [&str; 5] = ["dag-types", "mailbox", "active-manager", "dac", "imap-state"];
+const PURE: [&str; 6] =
+    ["dag-types", "mailbox", "active-manager", "dac", "imap-state", "backup-rules"];
 
 /// All that a pure crate may use from outside.
 const PURE_MAY_USE: [&str; 5] = ["blake3", "bytes", "prost", "thiserror", "xxhash-rust"];
 
 /// Outside crates that only some of ours may name, so that they can be exchanged there alone.
-const OWNERS: [(&str, &[&str]); 6] = [
-    ("zstd-safe", &["compression"]),
+const OWNERS: [(&str, &[&str]); 8] = [
+    ("rusty-s3", &["backup-target"]),
+    ("age", &["backup"]),
+    ("zstd-safe", &["backup", "compression"]),
     ("bytesize", &["units"]),
     ("rocksdb", &["storage"]),
     ("openraft", &["replication", "sim"]),
     (
         "clap",
         &[
+            "backup-agent",
             "dag-server",
             "dagctl",
             "mail-front",
@@ -43,9 +47,11 @@ const OWNERS: [(&str, &[&str]); 6] = [
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 25] = [
+const EDGES: [(&str, &[&str]); 29] = [
+    ("backup-target", &[]),
     ("dag-types", &[]),
     ("compression", &[]),
+    ("backup", &["active-manager", "backup-target", "dag-types", "mailbox", "units"]),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
     ("dac", &["dag-types"]),
@@ -81,6 +87,8 @@ const EDGES: [(&str, &[&str]); 25] = [
         "dagctl",
         &[
             "active-manager",
+            "backup",
+            "backup-target",
             "dag-admin",
             "dag-api",
             "dag-client",
@@ -88,6 +96,7 @@ const EDGES: [(&str, &[&str]); 25] = [
             "host-port",
             "mail-files",
             "mail-imap",
+            "mailbox",
             "testkit",
             "units",
         ],
@@ -120,6 +129,24 @@ const EDGES: [(&str, &[&str]); 25] = [
             "replication",
             "seeding",
             "server-tls",
+            "service-manager",
+            "storage",
+        ],
+    ),
+    ("backup-rules", &["dag-types", "mailbox"]),
+    (
+        "backup-agent",
+        &[
+            "active-manager",
+            "backup",
+            "backup-rules",
+            "backup-target",
+            "compression",
+            "dag-api",
+            "dag-client",
+            "dag-types",
+            "host-port",
+            "mailbox",
             "service-manager",
             "storage",
         ],
