@@ -4,6 +4,7 @@
 //! any of them become a member. So an interrupted creation is finished by the same command, and a
 //! node that lost its disk is never mistaken for one that was not reached yet.
 
+mod restore;
 mod time;
 mod version;
 
@@ -26,7 +27,8 @@ use testkit::shape::{DagFile, NodeEntry};
 use tonic::{Response, Status};
 
 use crate::admin::{Admin, Client, attempt, get_node};
-use crate::change::{ChangeArgs, Plan, show_plan};
+use crate::change::{ChangeArgs, Plan, show_plan, typed_command};
+use crate::command::dag::restore::RestoreArgs;
 use crate::command::dag::time::TimeArgs;
 use crate::command::dag::version::VersionArgs;
 use crate::command::local::node_state;
@@ -77,6 +79,12 @@ pub enum Dag {
     /// One node with its data directory is enough. The most recent messages may be missing. Run the
     /// command with --plan first to see what may be lost.
     Recover(RecoverArgs),
+    /// Restore the whole DAG from the backup onto nodes with empty data directories
+    ///
+    /// The new DAG may have any topology. All mailboxes receive mail within seconds, and each opens
+    /// for its user as soon as it is complete. Without --apply, the command only shows what it would
+    /// do. If it is interrupted, run it again to resume.
+    Restore(Box<RestoreArgs>),
 }
 
 /// What can be done with hooks.
@@ -305,6 +313,7 @@ pub async fn run(dag: Dag, target: &TargetArgs, deadline: &Deadline, form: Form)
         Dag::Time(args) => return time::run(args, &admin()?, form).await,
         Dag::Version(args) => return version::run(args, &admin()?, form).await,
         Dag::Recover(args) => return recover::run(args, &admin()?, form).await,
+        Dag::Restore(args) => return restore::run(*args, target, deadline, form).await,
         Dag::Set(args) => return set(args, &admin()?, form).await,
     };
     let file = from.unwrap_or_else(|| target.definition());
@@ -320,7 +329,8 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
             .next("dagctl dag create --from dag.toml    (docs/install.md shows one)"));
     }
     let dag = DagFile::read(file)?;
-    let creation = Creation { file, way, members: dag.members().map(|(node, _)| node).collect() };
+    let members = dag.members().map(|(node, _)| node).collect();
+    let creation = Creation { file, way, members, restoring: false };
     let definition = definition(&dag);
     let digest = definition.digest();
     let answers = creation.look(&digest).await?;
@@ -330,12 +340,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
         let verb = format!("be created with {} nodes", creation.members.len());
         return show_plan(&Plan::new(format!("DAG {}", dag.name), verb, Vec::new()), form);
     }
-    let founders = match answers.iter().find(|answer| answer.state() == NodeState::Member) {
-        Some(member) => member.founding_members.clone(),
-        None => creation.prepare(&definition, &digest, &dag_id).await?,
-    };
-    creation.check_stores(&answers, &founders)?;
-    let changed = creation.form(&digest, &dag_id, &founders, readable_by_all(&answers)).await?;
+    let changed = creation.found(&definition, &dag_id, &answers).await?;
     let control_leader = creation.await_leader(patience, fresh).await?;
     let created = Created {
         name: dag.name.clone(),
@@ -364,6 +369,8 @@ struct Creation<'a> {
     file: &'a Path,
     way: &'a Way,
     members: Vec<&'a NodeEntry>,
+    /// The DAG is created by `dag restore`.
+    restoring: bool,
 }
 
 impl Creation<'_> {
@@ -372,7 +379,26 @@ impl Creation<'_> {
     }
 
     fn again(&self) -> String {
-        format!("dagctl dag create --from {}", self.file.display())
+        match self.restoring {
+            true => typed_command(),
+            false => format!("dagctl dag create --from {}", self.file.display()),
+        }
+    }
+
+    /// Runs the rounds that the nodes with these answers still need. Returns whether that changed anything.
+    async fn found(
+        &self,
+        definition: &DagDefinition,
+        dag_id: &[u8; 16],
+        answers: &[GetNodeResponse],
+    ) -> Result<bool> {
+        let digest = definition.digest();
+        let founders = match answers.iter().find(|answer| answer.state() == NodeState::Member) {
+            Some(member) => member.founding_members.clone(),
+            None => self.prepare(definition, &digest, dag_id).await?,
+        };
+        self.check_stores(answers, &founders)?;
+        self.form(&digest, dag_id, &founders, readable_by_all(answers)).await
     }
 
     /// Asks every node what it is. All problems are named at once.
@@ -493,6 +519,7 @@ impl Creation<'_> {
             members: founders.to_vec(),
             // A repetition has it too.
             first_activation_id: dag_id.to_vec().into(),
+            restoring: self.restoring,
         };
         let answers =
             self.round("Creating the DAG was interrupted.", &request, Client::form_dag).await?;
@@ -632,7 +659,7 @@ mod tests {
     fn an_interrupted_creation_goes_on_with_its_own_id() {
         let members = [entry(1, "a1"), entry(2, "a2")];
         let (file, way) = (Path::new("dag.toml"), &Way::default());
-        let creation = Creation { file, way, members: members.iter().collect() };
+        let creation = Creation { file, way, members: members.iter().collect(), restoring: false };
         let half =
             [answer(NodeState::Prepared, &[7; 16], 1), answer(NodeState::Unprovisioned, &[], 2)];
         assert_eq!(creation.dag_id(&half).expect("goes on"), [7; 16]);
@@ -645,7 +672,7 @@ mod tests {
     fn a_wiped_member_is_never_formed_over() {
         let members = [entry(1, "a1"), entry(2, "a2")];
         let (file, way) = (Path::new("dag.toml"), &Way::default());
-        let creation = Creation { file, way, members: members.iter().collect() };
+        let creation = Creation { file, way, members: members.iter().collect(), restoring: false };
         let wiped =
             [answer(NodeState::Member, &[7; 16], 1), answer(NodeState::Unprovisioned, &[], 2)];
         let failure = creation.dag_id(&wiped).expect_err("refused");

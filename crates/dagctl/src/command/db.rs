@@ -8,6 +8,7 @@ pub mod moves;
 mod paths;
 mod reform;
 mod reform_all;
+mod restore_backup;
 mod restore_db;
 mod survive;
 pub mod verify;
@@ -85,11 +86,11 @@ pub enum Db {
     ///
     /// Run the command with --plan to see what may be lost, then with --apply and the plan's token.
     Reform(ReformArgs),
-    /// Restore a database that has no usable copy left from a snapshot
+    /// Restore a database that has no usable copy left from a snapshot or the backup
     ///
-    /// Changes made after the snapshot are lost. Without --apply, the command only shows what it
-    /// would do.
-    Restore(RestoreArgs),
+    /// Changes made after the snapshot or restore point are lost. Without --apply, the command only
+    /// shows what it would do.
+    Restore(Box<RestoreArgs>),
     /// Move databases back to their preferred copies
     ///
     /// Exchange equivalent: RedistributeActiveDatabases.ps1.
@@ -167,7 +168,7 @@ pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
         Db::Move(args) => moves::run(args, admin, form).await,
         Db::MovePath(args) => paths::run(args, admin, form).await,
         Db::Reform(args) => reform::run(args, admin, form).await,
-        Db::Restore(args) => restore_db::run(args, admin, form).await,
+        Db::Restore(args) => restore_db::run(*args, admin, form).await,
         Db::Rebalance { dry_run: true, .. } => moves::plan_balance(admin, form).await.map(drop),
         Db::Rebalance { how, .. } => moves::rebalance(&how, admin, form).await,
         Db::Verify { name, wait, deep } => verify::run(name, wait, deep, admin, form).await,
@@ -286,6 +287,7 @@ fn creation(
     admin: &Admin,
 ) -> CreateDatabaseRequest {
     CreateDatabaseRequest {
+        holding: false,
         name: name.to_owned(),
         copy_nodes: copies.to_vec(),
         survive: survive.map_or(0, Into::into),

@@ -4,6 +4,7 @@ mod address_list;
 pub mod create;
 mod lifecycle;
 pub mod plan;
+mod restore;
 mod retention;
 
 use dag_api::admin::v1::{GetStatusResponse, ListMailboxesRequest, MailboxEntry};
@@ -19,6 +20,7 @@ use serde::Serialize;
 use crate::admin::{Admin, Client};
 use crate::command::mailbox::create::CreateArgs;
 use crate::command::mailbox::lifecycle::MoveArgs;
+use crate::command::mailbox::restore::RestoreArgs;
 use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -80,6 +82,11 @@ pub enum MailboxCommand {
         #[arg(long)]
         plan: bool,
     },
+    /// Restore purged mailboxes from the backup, with their addresses, settings and UIDs
+    ///
+    /// The command never replaces a mailbox; `dagctl mail restore` adds messages to one that exists.
+    /// Without --apply, it only shows what it would do.
+    Restore(Box<RestoreArgs>),
     /// Add addresses (aliases) to a mailbox
     AddAddress {
         /// Address or ID of the mailbox
@@ -165,6 +172,7 @@ pub async fn run(command: MailboxCommand, admin: &Admin, form: Form) -> Result {
             let request = ChangeMailboxAddressesRequest { mailbox, add: Vec::new(), remove };
             lifecycle::change_addresses(request, plan, admin, form).await
         }
+        M::Restore(args) => restore::run(&args, admin, form).await,
         M::Move(args) => lifecycle::relocate(args, admin, form).await,
     }
 }

@@ -9,26 +9,35 @@ use serde::Serialize;
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, plan_result};
 use crate::command::db::reform;
+use crate::command::db::restore_backup::Request;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::Form;
+use crate::repository::FromBackupArgs;
+use crate::restore::JobArgs;
 use crate::snapshots::{CALL, Client, Holder, find, millis};
 use crate::time::time;
 use crate::waiting::wait_until_over;
 
 /// What comes back, from where, to where.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("from_backup", |flag| flag.requires("to")))]
 pub struct RestoreArgs {
     /// Database to restore
     database: String,
     /// Snapshot to restore from, as shown by `dagctl snapshot list`
-    #[arg(long, value_name = "ID")]
-    from_snapshot: String,
-    /// Restore the mailboxes one by one into this database instead. Use this if the snapshot's node
-    /// no longer has a copy of the lost database
+    #[arg(long, value_name = "ID", required_unless_present = "from_backup")]
+    #[arg(conflicts_with_all = ["from_backup", "at", "trust_until", "first", "parallel", "empty_if_damaged"])]
+    from_snapshot: Option<String>,
+    #[command(flatten)]
+    backup: FromBackupArgs,
+    /// Restore the mailboxes one by one into this database instead. Required with --from-backup, and
+    /// if the snapshot's node no longer has a copy of the lost database
     #[arg(long, value_name = "DATABASE")]
     to: Option<String>,
+    #[command(flatten)]
+    job: JobArgs,
     /// Perform the restore
     #[arg(long, conflicts_with = "plan")]
     apply: bool,
@@ -49,7 +58,12 @@ struct Restored {
 /// Shows what would come back, or brings it.
 pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
     let admin = &admin.clone().because(args.how.reason.clone());
-    let (holder, snapshot) = find(admin, &args.from_snapshot).await?;
+    let Some(wanted) = &args.from_snapshot else {
+        let to = args.to.as_deref().expect("--from-backup requires it");
+        let (point, job, apply) = (&args.backup.point, &args.job, args.apply);
+        return Request { database: &args.database, to, point, job, apply }.run(admin, form).await;
+    };
+    let (holder, snapshot) = find(admin, wanted).await?;
     if !snapshot.database_name.eq_ignore_ascii_case(&args.database) {
         let what =
             format!("Snapshot {} is not a snapshot of {}.", snapshot.snapshot_id, args.database);

@@ -1,0 +1,293 @@
+//! `dagctl backup drill`: restores mailboxes into a temporary DAG, and compares every message with the backup.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use backup::Repository;
+use dag_admin::deadline::Deadline;
+use dag_admin::way::CONNECT;
+use dag_api::admin::v1::backup_service_client::BackupServiceClient;
+use dag_api::admin::v1::{BackupDrill, ReportDrillRequest};
+use mailbox::backup::jump_distance;
+use serde::Serialize;
+use testkit::{Lifetime, LocalCluster, UpOptions, shipped};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::admin::Admin;
+use crate::command::{dag, db, local};
+use crate::connect::connect;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::output::{Form, bytes, span};
+use crate::repository::PointArgs;
+use crate::restore::JobArgs;
+use crate::restore::comparison::compare;
+use crate::restore::job::{Job, Task};
+use crate::restore::report::{Note, Report, count, exact, lines};
+use crate::restore::service::{PATIENCE, Service};
+use crate::restore::source::{Saved, Source};
+use crate::target::{self, Known, Target};
+use crate::way::Way;
+
+/// How long one node may take to record the result.
+const REPORT: Duration = Duration::from_secs(10);
+
+/// Which mailboxes are tried, and where.
+#[derive(Debug, clap::Args)]
+pub struct DrillArgs {
+    /// Addresses of the mailboxes to restore [default: a random sample]
+    #[arg(conflicts_with_all = ["sample", "all"])]
+    addresses: Vec<String>,
+    /// Number of mailboxes to choose at random
+    #[arg(long, value_name = "COUNT", default_value_t = 20)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    sample: u32,
+    /// Restore every live mailbox
+    #[arg(long, conflicts_with = "sample")]
+    all: bool,
+    #[command(flatten)]
+    point: PointArgs,
+    /// Directory for the temporary DAG, which holds the restored mail unencrypted until the drill
+    /// ends [default: the system's temporary directory]
+    #[arg(long, value_name = "DIR")]
+    folder: Option<PathBuf>,
+    /// Directory that contains holdfastd [default: the directory of dagctl]
+    #[arg(long, value_name = "DIR")]
+    bins: Option<PathBuf>,
+    /// Do not report the result to the DAG
+    #[arg(long)]
+    no_report: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Drilled {
+    passed: bool,
+    point: u64,
+    point_time: String,
+    /// The mailboxes that are equal to their backups, and their messages.
+    mailboxes: u64,
+    messages: u64,
+    size_bytes: u64,
+    restore_ms: u64,
+    failed: Vec<Note>,
+    /// Whether `dagctl status` shows this drill.
+    reported: bool,
+}
+
+/// Runs a drill, and reports its result to the DAG. `admin` is an error if the command line names no cluster.
+pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result {
+    let repository = args.point.repository.open().await?;
+    let source = match Source::at(&repository, args.point.at).await {
+        Ok(source) => source,
+        // A mistyped time says nothing about the backup.
+        Err(failure) if args.point.at.is_some() => return Err(failure),
+        Err(failure) => {
+            let drill = BackupDrill { failure: failure.why.join(" "), ..BackupDrill::default() };
+            let failure = Failure { exit: Exit::Unhealthy, ..failure };
+            return Err(with_report(failure, report(args, admin, &repository, drill).await));
+        }
+    };
+    let mailboxes = choose(args, &source)?;
+    let (point, point_time) = (source.number, exact(source.header.time));
+    let size = bytes(mailboxes.iter().map(|mailbox| mailbox.size_bytes()).sum());
+    let what = count(mailboxes.len() as u64);
+    form.say(format!("Restoring {what} ({size}) from the restore point of {point_time}."));
+    let mut drilled = Drilled { point, point_time, ..Drilled::default() };
+    let drill = Drill { repository: &repository, source: &source, mailboxes, form };
+    drill.in_temporary_dag(args, &mut drilled).await?;
+
+    drilled.passed = drilled.failed.is_empty();
+    let result = BackupDrill {
+        passed: drilled.passed,
+        mailboxes: drilled.mailboxes,
+        messages: drilled.messages,
+        point_ms: backup::millis(source.header.directory_complete_until),
+        failure: lines(&drilled.failed).join("; "),
+    };
+    let reported = report(args, admin, &repository, result).await;
+    drilled.reported = reported == Ok(true);
+    form.print(&drilled, show)?;
+    if drilled.passed {
+        return reported.map(drop);
+    }
+    let what = format!("The drill failed for {}.", count(drilled.failed.len() as u64));
+    let failure = Failure { why: lines(&drilled.failed), ..Failure::new(Exit::Unhealthy, what) };
+    Err(with_report(failure.next("dagctl backup status"), reported))
+}
+
+fn with_report(failure: Failure, reported: Result<bool>) -> Failure {
+    match reported {
+        Ok(_) => failure,
+        Err(unreported) => {
+            failure.why(format!("{} {}", unreported.what, unreported.why.join("; ")))
+        }
+    }
+}
+
+fn choose<'a>(args: &DrillArgs, source: &'a Source) -> Result<Vec<&'a Saved>> {
+    let is_fit = |mailbox: &&Saved| !mailbox.is_deleted && mailbox.state.is_some();
+    let mut chosen: Vec<&Saved> = source.restorable().filter(is_fit).collect();
+    if !args.addresses.is_empty() {
+        chosen = args.addresses.iter().map(|it| source.find(it)).collect::<Result<_>>()?;
+        chosen.sort_by_key(|mailbox| mailbox.id);
+        chosen.dedup_by_key(|mailbox| mailbox.id);
+    } else if !args.all {
+        chosen.sort_by_cached_key(|_| uuid::Uuid::new_v4());
+        chosen.truncate(args.sample as usize);
+    }
+    let why = match chosen.iter().find(|mailbox| !is_fit(mailbox)) {
+        Some(mailbox) => format!("{} was deleted or not saved yet at this point", mailbox.name()),
+        None if chosen.is_empty() => "the restore point has no live mailbox".to_owned(),
+        None => return Ok(chosen),
+    };
+    Err(Failure::new(Exit::Failed, "There is nothing to drill.")
+        .why(why)
+        .next("dagctl backup status"))
+}
+
+struct Drill<'a> {
+    repository: &'a Repository,
+    source: &'a Source,
+    mailboxes: Vec<&'a Saved>,
+    form: Form,
+}
+
+impl Drill<'_> {
+    /// The restored mail is removed however the drill ends, except by SIGKILL.
+    async fn in_temporary_dag(&self, args: &DrillArgs, drilled: &mut Drilled) -> Result {
+        let signals = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+        let mut signals = signals.map(signal).into_iter().collect::<Result<Vec<_>, _>>()?;
+        let interrupted =
+            futures::future::select_all(signals.iter_mut().map(|it| Box::pin(it.recv())));
+        let scratch = private_directory(&args.folder.clone().unwrap_or_else(std::env::temp_dir))?;
+        let options = UpOptions {
+            shape: shipped::shape("single-node")?.expect("this shape is part of the program"),
+            folder: scratch.path().to_path_buf(),
+            bins: args.bins.clone().map_or_else(local::own_folder, Ok)?,
+            lifetime: Lifetime::WithParent,
+            settings: Vec::new(),
+            timeouts: None,
+            // Without it, every user of this machine could read the mail.
+            tls: true,
+        };
+        let work = async {
+            let cluster = LocalCluster::up(options).await?;
+            self.restore_and_compare(&cluster, drilled).await
+        };
+        tokio::select! {
+            done = work => done,
+            _ = interrupted => Err(Failure::new(Exit::Failed, "The drill was interrupted.")),
+        }
+    }
+
+    async fn restore_and_compare(&self, cluster: &LocalCluster, drilled: &mut Drilled) -> Result {
+        let admin = Admin::new(target::of(cluster)?, None).at_least(PATIENCE);
+        dag::create(&cluster.dag_file(), admin.way(), false, PATIENCE, Form::Quiet).await?;
+        let to = db::create_one("drill", &[], None, &admin).await?.database_id;
+        db::await_mounted(&["drill"], &admin).await?;
+
+        let service = Service::new(&admin, &admin.get_status().await?)?;
+        let Self { repository, source, form, .. } = *self;
+        let (jump, args) = (jump_distance(0, 0), &JobArgs::default());
+        let task = |mailbox| Task { mailbox, to, holding: None, lost: 0 };
+        let tasks: Vec<Task> = self.mailboxes.iter().copied().map(task).collect();
+        let (mut report, started) = (Report::default(), Instant::now());
+        Job { service: &service, repository, source, jump, args, form }
+            .run(&tasks, &mut report)
+            .await?;
+        drilled.restore_ms = started.elapsed().as_millis() as u64;
+        drilled.failed = report.failed;
+
+        form.say("Comparing every message.");
+        let client = connect(&admin).await?;
+        for mailbox in &self.mailboxes {
+            if drilled.failed.iter().any(|note| note.mailbox_id == mailbox.id.to_string()) {
+                continue;
+            }
+            match compare(mailbox, repository, &client).await {
+                Ok(compared) => {
+                    drilled.mailboxes += 1;
+                    drilled.messages += compared.messages;
+                    drilled.size_bytes += compared.size_bytes;
+                }
+                Err(why) => drilled.failed.push(Note::new(mailbox, why)),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn private_directory(parent: &Path) -> Result<tempfile::TempDir> {
+    use std::os::unix::fs::PermissionsExt as _;
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("holdfast-drill-").permissions(std::fs::Permissions::from_mode(0o700));
+    builder.tempdir_in(parent).map_err(|error| {
+        Failure::new(Exit::Failed, format!("Cannot create a directory in {}.", parent.display()))
+            .why(error)
+            .why("choose another one with --folder")
+    })
+}
+
+/// Tells the cluster of the command line, or else the agent's nodes. Returns false if neither is known.
+async fn report(
+    args: &DrillArgs,
+    admin: &Result<Admin>,
+    repository: &Repository,
+    drill: BackupDrill,
+) -> Result<bool> {
+    let admin = match admin {
+        _ if args.no_report => None,
+        Ok(admin) => Some(admin.clone()),
+        Err(_) => agents_nodes(args)?,
+    };
+    let Some(admin) = admin else { return Ok(false) };
+    let mut failure = Failure::new(Exit::Failed, "Cannot report the drill to the DAG.");
+    let dag = repository.dag().await.ok().flatten().or(repository.config().dag);
+    let request = ReportDrillRequest {
+        dag_id: dag.map(|id| id.0.to_vec()).unwrap_or_default().into(),
+        repository_id: repository.config().id.clone(),
+        drill: Some(drill),
+        forwarded: false,
+    };
+    for node in admin.nodes() {
+        let way = admin.way().step();
+        let call = async {
+            let channel = way.connect(&node.admin, CONNECT, |to| to).await?;
+            way.answer(REPORT, BackupServiceClient::new(channel).report_drill(request.clone()))
+                .await
+        };
+        match call.await {
+            Ok(_) => return Ok(true),
+            Err(status) => failure = failure.why(format!("{node}: {}", status.message())),
+        }
+    }
+    Err(failure.why("specify the DAG with --nodes, or add --no-report"))
+}
+
+fn agents_nodes(args: &DrillArgs) -> Result<Option<Admin>> {
+    let settings = args.point.repository.file.read()?;
+    let nodes = settings.nodes.iter().filter_map(|node| node.parse().ok());
+    let nodes: Vec<Known> = nodes.map(|address| Known::at(&address)).collect();
+    if nodes.is_empty() {
+        return Ok(None);
+    }
+    let way = match &settings.tls {
+        Some(tls) => Way::with_tls(&tls.authority, Some((&tls.certificate, &tls.key)))?,
+        None => Way::default(),
+    };
+    Ok(Some(Admin::within(Target { nodes, folder: None, way }, Deadline::default())))
+}
+
+fn show(drilled: &Drilled) -> String {
+    let verdict = if drilled.passed { "PASSED" } else { "FAILED" };
+    let reported = if drilled.reported { "was" } else { "was not" };
+    format!(
+        "{verdict}: {} with {} messages ({}) matched the restore point of {}.\n\
+         The restore took {}. The result {reported} reported to the DAG.",
+        count(drilled.mailboxes),
+        drilled.messages,
+        bytes(drilled.size_bytes),
+        drilled.point_time,
+        span(drilled.restore_ms),
+    )
+}

@@ -1,0 +1,257 @@
+//! Compares a restored mailbox, as a client sees it, with its saved rows.
+
+use std::collections::BTreeMap;
+
+use backup::Repository;
+use dag_client::Client;
+use dag_client::v1::{Folder, MessageMeta};
+use dag_types::MailboxId;
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use mailbox::backup::held_messages;
+use mailbox::map_view::MapView;
+use mailbox::query::{self, MessageFilter};
+use mailbox::{Fault, limits};
+
+use super::source::Saved;
+use crate::mail::folders::path;
+use crate::snapshots::millis;
+
+/// The messages that are fetched concurrently.
+const FETCHES: usize = 16;
+
+/// What must be equal about a message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Message {
+    hash: Vec<u8>,
+    size: u64,
+    flags: u32,
+    /// In lower case, and sorted.
+    keywords: Vec<String>,
+    internal_date_ms: u64,
+}
+
+/// What must be equal about a folder.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Contents {
+    uid_validity: u32,
+    uid_next: u32,
+    messages: BTreeMap<u32, Message>,
+}
+
+/// The folders of a mailbox, by their paths.
+type Folders = BTreeMap<String, Contents>;
+
+/// What was compared.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Compared {
+    pub messages: u64,
+    pub size_bytes: u64,
+}
+
+/// Reads every message of a restored mailbox. The error describes the first difference.
+pub async fn compare(
+    mailbox: &Saved,
+    repository: &Repository,
+    client: &Client,
+) -> Result<Compared, String> {
+    let (mut saved, mut held) = (Folders::new(), Vec::new());
+    for state in mailbox.states() {
+        let rows = repository.mailbox_of(state.point, &state.entry).await;
+        let view = rows.map_err(|error| error.to_string())?.view;
+        if state.entry.mailbox.is_holding {
+            let messages = held_messages(&view, mailbox.id, 0, usize::MAX);
+            held.extend(
+                messages
+                    .map_err(|it| it.to_string())?
+                    .into_iter()
+                    .map(|it| it.email.blake3.to_vec()),
+            );
+        } else {
+            saved = saved_folders(&view, mailbox.id).map_err(|fault| fault.to_string())?;
+        }
+    }
+    let unreadable =
+        |error: dag_client::Error| format!("it cannot be read after its restore: {error}");
+    let folders = client.folders(mailbox.id).await.map_err(unreadable)?;
+    let (mut restored, mut compared) = (Folders::new(), Compared::default());
+    for folder in &folders {
+        let contents = read_folder(client, mailbox.id, folder).await.map_err(unreadable)?;
+        compared.messages += contents.messages.len() as u64;
+        compared.size_bytes += contents.messages.values().map(|it| it.size).sum::<u64>();
+        restored.insert(path(folder, &folders), contents);
+    }
+    for address in &mailbox.addresses {
+        let place = client.locate(address).await.map_err(unreadable)?;
+        if place.mailbox != mailbox.id {
+            return Err(format!("its address {address} leads to another mailbox"));
+        }
+    }
+    difference(&saved, &restored, &held).map_or(Ok(compared), Err)
+}
+
+/// The hashes and sizes are those of the content that was fetched.
+async fn read_folder(
+    client: &Client,
+    id: MailboxId,
+    folder: &Folder,
+) -> Result<Contents, dag_client::Error> {
+    let fetch = |listed: MessageMeta| async move {
+        let content = client.fetch(id, &folder.folder_id, listed.uid).await?.content;
+        let message = Message {
+            hash: blake3::hash(&content).as_bytes().to_vec(),
+            size: content.len() as u64,
+            flags: listed.system_flags,
+            keywords: normalised(&listed.keywords),
+            internal_date_ms: listed.internal_date.as_ref().map_or(0, millis),
+        };
+        Ok::<_, dag_client::Error>((listed.uid, message))
+    };
+    let listed = client.list_all(id, &folder.folder_id).await?;
+    let messages = stream::iter(listed).map(fetch).buffer_unordered(FETCHES).try_collect().await?;
+    Ok(Contents { uid_validity: folder.uid_validity, uid_next: folder.uid_next, messages })
+}
+
+fn saved_folders(view: &MapView, id: MailboxId) -> Result<Folders, Fault> {
+    let most = limits::FOLDERS_PER_MAILBOX.max as usize;
+    let (mut folders, mut after) = (Vec::new(), None);
+    loop {
+        let page = query::list_folders(view, id, after, most)?;
+        folders.extend(page.items);
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    let named = |folder: &query::Folder| Folder {
+        folder_id: folder.id.to_string(),
+        parent_id: folder.parent.to_string(),
+        display_name: folder.name.clone(),
+        ..Folder::default()
+    };
+    let names: Vec<Folder> = folders.iter().map(named).collect();
+    let mut saved = Folders::new();
+    for (folder, name) in folders.iter().zip(&names) {
+        let query::Folder { uid_validity, uid_next, .. } = *folder;
+        let messages = saved_messages(view, id, folder.id)?;
+        saved.insert(path(name, &names), Contents { uid_validity, uid_next, messages });
+    }
+    Ok(saved)
+}
+
+fn saved_messages(
+    view: &MapView,
+    id: MailboxId,
+    folder: u32,
+) -> Result<BTreeMap<u32, Message>, Fault> {
+    let (mut messages, mut after) = (BTreeMap::new(), None);
+    loop {
+        let page = query::list_messages(view, id, folder, &MessageFilter::default(), after, 1_000)?;
+        for listed in page.items {
+            let email = query::get_email(view, id, listed.email_id)?;
+            let message = Message {
+                hash: email.as_ref().map(|email| email.digest.to_vec()).unwrap_or_default(),
+                size: listed.size,
+                flags: listed.system_flags,
+                keywords: normalised(&listed.keywords),
+                internal_date_ms: email.map_or(0, |email| email.internal_date.0),
+            };
+            messages.insert(listed.uid, message);
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(messages);
+        }
+    }
+}
+
+fn normalised(keywords: &[String]) -> Vec<String> {
+    let mut keywords: Vec<String> = keywords.iter().map(|it| it.to_ascii_lowercase()).collect();
+    keywords.sort_unstable();
+    keywords
+}
+
+/// `held` are the hashes of held messages, which the restore adds under new UIDs unless the mailbox has had them.
+fn difference(saved: &Folders, restored: &Folders, held: &[Vec<u8>]) -> Option<String> {
+    if let Some(path) = restored.keys().find(|path| !saved.contains_key(*path)) {
+        return Some(format!("the folder {path} was not saved"));
+    }
+    saved.iter().find_map(|(path, saved)| {
+        let Some(restored) = restored.get(path) else {
+            return Some(format!("the folder {path} is missing"));
+        };
+        if restored.uid_validity != saved.uid_validity || restored.uid_next < saved.uid_next {
+            return Some(format!("the folder {path} has another UIDVALIDITY or a lower UIDNEXT"));
+        }
+        let differs = saved.messages.iter().find_map(|(uid, message)| {
+            let how = match restored.messages.get(uid) {
+                None => "is missing",
+                Some(found) if found.hash != message.hash => "has another content",
+                Some(found) if found != message => "has other flags, keywords or dates",
+                Some(_) => return None,
+            };
+            Some((uid, how))
+        });
+        let is_extra = |(uid, found): &(&u32, &Message)| {
+            !saved.messages.contains_key(uid)
+                && (**uid < saved.uid_next || !held.contains(&found.hash))
+        };
+        let extra =
+            || restored.messages.iter().find(is_extra).map(|(uid, _)| (uid, "was not saved"));
+        differs.or_else(extra).map(|(uid, how)| format!("UID {uid} in {path} {how}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(hash: u8) -> Message {
+        Message {
+            hash: vec![hash],
+            size: 9,
+            flags: 1,
+            keywords: vec!["a".into()],
+            internal_date_ms: 5,
+        }
+    }
+
+    #[test]
+    fn every_kind_of_difference_is_found() {
+        let messages = BTreeMap::from([(1, message(1)), (3, message(3))]);
+        let saved =
+            Folders::from([("INBOX".into(), Contents { uid_validity: 7, uid_next: 4, messages })]);
+        let after = |change: fn(&mut Contents)| {
+            let mut restored = saved.clone();
+            restored.values_mut().for_each(change);
+            difference(&saved, &restored, &[vec![8]]).unwrap_or_default()
+        };
+        let cases: [(fn(&mut Contents), &str); 9] = [
+            (|it| it.uid_next = 1 << 20, ""),
+            (|it| drop(it.messages.insert(99, message(8))), ""),
+            (|it| drop(it.messages.insert(2, message(8))), "UID 2 in INBOX was not saved"),
+            (|it| drop(it.messages.insert(99, message(9))), "UID 99 in INBOX was not saved"),
+            (|it| drop(it.messages.remove(&3)), "UID 3 in INBOX is missing"),
+            (|it| drop(it.messages.insert(3, message(1))), "UID 3 in INBOX has another content"),
+            (
+                |it| it.messages.values_mut().for_each(|message| message.keywords.clear()),
+                "UID 1 in INBOX has other flags, keywords or dates",
+            ),
+            (
+                |it| it.uid_validity = 8,
+                "the folder INBOX has another UIDVALIDITY or a lower UIDNEXT",
+            ),
+            (|it| it.uid_next = 3, "the folder INBOX has another UIDVALIDITY or a lower UIDNEXT"),
+        ];
+        for (change, expected) in cases {
+            assert_eq!(after(change), expected);
+        }
+        assert_eq!(
+            difference(&saved, &Folders::new(), &[]).unwrap(),
+            "the folder INBOX is missing"
+        );
+        assert_eq!(
+            difference(&Folders::new(), &saved, &[]).unwrap(),
+            "the folder INBOX was not saved"
+        );
+    }
+}

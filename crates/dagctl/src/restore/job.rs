@@ -1,0 +1,156 @@
+//! Restores many mailboxes in parallel.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::time::Duration;
+
+use backup::{Point, Repository};
+use dag_api::admin::v1::GetSettingsRequest;
+use dag_types::MailboxId;
+use futures::stream::{self, FuturesUnordered, StreamExt as _};
+use tokio::sync::Semaphore;
+
+use super::progress::Progress;
+use super::queue::{Demand, Queue};
+use super::report::{Note, Report};
+use super::service::Service;
+use super::source::{Saved, Source};
+use super::transfer::{Context, Fault, IN_FLIGHT_BYTES, Restored, Transfer, UNKNOWN_HOLD};
+use super::{JobArgs, holding};
+use crate::admin::Client;
+use crate::failure::Result;
+use crate::output::Form;
+use crate::repository::cannot_use;
+
+const PARALLEL: u16 = 16;
+/// The time between two questions about logins.
+const POLL: Duration = Duration::from_millis(250);
+
+/// One mailbox to restore.
+#[derive(Debug, Clone, Copy)]
+pub struct Task<'a> {
+    pub mailbox: &'a Saved,
+    /// The database that receives it.
+    pub to: u64,
+    /// The holding database in which the directory lists it.
+    pub holding: Option<u64>,
+    /// The lost database in which the directory may list it, or 0.
+    pub lost: u64,
+}
+
+/// What the mailboxes of one restore have in common.
+pub struct Job<'a> {
+    pub service: &'a Service,
+    pub repository: &'a Repository,
+    pub source: &'a Source,
+    /// The distance that the counters jump, which also identifies the restore.
+    pub jump: u32,
+    pub args: &'a JobArgs,
+    pub form: Form,
+}
+
+impl Job<'_> {
+    /// Restores the mailboxes, and adds the result of each to the report. A mailbox that fails does not affect the
+    /// others. An error means that the DAG or the repository is unavailable.
+    pub async fn run(&self, tasks: &[Task<'_>], report: &mut Report) -> Result {
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        let size = tasks.iter().map(|task| task.mailbox.size_bytes()).sum();
+        let highest = self.repository.highest_counters().await;
+        let highest = highest.map_err(cannot_use("read the highest counters"))?;
+        let context = Context {
+            job: self,
+            highest,
+            latest: self.latest(report).await?,
+            retention_ms: self.retention_ms().await?,
+            progress: Progress::new(tasks.len(), size, self.form),
+            in_flight: Semaphore::new(IN_FLIGHT_BYTES),
+        };
+        let by_id: HashMap<MailboxId, &Task> = tasks.iter().map(|it| (it.mailbox.id, it)).collect();
+        let mut queue = self.queue(tasks)?;
+        let holding = tasks.iter().find_map(|task| task.holding);
+        if let Some(holding) = holding {
+            holding::awaited(self.service, holding).await.into_iter().for_each(|id| queue.awaited(id));
+        }
+        let mut logins = pin!(stream::repeat(()).then(|()| self.logins(holding)));
+        let mut running = FuturesUnordered::new();
+        loop {
+            while let Some(id) = queue.next(running.len()) {
+                let (task, context) = (by_id[&id], &context);
+                running
+                    .push(async move { (task.mailbox, Transfer::new(context, task).run().await) });
+            }
+            tokio::select! {
+                finished = running.next() => {
+                    let Some((mailbox, result)) = finished else { return Ok(()) };
+                    note(mailbox, result, &context.progress, report)?;
+                }
+                Some(ids) = logins.next() => ids.into_iter().for_each(|id| queue.awaited(id)),
+            }
+        }
+    }
+
+    fn queue(&self, tasks: &[Task]) -> Result<Queue> {
+        let mut first = HashMap::new();
+        for (position, name) in self.args.first.iter().enumerate() {
+            first.entry(self.source.find(name)?.id).or_insert(Demand::Listed(position));
+        }
+        let entry = |Task { mailbox, .. }: &Task| {
+            let usual = if mailbox.is_deleted { Demand::Deleted } else { Demand::Idle };
+            (mailbox.id, first.get(&mailbox.id).copied().unwrap_or(usual), mailbox.size_bytes())
+        };
+        Ok(Queue::new(tasks.iter().map(entry), self.args.parallel.unwrap_or(PARALLEL).into()))
+    }
+
+    async fn logins(&self, holding: Option<u64>) -> Vec<MailboxId> {
+        let Some(holding) = holding else { return std::future::pending().await };
+        tokio::time::sleep(POLL).await;
+        holding::awaited(self.service, holding).await
+    }
+
+    /// The repository's latest point, for the litigation holds that were set after the restored one.
+    async fn latest(&self, report: &mut Report) -> Result<Option<Point>> {
+        let latest = self.repository.latest().filter(|it| it.number != self.source.number);
+        let Some(latest) = latest else { return Ok(None) };
+        match self.repository.point(latest.number).await {
+            Ok(point) => Ok(Some(point)),
+            Err(error) if error.is_damage() => {
+                report.warnings.push(format!("{UNKNOWN_HOLD}: {error}"));
+                Ok(None)
+            }
+            Err(error) => Err(cannot_use("read the latest restore point")(error)),
+        }
+    }
+
+    async fn retention_ms(&self) -> Result<u64> {
+        let (admin, request) = (self.service.admin(), GetSettingsRequest {});
+        let response =
+            admin.ask("Cannot read the settings.", &request, Client::get_settings).await?;
+        Ok(response.settings.unwrap_or_default().retention_ms())
+    }
+}
+
+fn note(
+    mailbox: &Saved,
+    result: Result<Restored, Fault>,
+    progress: &Progress,
+    report: &mut Report,
+) -> Result {
+    report.was_rejected |= matches!(result, Err(Fault::Rejected(_)));
+    match result {
+        Ok(Restored { held_messages, emptied_because, warnings }) => {
+            progress.finish_mailbox();
+            report.restored += 1;
+            report.held_messages += held_messages;
+            report.empty.extend(emptied_because.map(|why| Note::new(mailbox, why)));
+            report.warnings.extend(warnings.iter().map(|it| format!("{}: {it}", mailbox.name())));
+        }
+        Err(Fault::Damaged(why) | Fault::Rejected(why)) => {
+            progress.say(&format!("{} was not restored: {why}", mailbox.name()));
+            report.failed.push(Note::new(mailbox, why));
+        }
+        Err(Fault::Unavailable(failure)) => return Err(*failure),
+    }
+    Ok(())
+}

@@ -1,0 +1,203 @@
+//! The marks that a restore leaves in the repository. They let a rerun use the same point and the same jump, keep that
+//! point from expiring, tell the agent about a new DAG, and make later restores jump further.
+
+use backup::{Mark, Marks, PointHeader, Repository, Restore, Scope};
+use dag_types::DagId;
+use jiff::{SignedDuration, Timestamp};
+use mailbox::backup::jump_distance;
+
+use super::source::Source;
+use crate::checks::CheckLine;
+use crate::failure::Result;
+use crate::repository::{PointArgs, RepositoryArgs, cannot_use};
+
+/// How long after the end of a restore a point must be complete to be sure to have its counters, whatever the clocks
+/// of the two machines showed.
+const SETTLED: SignedDuration = SignedDuration::from_hours(1);
+
+/// A new or resumed restore, with the repository and the point that it reads.
+pub struct Record {
+    pub repository: Repository,
+    pub source: Source,
+    /// The last mark of an earlier restore with the same DAG and scope.
+    pub earlier: Option<Restore>,
+    /// The checks that this restore has to pass.
+    pub checks: Vec<CheckLine>,
+    mark: Restore,
+}
+
+impl Record {
+    /// Continues the unfinished restore of `scope` to this DAG, or chooses the point and jump of a new one. It writes
+    /// nothing.
+    pub async fn open(
+        mut repository: Repository,
+        args: &PointArgs,
+        dag: DagId,
+        scope: Scope,
+    ) -> Result<Self> {
+        let mut marks = repository.marks().await.map_err(cannot_use("read the restore marks"))?;
+        let earlier = last(&marks, dag, &scope).cloned();
+        let resumed = earlier.clone().filter(|mark| !mark.is_finished);
+        let given = args.repository.trust_until;
+        let trust_until = resumed.iter().flat_map(|mark| mark.trust_until).chain(given).min();
+        if trust_until != given {
+            repository = RepositoryArgs { trust_until, ..args.repository.clone() }.open().await?;
+            marks = repository.marks().await.map_err(cannot_use("read the restore marks"))?;
+        }
+        let point = match (&resumed, args.at) {
+            (Some(mark), None) => mark.point,
+            _ => Source::resolve(&repository, args.at)?,
+        };
+        let checks = resumed.iter().map(|mark| same_point(mark.point, point)).collect();
+        let mut source = Source::read(&repository, &marks, point).await?;
+        let unreadable =
+            marks.unreadable.iter().map(|error| format!("a mark is unreadable: {error}"));
+        source.warnings.extend(unreadable);
+        let latest = match repository.latest() {
+            Some(latest) => repository.header(latest.number).await.ok(),
+            None => None,
+        };
+        let mark = resumed.unwrap_or_else(|| {
+            let random = uuid::Uuid::new_v4().as_fields().0;
+            let jump = jump_distance(unsaved_jump(&marks, &scope, latest.as_ref()), random);
+            let time = Timestamp::now();
+            Restore { time, point, dag, jump, scope, trust_until, is_finished: false }
+        });
+        Ok(Self { repository, source, earlier, checks, mark })
+    }
+
+    /// Whether an earlier run has started this restore and not finished it.
+    pub fn is_resumed(&self) -> bool {
+        self.earlier.as_ref().is_some_and(|mark| !mark.is_finished)
+    }
+
+    /// What is restored.
+    pub fn scope(&self) -> &Scope {
+        &self.mark.scope
+    }
+
+    /// The distance that the counters jump.
+    pub fn jump(&self) -> u32 {
+        self.mark.jump
+    }
+
+    /// Records the restore. This must succeed before the DAG is changed.
+    pub async fn start(&self) -> Result {
+        if self.is_resumed() {
+            return Ok(());
+        }
+        self.write(false, "record the restore in the repository").await.map_err(|failure| {
+            failure.why("nothing was changed; a restore needs permission to add objects")
+        })
+    }
+
+    /// Records that the restore no longer needs its point.
+    pub async fn finish(&self) -> Result {
+        self.write(true, "record the end of the restore in the repository").await
+    }
+
+    async fn write(&self, is_finished: bool, what: &str) -> Result {
+        let mark = Restore { time: Timestamp::now(), is_finished, ..self.mark.clone() };
+        self.repository.write_mark(Mark::Restore(mark)).await.map(drop).map_err(cannot_use(what))
+    }
+}
+
+/// A restore with `--trust-until` wrote its marks after that time. Other such marks may be an intruder's.
+fn last<'a>(marks: &'a Marks, dag: DagId, scope: &Scope) -> Option<&'a Restore> {
+    let own = marks.untrusted_restores.iter().filter(|mark| mark.trust_until.is_some());
+    marks.restores.iter().chain(own).rfind(|mark| mark.dag == dag && mark.scope == *scope)
+}
+
+fn same_point(started: u64, requested: u64) -> CheckLine {
+    let limit = format!("point {started}, from which the unfinished restore started");
+    CheckLine {
+        advice: "omit --at to resume that restore".to_owned(),
+        ..CheckLine::new("same-point", format!("point {requested}"), &limit, started == requested)
+    }
+}
+
+/// The longest jump that clients may have seen and that the counters in the repository may not include. Counting every
+/// restore would make each jump longer than the last, and routine restores would use up the UIDs.
+fn unsaved_jump(marks: &Marks, scope: &Scope, latest: Option<&PointHeader>) -> u32 {
+    let all = || marks.restores.iter().chain(&marks.untrusted_restores);
+    let overlaps = |mark: &&Restore| match (&mark.scope, scope) {
+        (Scope::Mailboxes(theirs), Scope::Mailboxes(ours)) => {
+            ours.iter().any(|id| theirs.contains(id))
+        }
+        _ => true,
+    };
+    let is_settled = |end: &Restore| {
+        let is_later = |time: Timestamp| time.duration_since(end.time) > SETTLED;
+        latest.is_some_and(|latest| {
+            latest.dag == end.dag
+                && latest.databases.iter().all(|it| it.complete_until.is_some_and(is_later))
+        })
+    };
+    let saved: Vec<_> = all()
+        .filter(|end| end.is_finished && is_settled(end))
+        .map(|it| (it.dag, it.jump))
+        .collect();
+    let unsaved = all().filter(overlaps).filter(|mark| !saved.contains(&(mark.dag, mark.jump)));
+    unsaved.map(|mark| mark.jump).max().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use backup::DatabaseState;
+    use dag_types::{DatabaseId, MailboxId};
+
+    use super::*;
+
+    const OLD: DagId = DagId([1; 16]);
+    const NEW: DagId = DagId([2; 16]);
+
+    fn hour(hour: i64) -> Timestamp {
+        Timestamp::from_second(hour * 3_600).expect("a small number")
+    }
+
+    fn mark(dag: DagId, jump: u32, scope: Scope, is_finished: bool) -> Restore {
+        Restore { time: hour(10), point: 5, dag, jump, scope, trust_until: None, is_finished }
+    }
+
+    fn header(dag: DagId, time: Timestamp) -> PointHeader {
+        let (id, name, complete_until) = (DatabaseId(16), "DB1".to_owned(), Some(time));
+        let databases = vec![DatabaseState { id, name, is_holding: false, complete_until }];
+        PointHeader { time, dag, dag_version: 3, directory_complete_until: time, databases }
+    }
+
+    #[test]
+    fn a_jump_counts_until_a_later_point_of_its_dag_has_its_counters() {
+        let start = mark(NEW, 700, Scope::Dag, false);
+        let mut marks = Marks { restores: vec![start.clone()], ..Marks::default() };
+        let jump =
+            |marks: &Marks, dag, at| unsaved_jump(marks, &Scope::Dag, Some(&header(dag, hour(at))));
+        assert_eq!(jump(&marks, NEW, 99), 700, "it has not finished");
+        marks.restores.push(Restore { is_finished: true, ..start });
+        assert_eq!(jump(&marks, OLD, 99), 700, "the agent never saw the new DAG");
+        assert_eq!(jump(&marks, NEW, 10), 700, "it has only just finished");
+        assert_eq!(unsaved_jump(&marks, &Scope::Dag, None), 700);
+        assert_eq!(jump(&marks, NEW, 12), 0);
+        marks.untrusted_restores.push(mark(OLD, 900, Scope::Dag, false));
+        assert_eq!(jump(&marks, NEW, 12), 900);
+    }
+
+    #[test]
+    fn restores_of_different_mailboxes_do_not_lengthen_each_other() {
+        let only = |number| Scope::Mailboxes(vec![MailboxId([number; 16])]);
+        let marks = Marks { restores: vec![mark(OLD, 700, only(1), true)], ..Marks::default() };
+        assert_eq!(
+            [only(2), only(1), Scope::Dag].map(|it| unsaved_jump(&marks, &it, None)),
+            [0, 700, 700]
+        );
+    }
+
+    #[test]
+    fn a_rerun_finds_its_own_untrusted_mark_and_no_other() {
+        let own = Restore { trust_until: Some(hour(3)), ..mark(NEW, 700, Scope::Dag, false) };
+        let others = [mark(NEW, 1, Scope::Dag, true), Restore { dag: OLD, ..own.clone() }];
+        let untrusted_restores = [own.clone()].into_iter().chain(others).collect();
+        let marks = Marks { untrusted_restores, ..Marks::default() };
+        assert_eq!(last(&marks, NEW, &Scope::Dag), Some(&own));
+        assert_eq!(last(&marks, NEW, &Scope::Database("DB1".into())), None);
+    }
+}

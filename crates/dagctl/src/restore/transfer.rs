@@ -1,0 +1,354 @@
+//! Restores one mailbox. `restore.proto` describes the steps; the node reports which of them are still to be done.
+
+use std::cell::Cell;
+
+use backup::{Body, Highest, MailboxRef, Point, SavedBodies, SavedMailbox, Scanned};
+use dag_api::admin::v1::{
+    AdoptRowsRequest, BeginMailboxRequest, FinishMailboxRequest, HandOverMailboxRequest,
+    HeldMessage, MergeHeldMessagesRequest, RestoreStep, RestoredRow,
+};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use jiff::Timestamp;
+use mailbox::backup::{Damage, Preparation, Prepared, empty, held_messages, prepare};
+use mailbox::keys;
+use mailbox::records::{MailboxRecord, MailboxSettings};
+use prost::Message as _;
+use tokio::sync::Semaphore;
+use tonic::{Request, Response, Status};
+
+use super::batches::{BATCH_BYTES, Batch, Division};
+use super::job::{Job, Task};
+use super::progress::Progress;
+use super::service::Client;
+use super::source::State;
+use crate::failure::Failure;
+use crate::repository::cannot_use;
+
+/// The bytes that all transfers together have in flight. Deliveries share the nodes' budget with them.
+pub const IN_FLIGHT_BYTES: usize = 32 << 20;
+/// The start of the warning for a latest state that cannot be read.
+pub const UNKNOWN_HOLD: &str =
+    "a litigation hold that was set after the restore point is not restored";
+/// The concurrent requests of one mailbox.
+const REQUESTS: usize = 4;
+
+/// What all transfers of a job share.
+pub struct Context<'a> {
+    pub job: &'a Job<'a>,
+    pub highest: Highest,
+    /// The repository's latest point, unless it is the restored one.
+    pub latest: Option<Point>,
+    /// The retention period of a mailbox that has no saved settings.
+    pub retention_ms: u64,
+    pub progress: Progress,
+    pub in_flight: Semaphore,
+}
+
+/// Why a mailbox was not restored.
+#[derive(Debug)]
+pub enum Fault {
+    /// The repository cannot supply it.
+    Damaged(String),
+    /// A node has rejected it.
+    Rejected(String),
+    /// The DAG or the repository does not respond, which affects all mailboxes.
+    Unavailable(Box<Failure>),
+}
+
+impl From<backup::Error> for Fault {
+    fn from(error: backup::Error) -> Self {
+        match error {
+            backup::Error::Target(_) => {
+                Self::Unavailable(cannot_use("read the backup")(error).into())
+            }
+            error => Self::Damaged(format!("{error} ({})", error.code())),
+        }
+    }
+}
+
+impl From<Damage> for Fault {
+    fn from(damage: Damage) -> Self {
+        Self::Damaged(damage.to_string())
+    }
+}
+
+impl From<Failure> for Fault {
+    fn from(failure: Failure) -> Self {
+        match failure.gave_up {
+            true => Self::Unavailable(failure.into()),
+            false => Self::Rejected(failure.why.join("; ")),
+        }
+    }
+}
+
+/// The result for a mailbox that clients can use now.
+#[derive(Debug, Default)]
+pub struct Restored {
+    pub held_messages: u64,
+    /// The damage because of which it was created empty.
+    pub emptied_because: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+/// The restore of one mailbox.
+pub struct Transfer<'a> {
+    context: &'a Context<'a>,
+    task: &'a Task<'a>,
+    /// The bytes that the progress does not include yet.
+    unreported: Cell<u64>,
+}
+
+impl<'a> Transfer<'a> {
+    /// It does nothing until it is run.
+    pub fn new(context: &'a Context<'a>, task: &'a Task<'a>) -> Self {
+        Self { context, task, unreported: Cell::new(task.mailbox.size_bytes()) }
+    }
+
+    /// Does whatever is left to do.
+    pub async fn run(&self) -> Result<Restored, Fault> {
+        let restored = self.restore().await;
+        self.advance(u64::MAX);
+        restored
+    }
+
+    async fn restore(&self) -> Result<Restored, Fault> {
+        let (mut restored, Task { mailbox, to, holding, lost }) = (Restored::default(), *self.task);
+        if let Some(attempt) = self.begin().await? {
+            self.fill(attempt, &mut restored).await?;
+        }
+        for held in &mailbox.held {
+            match self.merge(held, &mut restored).await {
+                Err(Fault::Damaged(why)) if self.context.job.args.empty_if_damaged => {
+                    restored
+                        .warnings
+                        .push(format!("messages that an earlier restore held are lost: {why}"));
+                }
+                merged => merged?,
+            }
+        }
+        let request = HandOverMailboxRequest {
+            database_id: to,
+            mailbox: Some(mailbox.entry()),
+            deleted: mailbox.is_deleted,
+            lost_database_id: lost,
+        };
+        let response =
+            self.call(holding.unwrap_or(to), &request, Client::hand_over_mailbox).await?;
+        restored.held_messages += response.held_messages;
+        let taken = response.taken_addresses.iter();
+        restored.warnings.extend(taken.map(|it| format!("another mailbox has its address {it}")));
+        if mailbox.is_deleted && !response.deleted {
+            restored
+                .warnings
+                .push("it was deleted, but a litigation hold keeps it live".to_owned());
+        }
+        Ok(restored)
+    }
+
+    /// Starts an attempt; `None` if an earlier one has brought all rows.
+    async fn begin(&self) -> Result<Option<u64>, Fault> {
+        let request = BeginMailboxRequest {
+            database_id: self.task.to,
+            mailbox: Some(self.task.mailbox.entry()),
+            restore_id: self.context.job.jump,
+            lost_database_id: self.task.lost,
+        };
+        let response = self.call(self.task.to, &request, Client::begin_mailbox).await?;
+        match response.next() {
+            RestoreStep::AdoptRows => Ok(Some(response.attempt)),
+            RestoreStep::HandOver | RestoreStep::Done => Ok(None),
+            RestoreStep::Unspecified => Err(Fault::Rejected(
+                "the node asks for a step that this dagctl does not know".to_owned(),
+            )),
+        }
+    }
+
+    /// Makes the mailbox complete in its database, from its saved rows or else empty.
+    async fn fill(&self, mut attempt: u64, restored: &mut Restored) -> Result<(), Fault> {
+        let mailbox = self.task.mailbox;
+        let how = self.preparation(restored).await?;
+        let retention_ms = self.context.retention_ms;
+        let mut settings = MailboxSettings { retention_ms, ..MailboxSettings::default() };
+        if let Some(state) = &mailbox.state {
+            let adopted = async {
+                let (prepared, bodies) = self.read(state, how.clone()).await?;
+                settings = prepared.saved.record.settings();
+                self.adopt(attempt, prepared, Some(&bodies)).await
+            };
+            match adopted.await {
+                Err(Fault::Damaged(why)) if self.context.job.args.empty_if_damaged => {
+                    restored.emptied_because = Some(why);
+                }
+                adopted => return adopted,
+            }
+            let Some(next) = self.begin().await? else { return Ok(()) };
+            attempt = next;
+        }
+        let prepared = empty(mailbox.id, mailbox.addresses.clone(), Some(settings), &how)?;
+        self.adopt(attempt, prepared, None).await
+    }
+
+    async fn preparation(&self, restored: &mut Restored) -> Result<Preparation, Fault> {
+        let Context { job, highest, .. } = self.context;
+        let is_held = match self.is_held_now().await {
+            Err(Fault::Damaged(why)) => {
+                restored.warnings.push(format!("{UNKNOWN_HOLD}: {why}"));
+                false
+            }
+            is_held => is_held?,
+        };
+        Ok(Preparation {
+            highest: highest.of(self.task.mailbox.id),
+            distance: job.jump,
+            point_ms: backup::millis(job.source.header.time),
+            now_ms: backup::millis(Timestamp::now()),
+            is_held,
+        })
+    }
+
+    /// Whether the mailbox has changed since the restored state, and is on litigation hold at the latest point.
+    async fn is_held_now(&self) -> Result<bool, Fault> {
+        let (Context { job, latest, .. }, mailbox) = (self.context, self.task.mailbox);
+        let Some(latest) = latest else { return Ok(false) };
+        let entry = latest.mailboxes.get(&MailboxRef::real(mailbox.id));
+        let restored = mailbox.state.map(|state| state.entry.digest);
+        let Some(entry) = entry.filter(|it| Some(it.digest) != restored) else { return Ok(false) };
+        let (key, mut is_held) = (keys::mailbox(mailbox.id), false);
+        let look = |scanned| {
+            if let Scanned::Rows(rows) = scanned
+                && let Some((_, value)) = rows.into_iter().find(|(it, _)| *it == key)
+            {
+                is_held =
+                    MailboxRecord::decode(value).is_ok_and(|it| it.settings().litigation_hold);
+            }
+        };
+        job.repository.scan_mailbox(latest.number, entry, look).await?;
+        Ok(is_held)
+    }
+
+    /// Reads the rows, which the repository verifies against their digest, and checks their structure.
+    async fn read(
+        &self,
+        state: &State,
+        how: Preparation,
+    ) -> Result<(Prepared, SavedBodies), Fault> {
+        let (id, mut rows) = (self.task.mailbox.id, Vec::new());
+        let collect = |scanned| match scanned {
+            Scanned::Rows(mut more) => rows.append(&mut more),
+            Scanned::Restart => rows.clear(),
+        };
+        let repository = self.context.job.repository;
+        let bodies = repository.scan_mailbox(state.point, &state.entry, collect).await?;
+        let prepared = tokio::task::spawn_blocking(move || {
+            rows.sort_unstable();
+            prepare(id, rows, &how)
+        });
+        let prepared =
+            prepared.await.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()));
+        Ok((prepared?, bodies))
+    }
+
+    async fn adopt(
+        &self,
+        attempt: u64,
+        prepared: Prepared,
+        bodies: Option<&SavedBodies>,
+    ) -> Result<(), Fault> {
+        // The database may add request rows of its own while the mailbox arrives.
+        let mut sum = mailbox::backup::RowSum::from_digest(prepared.digest);
+        let requests = prepared.rows.iter().filter(|row| row.0[0] == keys::table::REQUEST);
+        requests.for_each(|(key, value)| sum.subtract(key, value));
+        let Division { mut emails, others } = Division::of(prepared.rows)?;
+        let mut open = Batch::default();
+        if let Some(bodies) = bodies {
+            let order = bodies.in_stored_order(emails.keys().copied());
+            let add = |Body { hash, content }| {
+                let full = content.map(|content| {
+                    let email = emails.remove(&hash).expect("each body is requested once");
+                    open.add(email, Some(content))
+                });
+                std::future::ready(full.map_err(Fault::from).transpose())
+            };
+            let full = self.context.job.repository.bodies(bodies, order).filter_map(add);
+            full.try_for_each_concurrent(REQUESTS, |batch| self.send(attempt, batch)).await?;
+        }
+        for row in others {
+            if let Some(full) = open.add(row, None) {
+                self.send(attempt, full).await?;
+            }
+        }
+        self.send(attempt, open).await?;
+        let request = FinishMailboxRequest {
+            database_id: self.task.to,
+            mailbox_id: self.task.mailbox.id.0.to_vec().into(),
+            attempt,
+            record: prepared.record,
+            digest: sum.digest().to_vec().into(),
+            last_uid_validity: prepared.last_uid_validity,
+            reason: self.context.job.service.admin().way().reason.clone(),
+        };
+        self.call(self.task.to, &request, Client::finish_mailbox).await.map(drop)
+    }
+
+    async fn send(&self, attempt: u64, Batch { bodies, rows, bytes }: Batch) -> Result<(), Fault> {
+        let body_bytes: usize = bodies.iter().map(|body| body.len()).sum();
+        let (database_id, mailbox_id) = (self.task.to, self.task.mailbox.id.0.to_vec().into());
+        let request = AdoptRowsRequest { database_id, mailbox_id, attempt, bodies, rows };
+        let permit = self.context.in_flight.acquire_many(bytes.min(IN_FLIGHT_BYTES) as u32);
+        let _permit = permit.await.expect("the semaphore is never closed");
+        self.call(database_id, &request, Client::adopt_rows).await?;
+        self.advance(body_bytes as u64);
+        Ok(())
+    }
+
+    /// Adds the messages of a saved holding mailbox.
+    async fn merge(&self, held: &State, restored: &mut Restored) -> Result<(), Fault> {
+        let (id, repository) = (self.task.mailbox.id, self.context.job.repository);
+        let SavedMailbox { view, bodies, .. } =
+            repository.mailbox_of(held.point, &held.entry).await?;
+        let summary = mailbox::backup::check(id, view.rows())?;
+        let messages = held_messages(&view, id, 0, usize::MAX).map_err(Damage::from)?;
+        let hash = |message: &mailbox::backup::HeldMessage| {
+            message.email.blake3[..].try_into().expect("the rows have been checked")
+        };
+        let bodies = repository.bodies(&bodies, messages.iter().map(hash));
+        let mut request = MergeHeldMessagesRequest {
+            database_id: self.task.to,
+            mailbox_id: id.0.to_vec().into(),
+            holding_created_ms: summary.record.created_ms,
+            messages: Vec::new(),
+        };
+        let (mut pairs, mut bytes) = (stream::iter(&messages).zip(bodies), 0);
+        while let Some((message, Body { content, .. })) = pairs.next().await {
+            let (key, body) = (keys::email(id, message.id), content?);
+            let value = view.rows()[&key].clone();
+            bytes += value.len() + body.len();
+            let email = Some(RestoredRow { key, value });
+            request.messages.push(HeldMessage { email, body, system_flags: message.flags });
+            if bytes >= BATCH_BYTES || messages.last().is_some_and(|last| last.id == message.id) {
+                let response =
+                    self.call(self.task.to, &request, Client::merge_held_messages).await?;
+                restored.held_messages += response.added;
+                request.messages.clear();
+                self.advance(std::mem::take(&mut bytes) as u64);
+            }
+        }
+        Ok(())
+    }
+
+    async fn call<Q: Clone, T>(
+        &self,
+        database: u64,
+        request: &Q,
+        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Fault> {
+        let what = format!("restore mailbox {}", self.task.mailbox.name());
+        Ok(self.context.job.service.call(&what, database, request, call).await?)
+    }
+
+    fn advance(&self, bytes: u64) {
+        let bytes = bytes.min(self.unreported.get());
+        self.unreported.set(self.unreported.get() - bytes);
+        self.context.progress.advance(bytes);
+    }
+}
