@@ -1,7 +1,7 @@
 //! A repository in a directory: one file per object, without versions or locks.
 //!
 //! The mount point of an unmounted file system looks like an empty directory. Whatever would write there, or report
-//! objects as absent, therefore first checks that [`CONFIG`] exists.
+//! objects as absent, therefore first checks that [`CONFIG`] or the segments exist.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -25,6 +25,8 @@ use crate::{VersionId, name};
 const DEADLINE: Duration = Duration::from_secs(300);
 /// How many calls run concurrently. A hung call keeps its place, so it bounds the threads that are lost.
 const CALLS: usize = 32;
+/// A repository that has lost its [`CONFIG`] is still readable, and is recognised by this directory.
+const SEGMENTS: &str = "segments";
 /// Where files are written before they get their name.
 const INCOMING: &str = ".incoming";
 /// After this time, a file in [`INCOMING`] is the remnant of a crash.
@@ -140,7 +142,8 @@ impl Root {
             Some(root) if !root.is_dir() => return missing("the location is not a directory"),
             Some(_) => {}
         }
-        if name.contains('/') && if_found(fs::metadata(self.0.join(CONFIG)))?.is_none() {
+        let has = |name| if_found(fs::metadata(self.0.join(name))).map(|found| found.is_some());
+        if name.contains('/') && !has(CONFIG)? && !has(SEGMENTS)? {
             return missing("the directory has no file `config`, so it holds no repository");
         }
         Ok(())

@@ -82,6 +82,17 @@ async fn an_unmounted_directory_is_neither_written_nor_reported_as_empty() {
 }
 
 #[tokio::test]
+async fn a_directory_that_has_lost_its_config_stays_readable() {
+    let root = tempfile::tempdir().unwrap();
+    let target = Directory::new(root.path());
+    for name in [CONFIG, "segments/1"] {
+        target.put(name, "x".into()).await.unwrap();
+    }
+    target.delete(CONFIG, NONE).await.unwrap();
+    assert_eq!(names(&target, "segments/", None).await, ["segments/1"]);
+}
+
+#[tokio::test]
 async fn a_directory_skips_foreign_files_and_removes_what_a_crash_left() {
     let root = tempfile::tempdir().unwrap();
     let (target, path) = (Directory::new(root.path()), |name: &str| root.path().join(name));

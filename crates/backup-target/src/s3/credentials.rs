@@ -25,7 +25,8 @@ pub(super) fn read(path: &Path) -> Result<Credentials, String> {
 pub(super) fn parse(text: &str) -> Result<Credentials, String> {
     const NAMES: [&str; 3] = ["access_key_id", "secret_access_key", "session_token"];
     let mut values = [None; 3];
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    let lines = text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r'));
+    for (number, line) in (1..).zip(lines) {
         let line = line.trim();
         if line.is_empty() || line.starts_with(['#', ';', '[']) {
             continue;
@@ -71,6 +72,7 @@ mod tests {
         for text in [
             "access_key_id = \"id\"\nsecret_access_key = \"s/+=\" # new\n",
             "\u{feff}[default]\r\naws_access_key_id=id\r\naws_secret_access_key = s/+=\r\nregion = x",
+            "access_key_id = id\rsecret_access_key = s/+=\r",
             "# backup\nexport AWS_ACCESS_KEY_ID='id'\nAWS_SECRET_ACCESS_KEY=s/+=  # new",
         ] {
             assert_eq!(parse(text), Ok(Credentials::new("id", "s/+=")), "{text}");
