@@ -14,9 +14,11 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 23] = [
+const BULK: [&str; 26] = [
+    "backup",
     "cert",
     "completion",
+    "dag restore",
     "db compress",
     "db erase",
     "db verify",
@@ -32,6 +34,7 @@ const BULK: [&str; 23] = [
     "mail restore",
     "mailbox apply-retention",
     "mailbox list",
+    "mailbox restore",
     "man",
     "snapshot fetch",
     "snapshot folders",
@@ -105,6 +108,7 @@ impl Invocation {
             it.path == path && leaf.get_raw(id).is_none_or(|values| values.len() > 1)
         };
         let is_long = it.is_among(&BULK)
+            || is_typed("from_backup")
             || LISTS.into_iter().any(has_list)
             || (it.is_among(&FOLLOWING) && !changes_nothing)
             || (WATCHING.into_iter().any(is_typed) && !is_typed("plan"));
@@ -169,6 +173,7 @@ mod tests {
             ("node drain n1", false, false),
             ("node drain n1 --plan", true, true),
             ("db move-path DB1 --to /x", true, false),
+            ("db restore DB1 --from-backup --to DB2 --plan", false, true),
             ("copy seed DB1@n1 --follow", false, false),
             ("mail import x --to a@example.org --plan", false, true),
             ("mailbox create a@example.org", true, false),

@@ -10,6 +10,8 @@
 //! | [`operation`] | the progress of long operations |
 //! | [`command`] | one file per noun: local, dag, db, status, copies, mailbox, mail |
 //! | [`snapshots`] | databases as they were, asked of every node |
+//! | [`repository`] | which backup repository and restore point a command reads |
+//! | [`restore`] | restoring whole mailboxes from a backup |
 //! | [`mail`] | files of mail, the import, reading mailboxes |
 //! | [`demo`] | the whole story in a minute |
 //! | [`waiting`] | what a command waits for, said while it waits |
@@ -32,9 +34,12 @@ mod docs_test;
 mod examples;
 mod invocation;
 mod mail;
+mod moment;
 mod operation;
 mod output;
 mod reference;
+mod repository;
+mod restore;
 mod snapshots;
 mod suggestion;
 mod target;

@@ -1,6 +1,7 @@
 //! One module for each noun of the command line; a noun's larger commands are in its folder.
 
 pub mod access;
+pub mod backup;
 pub mod cert;
 pub mod completion;
 pub mod copies;
