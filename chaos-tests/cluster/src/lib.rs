@@ -9,12 +9,14 @@
 //! | [`trial`] | a cluster with a history: phases, faults, and the verdict at the end |
 //! | [`work`] | clients that append, change flags, read and expunge, and write down what they saw |
 //! | [`ask`] | what `dagctl` says of the cluster |
+//! | [`backup_agent`] | a backup repository, and the agent that fills it |
 //! | [`correspondent`] | delivers over LMTP and checks over IMAP that nothing acknowledged is missing |
 //! | [`damage`] | flips bits and cuts files of a node that is down |
 //! | [`dovecot`] | another mail server, whose mail comes here |
 //! | [`front`] | `holdfast-front`, and clients of its protocols |
 //! | [`imap_proxy`], [`scripted_imap`] | an IMAP server that misbehaves as a test says |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
+//! | [`s3_server`] | SeaweedFS and Garage, as targets of a backup |
 //! | [`secured`] | a cluster with TLS, and callers with names |
 //! | [`sickness`] | slow disks, and links that drop large packets |
 //! | [`slow_link`] | a node whose link to the others is throttled and counted |
@@ -22,6 +24,7 @@
 //! | [`volume`] | disks of copies that can be filled |
 
 pub mod ask;
+pub mod backup_agent;
 pub mod correspondent;
 pub mod cuts;
 pub mod damage;
@@ -29,6 +32,7 @@ pub mod dovecot;
 pub mod front;
 pub mod imap_proxy;
 pub mod prometheus;
+pub mod s3_server;
 pub mod scripted_imap;
 pub mod secured;
 pub mod sickness;

@@ -21,7 +21,7 @@ const FIRST_SWEEP: Duration = Duration::from_secs(63);
 /// Longer than two rounds of the task that removes snapshots.
 const SNAPSHOT_ROUNDS: Duration = Duration::from_secs(11);
 
-fn libfaketime() -> anyhow::Result<PathBuf> {
+pub fn libfaketime() -> anyhow::Result<PathBuf> {
     let folders = fs::read_dir("/usr/lib")?.filter_map(Result::ok);
     let mut files = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
     files.find(|file| file.exists()).context("install the package faketime")

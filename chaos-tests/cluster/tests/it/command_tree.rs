@@ -15,10 +15,10 @@ const SLACK: Duration = Duration::from_secs(5);
 const AT_ONCE: usize = 8;
 
 /// These commands ask no DAG.
-const OFFLINE: [&str; 5] = ["cert", "completion", "demo", "help", "local"];
+const OFFLINE: [&str; 6] = ["backup", "cert", "completion", "demo", "help", "local"];
 
 /// Arguments for the commands that need more than the placeholders of their usage line, or other values.
-const ARGUMENTS: [(&str, &str); 17] = [
+const ARGUMENTS: [(&str, &str); 19] = [
     ("access grant", "operator=operator"),
     ("access revoke", "vera"),
     ("access block", "vera"),
@@ -28,8 +28,10 @@ const ARGUMENTS: [(&str, &str); 17] = [
     ("dag set", "--snapshots-kept 3"),
     ("db move", "DB1 --to-site beta"),
     ("db reform", "DB1"),
+    ("db restore", "DB1 --from-snapshot <ID>"),
     ("db set", "DB1 --survive node"),
     ("mail recover", "<ADDRESS> --all"),
+    ("mail restore", "<ADDRESS> --from-snapshot <ID>"),
     ("mail trace", "--to <ADDRESS>"),
     ("mailbox move", "<ADDRESS> --to DB2"),
     ("mailbox set-quota", "<ADDRESS> --storage 1GB"),
