@@ -1,3 +1,122 @@
-//! The backup agent.
+//! `holdfast-backup`: a read-only client of a DAG that saves its mail in a repository. `backup-rules` has the decisions
+//! that could lose mail, and `backup` the format.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`start`], [`agent`], [`context`] | the configuration and its check; running continuously or once; what tasks share |
+//! | [`source`], [`listing`] | calls to the nodes; the directory |
+//! | [`rounds`], [`capture`] | restore points; the changes of one database |
+//! | [`mirror`], [`resume`] | the local copy of the rows; its repair at the start |
+//! | [`upkeep`] | bases, verification, rollups, expiry and locks |
+//! | [`health`], [`status`], [`web`] | metrics and failures; the report to the DAG; HTTP |
+#![forbid(unsafe_code)]
 
-fn main() {}
+mod agent;
+mod capture;
+mod context;
+mod health;
+mod listing;
+mod mirror;
+mod resume;
+mod rounds;
+mod source;
+mod start;
+mod status;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+mod web;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use anyhow::Context as _;
+use clap::Parser;
+
+use crate::rounds::SecondAgent;
+use crate::start::{Configuration, Misconfigured};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Validate /etc/holdfast/backup.toml, the key and the repository
+  holdfast-backup --check
+
+  # Take a first backup and exit
+  holdfast-backup --config backup.toml --once";
+
+/// Back up a Holdfast database availability group (DAG) continuously to an encrypted repository
+#[derive(Parser)]
+#[command(name = "holdfast-backup", version, after_help = EXAMPLES)]
+struct Arguments {
+    /// The configuration file that `dagctl backup init` wrote
+    #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/backup.toml")]
+    config: PathBuf,
+    /// Validate the configuration, the key, the repository and the mirror's directory, and exit
+    #[arg(long)]
+    check: bool,
+    /// With --check as root, read the files as this user [default: holdfast-backup, if it exists]
+    #[arg(long, value_name = "NAME", requires = "check")]
+    user: Option<String>,
+    /// Save all current mail, write the bases that are due, delete what has expired, and exit
+    #[arg(long, conflicts_with = "check")]
+    once: bool,
+}
+
+/// A service manager does not restart the agent after these exit codes.
+const EXIT_CONFIGURATION: u8 = 2;
+const EXIT_SECOND_AGENT: u8 = 3;
+
+/// Compression and the mirror occupy a thread for a while. With more threads than such tasks, none delays a round.
+const THREADS: usize = 8;
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let result = if arguments.check { check(&arguments) } else { run(&arguments) };
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    let is_configuration = arguments.check || error.is::<Misconfigured>();
+    eprintln!("{}holdfast-backup: {error:#}", service_manager::error_prefix());
+    match error.is::<SecondAgent>() {
+        true => EXIT_SECOND_AGENT.into(),
+        false if is_configuration => EXIT_CONFIGURATION.into(),
+        false => ExitCode::FAILURE,
+    }
+}
+
+fn check(arguments: &Arguments) -> anyhow::Result<()> {
+    let user = service_manager::become_user(arguments.user.as_deref(), "holdfast-backup")?;
+    let checked = block_on(async { Configuration::read(&arguments.config)?.check().await });
+    match user {
+        Some(user) => checked.with_context(|| format!("checked as the user {user}"))?,
+        None => checked?,
+    }
+    println!("{}: the configuration is valid", arguments.config.display());
+    Ok(())
+}
+
+fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    block_on(async {
+        let configuration = Configuration::read(&arguments.config).context(Misconfigured)?;
+        if arguments.once { configuration.once().await } else { configuration.serve().await }
+    })
+}
+
+fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build()?;
+    let result = runtime.block_on(work);
+    // A call to a file system that hangs must not keep the process from ending.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    result
+}
+
+fn system_now_ms() -> u64 {
+    backup::millis(jiff::Timestamp::now())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

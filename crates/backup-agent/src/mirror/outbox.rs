@@ -1,0 +1,58 @@
+//! The segment that is being uploaded. An upload whose outcome is unknown is repeated with the same bytes, because
+//! another segment with the same number would fork the chain.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use backup::Sealed;
+use bytes::Bytes;
+
+use super::ignore_missing;
+
+/// A file with one line of text, followed by the object.
+pub struct Outbox {
+    directory: PathBuf,
+    repository: String,
+}
+
+impl Outbox {
+    pub(super) fn new(directory: &Path, repository: &str) -> Self {
+        Self { directory: directory.to_owned(), repository: repository.to_owned() }
+    }
+
+    /// Saves the segment durably.
+    pub fn save(&self, segment: &Sealed) -> io::Result<()> {
+        let temporary = self.directory.join("outbox.new");
+        let mut file = File::create(&temporary)?;
+        writeln!(file, "{} {} {}", self.repository, segment.name, blake3::hash(&segment.bytes))?;
+        file.write_all(&segment.bytes)?;
+        file.sync_all()?;
+        fs::rename(temporary, self.path())?;
+        File::open(&self.directory)?.sync_all()
+    }
+
+    /// The saved segment, unless it is corrupt or for another repository.
+    pub fn read(&self) -> io::Result<Option<Sealed>> {
+        let content = match fs::read(self.path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            content => Bytes::from(content?),
+        };
+        let parse = || {
+            let end = content.iter().position(|byte| *byte == b'\n')?;
+            let (line, bytes) = (str::from_utf8(&content[..end]).ok()?, content.slice(end + 1..));
+            let (name, hash) = line.strip_prefix(&self.repository)?.trim_start().split_once(' ')?;
+            let name = name.parse().ok()?;
+            (blake3::hash(&bytes).to_hex().as_str() == hash).then_some(Sealed { name, bytes })
+        };
+        Ok(parse())
+    }
+
+    pub fn clear(&self) -> io::Result<()> {
+        ignore_missing(fs::remove_file(self.path()))
+    }
+
+    fn path(&self) -> PathBuf {
+        self.directory.join("outbox")
+    }
+}

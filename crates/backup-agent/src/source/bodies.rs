@@ -1,0 +1,163 @@
+//! Whole, verified message bodies from whichever copy of a database can give them.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::{Bytes, BytesMut};
+use dag_api::admin::v1::{BodyChunk, ReadBodiesResponse};
+use dag_types::{DatabaseId, NodeId};
+use mailbox::keys::BodyDigest;
+use mailbox::limits::MESSAGE_BYTES;
+
+use super::{Source, View};
+
+/// The hashes in one request. A response has only a few MiB, and the rest is requested again.
+const BATCH: usize = 1_000;
+
+/// Fetches bodies, in the given order unless one has to come from another copy.
+pub struct Bodies<'a> {
+    source: &'a dyn Source,
+    database: DatabaseId,
+    view: Option<Arc<dyn View>>,
+    /// The copies that have not been tried since the last progress.
+    untried: VecDeque<NodeId>,
+    /// The copies that have not been asked for the corrupt bodies.
+    unasked: VecDeque<NodeId>,
+    wanted: VecDeque<BodyDigest>,
+    /// The bodies that had the wrong hash in the current view.
+    corrupt: Vec<BodyDigest>,
+    chunks: VecDeque<BodyChunk>,
+    /// The start of the first wanted body.
+    partial: BytesMut,
+}
+
+impl<'a> Bodies<'a> {
+    /// Starts with this view, and opens others when it needs them.
+    pub fn new(
+        source: &'a dyn Source,
+        database: DatabaseId,
+        view: Option<Arc<dyn View>>,
+        wanted: Vec<BodyDigest>,
+    ) -> Self {
+        let copies = VecDeque::from(source.copies(database));
+        Self {
+            source,
+            database,
+            view,
+            untried: copies.clone(),
+            unasked: copies,
+            wanted: wanted.into(),
+            corrupt: Vec::new(),
+            chunks: VecDeque::new(),
+            partial: BytesMut::new(),
+        }
+    }
+
+    /// The next body, or its hash alone if it was deleted or is corrupt on every copy. It fails if no copy responds.
+    pub async fn next(&mut self) -> anyhow::Result<Option<(BodyDigest, Option<Bytes>)>> {
+        loop {
+            let Some(hash) = self.wanted.front().copied() else {
+                if self.ask_another_copy().await {
+                    continue;
+                }
+                return Ok(self.corrupt.pop().map(|hash| (hash, None)));
+            };
+            let Some(chunk) = self.chunks.pop_front() else {
+                self.chunks = self.read().await?.chunks.into();
+                continue;
+            };
+            ensure!(
+                chunk.hash == hash[..] && chunk.size <= MESSAGE_BYTES.max,
+                "the node sent a body that was not requested"
+            );
+            if chunk.missing {
+                self.finish_one();
+                return Ok(Some((hash, None)));
+            }
+            let data = expand(&chunk)?;
+            let body = match self.partial.is_empty() && chunk.length == chunk.size {
+                true => data,
+                false => {
+                    self.partial.extend_from_slice(&data);
+                    if (self.partial.len() as u64) < chunk.size {
+                        continue;
+                    }
+                    mem::take(&mut self.partial).freeze()
+                }
+            };
+            self.finish_one();
+            if blake3::hash(&body) == hash {
+                return Ok(Some((hash, Some(body))));
+            }
+            tracing::warn!(db = %self.database, "a copy sent a corrupt message body; run `dagctl db verify`");
+            self.corrupt.push(hash);
+        }
+    }
+
+    /// The bodies that have not been returned.
+    pub fn into_rest(self) -> Vec<BodyDigest> {
+        self.wanted.into_iter().chain(self.corrupt).collect()
+    }
+
+    fn finish_one(&mut self) {
+        self.wanted.pop_front();
+        self.partial = BytesMut::new();
+    }
+
+    async fn read(&mut self) -> anyhow::Result<ReadBodiesResponse> {
+        let mut failures = Vec::new();
+        loop {
+            if let Some(view) = &self.view {
+                let hashes = self.wanted.iter().take(BATCH).map(|it| Bytes::copy_from_slice(it));
+                match view.bodies(hashes.collect(), self.partial.len() as u64).await {
+                    Ok(page) if page.chunks.is_empty() => bail!("the node sent no body"),
+                    Ok(page) => {
+                        self.untried = self.source.copies(self.database).into();
+                        return Ok(page);
+                    }
+                    Err(error) => failures.push(format!("{error:#}")),
+                }
+            }
+            // Another copy may store the body in other chunks.
+            (self.view, self.partial) = (None, BytesMut::new());
+            let node = self.untried.pop_front();
+            let node =
+                node.with_context(|| format!("no copy can be read: {}", failures.join("; ")))?;
+            let token = self.source.token(self.database).await?;
+            match self.source.open(node, token).await {
+                Ok(view) => self.view = Some(view),
+                Err(error) => failures.push(format!("{error:#}")),
+            }
+        }
+    }
+
+    async fn ask_another_copy(&mut self) -> bool {
+        while !self.corrupt.is_empty()
+            && let Some(node) = self.unasked.pop_back()
+        {
+            let Ok(token) = self.source.token(self.database).await else { continue };
+            if let Ok(view) = self.source.open(node, token).await {
+                self.view = Some(view);
+                self.wanted = mem::take(&mut self.corrupt).into();
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// A chunk that cannot be expanded becomes zeros, so that its body fails the check of its hash.
+fn expand(chunk: &BodyChunk) -> anyhow::Result<Bytes> {
+    ensure!(
+        chunk.length <= chunk.size && (chunk.length > 0 || chunk.size == 0),
+        "the node sent a part of a body with an invalid length"
+    );
+    let length = chunk.length as usize;
+    let data = match chunk.compressed {
+        true => compression::expand_all(&chunk.data, length).ok(),
+        false => Some(chunk.data.clone()).filter(|data| data.len() == length),
+    };
+    Ok(data.unwrap_or_else(|| vec![0; length].into()))
+}

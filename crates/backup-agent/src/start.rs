@@ -1,0 +1,195 @@
+//! From the configuration file to a running agent.
+
+use std::fmt;
+use std::io::{IsTerminal as _, stderr};
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use backup::{Key, Repository, Settings};
+use backup_target::Target;
+use rustix::fs::Access;
+use service_manager::JournalLines;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::EnvFilter;
+
+use crate::context::Context;
+use crate::health::{Health, Job};
+use crate::mirror::{Claim, Mirror};
+use crate::source::nodes::Nodes;
+use crate::{agent, web};
+
+/// Marks an error that only a change of the configuration ends.
+#[derive(Debug)]
+pub struct Misconfigured;
+
+impl fmt::Display for Misconfigured {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("cannot start")
+    }
+}
+
+/// The settings, with the files that they refer to.
+pub struct Configuration {
+    settings: Settings,
+    key: Key,
+    target: Arc<dyn Target>,
+    nodes: Nodes,
+    health: Arc<Health>,
+}
+
+impl Configuration {
+    /// Reads files, and contacts nothing.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let settings = Settings::read(path)?;
+        let in_file = || path.display().to_string();
+        EnvFilter::try_new(&settings.log_level)
+            .context("`log_level` is invalid")
+            .with_context(in_file)?;
+        Ok(Self {
+            key: Key::read(&settings.key)?,
+            target: settings.repository.open()?,
+            nodes: Nodes::new(settings.nodes.clone(), settings.tls.clone())
+                .with_context(in_file)?,
+            health: Arc::default(),
+            settings,
+        })
+    }
+
+    /// Changes nothing, and does not contact the nodes.
+    pub async fn check(self) -> anyhow::Result<()> {
+        let mirror = std::path::absolute(&self.settings.mirror)?;
+        let existing = mirror.ancestors().find(|path| path.exists()).unwrap_or(&mirror);
+        let may_write = rustix::fs::access(existing, Access::WRITE_OK | Access::EXEC_OK).is_ok();
+        // The service manager creates the default directory.
+        let is_provided = existing != mirror && mirror == Path::new("/var/lib/holdfast-backup");
+        ensure!(
+            existing.is_dir() && (may_write || is_provided),
+            "{} is not a directory that the agent may write to (setting `mirror`)",
+            existing.display()
+        );
+        let context = self.context(&self.open_repository().await?);
+        context.checked_now_ms().await.map(drop)
+    }
+
+    pub async fn once(self) -> anyhow::Result<()> {
+        self.start_logging();
+        let claim = Claim::new(&self.settings.mirror).context(Misconfigured)?;
+        let work = async {
+            let context = self.context(&self.open_repository().await?);
+            let (mirror, saved) = Mirror::open(claim, &context.repository.config().id)?;
+            let result = agent::once(context.clone(), &mirror, saved).await;
+            result.inspect_err(|error| mirror.discard_after(error))?;
+            let gauges = context.health.gauges().clone();
+            println!(
+                "Restore point {} in {} has all mail that was acknowledged before {}. Mailboxes: {}.",
+                gauges.point.unwrap_or(0),
+                context.repository.location(),
+                backup::timestamp(gauges.complete_until_ms.unwrap_or(0)),
+                gauges.mailboxes.unwrap_or(0),
+            );
+            Ok(())
+        };
+        match until_stopped(work).await? {
+            Some(()) => Ok(()),
+            None => bail!("interrupted; run it again to resume"),
+        }
+    }
+
+    pub async fn serve(self) -> anyhow::Result<()> {
+        self.start_logging();
+        let claim = Claim::new(&self.settings.mirror).context(Misconfigured)?;
+        if let Some(address) = self.settings.metrics {
+            let listener = TcpListener::bind(address).await;
+            let listener = listener
+                .with_context(|| format!("cannot listen on {address} (setting `metrics`)"))?;
+            tokio::spawn(web::serve(self.health.clone(), listener));
+        }
+        tokio::spawn(service_manager::feed_watchdog());
+        let work = async {
+            // The repository may be unreachable for days, and the metrics must show that meanwhile.
+            service_manager::ready();
+            let repository = loop {
+                match self.open_repository().await {
+                    Err(error) if !error.is::<Misconfigured>() => {
+                        self.health.note(Job::Round, "", &Err::<(), _>(error));
+                    }
+                    result => break result?,
+                }
+                tokio::time::sleep(self.settings.interval.min(agent::RETRY)).await;
+            };
+            let (mirror, saved) = Mirror::open(claim, &repository.config().id)?;
+            tracing::info!(
+                repository = repository.location(),
+                point = saved.number(),
+                "the agent has started"
+            );
+            let result = agent::serve(self.context(&repository), &mirror, saved).await;
+            result.inspect_err(|error| mirror.discard_after(error))
+        };
+        until_stopped(work).await.map(drop)
+    }
+
+    async fn open_repository(&self) -> anyhow::Result<Repository> {
+        let opened = async {
+            let repository = Repository::open(self.target.clone(), self.key.clone(), None).await?;
+            // A repository without `config` opens, but only for reading.
+            repository.refresh().await.map(|()| repository)
+        };
+        opened.await.map_err(|error| {
+            match error.is_configuration() || matches!(error, backup::Error::NewerFormat(_)) {
+                true => anyhow::Error::new(error).context(Misconfigured),
+                false => error.into(),
+            }
+        })
+    }
+
+    fn context(&self, repository: &Repository) -> Arc<Context> {
+        let (config, needed) = (repository.config(), self.settings.lock_period().as_secs());
+        if config.locked && config.lock_seconds < needed {
+            tracing::warn!(
+                "the repository was created with a lock of {} hours, but `cycle` and `keep` need {} \
+                 hours; unless the bucket's default retention has been raised, the oldest retained \
+                 objects can be deleted",
+                config.lock_seconds / 3_600,
+                needed / 3_600,
+            );
+        }
+        let (settings, source) = (self.settings.clone(), Arc::new(self.nodes.clone()));
+        Arc::new(Context::new(
+            settings,
+            source,
+            repository,
+            self.health.clone(),
+            Arc::new(crate::system_now_ms),
+        ))
+    }
+
+    fn start_logging(&self) {
+        let log = tracing_subscriber::fmt()
+            .with_env_filter(EnvFilter::new(&self.settings.log_level))
+            .with_writer(stderr)
+            .with_ansi(stderr().is_terminal());
+        if service_manager::logs_to_journal() {
+            log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
+        } else {
+            log.init();
+        }
+    }
+}
+
+/// Returns nothing if a signal came first. The work may be dropped anywhere, because it must survive a kill anyway.
+async fn until_stopped<T>(
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<Option<T>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    tokio::select! {
+        result = work => return result.map(Some),
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    service_manager::stopping();
+    Ok(None)
+}

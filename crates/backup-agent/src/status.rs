@@ -1,0 +1,67 @@
+//! Sums up the latest point for the metrics, and reports it to the DAG.
+
+use std::collections::BTreeMap;
+
+use backup_rules::{Directory, is_awaited};
+use bytes::Bytes;
+use dag_api::admin::v1::{BackupProgress, ReportBackupRequest};
+use dag_types::{DagId, DatabaseId};
+
+use crate::context::{Context, Point, millis};
+use crate::health::Job;
+use crate::lock;
+use crate::upkeep::anchor;
+
+/// Updates the gauges together, so that a time is never shown with an older count of unprotected mailboxes.
+pub fn assess(context: &Context, point: &Point, names: &BTreeMap<DatabaseId, String>) {
+    let (repository, saved) = (&context.repository, &point.saved);
+    // Until the first round, nothing is known about the directory, and every saved mailbox counts.
+    let unknown = Directory::default();
+    let directory = point.round.as_ref().map_or(&unknown, |round| round.directory());
+    let (broken, mut mailboxes, mut unprotected) = (lock(&context.damage).broken.clone(), 0, 0);
+    for slot in saved.ledger.mailboxes.keys().filter(|slot| !repository.is_erased(slot.mailbox)) {
+        let entry = saved.entries.get(slot).filter(|_| saved.has_rows(*slot));
+        if entry.is_some() || is_awaited(directory, *slot) {
+            let has_start =
+                entry.is_some_and(|it| !it.needs_base || anchor(repository, it).is_some());
+            mailboxes += 1;
+            unprotected += u64::from(!has_start || broken.contains(slot));
+        }
+    }
+    let until_ms = |(database, name): (&DatabaseId, &String)| {
+        Some((name.clone(), saved.ledger.databases.get(database)?.complete_until_ms))
+    };
+    let complete_until_ms = saved.ledger.all_complete_until_ms(directory);
+    let mut gauges = context.health.gauges();
+    gauges.complete_until_ms = Some(complete_until_ms).filter(|time| *time > 0);
+    gauges.databases = names.iter().filter_map(until_ms).collect();
+    gauges.point = Some(saved.number());
+    (gauges.mailboxes, gauges.unprotected) = (Some(mailboxes), Some(unprotected));
+    gauges.last_comparison_ms = saved.compared_ms.values().min().copied();
+}
+
+/// Tells the DAG how far the backup is, and learns of the last drill.
+pub async fn report(context: &Context, dag: DagId) -> anyhow::Result<()> {
+    let (repository, gauges) = (&context.repository, context.health.gauges().clone());
+    let failures = context.health.failures(|job| job != Job::Report);
+    let progress = BackupProgress {
+        location: repository.location().to_owned(),
+        complete_until_ms: gauges.complete_until_ms.unwrap_or(0),
+        interval_ms: millis(context.settings.interval),
+        mailboxes: gauges.mailboxes.unwrap_or(0),
+        unprotected_mailboxes: gauges.unprotected.unwrap_or(0),
+        locked: repository.config().locked && gauges.locked_until_ms != Some(0),
+        damaged_objects: gauges.damaged.unwrap_or(0),
+        failure: failures.into_iter().next().unwrap_or_default(),
+    };
+    let request = ReportBackupRequest {
+        dag_id: Bytes::copy_from_slice(&dag.0),
+        repository_id: repository.config().id.clone(),
+        progress: Some(progress),
+        forwarded: false,
+    };
+    let status = context.source.report(request).await?.backup.unwrap_or_default();
+    let has_passed = status.drill.is_some_and(|drill| drill.passed);
+    context.health.gauges().last_drill_ms = Some(if has_passed { status.drill_time_ms } else { 0 });
+    Ok(())
+}

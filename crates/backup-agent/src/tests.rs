@@ -1,0 +1,7 @@
+//! The whole agent against a DAG and a target in memory, with a clock that the tests set.
+
+mod dag;
+mod interruptions;
+mod retention;
+mod saving;
+mod world;

@@ -1,0 +1,207 @@
+//! Verifies what the repository has of one mailbox, and writes its base.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, anyhow, ensure};
+use backup::{BaseWriter, Error, Kind, MailboxEntry, ObjectName, Scanned};
+use backup_rules::Slot;
+use futures::StreamExt as _;
+use mailbox::backup::body_of;
+use mailbox::keys::BodyDigest;
+
+use super::damage::sample;
+use super::schedule::{Need, anchor};
+use crate::context::{Context, Point};
+use crate::health::Job;
+use crate::lock;
+use crate::source::bodies::Bodies;
+
+/// The bodies that a verification reads.
+const SAMPLE_BODIES: usize = 16;
+/// The first base of a mailbox of this size may outlast its view.
+const LONG_BYTES: u64 = 1 << 30;
+/// The subject under which a failed verification is noted until the mailbox has a new base.
+const VERIFIED: &str = "before a base";
+
+/// Works on the latest point, so the mailbox may have changed or gone since it was found due.
+pub async fn tend(context: &Context, slot: Slot, need: Need) -> anyhow::Result<()> {
+    let Some(point) = context.latest().filter(|point| point.saved.has_rows(slot)) else {
+        return Ok(());
+    };
+    let entry = point.saved.entries[&slot];
+    let is_anchored = anchor(&context.repository, &entry).is_some();
+    if is_anchored && !lock(&context.damage).broken.contains(&slot) {
+        match verify(context, point.saved.number(), &entry).await {
+            Ok(()) if need == Need::Verification => {
+                lock(&context.damage).suspects.remove(&slot);
+                return Ok(());
+            }
+            Ok(()) => {}
+            Err(error) if error.is_damage() || matches!(error, Error::Unprotected { .. }) => {
+                lock(&context.damage).broken.insert(slot);
+                let error =
+                    anyhow!(error).context(format!("mailbox {} needs a new one", entry.mailbox));
+                context.health.note(Job::Verification, VERIFIED, &Err::<(), _>(error));
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    write(context, &point, slot, &entry).await?;
+    let mut damage = lock(&context.damage);
+    damage.suspects.remove(&slot);
+    damage.broken.remove(&slot);
+    if damage.broken.is_empty() {
+        context.health.note(Job::Verification, VERIFIED, &Ok(()));
+    }
+    Ok(())
+}
+
+/// Rebuilds the rows, which must have the mirror's digest. Every body must be in an object that is not known to be
+/// damaged, and some are read.
+async fn verify(context: &Context, point: u64, entry: &MailboxEntry) -> Result<(), Error> {
+    let repository = &context.repository;
+    let _not_listing = context.listing.read().await;
+    let mut hashes: Vec<BodyDigest> = Vec::new();
+    let collect = |scanned| match scanned {
+        Scanned::Restart => hashes.clear(),
+        Scanned::Rows(rows) => {
+            hashes.extend(
+                rows.iter().filter_map(|(key, value)| Some(body_of(key, value).ok()??.digest)),
+            );
+        }
+    };
+    let bodies = repository.scan_mailbox(point, entry, collect).await?;
+    if !repository.is_protected(point, entry) {
+        return Err(Error::Unprotected { mailbox: entry.mailbox, point });
+    }
+    let wanted: Vec<BodyDigest> =
+        sample(point, hashes.len()).take(SAMPLE_BODIES).map(|at| hashes[at]).collect();
+    let mut read = repository.bodies(&bodies, wanted);
+    while let Some(body) = read.next().await {
+        body.content?;
+    }
+    let mut objects = BTreeSet::new();
+    for hash in hashes {
+        objects.insert(bodies.location(&hash).ok_or(Error::UnknownBody(hash))?.object);
+    }
+    for object in objects {
+        if repository.object(object).is_none() || lock(&context.damage).has(object) {
+            repository.verify(object).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn write(
+    context: &Context,
+    point: &Point,
+    slot: Slot,
+    entry: &MailboxEntry,
+) -> anyhow::Result<()> {
+    let repository = &context.repository;
+    // It would get the same names as the damaged one, and the oldest version of a name counts.
+    let is_of_this_point = |name: &ObjectName| {
+        let this = (entry.mailbox, point.saved.number());
+        matches!(name.kind, Kind::Base { mailbox, number, .. } if (mailbox, number) == this)
+    };
+    ensure!(
+        !lock(&context.damage).broken.contains(&slot)
+            || repository.objects(is_of_this_point).is_empty(),
+        "its base at the latest point is damaged, and is replaced after the next round"
+    );
+    context.checked_now_ms().await?;
+    let mut writer =
+        repository.base_writer(point.saved.segment.context("there is no point")?, entry)?;
+    let mut rows = point.rows.rows(slot);
+    loop {
+        let page = rows.next_page()?;
+        if page.is_empty() {
+            break;
+        }
+        writer.add_rows(page)?;
+        upload_ready(context, &mut writer).await?;
+        tokio::task::yield_now().await;
+    }
+    let (missing, why) = add_from_dag(context, point, slot, entry, &mut writer).await?;
+    if !missing.is_empty() {
+        let count = missing.len();
+        add_from_repository(context, point, entry, missing, &mut writer).await.with_context(|| {
+            format!("{count} of its message bodies are not available from the DAG ({why}) or the repository")
+        })?;
+    }
+    let objects = writer.finish()?;
+    let _not_listing = context.listing.read().await;
+    context.upload_all(objects).await?;
+    context.health.bases.inc();
+    Ok(())
+}
+
+/// Returns the bodies that the DAG did not give, and why.
+async fn add_from_dag(
+    context: &Context,
+    point: &Point,
+    slot: Slot,
+    entry: &MailboxEntry,
+    writer: &mut BaseWriter,
+) -> anyhow::Result<(Vec<BodyDigest>, String)> {
+    let mut wanted = writer.missing_bodies();
+    // Without an earlier base, a message that is deleted after the view has expired fails the whole attempt. Users
+    // mostly delete recent messages, so these go first.
+    if entry.size_bytes > LONG_BYTES && anchor(&context.repository, entry).is_none() {
+        wanted.reverse();
+    }
+    let listing = point.round.as_ref().and_then(|round| round.directory().listing(slot));
+    let database = listing.map_or(entry.database, |listing| listing.database);
+    let mut bodies =
+        Bodies::new(&*context.source, database, point.views.get(&database).cloned(), wanted);
+    let mut missing = Vec::new();
+    loop {
+        match bodies.next().await {
+            Ok(Some((hash, Some(body)))) => add_body(context, writer, &hash, &body).await?,
+            Ok(Some((hash, None))) => missing.push(hash),
+            Ok(None) => return Ok((missing, "they were deleted meanwhile, or are corrupt".into())),
+            Err(error) => {
+                missing.extend(bodies.into_rest());
+                return Ok((missing, format!("{error:#}")));
+            }
+        }
+    }
+}
+
+async fn add_from_repository(
+    context: &Context,
+    point: &Point,
+    entry: &MailboxEntry,
+    hashes: Vec<BodyDigest>,
+    writer: &mut BaseWriter,
+) -> anyhow::Result<()> {
+    let repository = &context.repository;
+    ensure!(anchor(repository, entry).is_some(), "it has no earlier base");
+    let not_listing = context.listing.read().await;
+    let saved = repository.scan_mailbox(point.saved.number(), entry, drop).await?;
+    drop(not_listing);
+    let mut bodies = repository.bodies(&saved, saved.in_stored_order(hashes));
+    while let Some(body) = bodies.next().await {
+        add_body(context, writer, &body.hash, &body.content?).await?;
+    }
+    Ok(())
+}
+
+async fn add_body(
+    context: &Context,
+    writer: &mut BaseWriter,
+    hash: &BodyDigest,
+    body: &[u8],
+) -> Result<(), Error> {
+    writer.add_body(hash, body)?;
+    context.health.uploaded_bodies.inc();
+    upload_ready(context, writer).await
+}
+
+async fn upload_ready(context: &Context, writer: &mut BaseWriter) -> Result<(), Error> {
+    for part in writer.take_ready() {
+        let _not_listing = context.listing.read().await;
+        context.upload(&part).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Deletes the objects whose locks have ended and that no retained point, hold or restore needs.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+
+use anyhow::{Context as _, bail};
+use backup::{Kind, Needs, Object, ObjectName, Problem};
+use backup_rules::{may_delete, oldest_retained};
+use backup_target::ErrorKind;
+
+use super::locks::locked_until_ms;
+use crate::context::{Context, millis};
+use crate::lock;
+
+/// After this many objects, a pass makes sure that no hold or restore has been recorded since it started.
+const OBJECTS_PER_CHECK: usize = 200;
+
+#[derive(Default)]
+pub struct Expiry {
+    /// When the locks of objects that are no longer needed end, so that each is asked for once.
+    locked_until_ms: HashMap<ObjectName, u64>,
+}
+
+impl Expiry {
+    /// In any doubt, it fails and deletes nothing.
+    pub async fn run(&mut self, context: &Context) -> anyhow::Result<()> {
+        let repository = &context.repository;
+        repository.refresh().await?;
+        let now_ms = context.checked_now_ms().await?;
+        // Both are read before the listing is, so whatever starts later needs only what is retained anyway.
+        let (in_use, ahead_from) =
+            (context.oldest_in_use(), context.ahead_from.load(Ordering::SeqCst));
+        let readable = repository.oldest().map_or(0, |point| point.number);
+        let points = repository.points().into_iter().filter(|point| point.number >= readable);
+        let points = points.map(|point| (point.number, backup::millis(point.time)));
+        let Some(oldest) = oldest_retained(points, now_ms, millis(context.settings.keep), in_use)
+        else {
+            return Ok(());
+        };
+        let retained = repository.needs(oldest..=u64::MAX, None).await;
+        lock(&context.damage).set_retained(oldest, retained.as_ref().ok().cloned());
+        let mut needs = vec![retained.context("the oldest retained point cannot be read")?];
+        let marks = count_marks(context);
+        needs.extend(needs_of_marks(context, now_ms).await?);
+
+        let is_needed = |name: &ObjectName| {
+            needs.iter().any(|needs| needs.contains(name))
+                || matches!(name.kind, Kind::Bodies { number } if number >= ahead_from)
+        };
+        let is_due = |name: &ObjectName| {
+            may_delete(is_needed(name), self.locked_until_ms.get(name).copied(), now_ms)
+        };
+        for objects in repository.objects(is_due).chunks(OBJECTS_PER_CHECK) {
+            repository.refresh().await?;
+            if count_marks(context) != marks {
+                break;
+            }
+            for object in objects {
+                self.delete(context, object, now_ms).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete(
+        &mut self,
+        context: &Context,
+        object: &Object,
+        now_ms: u64,
+    ) -> anyhow::Result<()> {
+        let until_ms = locked_until_ms(context, object).await?;
+        if !may_delete(false, until_ms, now_ms) {
+            self.locked_until_ms.extend(until_ms.map(|until_ms| (object.name, until_ms)));
+            return Ok(());
+        }
+        self.locked_until_ms.remove(&object.name);
+        match context.repository.delete(object.name).await {
+            // A later version of it is still locked.
+            Err(backup::Error::Target(error)) if error.kind == ErrorKind::Locked => {}
+            result => {
+                result?;
+                context.health.deleted_objects.inc();
+            }
+        }
+        Ok(())
+    }
+}
+
+fn count_marks(context: &Context) -> usize {
+    context.repository.objects(|name| matches!(name.kind, Kind::Mark { .. })).len()
+}
+
+/// What the holds and the unfinished restores need. A directory has no locks, so only this keeps it.
+async fn needs_of_marks(context: &Context, now_ms: u64) -> anyhow::Result<Vec<Needs>> {
+    let repository = &context.repository;
+    let marks = repository.marks().await?;
+    let missing =
+        repository.problems(0).into_iter().find(|it| matches!(it, Problem::MissingMarks { .. }));
+    let doubt =
+        marks.unreadable.first().map(ToString::to_string).or(missing.map(|it| it.to_string()));
+    if let Some(doubt) = doubt {
+        bail!("nothing is deleted while a hold may be unknown. {doubt}");
+    }
+    let mut needs = Vec::new();
+    for hold in marks.holds.iter().filter(|hold| backup::millis(hold.until) >= now_ms) {
+        let held = repository.needs(hold.first..=hold.last, Some(hold.mailbox)).await;
+        needs.push(
+            held.with_context(|| format!("the hold of mailbox {} cannot be read", hold.mailbox))?,
+        );
+    }
+    for restore in marks.unfinished_restores() {
+        let source = repository.needs(restore.point..=restore.point, None).await;
+        needs.push(source.context("the point of an unfinished restore cannot be read")?);
+    }
+    Ok(needs)
+}
