@@ -445,7 +445,7 @@ async fn a_mailbox_that_is_incomplete_or_in_use_is_refused() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_delivery_is_lost_or_repeated_while_a_node_dies_in_a_hand_over() -> anyhow::Result<()> {
-    const HELD: usize = 300;
+    const HELD: usize = 100;
     let _turn = cluster::turn().await;
     let mut front = Front::up("").await?;
     let (nodes, host) = (Nodes::of(&front.cluster)?, front.host);

@@ -18,6 +18,11 @@ use crate::request::status;
 use crate::store::bodies::{compress_chunk, compress_content, damaged, read_body};
 use crate::store::machine::{ReadFault, View};
 
+/// A holding mailbox is sealed when at most this many of its messages remain to be transferred.
+const FEW_MESSAGES: u64 = 10;
+/// The rounds of transferring what arrived during the previous one. A busy mailbox is sealed after them anyway.
+const ROUNDS: u32 = 3;
+
 /// Held messages on their way from one holding mailbox into the restored one.
 #[derive(Debug, Clone, Copy)]
 struct Transfer {
@@ -129,7 +134,14 @@ impl Restore {
         })?;
         let holding_created_ms = record.created_ms;
         let mut transfer = Transfer { mailbox, target, holding_created_ms, done: 0, added: 0 };
-        self.transfer(holding, &mut transfer, record.last_email).await?;
+        let mut last = record.last_email;
+        for _ in 0..ROUNDS {
+            if last.saturating_sub(transfer.done) <= FEW_MESSAGES {
+                break;
+            }
+            self.transfer(holding, &mut transfer, last).await?;
+            last = self.record(holding, mailbox).await?.map_or(0, |record| record.last_email);
+        }
         self.change(holding, SealMailbox::new(mailbox, target.0)).await?;
         // The read fails if another copy has taken over, and this one may lack the last deliveries.
         let sealed = self.record(holding, mailbox).await?;
