@@ -91,7 +91,7 @@ async fn mass_deletion() -> anyhow::Result<()> {
     deliver(&front, BOB, &["late"])?;
     backup.once()?;
     deliver(&front, ANN, &["fleeting"])?;
-    run_all(&mut ann, &["UID STORE 2,7 +FLAGS \\Deleted", "CLOSE", "DELETE Work/Done"])?;
+    run_all(&mut ann, &["NOOP", "UID STORE 2,7 +FLAGS \\Deleted", "CLOSE", "DELETE Work/Done"])?;
     empty(&mut ann, "Trash")?;
     empty(&mut bob, "INBOX")?;
     ask::json(&front.cluster, "mailbox delete cat@example.org")?;
@@ -311,11 +311,15 @@ async fn what_a_reform_loses_is_in_the_history_and_comes_back() -> anyhow::Resul
     cluster.dagctl(["copy", "suspend", "DB1@b1", "--reason", "it must miss the next messages"])?;
     deliver(5..8).await?;
     backup.once()?;
-    cluster.kill_all(&["a1".to_owned(), "a2".to_owned()])?;
+    let lost = ["a1".to_owned(), "a2".to_owned()];
+    cluster.kill_all(&lost)?;
     cluster.dagctl(["copy", "resume", "DB1@b1"])?;
     let plan = super::reforming::possible(&cluster, "DB1")?;
     let token = text(&plan["token"])?;
     ask::json(&cluster, &format!("db reform DB1 --apply {token} --reason fire --timeout 60"))?;
+    // The directory needs them. Their copies of DB1 are discarded.
+    cluster.restart(&lost).await?;
+    ask::wait_healthy(&cluster, CALM)?;
     deliver(8..10).await?;
     backup.once()?;
 

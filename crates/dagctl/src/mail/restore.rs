@@ -495,7 +495,15 @@ impl Restore<'_> {
                 expected_uid_validity: 0,
                 request_id: Some(self.request_id(plan, source, message, target, turn)),
             };
-            let appended = self.client.append(self.address, append).await;
+            let mut appended = self.client.append(self.address, append.clone()).await;
+            // A rejection is remembered too, and may be that of an earlier run, before a quota was raised.
+            if appended
+                .as_ref()
+                .is_err_and(|error| error.problem().is_some() && !error.is_retryable())
+            {
+                let unknown = Append { request_id: None, ..append };
+                appended = self.client.append(self.address, unknown).await;
+            }
             let appended = appended.map_err(|error| self.failed(&error))?;
             if !appended.replayed {
                 return Ok((true, bytes));

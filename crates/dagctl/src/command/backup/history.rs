@@ -230,7 +230,7 @@ impl History {
         let largest = self.points.iter().rev().max_by_key(|line| line.removed);
         if let Some(PointLine { previous_time: Some(time), removed: removed @ 1.., .. }) = largest {
             lines.push(format!(
-                "The largest removal, of {removed} messages, came after the restore point of {time}."
+                "The largest removal ({removed}) came after the restore point of {time}."
             ));
         }
         lines.extend(self.notes.iter().map(|note| format!("Note: {note}")));

@@ -112,6 +112,12 @@ async fn from_backup(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     let saved = saved.map_err(cannot_use(format!("read mailbox {whose} from the backup")))?;
     let time = exact(point.time());
     form.say(format!("Using restore point {}, of {time}.", point.number));
+    if live.is_some_and(|live| live != saved.id()) {
+        warn(&format!(
+            "Warning: at that time, {whose} belonged to another mailbox, {}.",
+            saved.id()
+        ));
+    }
     let origin = json!({ "point": point.number, "point_time": time });
     let (source, folders) = (Source::Backup(&saved), saved.folders()?);
     let done = restore(source, &folders, origin, args, &client, form).await;

@@ -1,6 +1,7 @@
 //! `dagctl mail export --from-backup`: a mailbox, a domain or everything, from the repository alone.
 
 use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::PathBuf;
 
@@ -67,6 +68,8 @@ struct Export<'a> {
     repository: &'a Repository,
     point: &'a Point,
     staging: &'a Staging<MailboxLine>,
+    /// What an interrupted run has exported, by mailbox ID.
+    finished: HashMap<&'a str, &'a MailboxLine>,
 }
 
 /// Executes the command.
@@ -87,7 +90,7 @@ pub async fn run(args: &ExportArgs, form: Form) -> Result {
     let fixed = args.backup.point.at.map(|_| point.number);
     let (form_of, source) = (args.form, (repository.location(), repository.trust_until()));
     let request = format!("{whose} {form_of:?} {source:?} {fixed:?}");
-    let staging = Staging::open(&into, &request, point.number)?;
+    let staging = Staging::<MailboxLine>::open(&into, &request, point.number)?;
     if !staging.finished.is_empty() {
         let resumed = repository.point(staging.point).await;
         point = resumed.map_err(cannot_use("resume the interrupted export"))?;
@@ -95,7 +98,9 @@ pub async fn run(args: &ExportArgs, form: Form) -> Result {
         let count = staging.finished.len();
         notes.push(format!("An interrupted export was resumed after {count} mailboxes."));
     }
-    let export = Export { args, whose, repository: &repository, point: &point, staging: &staging };
+    let finished = staging.finished.iter().map(|line| (line.mailbox_id.as_str(), line)).collect();
+    let export =
+        Export { args, whose, repository: &repository, point: &point, staging: &staging, finished };
     let lines = stream::iter(chosen).map(|id| export.mailbox(id)).buffer_unordered(AT_ONCE);
     let mut mailboxes: Vec<MailboxLine> = match lines.try_collect().await {
         Ok(mailboxes) => mailboxes,
@@ -106,10 +111,9 @@ pub async fn run(args: &ExportArgs, form: Form) -> Result {
     };
     mailboxes.sort_by_cached_key(|line| line.name().to_lowercase());
     // A mailbox may have been erased since an interrupted run exported it.
-    for line in &staging.finished {
-        if !mailboxes.iter().any(|kept| kept.mailbox_id == line.mailbox_id) {
-            export.clear(line)?;
-        }
+    let kept: HashSet<&String> = mailboxes.iter().map(|line| &line.mailbox_id).collect();
+    for line in staging.finished.iter().filter(|line| !kept.contains(&line.mailbox_id)) {
+        export.clear(line)?;
     }
     staging.publish()?;
     notes.extend(warnings(&repository));
@@ -173,7 +177,7 @@ impl Export<'_> {
     async fn mailbox(&self, id: MailboxId) -> Result<MailboxLine> {
         let Self { args, point, staging, .. } = *self;
         let mailbox_id = id.to_string();
-        if let Some(line) = staging.finished.iter().find(|line| line.mailbox_id == mailbox_id) {
+        if let Some(&line) = self.finished.get(mailbox_id.as_str()) {
             return Ok(line.clone());
         }
         let addresses = point.directory.get(&id).into_iter().flat_map(|record| record.texts());

@@ -98,7 +98,7 @@ pub async fn run(since: Timestamp, args: &RestoreArgs, admin: &Admin, form: Form
     let one = async |(id, address): (MailboxId, String)| {
         let line = work.mailbox(id, address).await?;
         if line.restored > 0 && whose.is_plural() {
-            form.say(format!("{}: {} messages restored", line.address, line.restored));
+            form.say(format!("{}: {} restored", line.address, line.restored));
         }
         Ok::<_, Failure>(line)
     };
@@ -235,12 +235,12 @@ impl Report {
         let compared = mailboxes_in_words(self.mailboxes.len());
         lines.push(format!("Compared {compared} with the restore points from {first} to {last}."));
         lines.push(match is_plan {
-            true => format!("{missing} messages are missing."),
-            false => format!("{restored} of {missing} missing messages restored."),
+            true => format!("Missing messages: {missing}."),
+            false => format!("Missing messages restored: {restored} of {missing}."),
         });
         if self.moved > 0 {
             lines.push(format!(
-                "{} messages are in another folder now, which may be the trash, and stay there.",
+                "Messages left in another folder, which may be the trash: {}.",
                 self.moved
             ));
         }
