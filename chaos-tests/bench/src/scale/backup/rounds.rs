@@ -149,12 +149,9 @@ pub async fn memory(run: &mut Run<'_>) -> anyhow::Result<()> {
     Filler::new(&arena, 256)?.deliver(0..count, |id| pool.mail(id)).await?;
     let mut agent = Agent::new(&arena, run.folder)?;
     for task in ["first backup", "rebuild of the mirror"] {
-        let begin = Instant::now();
         agent.start().await?;
-        let (seconds, peak) = (begin.elapsed().as_secs_f64(), agent.peak_mib()?);
         let name = format!("Agent's peak memory, {task} of {count} messages");
-        run.ratio(within(&name, "MiB", peak, 512.0, 256.0)?)?;
-        run.series(&format!("Seconds for the {task} of {count} messages"), vec![seconds])?;
+        run.ratio(within(&name, "MiB", agent.peak_mib()?, 512.0, 256.0)?)?;
         agent.kill();
         std::fs::remove_dir_all(agent.path("mirror"))?;
     }
