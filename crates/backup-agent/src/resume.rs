@@ -37,8 +37,8 @@ pub async fn resume(context: &Context, mirror: &Mirror, old: &Saved) -> anyhow::
     let mut saved = old.clone();
     if let Some(latest) = repository.latest().filter(|_| !is_last()) {
         tracing::info!(
-            from = old.number(),
-            to = latest.number,
+            point = old.number(),
+            latest = latest.number,
             "updating the mirror from the repository"
         );
         if is_on_chain && old.segment.is_some() && latest.number - old.number() <= REPLAYED_SEGMENTS

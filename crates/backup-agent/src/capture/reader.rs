@@ -192,7 +192,7 @@ impl<'a> Reader<'a> {
         for (mailbox, _) in expected.iter().filter(|(id, digest)| actual.get(id) != digest.as_ref())
         {
             tracing::error!(
-                db = %task.database, %mailbox,
+                db = %task.database, mailbox_id = %mailbox,
                 "the mirror differs from another copy and will be corrected; run `dagctl db verify`"
             );
             task.context.health.mirror_mismatches.inc();
