@@ -5,6 +5,7 @@
 
 use active_manager::control::command::RemoveDatabase;
 use active_manager::control::{CreateDatabase, Order, Outcome, Rejection, Response};
+use active_manager::directory;
 use active_manager::report::CopyReport;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
@@ -20,6 +21,7 @@ use crate::cluster::reports::STALE;
 use crate::mailboxes::directory::mailboxes_in;
 use crate::request::named::named;
 use crate::request::status;
+use crate::store::machine::View;
 
 impl Leader {
     /// Makes a database.
@@ -69,7 +71,9 @@ impl Leader {
         let database = named(&lead.state, &request.database_name)?.id();
         let anywhere = self.anywhere();
         anywhere.check_versions().await?;
-        if !self.is_lost(database)? {
+        if !self.is_lost(database)?
+            && !self.is_abandoned(named(&lead.state, &request.database_name)?)
+        {
             let closed = anywhere.mailbox(database, CloseDatabase {}.into(), deadline).await?;
             if let (mailbox::Outcome::Rejected(rejection), _) = closed {
                 let list = format!("dagctl mailbox list --db {}", request.database_name);
@@ -79,6 +83,23 @@ impl Leader {
         let order = Order::RemoveDatabase(RemoveDatabase { database: database.0 });
         self.order(order, &caller).await?;
         Ok(api::RemoveDatabaseResponse {})
+    }
+
+    /// No copy can run, and the directory has no entry for it, as after a restore of its mailboxes from a backup. It
+    /// must be removed before its nodes return, or they would serve the old mailboxes again.
+    fn is_abandoned(&self, database: &active_manager::control::DatabaseRecord) -> bool {
+        let reports = self.node.cluster_reports(STALE);
+        let is_gone = |node| {
+            let mut failed = reports.copies.iter().filter(|it| it.status == CopyStatus::Failed);
+            !reports.reaches(node)
+                || failed.any(|it| it.database == database.id() && it.node == node)
+        };
+        let is_unlisted = |directory: replication::Group| {
+            let rows = directory.view();
+            directory::query::count(&View(&*rows), database.id()).is_ok_and(|it| it == 0)
+        };
+        database.replicas.iter().all(|copy| is_gone(copy.node()))
+            && self.node.group(DatabaseId::DIRECTORY).is_ok_and(is_unlisted)
     }
 
     /// Every copy has failed, and no mailbox is known to be there: its own log cannot be asked.
