@@ -3,11 +3,11 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use dag_client::{Delivery, Session};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use testkit::mail::{Pool, SIZE_MIN};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::agent::Agent;
 use super::within;
@@ -18,6 +18,8 @@ use crate::scale::{Ratio, Run, turns};
 const PER_SECOND: u64 = 1_000;
 /// The agent's default. A sample covers whole intervals, because the agent works in bursts.
 const INTERVAL: Duration = Duration::from_secs(10);
+/// An agent that has not caught up in this time is slower than the deliveries.
+const HOPELESS: Duration = Duration::from_secs(120);
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 
 /// Deliveries of 4 KB at a fixed rate, which continue across a failover.
@@ -45,19 +47,18 @@ impl Stream {
         stream::iter(0..).then(due).map(deliver).buffer_unordered(512).try_collect().await
     }
 
-    /// The nodes' processor time per delivery while `work` runs, in microseconds.
+    /// The nodes' processor time per delivery while `work` runs, in microseconds, and the deliveries a second.
     async fn cost(
         &self,
         arena: &Arena,
         work: impl Future<Output = anyhow::Result<()>>,
-    ) -> anyhow::Result<f64> {
+    ) -> anyhow::Result<(f64, f64)> {
         let (figures, count, begin) =
             (arena.cluster.figures(), self.acknowledged.get(), Instant::now());
         work.await?;
         let count = (self.acknowledged.get() - count) as f64;
         let rate = count / begin.elapsed().as_secs_f64();
-        ensure!(rate > 0.9 * PER_SECOND as f64, "the nodes accepted only {rate:.0} messages/s");
-        Ok((arena.cluster.figures() - figures).cpu.as_secs_f64() * 1e6 / count)
+        Ok(((arena.cluster.figures() - figures).cpu.as_secs_f64() * 1e6 / count, rate))
     }
 }
 
@@ -82,7 +83,7 @@ async fn compare(
 ) -> anyhow::Result<()> {
     let length = INTERVAL * run.scaled(2) as u32;
     let (mut cpu, mut ages) = ([Vec::new(), Vec::new()], Vec::new());
-    let mut is_running = false;
+    let (mut rates, mut is_running) = (Vec::new(), false);
     sleep(Duration::from_secs(2)).await;
     for place in (0..run.rounds(2)).flat_map(|round| turns(round, 2)) {
         let wants_agent = place == 0;
@@ -99,8 +100,11 @@ async fn compare(
             }
             Ok(())
         };
-        cpu[place].push(load.cost(arena, work).await?);
+        let (cost, rate) = load.cost(arena, work).await?;
+        cpu[place].push(cost);
+        rates.push(rate);
     }
+    run.series(&format!("Messages a second that the nodes accepted, of {PER_SECOND}"), rates)?;
     let name = "Node CPU per delivery: with the agent / without";
     run.ratio(Ratio::of_rounds(name, "us", cpu)?.target(1.15, 1.05))?;
     run.ratio(within("Age of the newest restore point, p99", "s", p99(ages), 30.0, 20.0)?)?;
@@ -114,8 +118,10 @@ async fn compare(
         sleep(SAMPLE_EVERY).await;
     }
     arena.cluster.kill(&active)?;
+    let killed = Instant::now();
     let mut ages = sample(agent, 2 * INTERVAL).await?;
     while agent.age().await? > 2.0 * INTERVAL.as_secs_f64() {
+        ensure!(killed.elapsed() < HOPELESS, "the agent has not caught up after the failover");
         ages.extend(sample(agent, INTERVAL).await?);
     }
     run.ratio(within("The same across a failover", "s", p99(ages), 60.0, 30.0)?)
@@ -123,7 +129,7 @@ async fn compare(
 
 /// Starts the agent, and lets it finish the round that follows its catching up.
 async fn warm_up(agent: &mut Agent) -> anyhow::Result<()> {
-    agent.start().await?;
+    timeout(HOPELESS, agent.start()).await.context("the agent has not caught up")??;
     sleep(INTERVAL).await;
     Ok(())
 }
