@@ -60,7 +60,9 @@ class Restore(Stage):
         self.write("backup.toml", "\n".join([f'mirror = "{self.folder}/mirror"', *others]))
         self.sh("holdfast-backup --config backup.toml --once")
 
-        self.sh("dagctl local kill --all && dagctl local down --wipe && dagctl local up two-servers")
+        self.sh("dagctl local kill --all")
+        self.sh("dagctl local down --wipe")
+        self.sh("dagctl local up two-servers")
         self.restart_front()
         self.postfix(24)
         source = self.start(f"smtp-source -d -s 1 -m {MAILS} -l 4000 -f z@example.net -t {ANN} 127.0.0.1:25")
