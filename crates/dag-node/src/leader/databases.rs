@@ -98,7 +98,19 @@ impl Leader {
             let rows = directory.view();
             directory::query::count(&View(&*rows), database.id()).is_ok_and(|it| it == 0)
         };
+        // A copy of the directory that lags could lack the mailboxes that were last created there.
+        let directories =
+            || reports.copies.iter().filter(|it| it.database == DatabaseId::DIRECTORY);
+        let is_current = |copy: &CopyReport| match copy.status {
+            CopyStatus::Mounted => true,
+            CopyStatus::Healthy => {
+                copy.copy_queue + copy.replay_queue == 0
+                    && directories().any(|it| it.status == CopyStatus::Mounted)
+            }
+            _ => false,
+        };
         database.replicas.iter().all(|copy| is_gone(copy.node()))
+            && directories().any(|it| it.node == self.node.id() && is_current(it))
             && self.node.group(DatabaseId::DIRECTORY).is_ok_and(is_unlisted)
     }
 
