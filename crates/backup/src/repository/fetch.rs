@@ -99,16 +99,7 @@ impl Repository {
     /// Reads a whole object from the target and checks every byte of it. It also checks that the object belongs to
     /// the chain, and that the objects that it refers to are listed.
     pub async fn verify(&self, name: ObjectName) -> Result<(), Error> {
-        let opened = self.open_object(name).await?;
-        let index = self.index_of(&opened).await?;
-        self.check_origin(name, &index)?;
-        let expected = opened.layout.expected_size(index.length);
-        if opened.object.size != expected {
-            let is_short = opened.object.size < expected;
-            let damage =
-                if is_short { Damage::Truncated } else { Damage::corrupt("it is too long") };
-            return Err(self.found(name, damage));
-        }
+        let (opened, index) = self.open_whole(name).await?;
         let mut hasher = blake3::Hasher::new();
         for offset in (0..index.length).step_by(VERIFIED_BYTES as usize) {
             let range =
@@ -130,6 +121,28 @@ impl Repository {
             self.find(part).await?;
         }
         Ok(())
+    }
+
+    /// Checks an object's index and length, without reading its members. A base with a damaged part no longer counts.
+    pub async fn probe(&self, name: ObjectName) -> Result<(), Error> {
+        let probed = self.open_whole(name).await.map(drop);
+        let Kind::Base { mailbox, number, .. } = name.kind else { return probed };
+        let head = self.listing().bases(mailbox, number..=number).next();
+        self.blame(head.unwrap_or(name), probed)
+    }
+
+    async fn open_whole(&self, name: ObjectName) -> Result<(Opened, Index), Error> {
+        let opened = self.open_object(name).await?;
+        let index = self.index_of(&opened).await?;
+        self.check_origin(name, &index)?;
+        let expected = opened.layout.expected_size(index.length);
+        if opened.object.size != expected {
+            let is_short = opened.object.size < expected;
+            let damage =
+                if is_short { Damage::Truncated } else { Damage::corrupt("it is too long") };
+            return Err(self.found(name, damage));
+        }
+        Ok((opened, index))
     }
 
     /// Records damage for [`Self::problems`].

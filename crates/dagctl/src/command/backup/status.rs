@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use backup::{Error, Kind, MarkKind, Point, PointInfo, Problem, Repository, Settings};
+use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -18,6 +19,8 @@ const BEHIND: Duration = Duration::from_secs(600);
 const LOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
 /// How many findings of a kind a person is shown.
 const SHOWN: usize = 10;
+/// The objects that are probed concurrently.
+const PROBES: usize = 32;
 
 /// Which repository is shown.
 #[derive(Debug, clap::Args)]
@@ -108,6 +111,7 @@ impl Status {
             ..Self::default()
         };
 
+        probe_bases(repository).await?;
         let latest = status.note(repository.point_at(None).await)?;
         if let Some(latest) = &latest {
             status.read_point(repository, latest, settings, now);
@@ -271,6 +275,21 @@ impl Status {
         lines.extend(shortened(&self.warnings).iter().map(|it| format!("Warning: {it}")));
         lines.join("\n")
     }
+}
+
+/// Lets the repository find the bases that are truncated or overwritten. It then reports them as problems.
+async fn probe_bases(repository: &Repository) -> Result<(), Error> {
+    let bases = repository.objects(|name| matches!(name.kind, Kind::Base { .. }));
+    let mut probes =
+        stream::iter(bases).map(|it| repository.probe(it.name)).buffer_unordered(PROBES);
+    while let Some(probed) = probes.next().await {
+        if let Err(error) = probed
+            && !error.is_damage()
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 fn name(point: Option<&Point>, id: dag_types::MailboxId) -> String {
