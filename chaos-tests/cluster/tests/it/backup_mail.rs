@@ -341,3 +341,49 @@ async fn what_a_reform_loses_is_in_the_history_and_comes_back() -> anyhow::Resul
     ensure!(hashes == sent, "the mailbox does not have each message once");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mailbox_that_came_and_went_is_reported_and_so_is_a_truncated_base() -> anyhow::Result<()>
+{
+    const EVE: &str = "eve@example.net";
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("single-node").formed().await?;
+    let store = async |address: &str| {
+        cluster.dagctl(["mailbox", "create", address])?;
+        let message = Delivery::new(address, [address], b"Subject: hello\r\n\r\n".to_vec());
+        client(&cluster, CALM)?.deliver(message).await?.recipients.remove(0).result?;
+        anyhow::Ok(())
+    };
+    cluster.dagctl(["db", "create", "DB1"])?;
+    store(ANN).await?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    let since =
+        text(&answer(backup.command("backup status"), 0)?["latest_point"]["time"])?.to_owned();
+    store(EVE).await?;
+    backup.once()?;
+    cluster.dagctl(["mailbox", "delete", EVE])?;
+    cluster.dagctl(["mailbox", "purge", EVE, "--apply"])?;
+    ask::eventually("the backup records the purge", CALM, || {
+        backup.once()?;
+        Ok(answer(backup.command("backup status"), 0)?["mailboxes"] == 1)
+    })?;
+
+    let history = answer(backup.command(&format!("backup history {EVE}")), 0)?;
+    ensure!(history["points"][0]["event"] == "CREATED", "{history}");
+    let undo = format!("mail restore all --from-backup --deleted-since {since}");
+    let report = answer(backup.command_on(&cluster, &undo), 1)?;
+    ensure!(column(&report["mailboxes"], "address") == json!([ANN, EVE]), "{report}");
+    let advice = text(&report["mailboxes"][1]["problems"][0])?;
+    let command = advice.split('`').nth(3).and_then(|it| it.strip_prefix("dagctl "));
+    backup.dagctl_on(&cluster, &format!("{} --apply", command.context("a command")?))?;
+
+    for base in files_below(&backup.repository().join("bases"))? {
+        let content = fs::read(&base)?;
+        fs::remove_file(&base)?;
+        fs::write(&base, &content[..content.len() / 2])?;
+    }
+    let status = answer(backup.command("backup status"), 3)?;
+    ensure!(status["unprotected_mailboxes"] == json!([ANN]), "{status}");
+    Ok(())
+}

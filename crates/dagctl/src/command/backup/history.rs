@@ -110,9 +110,12 @@ pub async fn run(args: &HistoryArgs, form: Form) -> Result {
     let start = repository.point_at(Some(args.since.max(oldest).min(end.time()))).await;
     let start = start.map_err(cannot_use("read the start of the history"))?;
     let (then, now) = (whose.one(&start), whose.one(&end));
-    let id = match whose {
-        Whose::Id(id) => id,
-        _ => now.or(then).ok_or_else(|| whose.not_found(&start))?,
+    let id = match (&whose, now.or(then)) {
+        (&Whose::Id(id), _) | (_, Some(id)) => id,
+        _ => {
+            let purged = whose.transient(&repository, &start, &end).await?.pop();
+            purged.ok_or_else(|| whose.not_found(&start))?.id
+        }
     };
     let mut chronicle = Chronicle {
         repository: &repository,

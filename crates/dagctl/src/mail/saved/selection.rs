@@ -1,16 +1,28 @@
 //! Which mailboxes of a restore point a command means.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use active_manager::directory::MailboxRecord;
-use backup::Point;
+use backup::{Point, Repository};
 use dag_api::Reason;
 use dag_types::MailboxId;
+use jiff::Timestamp;
 use unicode_normalization::UnicodeNormalization as _;
 
 use super::exact;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::repository::cannot_use;
+
+/// A mailbox that a command means.
+#[derive(Debug, Clone)]
+pub struct Chosen {
+    pub id: MailboxId,
+    pub address: String,
+    /// The time of a restore point that has it.
+    pub saved_at: Timestamp,
+}
 
 /// What was typed in place of an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,6 +92,34 @@ impl Whose {
         }
     }
 
+    /// The mailboxes that it means which had messages between two points, but exist at neither. The one that was
+    /// saved last comes last.
+    pub async fn transient(
+        &self,
+        repository: &Repository,
+        start: &Point,
+        end: &Point,
+    ) -> Result<Vec<Chosen>> {
+        let unreadable = || cannot_use("look for purged mailboxes in the backup");
+        let ever = repository.highest_counters().await.map_err(unreadable())?.counters.into_keys();
+        let is_known = |id| start.entry(id).is_ok() || end.entry(id).is_ok();
+        let mut by_point: BTreeMap<u64, Vec<MailboxId>> = BTreeMap::new();
+        for id in ever.filter(|it| !it.is_holding && !is_known(it.id)).map(|it| it.id) {
+            let history = repository.history(id, start.number, end.number).await;
+            let mut steps = history.map_err(unreadable())?.steps.into_iter();
+            if let Some(last) = steps.rfind(|it| it.entry.is_some_and(|entry| entry.messages > 0)) {
+                by_point.entry(last.number).or_default().push(id);
+            }
+        }
+        let mut chosen = Vec::new();
+        for (number, ids) in by_point {
+            let point = repository.point(number).await.map_err(unreadable())?;
+            let records = self.records(&point).into_iter().filter(|it| ids.contains(&it.id()));
+            chosen.extend(records.map(|record| Chosen::of(record, &point)));
+        }
+        Ok(chosen)
+    }
+
     /// A note for each live mailbox that has only an alias in the domain.
     pub fn aliases_only(&self, point: &Point) -> Vec<String> {
         let Self::Domain(domain) = self else { return Vec::new() };
@@ -107,6 +147,13 @@ impl Whose {
         let failure = Failure::new(Exit::Failed, what)
             .why("if it was deleted or renamed before that time, choose an earlier one with --at");
         Failure { reason: Some(Reason::MailboxNotFound.as_str()), ..failure }
+    }
+}
+
+impl Chosen {
+    /// A mailbox that a point lists.
+    pub fn of(record: &MailboxRecord, point: &Point) -> Self {
+        Self { id: record.id(), address: record.address.clone(), saved_at: point.time() }
     }
 }
 

@@ -17,7 +17,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::restore::{self, FolderPlan, Restore, Scope, Source, Wish};
 use crate::mail::saved::replay::{Replayed, replay};
-use crate::mail::saved::selection::Whose;
+use crate::mail::saved::selection::{Chosen, Whose};
 use crate::mail::saved::timeline::Census;
 use crate::mail::saved::{exact, warnings};
 use crate::output::{Form, bytes, table};
@@ -86,17 +86,18 @@ pub async fn run(since: Timestamp, args: &RestoreArgs, admin: &Admin, form: Form
     let start = start.map_err(cannot_use(format!("read the backup as it was at {since:.0}")))?;
     let mut notes = whose.aliases_only(&end);
     let mut chosen = choose(&whose, &start, &end);
+    chosen.extend(whose.transient(&repository, &start, &end).await?);
     if chosen.is_empty() {
         return Err(whose.not_found(&start));
     }
-    for (id, address) in chosen.extract_if(.., |(id, _)| repository.is_erased(*id)) {
+    for Chosen { id, address, .. } in chosen.extract_if(.., |it| repository.is_erased(it.id)) {
         notes.push(format!("{address} was skipped. {}", backup::Error::Erased(id)));
     }
     let (client, unavailable) = (&connect(admin).await?, RefCell::default());
     let (repository, until) = (&repository, end.number);
     let work = Undoing { repository, start: &start, until, since, args, client, unavailable };
-    let one = async |(id, address): (MailboxId, String)| {
-        let line = work.mailbox(id, address).await?;
+    let one = async |chosen: Chosen| {
+        let line = work.mailbox(chosen).await?;
         if line.restored > 0 && whose.is_plural() {
             form.say(format!("{}: {} restored", line.address, line.restored));
         }
@@ -131,25 +132,29 @@ pub async fn run(since: Timestamp, args: &RestoreArgs, admin: &Admin, form: Form
 }
 
 /// The mailboxes that matched at either point, without those that were already deleted at the first.
-fn choose(whose: &Whose, start: &Point, end: &Point) -> Vec<(MailboxId, String)> {
+fn choose(whose: &Whose, start: &Point, end: &Point) -> Vec<Chosen> {
     let is_live_at = |point: &Point, id| point.directory.get(&id).map(|record| record.is_live());
     let is_meant = |id| is_live_at(start, id) != Some(false) || is_live_at(end, id) == Some(true);
-    let records = whose.records(start).into_iter().chain(whose.records(end));
-    let records = records.filter(|record| is_meant(record.id()));
-    let by_id: BTreeMap<_, _> = records.map(|it| (it.id(), it.address.clone())).collect();
-    by_id.into_iter().collect()
+    let mut by_id = BTreeMap::new();
+    for point in [start, end] {
+        for record in whose.records(point).into_iter().filter(|record| is_meant(record.id())) {
+            let chosen = by_id.entry(record.id()).or_insert_with(|| Chosen::of(record, point));
+            chosen.address.clone_from(&record.address);
+        }
+    }
+    by_id.into_values().collect()
 }
 
 impl Undoing<'_> {
     /// Fails only if the repository or the directory is unreachable, which would fail the other mailboxes too.
-    async fn mailbox(&self, id: MailboxId, address: String) -> Result<MailboxLine> {
+    async fn mailbox(&self, Chosen { id, address, saved_at }: Chosen) -> Result<MailboxLine> {
         let mut line = MailboxLine { address, mailbox_id: id.to_string(), ..Default::default() };
         let database = match self.client.locate(id).await {
             Ok(place) => place.database,
             Err(error)
                 if error.problem().is_some_and(|it| it.reason == Reason::MailboxNotFound) =>
             {
-                line.problems.push(self.advice_for_deleted(&line.address));
+                line.problems.push(advice_for_deleted(&line.address, saved_at));
                 return Ok(line);
             }
             Err(error) => return Err(cannot(format!("find mailbox {}", line.address))(error)),
@@ -204,15 +209,14 @@ impl Undoing<'_> {
         line.problems.extend(done?.problems);
         Ok(())
     }
+}
 
-    fn advice_for_deleted(&self, address: &str) -> String {
-        format!(
-            "the mailbox itself was deleted. Use `dagctl mailbox undelete {address}`, or after a \
-             purge `dagctl mailbox restore {address} --from-backup --at {}`, and then run this \
-             command again",
-            exact(self.start.time())
-        )
-    }
+fn advice_for_deleted(address: &str, saved_at: Timestamp) -> String {
+    format!(
+        "the mailbox itself was deleted. Use `dagctl mailbox undelete {address}`, or after a purge \
+         `dagctl mailbox restore {address} --from-backup --at {}`, and then run this command again",
+        exact(saved_at)
+    )
 }
 
 fn mailboxes_in_words(count: usize) -> String {
