@@ -14,6 +14,11 @@ use crate::repository::{PointArgs, RepositoryArgs, cannot_use};
 /// How long after the end of a restore a point must be complete to be sure to have its counters, whatever the clocks
 /// of the two machines showed.
 const SETTLED: SignedDuration = SignedDuration::from_hours(1);
+/// The longest jump of a restore of mailboxes. Later restores of the DAG start above it, for all mailboxes.
+const MAILBOX_JUMP_MAX: u32 = 1 << 28;
+/// A counter jumps by at most a quarter of the numbers that it has left. From about this distance on, two restores may
+/// therefore arrive at the same number.
+const DISTINCT_JUMP_MAX: u32 = 1 << 29;
 
 /// A new or resumed restore, with the repository and the point that it reads.
 pub struct Record {
@@ -48,7 +53,7 @@ impl Record {
             (Some(mark), None) => mark.point,
             _ => Source::resolve(&repository, args.at)?,
         };
-        let checks = resumed.iter().map(|mark| same_point(mark.point, point)).collect();
+        let mut checks: Vec<_> = resumed.iter().map(|mark| same_point(mark.point, point)).collect();
         let mut source = Source::read(&repository, &marks, point).await?;
         let unreadable =
             marks.unreadable.iter().map(|error| format!("a mark is unreadable: {error}"));
@@ -63,6 +68,23 @@ impl Record {
             let time = Timestamp::now();
             Restore { time, point, dag, jump, scope, trust_until, is_finished: false }
         });
+        // Waiting helps only against restores into this DAG, because the agent saves no other.
+        let mut own = marks.restores.iter().filter(|it| it.dag == dag && it.is_finished);
+        let unsaved = unsaved_jump(&marks, &mark.scope, latest.as_ref());
+        if matches!(mark.scope, Scope::Mailboxes(_))
+            && mark.jump > MAILBOX_JUMP_MAX
+            && own.any(|it| it.jump == unsaved)
+        {
+            checks.push(too_long(mark.jump));
+        }
+        if mark.jump > DISTINCT_JUMP_MAX {
+            source.warnings.push(
+                "the repository records so many restores whose results it has not saved that new \
+                 UIDs may repeat those of one of them; rebuild the cache of every mail client that \
+                 has used such a restore"
+                    .to_owned(),
+            );
+        }
         Ok(Self { repository, source, earlier, checks, mark })
     }
 
@@ -113,6 +135,16 @@ fn same_point(started: u64, requested: u64) -> CheckLine {
     CheckLine {
         advice: "omit --at to resume that restore".to_owned(),
         ..CheckLine::new("same-point", format!("point {requested}"), &limit, started == requested)
+    }
+}
+
+fn too_long(jump: u32) -> CheckLine {
+    let (value, limit) = (format!("{jump} UIDs"), format!("at most {MAILBOX_JUMP_MAX}"));
+    CheckLine {
+        advice: "each restore skips the UIDs of the earlier ones; let holdfast-backup run for an \
+                 hour, so that it has saved their results"
+            .to_owned(),
+        ..CheckLine::new("uid-jump", value, &limit, false)
     }
 }
 

@@ -8,7 +8,7 @@
 //! 4. Grants, settings and databases follow, and then the mailboxes.
 //! 5. The holding database is removed, the last mark is written, and the flag is cleared.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -98,6 +98,7 @@ pub async fn run(
     let pending: Vec<&Saved> =
         record.source.restorable().filter(|mailbox| !found.has(mailbox)).collect();
     let mut report = restore.plan(&dag.name, &found, &pending)?;
+    report.warnings.extend(later_addresses(&record).await);
     report.approve(args.apply, form)?;
     record.start().await?;
     let work = async {
@@ -112,6 +113,25 @@ pub async fn run(
     report.conclude(outcome, form)?;
     form.say("\nNext: dagctl status --wait-healthy, and start holdfast-backup with the new nodes");
     Ok(())
+}
+
+/// A warning for each address that the repository's latest point has and the restored one lacks.
+async fn later_addresses(Record { repository, source, .. }: &Record) -> Vec<String> {
+    let Some(latest) = repository.latest().filter(|it| it.number > source.number) else {
+        return Vec::new();
+    };
+    let latest = match repository.point(latest.number).await {
+        Ok(point) => point,
+        Err(error) => return vec![format!("the addresses added since are unknown: {error}")],
+    };
+    let live = source.restorable().filter(|mailbox| !mailbox.is_deleted);
+    let restored: HashSet<_> =
+        live.flat_map(|mailbox| &mailbox.addresses).map(|it| it.to_lowercase()).collect();
+    let later = latest.directory.values().filter(|it| it.is_live()).flat_map(|it| it.texts());
+    let warning = |address| {
+        format!("{address} was added after this point; mail for it bounces until you add it again")
+    };
+    later.filter(|address| !restored.contains(&address.to_lowercase())).map(warning).collect()
 }
 
 fn known(node: &NodeEntry) -> Known {
