@@ -153,7 +153,8 @@ const IN_ORDER: &[Case] = &[
 ];
 
 /// Without `--apply`, these only plan.
-const NEED_APPLY: [&str; 5] = ["dag restore", "mailbox restore", "mailbox purge", "db restore", "db erase"];
+const NEED_APPLY: [&str; 5] =
+    ["dag restore", "mailbox restore", "mailbox purge", "db restore", "db erase"];
 /// Options that each run gets from the test, whatever the plan suggests.
 const GIVEN: [&str; 4] = ["--cluster", "--nodes", "--timeout", "-o"];
 

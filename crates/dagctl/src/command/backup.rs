@@ -54,7 +54,12 @@ pub enum BackupCommand {
 }
 
 /// Executes a command. `admin` is an error if no cluster is known, which most commands do not need.
-pub async fn run(command: BackupCommand, admin: &Result<Admin>, tls: &TlsArgs, form: Form) -> Result {
+pub async fn run(
+    command: BackupCommand,
+    admin: &Result<Admin>,
+    tls: &TlsArgs,
+    form: Form,
+) -> Result {
     match command {
         BackupCommand::Init(args) => init::run(&args, admin, tls, form).await,
         BackupCommand::Status(args) => status::run(&args, form).await,

@@ -71,7 +71,10 @@ impl Job<'_> {
         let mut queue = self.queue(tasks)?;
         let holding = tasks.iter().find_map(|task| task.holding);
         if let Some(holding) = holding {
-            holding::awaited(self.service, holding).await.into_iter().for_each(|id| queue.awaited(id));
+            holding::awaited(self.service, holding)
+                .await
+                .into_iter()
+                .for_each(|id| queue.awaited(id));
         }
         let mut logins = pin!(stream::repeat(()).then(|()| self.logins(holding)));
         let mut running = FuturesUnordered::new();
