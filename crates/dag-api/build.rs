@@ -37,7 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 fn methods(pool: &DescriptorPool) -> Result<String, String> {
     let option = pool.get_extension_by_name("holdfast.access.v1.access");
     let option = option.ok_or("roles.proto declares no option `access`")?;
-    let every_role = "Some(Roles::of(&Role::ALL))";
+    let every_role = "roles: Some(Roles::of(&Role::ALL)), delegable: true";
     let mut rows = Vec::from(STANDARD.map(|path| (path.to_owned(), every_role.to_owned())));
     for service in pool.services() {
         for method in service.methods() {
@@ -50,17 +50,18 @@ fn methods(pool: &DescriptorPool) -> Result<String, String> {
     }
     rows.sort();
     let row = |(index, (path, roles)): (usize, &(String, String))| {
-        format!("Method {{ index: {index}, path: {path:?}, roles: {roles} }},\n")
+        format!("Method {{ index: {index}, path: {path:?}, {roles} }},\n")
     };
     Ok(format!("&[\n{}]", rows.iter().enumerate().map(row).collect::<String>()))
 }
 
-/// `Method::roles` in Rust; none unless the method names either roles or anyone.
+/// `Method::roles` and `Method::delegable` in Rust; none unless the method names either roles or anyone.
 fn roles(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Option<String> {
     let options = method.options();
     let access = options.get_extension(option);
     let access = access.as_message()?;
     let is_open = access.get_field_by_name("anyone")?.as_bool()?;
+    let delegable = access.get_field_by_name("delegable")?.as_bool()?;
     let mut roles = Vec::new();
     for role in access.get_field_by_name("roles")?.as_list()? {
         // `Role::ALL` is in the order of the enum, which begins with UNSPECIFIED.
@@ -68,8 +69,10 @@ fn roles(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Option<Stri
         roles.push(format!("Role::ALL[{place}]"));
     }
     match (is_open, roles.is_empty()) {
-        (true, true) => Some("None".into()),
-        (false, false) => Some(format!("Some(Roles::of(&[{}]))", roles.join(", "))),
+        (true, true) => Some("roles: None, delegable: true".into()),
+        (false, false) => {
+            Some(format!("roles: Some(Roles::of(&[{}])), delegable: {delegable}", roles.join(", ")))
+        }
         _ => None,
     }
 }

@@ -7,6 +7,7 @@
 //! Until the first grant only blocks count, and without TLS nothing does.
 
 pub mod checks;
+mod delegation;
 mod name;
 
 use alloc::collections::BTreeMap;
@@ -19,6 +20,7 @@ use core::net::IpAddr;
 use dag_types::{Millis, NodeId, Role, Roles};
 
 use crate::control::access::GrantRecord;
+pub use delegation::Requirement;
 pub use name::{Name, Nameless, Signer, is_unprintable};
 
 /// A caller, as TLS and the connection tell it.
@@ -119,6 +121,16 @@ pub enum Refusal {
     NotMember,
     /// It speaks as this node, and its certificate is not for that one.
     NodeMismatch(NodeId),
+    /// It names a person, and is no delegate.
+    NotDelegate,
+    /// It is a delegate, and the method is not delegable.
+    NotDelegable,
+    /// It is a delegate that names no person, and the method does more than view.
+    PersonMissing,
+    /// The person that it names is blocked.
+    PersonBlocked,
+    /// The person that it names has none of the roles.
+    PersonRoleMissing,
 }
 
 /// All that one node decides by.

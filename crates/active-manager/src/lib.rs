@@ -16,6 +16,7 @@
 //! | [`eligibility`] | which copies may become active, which starts are still to be registered |
 //! | [`check`] | one named check of a plan, and what helps where it fails |
 //! | [`movement`] | whether a database may move: checks, plan, token |
+//! | [`drain`] | the same for all databases of a node that goes into maintenance |
 //! | [`course`] | which step of a long operation comes next |
 //! | [`joining`] | whether a node may join or be replaced, and who votes with it |
 //! | [`removal`] | whether a node may leave for good, and who votes without it |
@@ -56,6 +57,7 @@ pub mod control;
 pub mod course;
 pub mod dag_clock;
 pub mod directory;
+pub mod drain;
 pub mod eligibility;
 #[cfg(test)]
 #[path = "fuzz_test.rs"]

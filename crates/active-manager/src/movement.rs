@@ -95,7 +95,7 @@ pub struct MoveDecision {
 
 /// What a plan rests on, in four parts, so that a refusal can name the part that changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct PlanToken([u32; 4]);
+pub struct PlanToken(pub(crate) [u32; 4]);
 
 const PARTS: [&str; 4] =
     ["the lineage", "the database's copies", "a policy or suspension", "the active copy"];
@@ -159,12 +159,21 @@ impl PlanToken {
 
     /// Whether a plan with this token may still be carried out.
     pub fn check(&self, now: &Self) -> Result<(), StalePlan> {
-        let changed = (0..PARTS.len()).find(|i| self.0[*i] != now.0[*i]);
-        changed.map_or(Ok(()), |i| Err(StalePlan::Changed(PARTS[i])))
+        self.check_parts(now, PARTS)
+    }
+
+    /// The same for a token whose parts have these names.
+    pub(crate) fn check_parts(
+        &self,
+        now: &Self,
+        parts: [&'static str; 4],
+    ) -> Result<(), StalePlan> {
+        let changed = (0..parts.len()).find(|i| self.0[*i] != now.0[*i]);
+        changed.map_or(Ok(()), |i| Err(StalePlan::Changed(parts[i])))
     }
 }
 
-fn part(pieces: &[&[u8]]) -> u32 {
+pub(crate) fn part(pieces: &[&[u8]]) -> u32 {
     let mut hasher = blake3::Hasher::new();
     for piece in pieces {
         hasher.update(&(piece.len() as u64).to_le_bytes()).update(piece);
@@ -200,7 +209,7 @@ pub fn decide_move(
 }
 
 /// A misspelt `--skip` must not be taken for one that was not needed.
-fn known_skips(skip: &[String]) -> Vec<Check> {
+pub(crate) fn known_skips(skip: &[String]) -> Vec<Check> {
     let unknown = skip.iter().filter(|name| !SKIPPABLE.contains(&name.as_str()));
     let check = |name: &String| {
         let mut check = Check::new("skip-known", false, name.clone(), SKIPPABLE.join(", "));

@@ -237,7 +237,14 @@ impl Reports {
 
     /// What was heard of a copy.
     pub fn copy(&self, database: DatabaseId, node: NodeId) -> Option<&CopyReport> {
-        self.copies.iter().find(|report| report.database == database && report.node == node)
+        self.search(database).find(|report| report.database == database && report.node == node)
+    }
+
+    /// All copies, beginning with those of this database. Nodes list them in the order of their databases, so a search
+    /// that succeeds is short even among hundreds; it is complete in any order.
+    fn search(&self, database: DatabaseId) -> impl Iterator<Item = &CopyReport> {
+        let first = self.copies.partition_point(|report| report.database < database);
+        self.copies[first..].iter().chain(&self.copies[..first])
     }
 
     /// What was heard of the witness's log of a database.
@@ -251,7 +258,7 @@ impl Reports {
         let mounted = |report: &&CopyReport| {
             report.database == database && report.status == CopyStatus::Mounted
         };
-        self.copies.iter().find(mounted).map(|report| report.node)
+        self.search(database).find(mounted).map(|report| report.node)
     }
 
     /// The node where a generation of a database is mounted, or a later one.
@@ -261,7 +268,7 @@ impl Reports {
                 && report.generation >= generation
                 && report.status == CopyStatus::Mounted
         };
-        self.copies.iter().find(serves).map(|report| report.node)
+        self.search(database).find(serves).map(|report| report.node)
     }
 
     /// Who votes in a database's group, by the word of its active copy; none while that is being changed. The

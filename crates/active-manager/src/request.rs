@@ -61,6 +61,15 @@ pub(crate) fn seen<V: StateView>(
     })
 }
 
+/// The answer that a request got, whatever it asked.
+pub(crate) fn answer<V: StateView>(
+    view: &V,
+    request_id: &str,
+) -> Result<Option<Bytes>, Fault<V::Error>> {
+    let known: Option<Remembered> = read(view, &by_id(request_id), "a remembered request")?;
+    Ok(known.map(|known| known.response))
+}
+
 /// Remembers the answer to a request, and forgets a few old ones.
 pub(crate) fn remember<V: StateView>(
     change: &mut Change<'_, V>,

@@ -26,7 +26,7 @@ mod status;
 mod uid_set;
 
 pub use convert::{BadMessage, Token};
-pub use method::{Method, REASON_HEADER};
+pub use method::{Method, PERSON_HEADER, REASON_HEADER};
 pub use problem::{Facts, Problem};
 pub use reason::{DOMAIN, Reason, Retry};
 

@@ -4,6 +4,8 @@ use dag_types::{Role, Roles};
 
 /// The metadata in which a caller says why, for the audit: UTF-8.
 pub const REASON_HEADER: &str = "holdfast-reason-bin";
+/// The metadata in which a delegate names the person for whom it calls: UTF-8.
+pub const PERSON_HEADER: &str = "holdfast-person-bin";
 
 /// One method.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,6 +16,8 @@ pub struct Method {
     pub path: &'static str,
     /// Any one of them allows a call. None: anyone may call it.
     pub roles: Option<Roles>,
+    /// A delegate may call it.
+    pub delegable: bool,
 }
 
 impl Method {

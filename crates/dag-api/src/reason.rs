@@ -89,6 +89,8 @@ reasons! {
     Starting = "STARTING", Unavailable, Elsewhere;
     /// This node's copy has not reached the position that a backup asked for.
     CopyBehind = "COPY_BEHIND", Unavailable, Elsewhere;
+    /// A look at a mailbox could not be recorded, so it was not answered.
+    AuditUnavailable = "AUDIT_UNAVAILABLE", Unavailable, Elsewhere;
     /// The node belongs to no DAG yet. Fact: the command that helps.
     Unprovisioned = "UNPROVISIONED", FailedPrecondition, Elsewhere;
     /// More bytes or requests are in flight than the node admits. Facts: value and limit.
@@ -202,6 +204,8 @@ reasons! {
     NameInvalid = "NAME_INVALID", Unauthenticated, Never;
     /// A header claims a name; names come from certificates alone.
     NameClaimed = "NAME_CLAIMED", Unauthenticated, Never;
+    /// The caller is a delegate, and this call cannot be made through one.
+    NotDelegable = "NOT_DELEGABLE", PermissionDenied, Never;
     /// A node's certificate is shown from an address that it does not name.
     NodeElsewhere = "NODE_ELSEWHERE", PermissionDenied, Never;
     /// The certificate names no member's address.
@@ -226,6 +230,7 @@ impl Reason {
                 | Self::NameBlocked
                 | Self::NameInvalid
                 | Self::NameClaimed
+                | Self::NotDelegable
                 | Self::NodeElsewhere
                 | Self::NodeNotMember
                 | Self::NodeMismatch

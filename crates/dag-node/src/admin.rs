@@ -7,6 +7,7 @@ mod access;
 pub(crate) mod audit;
 pub mod backup;
 mod compression;
+mod counters;
 mod creation;
 mod erasure;
 mod listing;
@@ -14,17 +15,19 @@ pub mod restore;
 
 use std::sync::Arc;
 
+use active_manager::access::Requirement;
 use active_manager::control::ControlState;
 use active_manager::control::audit::NoteEvents;
 use active_manager::lint::{CODES, Finding, lint, lint_callers};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_server::{DagAdminService, DagAdminServiceServer};
 use dag_api::{BadMessage, Problem, Reason};
-use dag_types::{DatabaseId, NodeId};
+use dag_types::{DatabaseId, NodeId, Role, Roles};
 use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use self::access::check_own_operator;
 use crate::cluster::reports::STALE;
 use crate::leader::{Caller, Leader};
 use crate::mailboxes::dry_run;
@@ -102,6 +105,11 @@ fn caller<T>(request: &Request<T>, reason: impl FnOnce(&T) -> &String) -> Caller
     Caller::of(request).because(reason(request.get_ref()))
 }
 
+/// The request that another one wraps.
+fn present<T>(request: Option<T>) -> Result<T, Problem> {
+    request.ok_or_else(|| BadMessage { field: "request", wanted: "present" }.into())
+}
+
 fn shown(state: &ControlState, finding: Finding) -> api::LintFinding {
     api::LintFinding {
         informational: finding.is_informational(state),
@@ -176,6 +184,22 @@ impl DagAdminService for AdminService {
         _: Request<api::GetStatusRequest>,
     ) -> Result<Response<api::GetStatusResponse>, Status> {
         Ok(Response::new(self.node.status()))
+    }
+
+    async fn poll_status(
+        &self,
+        request: Request<api::PollStatusRequest>,
+    ) -> Result<Response<api::PollStatusResponse>, Status> {
+        respond(self.node.poll_status(request.into_inner()).await)
+    }
+
+    async fn get_counters(
+        &self,
+        _: Request<api::GetCountersRequest>,
+    ) -> Result<Response<api::GetCountersResponse>, Status> {
+        let node = self.node.clone();
+        let stopping = || Problem::new(Reason::ShuttingDown, "this node is shutting down");
+        respond(self.node.blocking(move || node.counters()).await.ok_or_else(stopping))
     }
 
     async fn list_copies(
@@ -277,8 +301,35 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::MoveDatabaseRequest>,
     ) -> Result<Response<api::MoveDatabaseResponse>, Status> {
+        let _turn = self.node.turns.take(&request.get_ref().request_id).await;
         let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
         respond(self.leader.move_database(request.into_inner(), caller, deadline).await)
+    }
+
+    async fn plan_move(
+        &self,
+        request: Request<api::PlanMoveRequest>,
+    ) -> Result<Response<api::PlanMoveResponse>, Status> {
+        let deadline = self.deadline(&request);
+        let plan = self.leader.plan_move(present(request.into_inner().request)?, deadline).await?;
+        Ok(Response::new(api::PlanMoveResponse { plan: Some(plan) }))
+    }
+
+    async fn plan_drain(
+        &self,
+        request: Request<api::PlanDrainRequest>,
+    ) -> Result<Response<api::PlanDrainResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.leader.plan_drain(request.into_inner(), deadline).await)
+    }
+
+    async fn drain_node(
+        &self,
+        request: Request<api::DrainNodeRequest>,
+    ) -> Result<Response<api::DrainNodeResponse>, Status> {
+        let _turn = self.node.turns.take(&request.get_ref().request_id).await;
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.leader.drain_node(request.into_inner(), caller, deadline).await)
     }
 
     async fn take_step(
@@ -333,7 +384,34 @@ impl DagAdminService for AdminService {
         request: Request<api::SeedCopyRequest>,
     ) -> Result<Response<api::SeedCopyResponse>, Status> {
         let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
-        respond(self.leader.seed_copy(request.into_inner(), caller, deadline).await)
+        respond(self.leader.seed_copy(request.into_inner(), "", caller, deadline).await)
+    }
+
+    async fn plan_seed(
+        &self,
+        request: Request<api::PlanSeedRequest>,
+    ) -> Result<Response<api::PlanSeedResponse>, Status> {
+        let seed = present(request.get_ref().request.clone())?;
+        // The plan would tell what is in any directory of the node.
+        if !seed.path.is_empty() {
+            check_own_operator(&request, "PlanSeed with a path")?;
+        }
+        respond(self.leader.plan_seed(seed, Caller::of(&request), self.deadline(&request)).await)
+    }
+
+    async fn start_seed(
+        &self,
+        request: Request<api::StartSeedRequest>,
+    ) -> Result<Response<api::StartSeedResponse>, Status> {
+        let seed = present(request.get_ref().request.clone())?;
+        if !seed.path.is_empty() || seed.kind() == api::SeedKind::Add {
+            check_own_operator(&request, "StartSeed with a path or for a new copy")?;
+        }
+        let _turn = self.node.turns.take(&seed.request_id).await;
+        let (caller, token) =
+            (Caller::of(&request).because(&seed.reason), &request.get_ref().token);
+        let begun = self.leader.seed_copy(seed, token, caller, self.deadline(&request)).await?;
+        Ok(Response::new(api::StartSeedResponse { operation: begun.operation }))
     }
 
     async fn remove_copy(
@@ -379,8 +457,21 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::ActivateSiteRequest>,
     ) -> Result<Response<api::ActivateSiteResponse>, Status> {
+        let _turn = self.node.turns.take(&request.get_ref().request_id).await;
         let caller = caller(&request, |request| &request.reason);
         respond(self.leader.activate_site(request.into_inner(), caller).await)
+    }
+
+    async fn plan_site_activation(
+        &self,
+        request: Request<api::PlanSiteActivationRequest>,
+    ) -> Result<Response<api::PlanSiteActivationResponse>, Status> {
+        let caller = Caller::of(&request);
+        let api::ActivateSiteRequest { site, lost, .. } = present(request.into_inner().request)?;
+        let request =
+            api::ActivateSiteRequest { site, lost, plan_only: true, ..Default::default() };
+        let plan = self.leader.activate_site(request, caller).await?;
+        Ok(Response::new(api::PlanSiteActivationResponse { plan: Some(plan) }))
     }
 
     async fn take_part(
@@ -510,7 +601,8 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::ForwardAccessChangeResponse>, Status> {
         let deadline = self.deadline(&request);
         let api::ForwardAccessChangeRequest { caller, request } = request.into_inner();
-        let caller = self.leader.forwarded_operator(caller)?;
+        let method = Requirement { roles: Role::Operator.into(), delegable: false };
+        let caller = self.leader.forwarded_caller(caller, method)?;
         let response =
             self.leader.change_access(request.unwrap_or_default(), caller, deadline).await?;
         Ok(Response::new(api::ForwardAccessChangeResponse { response: Some(response) }))
@@ -522,7 +614,9 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::ForwardSiteActivationResponse>, Status> {
         let api::ForwardSiteActivationRequest { caller, request } = request.into_inner();
         let request = request.unwrap_or_default();
-        let caller = self.leader.forwarded_operator(caller)?.because(&request.reason);
+        let viewers = if request.plan_only { Role::Viewer.into() } else { Roles::NONE };
+        let method = Requirement { roles: viewers.union(Role::Operator.into()), delegable: true };
+        let caller = self.leader.forwarded_caller(caller, method)?.because(&request.reason);
         let response = self.leader.activate_site(request, caller).await?;
         Ok(Response::new(api::ForwardSiteActivationResponse { response: Some(response) }))
     }
@@ -532,6 +626,13 @@ impl DagAdminService for AdminService {
         _: Request<api::ListOperationsRequest>,
     ) -> Result<Response<api::ListOperationsResponse>, Status> {
         respond(self.node.operations())
+    }
+
+    async fn find_operation(
+        &self,
+        request: Request<api::FindOperationRequest>,
+    ) -> Result<Response<api::FindOperationResponse>, Status> {
+        respond(self.node.find_operation(&request.get_ref().request_id))
     }
 
     async fn list_mailboxes(

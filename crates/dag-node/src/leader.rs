@@ -15,6 +15,7 @@ pub(crate) mod access;
 mod backups;
 mod balance;
 mod databases;
+mod drain;
 mod hook;
 mod hook_events;
 mod hook_health;

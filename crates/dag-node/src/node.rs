@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use active_manager::control::{ControlState, DatabaseRecord};
@@ -53,6 +53,7 @@ use crate::request::admission::{Admission, Kind, Permit};
 use crate::request::calls::{self, Calls, Part};
 use crate::request::deadline;
 use crate::request::status::{self, Hint};
+use crate::request::turns::Turns;
 use crate::settings::NodeSettings;
 use crate::store::Store;
 use crate::store::failures::Failures;
@@ -98,6 +99,8 @@ pub struct Node {
     pub stopping: CancellationToken,
     /// Long operations that it carries out as the control leader.
     pub operations: Operations,
+    /// The requests of operators that are in progress, by their IDs.
+    pub turns: Turns,
     /// Steps of long operations that it took.
     pub steps: Steps,
     /// The raise of the DAG's version that its leader may still withdraw.
@@ -134,6 +137,8 @@ pub struct Node {
     pub served: watch::Sender<BTreeMap<String, bool>>,
     stage: watch::Sender<Stage>,
     control: watch::Sender<Option<Arc<ControlState>>>,
+    /// Counts the changes of `control`.
+    pub(crate) publications: AtomicU64,
     member: OnceLock<Member>,
     generations: Arc<Mutex<HashMap<DatabaseId, Generation>>>,
 }
@@ -211,6 +216,7 @@ impl Node {
             leaving: AtomicBool::new(false),
             stopping: CancellationToken::new(),
             operations: Operations::default(),
+            turns: Turns::default(),
             steps: Steps::of(&store.root),
             tentative_raise: Mutex::default(),
             raising: tokio::sync::Mutex::default(),
@@ -230,6 +236,7 @@ impl Node {
             served: watch::Sender::default(),
             stage: watch::Sender::new(stage),
             control: watch::Sender::new(None),
+            publications: AtomicU64::new(0),
             member: OnceLock::new(),
             generations: Arc::default(),
             store,
@@ -289,6 +296,7 @@ impl Node {
             self.journal_changes();
         }
         self.control.send_replace(Some(Arc::new(state)));
+        self.publications.fetch_add(1, Ordering::Release);
     }
 
     /// The newest lineage.

@@ -15,4 +15,5 @@ pub mod named;
 mod relief;
 pub mod status;
 pub mod text;
+pub mod turns;
 mod version;

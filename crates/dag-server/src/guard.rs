@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use active_manager::access::{Identity, Policy};
-use dag_api::{Method, Problem};
+use active_manager::access::{Identity, Name, Nameless, Policy, Requirement};
+use dag_api::{Method, PERSON_HEADER, Problem};
 use dag_node::access::caller::CLAIMING_HEADER;
 use dag_node::access::seen::Seen;
 use dag_node::access::{Access, Admitted, refusal};
@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
+use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
 use crate::clock;
@@ -116,7 +117,7 @@ impl Guard {
         let identity = &connection.seen.identity;
         let admitted = decide(&policy, identity, method, request.headers());
         connection.seen.count(method, admitted.is_ok());
-        let role = admitted.inspect_err(|problem| {
+        let (role, person) = admitted.inspect_err(|problem| {
             connection.used[method.index].store(was_used, Relaxed);
             self.tell(problem);
         })?;
@@ -124,7 +125,8 @@ impl Guard {
             connection.seen.mark_front_end();
         }
         let by_settings = policy.is_by_settings(identity);
-        request.extensions_mut().insert(Admitted { identity: identity.clone(), role, by_settings });
+        let admitted = Admitted { identity: identity.clone(), role, by_settings, person };
+        request.extensions_mut().insert(admitted);
         if method.path == EXCHANGE {
             request.extensions_mut().insert(speaker_check(self.access.clone(), connection));
         }
@@ -172,27 +174,51 @@ impl Connection {
     fn has_lost_a_role(&self, policy: &Policy, speaker: Option<NodeId>) -> bool {
         let identity = &self.seen.identity;
         let used = Method::ALL.iter().filter(|method| self.used[method.index].load(Relaxed));
-        used.filter_map(|method| method.roles).any(|roles| policy.admit(identity, roles).is_err())
+        used.filter_map(requirement).any(|method| !policy.may_call(identity, method))
             || speaker.is_some_and(|node| policy.admit_as(identity, node).is_err())
     }
 }
 
-/// The role in which a call is made, or why it is refused.
+/// None: anyone may call it.
+fn requirement(method: &Method) -> Option<Requirement> {
+    Some(Requirement { roles: method.roles?, delegable: method.delegable })
+}
+
+/// The person whom a call names. Metadata that cannot be read is an error, and never taken for the lack of a person.
+fn person(headers: &http::HeaderMap) -> Result<Option<Name>, Nameless> {
+    let mut values = headers.get_all(PERSON_HEADER).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    if values.next().is_some() {
+        return Err(Nameless::Several);
+    }
+    let name = http::HeaderName::from_static(PERSON_HEADER);
+    let metadata = MetadataMap::from_headers([(name, value.clone())].into_iter().collect());
+    let bytes = metadata.get_bin(PERSON_HEADER).and_then(|value| value.to_bytes().ok());
+    let text = bytes.as_deref().and_then(|bytes| str::from_utf8(bytes).ok());
+    Name::parse(text.ok_or(Nameless::Unprintable)?).map(Some)
+}
+
+/// The role in which a call is made and the person for whom, or why it is refused.
 fn decide(
     policy: &Policy,
     caller: &Identity,
     method: &Method,
     headers: &http::HeaderMap,
-) -> Result<Option<Role>, Problem> {
+) -> Result<(Option<Role>, Option<Name>), Problem> {
     let is_forgotten = Mutant::MethodWithoutRole.planted() && method.name() == "PurgeMailbox";
-    let Some(allowed) = method.roles.filter(|_| !is_forgotten) else { return Ok(None) };
+    let Some(required) = requirement(method).filter(|_| !is_forgotten) else {
+        return Ok((None, None));
+    };
+    let (what, allowed) = (method.name(), required.roles);
     if policy.enforced && headers.contains_key(CLAIMING_HEADER) && !Mutant::HeaderBelieved.planted()
     {
-        return Err(refusal::of_claim(caller, method.name(), allowed));
+        return Err(refusal::of_claim(caller, what, allowed));
     }
-    policy
-        .admit(caller, allowed)
-        .map_err(|why| refusal::of_call(caller, method.name(), allowed, why))
+    let person = person(headers).map_err(|why| refusal::of_person(caller, what, allowed, why))?;
+    let role = policy
+        .admit_call(caller, person.as_ref(), required)
+        .map_err(|why| refusal::of_call_for(caller, person.as_ref(), what, allowed, why))?;
+    Ok((role, person))
 }
 
 /// Whether a program handles mail by this call. Only `lint` asks, so the program's own word will do.

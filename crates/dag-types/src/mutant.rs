@@ -102,6 +102,8 @@ pub enum Mutant {
     SickLeaderStays,
     /// The branch that is chosen after a fork does not jump above the numbers of the other one.
     ChosenBranchStaysBelow,
+    /// A delegate's own roles admit a call, whichever person it names.
+    PersonNotChecked,
 }
 
 impl Mutant {
@@ -149,12 +151,13 @@ impl Mutant {
     ];
 
     /// Those of names and roles: what tests with real processes hunt.
-    pub const ACCESS: [Self; 5] = [
+    pub const ACCESS: [Self; 6] = [
         Self::MethodWithoutRole,
         Self::HeaderBelieved,
         Self::AuthorityForgotten,
         Self::StreamOutlivesBlock,
         Self::LastOperatorRevoked,
+        Self::PersonNotChecked,
     ];
 
     /// Those of copies that are built from others: what a simulation with seeds hunts.

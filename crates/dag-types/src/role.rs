@@ -23,11 +23,13 @@ pub enum Role {
     Node = 7,
     /// Reads all mail for a backup, and changes none. From DAG version 3.
     Backup = 8,
+    /// Acts for people, as a console does, and can call only the methods that are delegable. From DAG version 3.
+    Delegate = 9,
 }
 
 impl Role {
     /// Of several roles that allow a call, the first in this order is the one that it is made in.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Operator,
         Self::Support,
         Self::Mail,
@@ -37,6 +39,7 @@ impl Role {
         Self::Viewer,
         Self::Node,
         Self::Backup,
+        Self::Delegate,
     ];
 
     /// As people write it.
@@ -51,6 +54,7 @@ impl Role {
             Self::Viewer => "viewer",
             Self::Node => "node",
             Self::Backup => "backup",
+            Self::Delegate => "delegate",
         }
     }
 
@@ -71,6 +75,9 @@ impl Roles {
     pub const GRANTABLE: Self = Self(Self::of(&Role::ALL).0 & !(1 << Role::Node as u32));
     /// Those of programs that handle mail.
     pub const FRONT_END: Self = Self::of(&[Role::Mail, Role::Delivery, Role::Creator]);
+    /// Those in which a delegate can act for a person. Whatever they do to a mailbox is audited.
+    pub const PEOPLE: Self =
+        Self::of(&[Role::Operator, Role::Support, Role::Provisioner, Role::Viewer]);
 
     /// The set of these.
     pub const fn of(roles: &[Role]) -> Self {
@@ -103,6 +110,16 @@ impl Roles {
     /// Those that are not in the other.
     pub fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
+    }
+
+    /// The roles in which a delegate can act for a name that has these. A delegate is no person.
+    pub fn of_person(self) -> Self {
+        if self.contains(Role::Delegate) { Self::NONE } else { self.intersection(Self::PEOPLE) }
+    }
+
+    /// The roles that a delegate with these can lend to people. Every delegate can view.
+    pub fn of_delegate(self) -> Self {
+        self.intersection(Self::PEOPLE).union(Role::Viewer.into())
     }
 
     /// In the order of [`Role::ALL`].

@@ -110,6 +110,19 @@ pub fn name_known(order: &ChangeAccess, known: &BTreeSet<&str>) -> Check {
     )
 }
 
+/// Refuses to make a delegate of a certificate that counts as a node's, because no grant limits what a node may do.
+/// `nodes`: the names of the members.
+pub fn not_a_node(delegates: &[&str], nodes: &[&str], callers: &[CallerReport]) -> Check {
+    let is_node = |name: &&&str| {
+        let mut seen = callers.iter().filter(|caller| caller.idle < RECENT);
+        nodes.iter().any(|node| node.eq_ignore_ascii_case(name))
+            || seen.any(|caller| caller.is_node && caller.name == **name)
+    };
+    let found = delegates.iter().filter(is_node).map(|name| format!("{name} counts as a node"));
+    check("not-a-node", &found.collect(), "a certificate that lists no node's address")
+        .advice("issue one under a new name with `dagctl cert console`")
+}
+
 fn check(name: &'static str, found: &BTreeSet<String>, limit: &str) -> Check {
     let mut shown: Vec<&str> = found.iter().take(SHOWN).map(String::as_str).collect();
     shown.extend((found.len() > SHOWN).then_some("and more"));
@@ -148,6 +161,16 @@ mod tests {
             failed,
             [("n2 from 192.0.2.2", false), ("mx calls DeliverMessage (delivery)", true)]
         );
+    }
+
+    #[test]
+    fn a_certificate_that_counts_as_a_node_becomes_no_delegate() {
+        let callers = [
+            CallerReport { is_node: true, ..caller("beside", "GetStatus", Role::Viewer) },
+            caller("console", "GetStatus", Role::Viewer),
+        ];
+        let passes = |name| not_a_node(&[name], &["N1"], &callers).passed;
+        assert!(passes("console") && !passes("beside") && !passes("n1"));
     }
 
     #[test]

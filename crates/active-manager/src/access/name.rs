@@ -107,7 +107,8 @@ impl Name {
         match (self.0 == ANONYMOUS, self.is_of_clients()) {
             (true, _) => Roles::FRONT_END,
             (false, true) => {
-                Roles::GRANTABLE.without(Roles::of(&[Role::Operator, Role::Viewer, Role::Backup]))
+                let admin = [Role::Operator, Role::Viewer, Role::Backup, Role::Delegate];
+                Roles::GRANTABLE.without(Roles::of(&admin))
             }
             (false, false) => Roles::GRANTABLE,
         }

@@ -36,7 +36,7 @@ pub struct AccessRecord {
     /// The entry of the control log that changed them last; 0: none did.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    /// Operators that are not blocked.
+    /// Operators that are neither blocked nor delegates.
     #[prost(uint32, tag = "2")]
     pub operators: u32,
     /// Names with a role or a block.
@@ -71,8 +71,10 @@ impl GrantRecord {
         Grant { roles: Roles(self.roles), blocked: self.blocked }
     }
 
+    /// A delegate cannot change grants, so it does not count.
     fn is_operator(&self) -> bool {
-        !self.blocked && Roles(self.roles).contains(Role::Operator)
+        let roles = Roles(self.roles);
+        !self.blocked && roles.contains(Role::Operator) && !roles.contains(Role::Delegate)
     }
 
     fn is_empty(&self) -> bool {
@@ -147,6 +149,15 @@ pub struct AccessPlan {
     pub after: AccessRecord,
 }
 
+/// The DAG version that a grant of this role needs, if grants are possible at all.
+pub fn first_version(role: Role) -> DagVersion {
+    match role {
+        Role::Backup => DagVersion::BACKUP,
+        Role::Delegate => DagVersion::DELEGATES,
+        _ => DagVersion::FIRST,
+    }
+}
+
 /// All grants, ascending by name.
 pub fn grants<V: StateView>(view: &V) -> Result<Vec<GrantRecord>, Fault<V::Error>> {
     read_table(view, GRANTS, "a grant")
@@ -173,8 +184,8 @@ pub fn plan<V: StateView>(
         return Ok(Err(failed));
     }
     let dag = read::<V, DagRecord>(view, DAG, "the DAG's record")?.unwrap_or_default();
-    let unknown =
-        if dag.version() < DagVersion::BACKUP { Role::Backup.into() } else { Roles::NONE };
+    let later = Role::ALL.into_iter().filter(|role| dag.version() < first_version(*role));
+    let unknown = later.fold(Roles::NONE, |all, role| all.union(role.into()));
     let mut records: BTreeMap<&str, (GrantRecord, GrantRecord)> = BTreeMap::new();
     for entry in &order.entries {
         let stored = record(&entry.name)?;
@@ -230,6 +241,14 @@ fn change_one(
             let failed = FailedCheck::new("not-oneself", name, "the caller", "another name");
             return Err(failed.advice("grant operator to a new name, and block this one with that"));
         }
+        AccessChange::Revoke if frees_delegate(Roles(record.roles), roles) => {
+            let found = format!("it would keep {}", Roles(record.roles).without(roles));
+            let failed = FailedCheck::new("delegate-last", &name, found, "no other role");
+            return Err(failed.advice(format!(
+                "without the role delegate, the certificate could use those roles by itself; \
+                 revoke them all with `dagctl access revoke {name}`"
+            )));
+        }
         AccessChange::Grant => record.roles |= roles.0,
         AccessChange::Revoke if roles.is_empty() => record.roles = 0,
         AccessChange::Revoke => record.roles &= !roles.0,
@@ -237,6 +256,11 @@ fn change_one(
         AccessChange::Unblock | AccessChange::Unspecified => record.blocked = false,
     }
     Ok(())
+}
+
+/// Whether a revocation would turn the roles that limit a delegate into roles of its own.
+fn frees_delegate(held: Roles, revoked: Roles) -> bool {
+    held.intersection(revoked).contains(Role::Delegate) && !held.without(revoked).is_empty()
 }
 
 fn count(

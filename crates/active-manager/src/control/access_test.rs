@@ -73,6 +73,30 @@ fn the_role_backup_needs_version_3_and_a_name_that_reaches_the_listener_for_oper
 }
 
 #[test]
+fn a_delegate_needs_version_3_and_is_never_the_last_operator() {
+    assert_eq!(enforced().refused(of(Grant, "console", &[Role::Delegate])), "role-possible");
+    let mut scene = Scene::of_version(3, "A1", &[]);
+    let both = [Role::Delegate, Role::Operator];
+    assert_eq!(scene.refused(of(Grant, "ann", &both)), "first-operator");
+    scene.done(of(Grant, "ann", &[Role::Operator]));
+    scene.done(of(Grant, "console", &both));
+    assert_eq!(scene.refused(of(Revoke, "ann", &[])), LAST_OPERATOR);
+    assert_eq!(scene.refused(of(Grant, "ann", &[Role::Delegate])), LAST_OPERATOR);
+    assert_eq!(scene.refused(of(Grant, "clients/console", &[Role::Delegate])), "role-possible");
+}
+
+#[test]
+fn revoking_the_role_delegate_alone_makes_no_operator() {
+    let mut scene = Scene::of_version(3, "A1", &[]);
+    scene.done(of(Grant, "ann", &[Role::Operator]));
+    scene.done(of(Grant, "console", &[Role::Delegate, Role::Operator]));
+    assert_eq!(scene.refused(of(Revoke, "console", &[Role::Delegate])), "delegate-last");
+    scene.done(of(Revoke, "console", &[Role::Operator]));
+    scene.done(of(Revoke, "console", &[Role::Delegate]));
+    assert_eq!(grants(&scene.state).unwrap().len(), 1);
+}
+
+#[test]
 fn an_order_is_carried_out_whole_or_not_at_all() {
     let mut scene = enforced();
     scene.done(of(Block, "eve", &[]));

@@ -79,6 +79,13 @@ pub(super) fn begun_before<V: StateView>(
     })
 }
 
+/// The operation that a request began within the last day.
+pub fn operation_of<V: StateView>(view: &V, request_id: &str) -> Result<Option<u64>, V> {
+    let Some(answer) = request::answer(view, request_id)? else { return Ok(None) };
+    // The answer to the creation of a database is remembered too. Its first field is no number.
+    Ok(OperationBegun::decode(answer).ok().map(|begun| begun.operation))
+}
+
 /// Two administrators cannot work on one object at once.
 fn cannot_begin(state: &ControlState, order: &BeginOperation) -> Option<FailedCheck> {
     let kind = OperationKind::try_from(order.kind).unwrap_or(OperationKind::Unspecified);

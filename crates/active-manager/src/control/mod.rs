@@ -53,6 +53,7 @@ pub use activation::{
 pub use apply::{apply, digest};
 pub(crate) use apply_joining::{address_taken, name_taken};
 pub(crate) use apply_members::unsettled;
+pub use apply_operation::operation_of;
 pub use apply_reform::{LEFT_BEHIND, last_opening, openings_of};
 pub use apply_seed::{copy_object, move_object};
 pub(crate) use apply_seed::{place_voters, without};

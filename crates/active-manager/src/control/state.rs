@@ -328,7 +328,13 @@ pub fn audit<V: StateView>(
     Ok(audit_from(view, from, limit)?.into_iter().map(|(_, row)| row).collect())
 }
 
-/// The same with the number of each row. Numbers count rows, and a row has the index of its entry
+/// The number that the next audit row will get.
+pub fn next_audit_number<V: StateView>(view: &V) -> Result<u64, Fault<V::Error>> {
+    let counters = read::<V, Counters>(view, COUNTERS, "the counters")?;
+    Ok(counters.map_or(0, |counters| counters.next_audit))
+}
+
+/// As [`audit`], with the number of each row. Numbers count rows, and a row has the index of its entry
 /// beside that: most entries of the control log have no row.
 pub fn audit_from<V: StateView>(
     view: &V,

@@ -28,6 +28,8 @@ const FILE: &str = "audit";
 const REPETITION: Duration = Duration::from_secs(60);
 /// How long the answer to a change waits for its row.
 const TOLD_WITHIN: Duration = Duration::from_millis(300);
+/// How long a look whose row cannot be saved waits for the control log instead.
+const TOLD_INSTEAD: Duration = Duration::from_secs(1);
 
 /// Events that the control log does not have yet.
 pub struct Outbox {
@@ -169,6 +171,47 @@ impl Node {
         }
     }
 
+    /// Records a look at mailboxes, and fails unless its rows are on this node's disk or in the control log. The
+    /// caller must then withhold what it has read. Repeated soon, a look gets no second row.
+    pub async fn audit_look(
+        self: &Arc<Self>,
+        caller: &Caller,
+        action: &str,
+        objects: &[String],
+    ) -> Result<(), Problem> {
+        if !self.keeps_events() {
+            return Ok(());
+        }
+        let rows: Vec<_> = objects.iter().map(|it| self.row(caller, action, it.clone())).collect();
+        let (number, revision) = {
+            let mut state = self.outbox.lock();
+            if (state.waiting.len() + rows.len()) as u64 > ROWS_MAX {
+                return Err(unrecorded("too many events are waiting for the control leader"));
+            }
+            for row in rows {
+                if !state.is_repeated(&row) {
+                    state.push(self.boot().counter, row, false);
+                }
+            }
+            // The row of a repeated look may not have been saved yet either.
+            (state.number, state.revision)
+        };
+        let mut told = self.outbox.told.subscribe();
+        if *told.borrow() >= number {
+            return Ok(());
+        }
+        self.outbox.ready.notify_one();
+        self.save_outbox().await;
+        if *self.outbox.saved.lock().await >= revision {
+            return Ok(());
+        }
+        self.outbox.hurry.notify_one();
+        match tokio::time::timeout(TOLD_INSTEAD, told.wait_for(|told| *told >= number)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(unrecorded("it can neither write to its disk nor reach the control leader")),
+        }
+    }
+
     /// The control log has all events up to this one.
     pub(crate) async fn forget_told(self: &Arc<Self>, last: &NotedEvent) {
         let place = |event: &NotedEvent| (event.boot_counter, event.number);
@@ -287,6 +330,11 @@ impl Drop for BegunChange {
             self.close(number, |_| true);
         }
     }
+}
+
+fn unrecorded(why: &str) -> Problem {
+    let text = format!("this node cannot record the look in the audit log, because {why}");
+    Problem::new(Reason::AuditUnavailable, text).next("dagctl status")
 }
 
 /// A text without the words that look like mail addresses. `DB1@n2` is a copy.

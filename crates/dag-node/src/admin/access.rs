@@ -53,21 +53,25 @@ impl AdminService {
         if addresses.is_empty() {
             return Ok(request.into_inner());
         }
-        if let Some(Admitted { identity, role: Some(role), .. }) = request.extensions().get()
-            && *role != Role::Operator
-        {
-            let what = "ListCopies with addresses";
-            return Err(refusal::of_call(
-                identity,
-                what,
-                Role::Operator.into(),
-                Refusal::RoleMissing,
-            ));
-        }
+        check_own_operator(&request, "ListCopies with addresses")?;
         self.node.reconnect(addresses).await?;
         self.node
             .audit_done(&Caller::of(&request), "reconnect", &[format!("node {}", self.node.id())])
             .await;
         Ok(request.into_inner())
     }
+}
+
+/// Refuses the part of a method that only an operator may use, and not through a delegate.
+pub(super) fn check_own_operator<T>(request: &Request<T>, what: &str) -> Result<(), Problem> {
+    let Some(Admitted { identity, role: Some(role), person, .. }) = request.extensions().get()
+    else {
+        return Ok(());
+    };
+    let why = match (role, person) {
+        (_, Some(_)) => Refusal::NotDelegable,
+        (Role::Operator, None) => return Ok(()),
+        (_, None) => Refusal::RoleMissing,
+    };
+    Err(refusal::of_call(identity, what, Role::Operator.into(), why))
 }

@@ -16,6 +16,7 @@
 //! | [`gates`] | each node's gate |
 //! | [`sites`] | each site, what is missing and what came back |
 //! | [`show`] | a whole status |
+//! | `poll` | whether the status has changed |
 
 mod access;
 mod active;
@@ -24,6 +25,7 @@ pub mod cluster;
 pub mod copies;
 mod duplicates;
 pub mod gates;
+mod poll;
 mod queues;
 pub mod seeds;
 pub mod show;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use active_manager::access::checks::{self, SKIPPABLE};
-use active_manager::access::{Name, Nameless, Policy, no_name};
+use active_manager::access::{Name, Nameless, Policy, Requirement, no_name};
 use active_manager::check::Check;
 use active_manager::control::access::{
     self, AccessChange, AccessEntry, AccessPlan, ChangeAccess, GrantRecord,
@@ -49,8 +49,8 @@ impl Leader {
             return self.forward_access(leader, request, &caller).await;
         }
         let state = self.confirm(deadline).await.map_err(without_majority)?.state;
-        let names_backup = order.entries.iter().any(|it| Roles(it.roles).contains(Role::Backup));
-        let needed = if names_backup { DagVersion::BACKUP } else { DagVersion::ACCESS };
+        let roles = order.entries.iter().flat_map(|entry| Roles(entry.roles).iter());
+        let needed = roles.map(access::first_version).fold(DagVersion::ACCESS, DagVersion::max);
         self.check_version(&state, needed).await?;
         let view = self.node.group(CONTROL)?.view();
         let plan = access::plan(&View(&*view), &caller.who, &order)
@@ -94,14 +94,24 @@ impl Leader {
     ) -> Vec<Check> {
         let mut grants = (*self.node.access.policy().grants).clone();
         let is_first = plan.after.is_enforced() && !state.access.is_enforced();
+        let is_delegate = |record: &GrantRecord| Roles(record.roles).contains(Role::Delegate);
+        let changed = plan.changed.iter();
+        let delegates =
+            changed.filter(|(before, after)| is_delegate(after) && !is_delegate(before));
+        let delegates: Vec<&str> = delegates.map(|(_, after)| &*after.name).collect();
+        let are_granted = order.entries.iter().all(|entry| grants.contains_key(&*entry.name));
         // A block of a granted name must not wait for a silent node.
-        if !is_first && order.entries.iter().all(|entry| grants.contains_key(&*entry.name)) {
+        if !is_first && are_granted && delegates.is_empty() {
             return Vec::new();
         }
         let (callers, silent) = self.node.caller_reports().await;
         let known =
             grants.keys().map(Name::as_str).chain(callers.iter().map(|caller| &*caller.name));
         let mut found = vec![checks::name_known(order, &known.collect::<BTreeSet<_>>())];
+        if !delegates.is_empty() {
+            let nodes: Vec<&str> = state.nodes.iter().map(|node| &*node.name).collect();
+            found.push(checks::not_a_node(&delegates, &nodes, &callers));
+        }
         if is_first {
             let after: Vec<GrantRecord> =
                 plan.changed.iter().map(|(_, after)| after.clone()).collect();
@@ -163,30 +173,36 @@ impl Leader {
         Ok(answer.into_inner().response.unwrap_or_default())
     }
 
-    /// The operator for whom another node asks. That node may not have had the grants yet, so they are asked again.
-    pub fn forwarded_operator(
+    /// The caller for whom another node asks. That node may not have had the grants yet, so they are asked again.
+    pub fn forwarded_caller(
         &self,
         caller: Option<api::ForwardedCaller>,
+        method: Requirement,
     ) -> Result<Caller, Problem> {
-        let api::ForwardedCaller { name, address, by_settings } = caller.unwrap_or_default();
-        let grant = self.node.access.policy().grants.get(&*name).copied().unwrap_or_default();
-        let role = self.node.enforces_roles().then_some(Role::Operator);
-        let is_operator = !grant.blocked && role.is_none_or(|role| grant.roles.contains(role));
-        if !is_operator && !by_settings {
+        let api::ForwardedCaller { name, address, by_settings, delegate } =
+            caller.unwrap_or_default();
+        let delegate = Some(delegate).filter(|name| !name.is_empty());
+        let enforced = self.node.enforces_roles();
+        let policy = Policy { enforced, ..Policy::clone(&self.node.access.policy()) };
+        let admitted = match by_settings {
+            true => Ok(enforced.then_some(Role::Operator)),
+            false => policy.admit_forwarded(&name, delegate.as_deref(), method),
+        };
+        let caller = match delegate {
+            Some(delegate) => Caller::delegated(&name, delegate, ""),
+            None => Caller::named(name, ""),
+        };
+        let Ok(role) = admitted else {
+            let needed = method.roles.iter().map(Role::name).collect::<Vec<_>>().join(" or ");
+            let who = caller.who;
             let text =
-                format!("{name} from {address} does not have the role operator; see `{WHOAMI}`");
+                format!("{who} from {address} does not have the role {needed}; see `{WHOAMI}`");
             return Err(Problem::new(Reason::RoleMissing, text)
-                .current(name)
-                .check("operator")
+                .current(who)
+                .check(needed)
                 .next(WHOAMI));
-        }
-        Ok(Caller {
-            from: address,
-            role,
-            by_settings,
-            is_forwarded: true,
-            ..Caller::named(name, "")
-        })
+        };
+        Ok(Caller { from: address, role, by_settings, is_forwarded: true, ..caller })
     }
 }
 

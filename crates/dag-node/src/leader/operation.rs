@@ -18,11 +18,12 @@ use active_manager::control::{
     ControlState, Operation, OperationKind, OperationState, Order, Outcome,
 };
 use active_manager::course::Next;
-use active_manager::reform;
 use active_manager::removal::MEMBERS;
 use active_manager::site::SITES;
+use active_manager::{drain, reform};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
+use dag_types::NodeId;
 use futures::future::BoxFuture;
 use replication::GroupStatus;
 use serde::{Deserialize, Serialize};
@@ -120,7 +121,7 @@ impl Plan {
     fn object(&self) -> String {
         match self {
             Self::Move(planned) => active_manager::control::move_object(planned.database),
-            Self::Evacuate(planned) => format!("node {}", planned.node),
+            Self::Evacuate(planned) => drain::object(NodeId(planned.node)),
             Self::Rebalance(_) => "balance".into(),
             Self::ToSite(planned) => format!("site {}", planned.site),
             // Its parts hold the database itself, one after the other.
@@ -168,7 +169,7 @@ pub(super) fn step_of(operation: u64, database: u64, step: u32) -> String {
 }
 
 /// The operation that a request began, if one did.
-pub(super) fn begun_by(state: &ControlState, request: &str) -> Option<u64> {
+pub(crate) fn begun_by(state: &ControlState, request: &str) -> Option<u64> {
     let same = |known: &&Operation| {
         !request.is_empty() && Plan::of(known).is_some_and(|planned| planned.request() == request)
     };

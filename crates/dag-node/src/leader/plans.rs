@@ -27,13 +27,18 @@ impl Leader {
         }
         let (_, lost) = self.confirm_unless_lost(true, deadline).await?;
         refuse(lost.as_slice(), "the DAG")?;
-        let planner = Self { node: self.node.clone(), dry_run: Some(Arc::new(DryRun::default())) };
+        let planner = self.planner();
         let mut changes = Vec::new();
         for change in request.changes {
             let request = change.request.ok_or_else(no_change)?;
             changes.push(planner.plan_change(request, caller.clone()).await?);
         }
         Ok(api::PlanChangesResponse { changes })
+    }
+
+    /// A leader whose orders are evaluated and then discarded.
+    pub(super) fn planner(&self) -> Self {
+        Self { node: self.node.clone(), dry_run: Some(Arc::new(DryRun::default())) }
     }
 
     /// A handler may be listed here only if it changes nothing except through [`Self::propose`] and
@@ -61,7 +66,7 @@ impl Leader {
                 planned.was_so = self.change_settings(&request, caller, by).await?.was_so;
             }
             Request::SeedCopy(request) => {
-                self.seed_copy(request, caller, by).await?;
+                self.seed_copy(request, "", caller, by).await?;
             }
             Request::RemoveCopy(request) => {
                 self.remove_copy(request, caller, by).await?;

@@ -9,7 +9,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use active_manager::control::command::{AdvanceSeed, EndSeed, RemoveCopy, SeedCopy};
-use active_manager::control::{ControlState, Order, Outcome, SeedRecord, copy_object};
+use active_manager::control::{
+    ControlState, DatabaseRecord, Order, Outcome, SeedRecord, copy_object,
+};
+use active_manager::movement::PlanToken;
 use active_manager::seed::{self, FailedSince, SeedKind};
 use active_manager::seed_course::{MarkedCopy, NextPhase, next, verdict};
 use dag_api::admin::v1 as api;
@@ -17,7 +20,8 @@ use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, NodeId, ReplicaId};
 use tokio::time::Instant;
 
-use super::orders::{copy_name, refuse, unreadable};
+use super::orders::{Leadership, copy_name, refuse, show_checks, unreadable};
+use super::switchover::check_token;
 use super::{Caller, Leader, Look};
 use crate::cluster::reports::STALE;
 use crate::request::named::named;
@@ -27,45 +31,26 @@ const COMPARE: Duration = Duration::from_secs(20);
 const MARK_MS: u32 = 10_000;
 
 impl Leader {
-    /// Begins to build a copy.
+    /// Begins to build a copy. `token` is that of a plan, or empty.
     pub async fn seed_copy(
         &self,
         request: api::SeedCopyRequest,
+        token: &str,
         caller: Caller,
         deadline: Instant,
     ) -> Result<api::SeedCopyResponse, Problem> {
         let lead = self.confirm(deadline).await?;
-        let database = named(&lead.state, &request.database_name)?.clone();
-        let kind = match request.kind() {
-            api::SeedKind::Seed => SeedKind::Seed,
-            api::SeedKind::Reseed => SeedKind::Reseed,
-            api::SeedKind::Add => SeedKind::Add,
-            api::SeedKind::Unspecified => {
-                let text = "the request does not specify the kind of seed";
-                return Err(Problem::new(Reason::InvalidRequest, text).check("kind"));
-            }
-        };
-        let order = SeedCopy {
-            request_id: request.request_id,
-            database: database.database,
-            node: request.node_id,
-            from: request.from_node,
-            limit: request.bytes_per_second,
-            adds: kind == SeedKind::Add,
-            path: request.path,
-            whole: request.whole,
-        };
+        let database = named(&lead.state, &request.database_name)?;
+        let (kind, order) = read_seed(request, database)?;
         // What was begun by the same request is not checked again: it changed what is checked.
-        if !is_repeated(&lead.state, &order) {
-            let (node, from) = (NodeId(order.node), (order.from != 0).then_some(order.from));
+        if !is_repeated(&lead.state, &order) && self.node.operation_of(&order.request_id)?.is_none()
+        {
+            let (node, from) = (NodeId(order.node), source(&order));
             let reports = self.node.ask_all(STALE).await;
-            let from = from.map(NodeId);
-            let checks = seed::check_seed(&lead.state, &reports, &database, node, kind, from);
-            refuse(&checks, &copy_name(&lead.state, &database, node))?;
-            if !order.path.is_empty() {
-                let begins = self.dry_run.is_none();
-                self.check_path_at(node, &database, &order.path, begins).await?;
-            }
+            let checks = seed::check_seed(&lead.state, &reports, database, node, kind, from);
+            refuse(&checks, &copy_name(&lead.state, database, node))?;
+            check_token(token, &PlanToken::of(&lead.state, &reports, database, node))?;
+            self.check_seed_path(&order, database).await?;
         }
         match self.order(Order::SeedCopy(order), &caller).await? {
             Outcome::OperationBegun(begun) => {
@@ -73,6 +58,74 @@ impl Leader {
             }
             _ => Err(unreadable()),
         }
+    }
+
+    /// Says whether and how a copy would be built.
+    pub async fn plan_seed(
+        &self,
+        request: api::SeedCopyRequest,
+        caller: Caller,
+        deadline: Instant,
+    ) -> Result<api::PlanSeedResponse, Problem> {
+        let (Leadership { state, .. }, lost) = self.confirm_unless_lost(true, deadline).await?;
+        let database = named(&state, &request.database_name)?;
+        let request = api::SeedCopyRequest { request_id: self.node.new_id(), ..request };
+        let (kind, order) = read_seed(request, database)?;
+        let database_name = database.name.clone();
+        let mut plan = api::PlanSeedResponse { database_name, ..Default::default() };
+        if let Some(lost) = lost {
+            return Ok(api::PlanSeedResponse { checks: show_checks(&[lost]), ..plan });
+        }
+        let (node, from) = (NodeId(order.node), source(&order));
+        let reports = self.node.ask_all(STALE).await;
+        plan.checks = show_checks(&seed::check_seed(&state, &reports, database, node, kind, from));
+        if plan.checks.iter().all(|check| check.passed) {
+            plan.checks.extend(self.try_seed(&order, database, &caller).await?);
+        }
+        if plan.checks.iter().all(|check| check.passed) {
+            let best = || seed::sources(&state, &reports, database, node, None).first().copied();
+            let from = from.or_else(best).unwrap_or(node);
+            plan.from_node = from.0;
+            plan.steps = steps(&state, database, &order, from);
+            plan.token = PlanToken::of(&state, &reports, database, node).to_string();
+        }
+        Ok(plan)
+    }
+
+    /// Evaluates the order without executing it. Returns the check of the path or of the control log that fails.
+    async fn try_seed(
+        &self,
+        order: &SeedCopy,
+        database: &DatabaseRecord,
+        caller: &Caller,
+    ) -> Result<Option<api::MoveCheck>, Problem> {
+        let planner = self.planner();
+        let tried = async {
+            planner.check_seed_path(order, database).await?;
+            planner.order(Order::SeedCopy(order.clone()), caller).await
+        };
+        match tried.await {
+            Ok(_) => Ok(None),
+            Err(problem) if problem.reason == Reason::CheckFailed => Ok(Some(api::MoveCheck {
+                name: problem.facts.check.clone().unwrap_or_else(|| "dry-run".to_owned()),
+                value: problem.message,
+                limit: "the nodes' consent".to_owned(),
+                ..api::MoveCheck::default()
+            })),
+            Err(problem) => Err(problem),
+        }
+    }
+
+    async fn check_seed_path(
+        &self,
+        order: &SeedCopy,
+        database: &DatabaseRecord,
+    ) -> Result<(), Problem> {
+        if order.path.is_empty() {
+            return Ok(());
+        }
+        let begins = self.dry_run.is_none();
+        self.check_path_at(NodeId(order.node), database, &order.path, begins).await.map(drop)
     }
 
     /// Takes a copy away.
@@ -140,6 +193,54 @@ impl Leader {
         request.set_timeout(COMPARE);
         client.verify_database(request).await.ok().map(tonic::Response::into_inner)
     }
+}
+
+fn read_seed(
+    request: api::SeedCopyRequest,
+    database: &DatabaseRecord,
+) -> Result<(SeedKind, SeedCopy), Problem> {
+    let kind = match request.kind() {
+        api::SeedKind::Seed => SeedKind::Seed,
+        api::SeedKind::Reseed => SeedKind::Reseed,
+        api::SeedKind::Add => SeedKind::Add,
+        api::SeedKind::Unspecified => {
+            let text = "the request does not specify the kind of seed";
+            return Err(Problem::new(Reason::InvalidRequest, text).check("kind"));
+        }
+    };
+    let order = SeedCopy {
+        request_id: request.request_id,
+        database: database.database,
+        node: request.node_id,
+        from: request.from_node,
+        limit: request.bytes_per_second,
+        adds: kind == SeedKind::Add,
+        path: request.path,
+        whole: request.whole,
+    };
+    Ok((kind, order))
+}
+
+fn source(order: &SeedCopy) -> Option<NodeId> {
+    (order.from != 0).then_some(NodeId(order.from))
+}
+
+fn steps(
+    state: &ControlState,
+    database: &DatabaseRecord,
+    order: &SeedCopy,
+    from: NodeId,
+) -> Vec<String> {
+    let (node, from) = (state.name_of(NodeId(order.node)), state.name_of(from));
+    let place = match order.adds {
+        true => "add the new copy to the database",
+        false => "replace the old copy with the new one",
+    };
+    vec![
+        format!("build a new copy of {} on {node} from the copy on {from}", database.name),
+        place.to_owned(),
+        "compare it with the active copy before it may vote or become active".to_owned(),
+    ]
 }
 
 /// Whether the seed that is asked for runs already; then the control log answers.

@@ -247,6 +247,11 @@ impl Leader {
         request: api::ActivateSiteRequest,
         caller: Caller,
     ) -> Result<api::ActivateSiteResponse, Problem> {
+        // A takeover changes everything that its own repetition would be judged by.
+        let begun = self.node.control().and_then(|state| begun_by(&state, &request.request_id));
+        if let Some(operation) = begun {
+            return Ok(api::ActivateSiteResponse { operation, ..Default::default() });
+        }
         match self.take_over(&request, &caller).await? {
             Some(response) => Ok(response),
             None => self.activate_with_majority(request, caller).await,

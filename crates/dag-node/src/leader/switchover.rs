@@ -14,7 +14,8 @@ use active_manager::control::command::{PlaceVoters, RecordMove};
 use active_manager::control::{ControlState, DatabaseRecord, MoveCause, Operation, Order};
 use active_manager::course::{MoveCourse, Next, Step};
 use active_manager::movement::{
-    Motive, MoveDecision, MovePlan, MoveRequest, MoveStep, PlanToken, Target, decide_move,
+    Motive, MoveDecision, MovePlan, MoveRequest, MoveStep, PlanToken, StalePlan, Target,
+    decide_move,
 };
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::take_step_request::What;
@@ -215,6 +216,21 @@ impl Leader {
         Ok(response)
     }
 
+    /// Says whether and how a database would move, also while the control group has no majority.
+    pub async fn plan_move(
+        &self,
+        request: api::MoveDatabaseRequest,
+        deadline: Instant,
+    ) -> Result<api::MoveDatabaseResponse, Problem> {
+        let (lead, lost) = self.confirm_unless_lost(true, deadline).await?;
+        let database = named(&lead.state, &request.database_name)?;
+        let decision = match lost {
+            Some(lost) => MoveDecision { checks: vec![lost], selection: None, plan: None },
+            None => self.decide(&lead.state, database, &request).await?,
+        };
+        Ok(show(database, &decision))
+    }
+
     async fn decide(
         &self,
         state: &ControlState,
@@ -248,7 +264,7 @@ impl Leader {
     ) -> Result<u64, Problem> {
         refuse(&decision.checks, &database.name)?;
         let found = decision.plan.ok_or_else(|| no_plan(database))?;
-        check_token(&request.token, &found)?;
+        check_token(&request.token, &found.token)?;
         if found.from.is_none() {
             return Err(no_plan(database));
         }
@@ -371,12 +387,15 @@ fn not_mounted(database: DatabaseId, to: NodeId) -> Problem {
     Problem::new(Reason::CheckFailed, text).check("mounted").database(database)
 }
 
-fn check_token(asked: &str, plan: &MovePlan) -> Result<(), Problem> {
+pub(super) fn check_token(asked: &str, current: &PlanToken) -> Result<(), Problem> {
     if asked.is_empty() {
         return Ok(());
     }
-    let stale = asked.parse::<PlanToken>().and_then(|token| token.check(&plan.token));
-    stale.map_err(|stale| Problem::new(Reason::CheckFailed, stale.to_string()).check("plan-token"))
+    asked.parse::<PlanToken>().and_then(|token| token.check(current)).map_err(stale_plan)
+}
+
+pub(super) fn stale_plan(stale: StalePlan) -> Problem {
+    Problem::new(Reason::CheckFailed, stale.to_string()).check("plan-token")
 }
 
 fn no_plan(database: &DatabaseRecord) -> Problem {
@@ -384,7 +403,10 @@ fn no_plan(database: &DatabaseRecord) -> Problem {
     Problem::new(Reason::CheckFailed, text).check("active").database(database.id())
 }
 
-fn show(database: &DatabaseRecord, decision: &MoveDecision) -> api::MoveDatabaseResponse {
+pub(super) fn show(
+    database: &DatabaseRecord,
+    decision: &MoveDecision,
+) -> api::MoveDatabaseResponse {
     let plan = decision.plan.as_ref();
     let verdicts = decision.selection.iter().flat_map(|selection| &selection.verdicts);
     let verdict = |verdict: &active_manager::best_copy::CopyVerdict| api::CopyVerdict {

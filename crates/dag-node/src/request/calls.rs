@@ -194,6 +194,11 @@ impl Calls {
         self.databases.read().expect(UNPOISONED).get(&database).cloned()
     }
 
+    /// What was counted of each database that has or had a copy here.
+    pub fn databases(&self) -> Vec<Arc<OfDatabase>> {
+        self.databases.read().expect(UNPOISONED).values().cloned().collect()
+    }
+
     /// What was counted of all others.
     pub fn elsewhere(&self) -> &OfDatabase {
         &self.elsewhere

@@ -351,8 +351,10 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::LocateMailboxRequest>,
     ) -> Result<Response<api::LocateMailboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.locate(request.into_inner(), deadline).await)
+        let (deadline, viewer) = (self.deadline(&request), audit::support(&request));
+        let located = self.locate(request.into_inner(), deadline).await;
+        let mailbox = viewer.as_ref().and(located.as_ref().ok()).and_then(|it| it.mailbox.clone());
+        self.answer_view(viewer, mailbox.as_ref(), located).await
     }
 
     async fn create_mailbox(
@@ -418,8 +420,10 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::GetMailboxRequest>,
     ) -> Result<Response<api::GetMailboxResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.mailbox(request.into_inner(), deadline).await)
+        let (deadline, viewer) = (self.deadline(&request), audit::person(&request));
+        let mailbox = request.get_ref().mailbox.clone();
+        let found = self.mailbox(request.into_inner(), deadline).await;
+        self.answer_view(viewer, mailbox.as_ref(), found).await
     }
 
     async fn list_folders(
@@ -427,7 +431,12 @@ impl MailboxService for MailboxServer {
         request: Request<api::ListFoldersRequest>,
     ) -> Result<Response<api::ListFoldersResponse>, Status> {
         let call = self.mail_call(&request, READ);
-        call.end(self.folders(request.into_inner(), call.deadline).await).await
+        let (viewer, mailbox) = (audit::support(&request), request.get_ref().mailbox.clone());
+        let folders = self.folders(request.into_inner(), call.deadline).await;
+        match viewer {
+            Some(_) => self.answer_view(viewer, mailbox.as_ref(), folders).await,
+            None => call.end(folders).await,
+        }
     }
 
     async fn create_folder(
@@ -530,8 +539,10 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::GetQuotaRequest>,
     ) -> Result<Response<api::GetQuotaResponse>, Status> {
-        let deadline = self.deadline(&request);
-        respond(self.quota(request.into_inner(), deadline).await)
+        let (deadline, viewer) = (self.deadline(&request), audit::person(&request));
+        let mailbox = request.get_ref().mailbox.clone();
+        let found = self.quota(request.into_inner(), deadline).await;
+        self.answer_view(viewer, mailbox.as_ref(), found).await
     }
 
     async fn update_folder(
@@ -674,8 +685,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::SearchMessageTraceRequest>,
     ) -> Result<Response<api::SearchMessageTraceResponse>, Status> {
-        let call = self.support_call(&request, "trace mail");
-        call.end(self.trace(request.into_inner(), call.deadline).await).await
+        respond(self.audited_trace(request).await)
     }
 
     async fn watch_mailboxes(

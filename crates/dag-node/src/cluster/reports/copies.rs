@@ -182,7 +182,7 @@ fn group_needs_mount(record: &DatabaseRecord) -> bool {
 pub(crate) const FOLLOWED: Millis = Millis(5_000);
 
 /// A copy's state in Exchange's words, and why it is not mounted or healthy.
-fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStatus, &'static str) {
+pub(super) fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStatus, &'static str) {
     let led = status.leader.is_some() && status.leader_silent < FOLLOWED;
     let behind =
         status.last.map_or(0, |at| at.index) > status.applied.map_or(0, |at| at.index) + 100;

@@ -266,8 +266,8 @@ impl Node {
         }
     }
 
-    /// The status of the DAG, as far as this node knows it.
-    pub fn status(&self) -> api::GetStatusResponse {
+    /// The part of the status by which callers choose the node that knows best.
+    pub(super) fn status_summary(&self) -> api::GetStatusResponse {
         let stage = self.stage();
         let mut response = api::GetStatusResponse {
             answered_by: Some(self.identity()),
@@ -280,13 +280,22 @@ impl Node {
             response.dag_id = formation.dag().0.to_vec().into();
             response.dag_name = formation.api_definition().name;
         }
-        let Ok(member) = self.member() else {
+        if self.member().is_ok() {
+            // Older clients prefer the youngest response, and a node that has just started has nothing older.
+            response.age = Some(self.age()).filter(|_| !response.starting);
+            response.lineage = Some(self.lineage().into());
+        }
+        response
+    }
+
+    /// The status of the DAG, as far as this node knows it.
+    pub fn status(&self) -> api::GetStatusResponse {
+        // Checked first, so that the summary of a member has its age and lineage.
+        let (member, mut response) = (self.member(), self.status_summary());
+        let Ok(member) = member else {
             response.warnings = self.own_warnings();
             return response;
         };
-        // Older clients prefer the youngest response, and a node that has just started has nothing older.
-        response.age = Some(self.age()).filter(|_| !response.starting);
-        response.lineage = Some(self.lineage().into());
         response.control = self.control_status();
         response.copies = self.explained_copies();
         if let Some(state) = self.control() {

@@ -1,6 +1,7 @@
 //! Which calls of front ends' methods the audit keeps: whatever operators and support do to somebody's mail. Those of
 //! mail programs are too many, and the trace has what matters of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dag_api::Problem;
@@ -16,6 +17,11 @@ use super::{MailboxServer, respond};
 
 pub(super) const READ: &str = "read mail";
 pub(super) const CHANGE: &str = "change mail";
+/// A look at a mailbox's place, settings, quota or folders, which shows no message.
+const VIEW: &str = "view mailbox";
+const TRACE: &str = "trace mail";
+/// A page of the trace that concerns more mailboxes is recorded as a look at their database.
+const TRACED_MAILBOXES_MAX: usize = 10;
 
 /// A call about somebody's mail.
 pub(super) struct MailCall<'a> {
@@ -43,14 +49,31 @@ impl MailboxServer {
         MailCall { deadline: self.deadline(request), node: &self.node, action, audited }
     }
 
-    /// The same for one that no mail program makes, so that it is kept where roles are not enforced too.
-    pub(super) fn support_call<T: AboutMail>(
+    /// Answers a call that shows a mailbox but none of its messages. If `viewer` is set, the answer is withheld
+    /// unless the look is on record.
+    pub(super) async fn answer_view<T>(
         &self,
-        request: &Request<T>,
-        action: &'static str,
-    ) -> MailCall<'_> {
-        let audited = Some((Caller::of(request), request.get_ref().objects()));
-        MailCall { audited, ..self.mail_call(request, action) }
+        viewer: Option<Caller>,
+        mailbox: Option<&api::MailboxRef>,
+        result: Result<T, Problem>,
+    ) -> Result<Response<T>, Status> {
+        let Some(caller) = viewer.filter(|_| result.is_ok()) else { return respond(result) };
+        let objects = objects(mailbox.map(|mailbox| &mailbox.mailbox_id));
+        respond(Box::pin(self.node.audit_look(&caller, VIEW, &objects)).await.and(result))
+    }
+
+    /// Searches the trace. No mail program does that, so it is recorded even if roles are not enforced.
+    pub(super) async fn audited_trace(
+        &self,
+        request: Request<api::SearchMessageTraceRequest>,
+    ) -> Result<api::SearchMessageTraceResponse, Problem> {
+        let (deadline, caller) = (self.deadline(&request), Caller::of(&request));
+        let request = request.into_inner();
+        let (database, named) = (request.database_id, objects([&request.mailbox_id]));
+        let page = self.trace(request, deadline).await?;
+        let objects = if named.is_empty() { traced(database, &page.events) } else { named };
+        Box::pin(self.node.audit_look(&caller, TRACE, &objects)).await?;
+        Ok(page)
     }
 }
 
@@ -84,6 +107,25 @@ impl MailCall<'_> {
 pub(super) fn person<T>(request: &Request<T>) -> Option<Caller> {
     let role = Admitted::role_of(request)?;
     matches!(role, Role::Operator | Role::Support | Role::Provisioner).then(|| Caller::of(request))
+}
+
+/// The caller, if it is support staff or calls through a delegate. Such a call is a look in itself, whereas an
+/// operator's commands locate mailboxes and list folders on their way to something that is recorded anyway.
+pub(super) fn support<T>(request: &Request<T>) -> Option<Caller> {
+    let Admitted { role, person, .. } = request.extensions().get()?;
+    (*role == Some(Role::Support) || person.is_some()).then(|| Caller::of(request))
+}
+
+/// What a page of the trace has shown. All databases without a match are one object, so that a search of hundreds of
+/// them does not push older events out of the audit log.
+fn traced(database: u64, events: &[api::TraceEvent]) -> Vec<String> {
+    let ids = events.iter().flat_map(|event| [&event.mailbox_id, &event.to_mailbox_id]);
+    let mailboxes = objects(ids.collect::<BTreeSet<_>>());
+    match mailboxes.len() {
+        _ if events.is_empty() => vec!["databases without a match".to_owned()],
+        1..=TRACED_MAILBOXES_MAX => mailboxes,
+        _ => vec![format!("database {database}")],
+    }
 }
 
 /// A mailbox as the audit calls it.
@@ -139,9 +181,19 @@ impl AboutMail for api::WatchMailboxesRequest {
     }
 }
 
-impl AboutMail for api::SearchMessageTraceRequest {
-    fn objects(&self) -> Vec<String> {
-        let mailbox = objects([&self.mailbox_id]).pop();
-        vec![mailbox.unwrap_or_else(|| format!("database {}", self.database_id))]
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_of_the_trace_is_recorded_by_what_it_showed() {
+        let event = |number: u8| api::TraceEvent {
+            mailbox_id: MailboxId([number; 16]).to_string(),
+            ..api::TraceEvent::default()
+        };
+        assert_eq!(traced(16, &[]), traced(17, &[]));
+        assert_eq!(traced(16, &[event(1), event(1)]), [object(MailboxId([1; 16]))]);
+        assert_eq!(traced(16, &(1..=11).map(event).collect::<Vec<_>>()), ["database 16"]);
+        assert_eq!(traced(16, &[api::TraceEvent::default()]), ["database 16"]);
     }
 }
