@@ -79,7 +79,12 @@ async fn converse(
             Command::Logout => return login::log_out(session.connection, &tag),
             // Apart from the others, whose state is large: thousands of sessions wait here.
             Command::Idle => session.idle().await,
-            command => Box::pin(run(&mut session, &tag, command)).await,
+            command => {
+                let began = std::time::Instant::now();
+                let result = Box::pin(run(&mut session, &tag, command)).await;
+                gateway.metrics.command_durations.since(began);
+                result
+            }
         };
         gateway.metrics.commands.count(result.as_ref().map_or_else(Failure::kind, |_| "ok"));
         failure::answer(session.connection, &tag, result)?;

@@ -1,8 +1,11 @@
 //! What `/metrics` tells.
 
+use std::time::Instant;
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
@@ -16,6 +19,8 @@ pub struct Metrics {
     pub unavailable_databases: Gauge,
     pub logins: Results,
     pub commands: Results,
+    pub delivery_durations: Durations,
+    pub command_durations: Durations,
     pub certificate_ends: Gauge,
     pub client_certificate_ends: Gauge,
 }
@@ -26,6 +31,23 @@ pub struct Results(Labelled<Counter>);
 impl Results {
     pub fn count(&self, result: &'static str) {
         self.0.get_or_create(&[("result", result)]).inc();
+    }
+}
+
+/// A histogram with the buckets that nodes use.
+pub struct Durations(Histogram);
+
+impl Default for Durations {
+    fn default() -> Self {
+        Self(Histogram::new([
+            0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0,
+        ]))
+    }
+}
+
+impl Durations {
+    pub fn since(&self, began: Instant) {
+        self.0.observe(began.elapsed().as_secs_f64());
     }
 }
 
@@ -53,6 +75,16 @@ impl Metrics {
             "commands",
             "IMAP commands after login, by result",
             all.commands.0.clone(),
+        );
+        all.registry.register(
+            "delivery_duration_seconds",
+            "Time from the end of a message to its LMTP replies, in seconds",
+            all.delivery_durations.0.clone(),
+        );
+        all.registry.register(
+            "command_duration_seconds",
+            "Duration of IMAP commands after login, except IDLE, in seconds",
+            all.command_durations.0.clone(),
         );
         all.registry.register(
             "certificate_end_seconds",

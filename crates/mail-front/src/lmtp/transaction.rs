@@ -1,5 +1,7 @@
 //! One message from MAIL to its replies.
 
+use std::time::Instant;
+
 use dag_api::limits::RECIPIENTS_MAX;
 
 use super::reply::{Class, Reply};
@@ -49,8 +51,9 @@ impl<'a> Transaction<'a> {
 
     /// Returns a reply for each recipient.
     pub async fn deliver(mut self) -> Vec<Reply> {
-        let message = self.take_message().await;
+        let (began, message) = (Instant::now(), self.take_message().await);
         let results = delivery::deliver(self.gateway, &self.envelope, message).await;
+        self.gateway.metrics.delivery_durations.since(began);
         results.into_iter().map(|result| self.reply(result)).collect()
     }
 
