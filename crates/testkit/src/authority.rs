@@ -148,6 +148,16 @@ impl Authority {
         self.sign(params(name, hosts, end)?)
     }
 
+    /// One that only serves. It cannot be used to call a node, so it may list a node's address.
+    pub fn issue_for_server(
+        &self,
+        name: &str,
+        hosts: Vec<String>,
+        end: SystemTime,
+    ) -> anyhow::Result<Issued> {
+        self.sign_for(params(name, hosts, end)?, vec![ExtendedKeyUsagePurpose::ServerAuth])
+    }
+
     /// One for a caller, whose subject is any.
     pub fn issue_for_subject(&self, subject: DistinguishedName) -> anyhow::Result<Issued> {
         let mut params = params("", Vec::new(), SystemTime::now() + LONG)?;
@@ -155,12 +165,22 @@ impl Authority {
         self.sign(params)
     }
 
-    fn sign(&self, mut params: CertificateParams) -> anyhow::Result<Issued> {
+    fn sign(&self, params: CertificateParams) -> anyhow::Result<Issued> {
         // Only a node serves; all call.
         let serves =
             (!params.subject_alt_names.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth);
-        params.extended_key_usages =
-            serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect();
+        self.sign_for(
+            params,
+            serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect(),
+        )
+    }
+
+    fn sign_for(
+        &self,
+        mut params: CertificateParams,
+        purposes: Vec<ExtendedKeyUsagePurpose>,
+    ) -> anyhow::Result<Issued> {
+        params.extended_key_usages = purposes;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;

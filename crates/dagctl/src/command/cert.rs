@@ -75,6 +75,20 @@ pub enum Cert {
         #[command(flatten)]
         how: IssueArgs,
     },
+    /// Issue the certificates for a console service, holdfast-console
+    ///
+    /// NAME.pem identifies the console to the nodes. NAME-https.pem is shown to browsers and to
+    /// other consoles, and cannot be used to call a node.
+    Console {
+        /// The console's name, as used in grants and the audit log
+        name: String,
+        /// Host name or IP address under which browsers reach the console. Can be repeated
+        /// [default: no certificate for browsers, because another CA issues it]
+        #[arg(long, value_name = "HOST", value_parser = host, value_delimiter = ',')]
+        address: Vec<String>,
+        #[command(flatten)]
+        how: IssueArgs,
+    },
 }
 
 /// Options of every certificate that an authority signs.
@@ -135,6 +149,18 @@ pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
             let next = format!("dagctl access grant {}=backup", quoted(&line.name));
             (vec![line], next)
         }
+        Cert::Console { name, address, how } => {
+            let mut lines = vec![issue(Signer::Dag, &name, Vec::new(), &how)?];
+            if !address.is_empty() {
+                let file = format!("{}-https", name.trim());
+                lines.push(issue_as(Signer::Dag, &name, Some(&file), address, &how)?);
+            }
+            let next = format!(
+                "dagctl access grant {}=delegate,operator    (or: delegate,support or delegate,viewer)",
+                quoted(&lines[0].name)
+            );
+            (lines, next)
+        }
         Cert::FrontEnd { name, how } => {
             let has_own = TlsFiles::in_folder(&how.dir, CLIENTS_AUTHORITY).certificate.exists();
             let signer = if has_own { Signer::Clients } else { Signer::Dag };
@@ -191,12 +217,24 @@ fn nodes(names: &[String], file: &Path, further: &[String]) -> Result<Vec<(Strin
 }
 
 fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Result<Line> {
-    let (file, folder) = (name.trim(), &how.dir);
+    issue_as(signer, name, None, hosts, how)
+}
+
+/// With `server_file`, the certificate can only serve, and its files get that name.
+fn issue_as(
+    signer: Signer,
+    name: &str,
+    server_file: Option<&str>,
+    hosts: Vec<String>,
+    how: &IssueArgs,
+) -> Result<Line> {
+    let (subject, folder) = (name.trim(), &how.dir);
+    let file = server_file.unwrap_or(subject);
     let refused = |why: String| {
         Failure::new(Exit::Usage, format!("{file:.80?} is not a valid name.")).why(why)
     };
-    let name =
-        Name::of_subject(signer, &[file]).map_err(|why| refused(format!("that would be {why}")))?;
+    let name = Name::of_subject(signer, &[subject])
+        .map_err(|why| refused(format!("that would be {why}")))?;
     if file.contains('/') || [AUTHORITY, CLIENTS_AUTHORITY].contains(&file) {
         return Err(refused(
             "the name is used for its files, so it must not contain `/` or match the name of a CA"
@@ -227,7 +265,11 @@ fn issue(signer: Signer, name: &str, hosts: Vec<String>, how: &IssueArgs) -> Res
                  docs/tls.md)",
             ));
     }
-    authority.issue_for_hosts(file, hosts.clone(), end)?.write(folder, file)?;
+    let issued = match server_file {
+        Some(_) => authority.issue_for_server(subject, hosts.clone(), end)?,
+        None => authority.issue_for_hosts(subject, hosts.clone(), end)?,
+    };
+    issued.write(folder, file)?;
     Ok(Line { hosts, ..line(name.to_string(), folder, file, Some(end)) })
 }
 
