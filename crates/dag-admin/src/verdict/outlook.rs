@@ -1,6 +1,8 @@
 //! The four questions before a site is activated: is the other one gone, what would be missing, how long would it
 //! take, and can this one carry the load.
 
+use std::collections::BTreeSet;
+
 use dag_api::admin::v1::{DatabaseCopy, GateState, GetStatusResponse, NodeStatus};
 use serde::Serialize;
 
@@ -27,6 +29,9 @@ pub struct Outlook {
     pub duration: Answer,
     /// Can the other site carry the load? `no` or `not proven`.
     pub capacity: Answer,
+    /// The figures behind `missing` and `duration`. None if no database depends on the site alone.
+    #[serde(skip)]
+    pub loss: Option<Loss>,
 }
 
 /// The answer to one question.
@@ -60,6 +65,7 @@ impl Outlook {
             missing: missing(loss.as_ref(), site, other),
             duration: duration(loss.as_ref()),
             capacity: capacity(best, site, other),
+            loss,
         })
     }
 
@@ -151,7 +157,8 @@ fn capacity(best: &GetStatusResponse, site: &str, other: &str) -> Answer {
     let is_usable = |copy: &&DatabaseCopy| {
         sites::is_whole(copy) && usable.iter().any(|node| id(node) == copy.node_id)
     };
-    let covered: Vec<u64> = best.copies.iter().filter(is_usable).map(|it| it.database_id).collect();
+    let covered: BTreeSet<u64> =
+        best.copies.iter().filter(is_usable).map(|it| it.database_id).collect();
     let lacking = load.clone().filter(|database| !covered.contains(&database.database_id));
     let lacking: Vec<&str> = lacking.map(|database| &*database.name).collect();
     if !lacking.is_empty() {

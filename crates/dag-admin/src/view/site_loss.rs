@@ -30,6 +30,9 @@ pub struct Loss {
     pub command: String,
     /// The site is unreachable already.
     pub has_happened: bool,
+    /// For each of the databases, by id: the Unix time before which the other site has everything.
+    #[serde(skip)]
+    pub whole_until: BTreeMap<u64, u64>,
 }
 
 impl Loss {
@@ -39,20 +42,20 @@ impl Loss {
             let mut known = status.nodes.iter().filter_map(|node| node.node.as_ref());
             known.any(|node| node.node_id == copy.node_id && node.site == wanted)
         };
-        let survives = |database: u64| {
-            let mut voters =
-                status.copies.iter().filter(|copy| copy.database_id == database && copy.voter);
-            let is_elsewhere = |id| {
-                status
-                    .nodes
-                    .iter()
-                    .flat_map(|it| &it.node)
-                    .any(|it| it.node_id == id && it.site != site)
-            };
-            status.witness_logs.iter().any(|log| {
-                log.database_id == database && log.running && log.voter && is_elsewhere(log.node_id)
-            }) && voters.any(|copy| is_in(copy, to))
+        let mut copies = BTreeMap::<u64, Vec<&DatabaseCopy>>::new();
+        for copy in status.copies.iter().filter(|copy| is_in(copy, to)) {
+            copies.entry(copy.database_id).or_default().push(copy);
+        }
+        let there = |database: u64| copies.get(&database).into_iter().flatten().copied();
+        let is_elsewhere = |id| {
+            let mut known = status.nodes.iter().flat_map(|it| &it.node);
+            known.any(|it| it.node_id == id && it.site != site)
         };
+        let logs = status.witness_logs.iter();
+        let logs = logs.filter(|log| log.running && log.voter && is_elsewhere(log.node_id));
+        let witnessed: BTreeSet<u64> = logs.map(|log| log.database_id).collect();
+        let survives =
+            |database: u64| witnessed.contains(&database) && there(database).any(|it| it.voter);
         let has_happened = sites::data_nodes(status, site).all(|node| !node.reachable);
         let mounted = status.copies.iter().filter(|copy| copy.status() == CopyStatus::Mounted);
         let served: BTreeSet<u64> = mounted.map(|copy| copy.database_id).collect();
@@ -67,16 +70,19 @@ impl Loss {
         let dependent: BTreeMap<u64, &String> =
             dependent.map(|copy| (copy.database_id, &copy.database_name)).collect();
         let (mut missing, mut unknown) = (Vec::new(), Vec::new());
+        let mut times = BTreeMap::new();
         for (database, name) in dependent {
-            let others = status.copies.iter().filter(|copy| copy.database_id == database);
             let usable = |copy: &&DatabaseCopy| copy.status() != CopyStatus::ServiceDown;
-            let known = others.filter(|copy| is_in(copy, to)).filter(usable).filter_map(|copy| {
+            let known = there(database).filter(usable).filter_map(|copy| {
                 let whole = copy.whole_until.as_ref()?;
                 Some((whole.ago_ms + copy.age_ms, whole.time_ms))
             });
             match known.min() {
                 None => unknown.push(name.clone()),
-                Some((ago, time)) => missing.push((ago, name.clone(), time)),
+                Some((ago, time)) => {
+                    times.insert(database, time);
+                    missing.push((ago, name.clone(), time));
+                }
             }
         }
         let databases = missing.len();
@@ -102,6 +108,7 @@ impl Loss {
             takeover_ms: lost.takeover_ms,
             command,
             has_happened,
+            whole_until: times,
         })
     }
 
