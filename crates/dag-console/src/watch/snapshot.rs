@@ -1,0 +1,248 @@
+//! The DAG as all pages show it at one moment.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use dag_admin::admin::{Survey, Unanswered, standing};
+use dag_admin::verdict::{State, Verdict};
+use dag_admin::view::status::knows_databases;
+use dag_api::admin::v1::GetStatusResponse;
+use host_port::HostPort;
+
+use super::poll::{Answer, Contact};
+
+/// Answers whose ages differ by less than this are equally good. It keeps the choice from wavering.
+const EQUAL_MS: u64 = 2_000;
+/// A state that no node has confirmed for this long is not current, whatever else went wrong.
+const STALE: Duration = Duration::from_secs(10);
+
+/// The wall clock as Unix time.
+pub fn now_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64)
+}
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub struct Snapshot {
+    /// Changes when anything does, apart from ages, queues and progress. Never 0.
+    pub turn: u64,
+    /// It is `Unknown` unless the snapshot [is live](Self::is_live).
+    pub verdict: Arc<Verdict>,
+    /// The verdict on the last known state, while there is no current one.
+    pub last_verdict: Option<Arc<Verdict>>,
+    /// When the verdict took its state, if this console saw that happen.
+    pub since: Option<Instant>,
+    /// The nodes that respond and know the DAG.
+    pub responders: Vec<String>,
+    /// The nodes that give this console no status.
+    pub unanswered: Vec<Unanswered>,
+    /// The latest status of every node that responds, the best first.
+    pub responses: Vec<Arc<GetStatusResponse>>,
+    /// When a node last confirmed [`Self::best`], as Unix time. 0 if none has.
+    pub heard_ms: u64,
+    /// The latest lineage of this DAG that the console has seen.
+    pub newest_epoch: u64,
+    /// Whose answer is shown.
+    pub(super) source: Option<HostPort>,
+    best: Option<Arc<GetStatusResponse>>,
+    /// The ages of the confirmation and of the figures in `best` at `taken`.
+    ages: (Duration, Duration),
+    taken: Instant,
+    /// The unanswered nodes that the verdict counts.
+    missed: Vec<Unanswered>,
+}
+
+impl Snapshot {
+    /// Before any node has responded. `saved` is the last known state and its Unix time.
+    pub(super) fn at_start(saved: Option<(GetStatusResponse, u64)>) -> Self {
+        let heard_ms = saved.as_ref().map_or(0, |(_, heard_ms)| *heard_ms);
+        let age = Duration::from_millis(now_ms().saturating_sub(heard_ms));
+        let best = saved.map(|(status, _)| status);
+        let alone = |it: &GetStatusResponse| judge(vec![it.clone()], Vec::new());
+        Self {
+            turn: 1,
+            verdict: judge(Vec::new(), Vec::new()),
+            last_verdict: best.as_ref().map(alone),
+            since: None,
+            responders: Vec::new(),
+            unanswered: Vec::new(),
+            responses: Vec::new(),
+            heard_ms,
+            newest_epoch: best.as_ref().map_or(0, epoch),
+            source: None,
+            best: best.map(Arc::new),
+            ages: (age, age),
+            taken: Instant::now(),
+            missed: Vec::new(),
+        }
+    }
+
+    /// The status of the node that knows best, or the last one that any node gave. None if none ever has.
+    pub fn best(&self) -> Option<&GetStatusResponse> {
+        self.best.as_deref()
+    }
+
+    /// Whether [`Self::best`] is current, and not only the last known state.
+    pub fn is_live(&self) -> bool {
+        self.source.is_some() && self.age() < STALE
+    }
+
+    /// The time since a node last confirmed [`Self::best`].
+    pub fn age(&self) -> Duration {
+        self.ages.0 + self.taken.elapsed()
+    }
+
+    /// What to add to the ages in [`Self::best`].
+    pub fn lag_ms(&self) -> u64 {
+        (self.ages.1 + self.taken.elapsed()).as_millis() as u64
+    }
+
+    /// One status for each lineage that responds, the best first. More than one means that they conflict.
+    pub fn lineages(&self) -> Vec<&GetStatusResponse> {
+        let mut sides: Vec<&GetStatusResponse> = Vec::new();
+        for status in self.responses.iter().filter(|it| knows_databases(it)) {
+            if sides.iter().all(|it| it.dag_id == status.dag_id && it.lineage != status.lineage) {
+                sides.push(status);
+            }
+        }
+        sides
+    }
+
+    /// Whether the nodes that respond are behind a site activation that this console has seen.
+    pub fn is_outdated(&self) -> bool {
+        self.best().is_some_and(|best| epoch(best) < self.newest_epoch)
+    }
+
+    /// The snapshot that follows this one.
+    pub(super) fn next(&self, contacts: &[Contact], now: Instant) -> Self {
+        let mut answers: Vec<(&Contact, &Answer)> =
+            contacts.iter().filter_map(|it| Some((it, it.answer.as_ref()?))).collect();
+        if let Some(best) = self.choose(&answers, now) {
+            answers[..=best].rotate_right(1);
+        }
+        let responses: Vec<_> = answers.iter().map(|(_, it)| it.status.clone()).collect();
+        let silent = |it: &Contact| {
+            Some(Unanswered { node: it.node.name.clone(), why: it.failure.clone()? })
+        };
+        let missed: Vec<_> =
+            contacts.iter().filter(|it| it.is_expected).filter_map(silent).collect();
+        let is_same = missed == self.missed
+            && responses.iter().map(Arc::as_ptr).eq(self.responses.iter().map(Arc::as_ptr));
+        let verdict = match is_same {
+            true => self.verdict.clone(),
+            false => judge(evidence(&responses), missed.clone()),
+        };
+        let mut next = Self {
+            verdict,
+            responders: responders(&responses),
+            unanswered: contacts.iter().filter_map(silent).collect(),
+            responses,
+            missed,
+            source: None,
+            ..self.clone()
+        };
+        let mut hasher = DefaultHasher::new();
+        match answers.first().filter(|(_, it)| knows_databases(&it.status)) {
+            Some((contact, answer)) => {
+                next.adopt(contact, answer, now);
+                (answer.digest, answer.status.warnings.len()).hash(&mut hasher);
+            }
+            None if self.source.is_some() => next.last_verdict = Some(self.verdict.clone()),
+            None => {}
+        }
+        if next.verdict.state != self.verdict.state {
+            // What was found when contact began may have been so for long.
+            next.since = self.source.is_some().then_some(now);
+        }
+        (next.verdict.state as u8, &next.responders, next.unanswered.len()).hash(&mut hasher);
+        next.turn = hasher.finish().max(2);
+        next
+    }
+
+    fn adopt(&mut self, contact: &Contact, answer: &Answer, now: Instant) {
+        let is_same_dag = self.best().is_some_and(|best| best.dag_id == answer.status.dag_id);
+        let seen = if is_same_dag { self.newest_epoch } else { 0 };
+        self.newest_epoch = seen.max(epoch(&answer.status));
+        (self.source, self.best) = (Some(contact.node.admin.clone()), Some(answer.status.clone()));
+        (self.ages, self.taken) = ((now - answer.confirmed, now - answer.fetched), now);
+        self.heard_ms = now_ms().saturating_sub(self.ages.0.as_millis() as u64);
+        self.last_verdict = None;
+    }
+
+    /// The best answer by `standing`. Of those that are about as young, the control leader's counts, because it
+    /// knows first, and then the one that is shown already.
+    fn choose(&self, answers: &[(&Contact, &Answer)], now: Instant) -> Option<usize> {
+        let class = |answer: &Answer| {
+            let (is_member, has_started, epoch, _) = standing(&answer.status);
+            let is_ours = self.best().is_some_and(|best| best.dag_id == answer.status.dag_id);
+            (knows_databases(&answer.status), is_ours, is_member, has_started, epoch)
+        };
+        let age = |answer: &Answer| {
+            answer.leader_age_ms.saturating_add((now - answer.confirmed).as_millis() as u64)
+        };
+        let top = answers.iter().map(|(_, it)| class(it)).max()?;
+        let equals = answers.iter().enumerate().filter(|(_, (_, it))| class(it) == top);
+        let youngest = equals.clone().map(|(_, (_, it))| age(it)).min()?;
+        let good = equals.filter(|(_, (_, it))| age(it) - youngest < EQUAL_MS);
+        let rank = |(_, (contact, answer)): &(usize, &(&Contact, &Answer))| {
+            let leader = answer.status.control.as_ref().map(|control| control.leader_node);
+            let leads = leader.is_some() && leader == contact.node.id;
+            // The witness holds no copies, and knows the least about them.
+            let counts = answer.status.databases.iter().any(|it| it.mailboxes > 0);
+            (counts, leads, self.source.as_ref() == Some(&contact.node.admin))
+        };
+        good.rev().max_by_key(rank).map(|(at, _)| at)
+    }
+}
+
+fn epoch(status: &GetStatusResponse) -> u64 {
+    status.lineage.as_ref().map_or(0, |lineage| lineage.epoch)
+}
+
+fn responders(responses: &[Arc<GetStatusResponse>]) -> Vec<String> {
+    let knowing = responses.iter().filter(|it| knows_databases(it));
+    let ours = knowing.filter(|it| it.dag_id == responses[0].dag_id);
+    let mut names: Vec<_> = ours.flat_map(|it| &it.answered_by).map(|it| it.name.clone()).collect();
+    names.sort();
+    names.dedup();
+    names
+}
+
+/// What the verdict reads: all of the best response, and of the others whom they reach and what they serve.
+fn evidence(responses: &[Arc<GetStatusResponse>]) -> Vec<GetStatusResponse> {
+    let Some((best, others)) = responses.split_first() else { return Vec::new() };
+    let brief = |it: &Arc<GetStatusResponse>| GetStatusResponse {
+        answered_by: it.answered_by.clone(),
+        state: it.state,
+        starting: it.starting,
+        // A member without any copy counts as starting.
+        copies: it.copies.iter().take(1).cloned().collect(),
+        dag_id: it.dag_id.clone(),
+        lineage: it.lineage.clone(),
+        nodes: it.nodes.clone(),
+        gates: it.gates.clone(),
+        databases: if it.lineage == best.lineage { Vec::new() } else { it.databases.clone() },
+        ..GetStatusResponse::default()
+    };
+    std::iter::once(GetStatusResponse::clone(best)).chain(others.iter().map(brief)).collect()
+}
+
+/// The verdict of `dagctl status`, in which the console takes the place of the command.
+fn judge(responses: Vec<GetStatusResponse>, unanswered: Vec<Unanswered>) -> Arc<Verdict> {
+    let is_alone = responses.is_empty();
+    let mut verdict = Verdict::of(&Survey { responses, unanswered });
+    verdict.summary = verdict.summary.replace("this command", "this console");
+    verdict.action.advice = verdict.action.advice.replace("check --nodes", "check the addresses");
+    if verdict.state == State::Unknown && is_alone {
+        "no node responds; this console may be the one that is cut off"
+            .clone_into(&mut verdict.summary);
+        "open the console of another site, or run `dagctl status` on a node"
+            .clone_into(&mut verdict.action.advice);
+    }
+    Arc::new(verdict)
+}
+
+#[cfg(test)]
+#[path = "snapshot_test.rs"]
+mod tests;
