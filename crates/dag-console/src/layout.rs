@@ -1,0 +1,197 @@
+//! What all pages have in common: the frame of `base.html`, states, words and the files in `assets`.
+//!
+//! A page is a template with a field `frame: Frame` that extends `base.html` and fills the block `content`. The
+//! classes are listed at the top of `assets/console.css`.
+//!
+//! To keep parts of a page current, call [`Frame::live`] and give each part an `id` and the attribute `data-live`.
+//! The script then requests the page each second, and the frame leaves out what never changes. Give rows that can
+//! change places an `id` too. A page that is the same for many readers goes through [`Fragments::serve`].
+
+pub mod assets;
+mod fragments;
+mod mark;
+pub mod words;
+
+use dag_admin::verdict::State;
+
+pub use fragments::Fragments;
+pub use mark::{Icon, Mark, Tone};
+
+use crate::watch::{Snapshot, now_ms};
+use crate::web::{Visit, link, printable};
+
+/// The header of the script's requests. Its value is the [turn](Snapshot::turn) that the page shows.
+const LIVE_HEADER: &str = "holdfast-live";
+
+/// The sections: name, path, and the method of the API that a reader needs.
+const SECTIONS: [(&str, &str, &str); 7] = [
+    ("Overview", "/", "GetStatus"),
+    ("Databases", "/databases", "GetStatus"),
+    ("Operations", "/operations", "ListOperations"),
+    ("Timeline", "/timeline", "ListEvents"),
+    ("Graphs", "/graphs", "GetCounters"),
+    ("Mailboxes", "/mailboxes", "SearchMessageTrace"),
+    ("Readiness", "/readiness", "LintDag"),
+];
+
+/// What `base.html` shows around a page.
+#[derive(Debug, Default)]
+pub struct Frame {
+    pub title: String,
+    /// Only the parts that change are needed.
+    pub is_fragment: bool,
+    pub reader: Option<Reader>,
+    pub source: Option<Source>,
+    /// What the script requests.
+    pub poll: Option<String>,
+    /// Set if such a request is held until something changes.
+    pub turn: Option<u64>,
+    /// The page's own address.
+    address: String,
+}
+
+/// Who is signed in.
+#[derive(Debug)]
+pub struct Reader {
+    pub name: String,
+    pub roles: String,
+    pub tabs: Vec<Tab>,
+    pub may_search: bool,
+    pub may_sign_out: bool,
+}
+
+#[derive(Debug)]
+pub struct Tab {
+    pub name: &'static str,
+    pub path: &'static str,
+    pub is_current: bool,
+}
+
+/// The line that says where the page's facts come from, and how old they are.
+#[derive(Debug)]
+pub struct Source {
+    /// None on the overview, which shows it in full.
+    pub verdict: Option<Mark>,
+    pub dag: String,
+    pub seen: String,
+    pub place: String,
+    pub day: String,
+    pub clock: String,
+    /// Why the page may not show the present: a headline and an explanation.
+    pub doubt: Option<(&'static str, String)>,
+}
+
+impl Frame {
+    /// For somebody who may not have signed in. It tells nothing about the DAG.
+    pub fn bare(title: &str) -> Self {
+        Self { title: format!("{} · Holdfast", printable(title)), ..Self::default() }
+    }
+
+    /// The section in the navigation follows from the path.
+    pub fn new(visit: &Visit, title: &str) -> Self {
+        Self::showing(visit, title, &visit.console.watch.current())
+    }
+
+    /// The same for a page that shows this snapshot.
+    pub fn showing(visit: &Visit, title: &str, snapshot: &Snapshot) -> Self {
+        let place = match visit.console.is_personal() {
+            true => "Personal console".to_owned(),
+            false => printable(&visit.console.name),
+        };
+        let is_fragment = visit.headers.contains_key(LIVE_HEADER);
+        let query = if visit.raw_query.is_empty() { "" } else { "?" };
+        Self {
+            is_fragment,
+            // A fragment is shared by its readers, so it must not name one.
+            reader: (!is_fragment).then(|| Reader::of(visit)),
+            address: link(&format!("{}{query}{}", visit.path, visit.raw_query)),
+            ..Self::about(snapshot, title, place, visit.path == "/")
+        }
+    }
+
+    /// The frame without a reader.
+    pub fn about(snapshot: &Snapshot, title: &str, place: String, is_overview: bool) -> Self {
+        let source = Source::of(snapshot, place, is_overview);
+        let title = format!("{} · {} · Holdfast", printable(title), source.dag);
+        Self { title, source: Some(source), ..Self::default() }
+    }
+
+    /// Has the script keep the page current, by requesting its own address. Only for pages that GET returns.
+    pub fn live(self) -> Self {
+        Self { poll: Some(self.address.clone()), ..self }
+    }
+}
+
+impl Reader {
+    fn of(visit: &Visit) -> Self {
+        let person = &visit.person;
+        let current = match visit.path.split('/').nth(1).unwrap_or_default() {
+            "nodes" => "databases",
+            "plan" => "operations",
+            first => first,
+        };
+        let allowed = SECTIONS.into_iter().filter(|(.., method)| person.may(method));
+        let tab = |(name, path, _): (_, &'static str, _)| Tab {
+            name,
+            path,
+            is_current: &path[1..] == current,
+        };
+        Self {
+            name: printable(&person.name),
+            roles: person.roles.to_string().replace(',', ", "),
+            tabs: allowed.map(tab).collect(),
+            may_search: person.may("SearchMessageTrace") && current != "mailboxes",
+            may_sign_out: person.has_session,
+        }
+    }
+}
+
+impl Source {
+    fn of(snapshot: &Snapshot, place: String, is_overview: bool) -> Self {
+        let (now, ago) = (now_ms(), words::ago(snapshot.age().as_millis() as u64));
+        let best = snapshot.best();
+        let by = best.and_then(|it| it.answered_by.as_ref()).map_or("", |node| &node.name);
+        let seen = match best {
+            Some(_) if snapshot.is_live() => {
+                format!("as seen by {}, {ago}", words::listed(&snapshot.responders))
+            }
+            Some(_) => format!("as last seen by {by}, {ago}"),
+            None => "has not been seen by this console yet".to_owned(),
+        };
+        let doubt = if snapshot.is_live() {
+            let why = "The nodes that respond have missed a site activation. The activated site \
+                       may be serving without this console seeing it.";
+            snapshot.is_outdated().then(|| ("This view is out of date.", why.to_owned()))
+        } else {
+            let known = match best {
+                Some(_) => {
+                    let when = words::moment(snapshot.heard_ms);
+                    format!("The last known state is from {by}, at {when} UTC ({ago}).")
+                }
+                None => "This console has no earlier state to show.".to_owned(),
+            };
+            (!is_overview).then_some(("No node reports the state of the DAG.", known))
+        };
+        Self {
+            verdict: (!is_overview).then(|| verdict_mark(snapshot.verdict.state)),
+            dag: best.map_or_else(|| "The DAG".to_owned(), |best| printable(&best.dag_name)),
+            seen,
+            place,
+            day: words::format(now, "%A"),
+            clock: words::format(now, "%H:%M:%S"),
+            doubt,
+        }
+    }
+}
+
+/// The verdict in a word and a shape.
+pub fn verdict_mark(state: State) -> Mark {
+    match state {
+        State::Unknown => Icon::UNKNOWN.with("Unknown"),
+        State::Forked => Icon::STOP.with("Forked"),
+        State::Outage => Icon::STOP.with("Outage"),
+        State::Issue => Icon::WARN.with("Issue"),
+        State::AtRisk => Icon::WARN.with("At risk"),
+        State::Well => Icon::OK.with("Well"),
+    }
+}

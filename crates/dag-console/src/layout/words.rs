@@ -1,0 +1,122 @@
+//! Numbers, times and sentences as pages show them. All times are in UTC.
+
+use askama::Template;
+
+use crate::watch::now_ms;
+use crate::web::Markup;
+
+/// A number with its thousands apart: `12,300`.
+pub fn count(number: u64) -> String {
+    match number {
+        0..1_000 => number.to_string(),
+        _ => format!("{},{:03}", count(number / 1_000), number % 1_000),
+    }
+}
+
+/// A number with its noun: `1 database`, `12 databases`.
+pub fn counted(number: u64, one: &str, several: &str) -> String {
+    format!("{} {}", count(number), if number == 1 { one } else { several })
+}
+
+/// A span in its largest unit that makes at least two: `7 s`, `6 min`, `3 days`.
+pub fn span(millis: u64) -> String {
+    match millis / 1_000 {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", count(seconds / 86_400)),
+    }
+}
+
+/// The age of a fact. It is rounded up to a second, so that nothing seems younger than it is.
+pub fn ago(millis: u64) -> String {
+    format!("{} ago", span(millis.max(1_000)))
+}
+
+/// A Unix time in the notation of `strftime`.
+pub fn format(millis: u64, pattern: &str) -> String {
+    let time = i64::try_from(millis).ok().and_then(|it| jiff::Timestamp::from_millisecond(it).ok());
+    time.map_or_else(|| "an unknown time".to_owned(), |time| time.strftime(pattern).to_string())
+}
+
+/// A Unix time, with its date unless that is today: `09:41:05`, `2 Dec 2026, 09:41:05`.
+pub fn moment(millis: u64) -> String {
+    const DAY_MS: u64 = 86_400_000;
+    let is_today = millis / DAY_MS == now_ms() / DAY_MS;
+    format(millis, if is_today { "%H:%M:%S" } else { "%-d %b %Y, %H:%M:%S" })
+}
+
+/// `a, b and c`; of a long list, the first few and the number of the others.
+pub fn listed(names: &[impl AsRef<str>]) -> String {
+    let mut shown: Vec<String> = names.iter().take(6).map(|it| it.as_ref().to_owned()).collect();
+    if names.len() > 6 {
+        shown[5] = format!("{} more", names.len() - 5);
+    }
+    match shown.split_last() {
+        Some((last, [])) => last.clone(),
+        Some((last, before)) => format!("{} and {last}", before.join(", ")),
+        None => String::new(),
+    }
+}
+
+/// Makes a sentence of a clause that a node or `dag-admin` worded. A first word that is a name, by `is_name` or by
+/// its look, keeps its spelling.
+pub fn sentence(clause: &str, is_name: impl Fn(&str) -> bool) -> String {
+    let mut text = clause.trim().to_owned();
+    let first = text.split([' ', ',', ':', ';']).next().unwrap_or_default();
+    if !first.is_empty() && first.bytes().all(|it| it.is_ascii_lowercase()) && !is_name(first) {
+        text[..1].make_ascii_uppercase();
+    }
+    if !text.is_empty() && !text.ends_with(['.', '?', '!']) {
+        text.push('.');
+    }
+    text
+}
+
+/// Text in which commands stand between backticks, with those as `<code>`. Everything is escaped.
+pub fn prose(text: &str) -> Markup {
+    #[derive(Template)]
+    #[template(
+        ext = "html",
+        source = "{% for part in parts %}{% if loop.index0 % 2 == 1 %}<code>{{ part }}</code>\
+                  {% else %}{{ part }}{% endif %}{% endfor %}"
+    )]
+    struct Prose<'a> {
+        parts: Vec<&'a str>,
+    }
+    let text = crate::web::printable(text);
+    let is_paired = text.matches('`').count().is_multiple_of(2);
+    let parts = if is_paired { text.split('`').collect() } else { vec![&*text] };
+    Markup::of(&Prose { parts }).expect("strings can be written to a string")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_read_as_people_write_them() {
+        assert_eq!([count(999), count(1_005), count(12_300_040)], ["999", "1,005", "12,300,040"]);
+        assert_eq!([ago(0), ago(119_999), ago(120_000)], ["1 s ago", "119 s ago", "2 min ago"]);
+        assert_eq!(span(3 * 86_400_000), "3 days");
+        assert_eq!(moment(1_764_668_465_000), "2 Dec 2025, 09:41:05");
+        assert_eq!(moment(u64::MAX), "an unknown time");
+        assert_eq!(listed(&["a", "b", "c", "d", "e", "f", "g"]), "a, b, c, d, e and 2 more");
+    }
+
+    #[test]
+    fn a_sentence_does_not_respell_a_name() {
+        let sentence = |clause| sentence(clause, |word| word == "alpha");
+        assert_eq!(sentence("site alpha is unreachable"), "Site alpha is unreachable.");
+        assert_eq!(sentence("alpha was declared lost"), "alpha was declared lost.");
+        assert_eq!(sentence("a1 responds."), "a1 responds.");
+        assert_eq!([sentence("émile"), sentence("")], ["émile.", ""]);
+    }
+
+    #[test]
+    fn only_backticks_become_markup() {
+        let shown = prose("run `a <b>`, <i>\x07").to_string();
+        assert_eq!(shown, r"run <code>a &#60;b&#62;</code>, &#60;i&#62;\x07");
+        assert_eq!(prose("one ` alone").to_string(), "one ` alone");
+    }
+}
