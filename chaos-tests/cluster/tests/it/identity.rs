@@ -31,6 +31,19 @@ async fn a_definition_with_a_key_that_nobody_knows_is_refused_and_named() -> any
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn simultaneous_commands_create_one_dag() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("three-node").up().await?;
+    let start = |_| cluster.command(["dag", "create"]).spawn();
+    for mut command in (0..8).map(start).collect::<Result<Vec<_>, _>>()? {
+        command.wait()?;
+    }
+    let created = cluster.dagctl(["dag", "create"])?;
+    ensure!(created.contains("already exists: 3 nodes"), "{created}");
+    Ok(())
+}
+
 /// Rewrites one node's settings.
 fn rewrite(cluster: &ScratchCluster, node: &str, from: &str, to: &str) -> anyhow::Result<()> {
     let file = &cluster.node(node)?.settings;

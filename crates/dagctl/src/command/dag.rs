@@ -477,9 +477,13 @@ impl Creation<'_> {
             definition: Some(definition.clone()),
             definition_digest: digest.to_vec().into(),
         };
-        let answers = self
-            .round("Cannot prepare the nodes; no DAG exists yet.", &request, Client::prepare_dag)
-            .await?;
+        // A node accepts one DAG id only. Asking one node first keeps two simultaneous commands from each claiming
+        // some of the nodes, after which neither could continue.
+        let what = "Cannot prepare the nodes; no DAG exists yet.";
+        let members = self.members.iter().copied().min_by_key(|node| &node.name);
+        let first = Creation { members: members.into_iter().collect(), ..*self };
+        first.round(what, &request, Client::prepare_dag).await?;
+        let answers = self.round(what, &request, Client::prepare_dag).await?;
         let founder = |answer: dag_api::admin::v1::PrepareDagResponse| {
             let node = answer.node?;
             Some(FoundingMember { node_id: node.node_id, store_id: node.store_id })
