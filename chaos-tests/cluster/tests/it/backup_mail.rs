@@ -111,6 +111,8 @@ async fn mass_deletion() -> anyhow::Result<()> {
     let plan = run("--plan", 10)?;
     ensure!(column(&plan["mailboxes"], "missing") == json!([4, 3, 0]), "{plan:#}");
     ensure!(plan["moved"] == 1 && listed(&front, BOB, "INBOX")? == ["afterwards"], "{plan:#}");
+    let aside = run("--to Restored --plan", 10)?;
+    ensure!(aside["moved"] == 1 && aside["missing"] == plan["missing"], "{aside:#}");
 
     // A full mailbox and a deleted one are reported, and hold up nobody else.
     ask::json(&front.cluster, &format!("mailbox set-quota {BOB} --messages 2"))?;

@@ -274,13 +274,19 @@ pub async fn plan(
             present.insert(folder.folder_id.as_str(), Present::new(&listed));
         }
     }
+    let in_place = Wish { to: None, ..wish.clone() };
     let mut plan = Plan { folders: Vec::new(), moved: 0, again: wish.again };
     for (Original { folder, path, messages }, (to, target)) in originals.into_iter().zip(goals) {
         let in_snapshot = messages.len();
-        let wanted = match target.and_then(|it| present.get_mut(it.folder_id.as_str())) {
-            Some(there) => there.missing(messages),
-            None => messages,
-        };
+        // A message that never left its folder is there, even if the missing ones go elsewhere.
+        let (_, own) = goal(&in_place, &folder, &path, &ours, same_mailbox);
+        let own = own.filter(|_| scope == Scope::Mailbox && wish.to.is_some());
+        let mut wanted = messages;
+        for place in [own, target].into_iter().flatten() {
+            if let Some(there) = present.get_mut(place.folder_id.as_str()) {
+                wanted = there.missing(wanted);
+            }
+        }
         plan.folders.push(FolderPlan {
             from: path,
             to,

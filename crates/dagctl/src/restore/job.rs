@@ -141,6 +141,7 @@ fn note(
     report: &mut Report,
 ) -> Result {
     report.was_rejected |= matches!(result, Err(Fault::Rejected(_)));
+    report.found_damage |= matches!(result, Err(Fault::Damaged(_)));
     match result {
         Ok(Restored { held_messages, emptied_because, warnings }) => {
             progress.finish_mailbox();

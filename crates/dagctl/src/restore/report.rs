@@ -50,6 +50,9 @@ pub struct Report {
     /// A node has rejected a mailbox, of which it may keep rows for a rerun.
     #[serde(skip)]
     pub was_rejected: bool,
+    /// A mailbox has failed because its backup is damaged.
+    #[serde(skip)]
+    pub found_damage: bool,
 }
 
 /// The mailboxes that go into one database.
@@ -172,13 +175,14 @@ impl Report {
             return Ok(());
         }
         let what = format!("{} could not be restored.", count(self.failed.len() as u64));
-        let failure = Failure { why: lines(&self.failed), ..Failure::new(Exit::Failed, what) };
-        Err(failure
-            .why(
-                "if a mailbox's backup is damaged, restore it from another point with `dagctl \
+        let mut failure = Failure { why: lines(&self.failed), ..Failure::new(Exit::Failed, what) };
+        if self.found_damage {
+            failure = failure.why(
+                "restore a mailbox whose backup is damaged from another point with `dagctl \
                  mailbox restore ADDRESS --from-backup --at TIME`, or add --empty-if-damaged",
-            )
-            .next(applying_command()))
+            );
+        }
+        Err(failure.next(applying_command()))
     }
 
     fn plan(&self) -> String {
