@@ -56,6 +56,8 @@ pub async fn serve(context: Arc<Context>, mirror: &Mirror, recorded: Saved) -> a
             biased;
             Some(ended) = upkeep.join_next() => return ended?,
             () = sleep_until(started + pause) => {}
+            // If it waited for the next interval, the next capture would have more to read, and be late too.
+            ended = rounds.late_capture() => ended?,
         }
     }
 }

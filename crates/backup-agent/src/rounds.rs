@@ -97,6 +97,17 @@ impl<'a> Rounds<'a> {
         !self.running.is_empty()
     }
 
+    /// Waits until a capture that was too slow for its round has succeeded. This may be cancelled at any time.
+    pub async fn late_capture(&mut self) -> anyhow::Result<()> {
+        while let Some(ended) = self.running.join_next().await {
+            self.end_capture(ended?)?;
+            if !self.finished.is_empty() {
+                return Ok(());
+            }
+        }
+        std::future::pending().await
+    }
+
     /// Takes one round, which waits for its captures for `patience`, or without one until all have ended.
     pub async fn take(&mut self, patience: Option<Duration>) -> anyhow::Result<()> {
         let context = self.context.clone();

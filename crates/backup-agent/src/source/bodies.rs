@@ -10,6 +10,7 @@ use dag_api::admin::v1::{BodyChunk, ReadBodiesResponse};
 use dag_types::{DatabaseId, NodeId};
 use mailbox::keys::BodyDigest;
 use mailbox::limits::MESSAGE_BYTES;
+use tokio::task::JoinSet;
 
 use super::{Source, View};
 
@@ -31,6 +32,8 @@ pub struct Bodies<'a> {
     chunks: VecDeque<BodyChunk>,
     /// The start of the first wanted body.
     partial: BytesMut,
+    /// The request for the page after `chunks`, so that the node reads while the agent packs.
+    next_page: JoinSet<anyhow::Result<ReadBodiesResponse>>,
 }
 
 impl<'a> Bodies<'a> {
@@ -52,6 +55,7 @@ impl<'a> Bodies<'a> {
             corrupt: Vec::new(),
             chunks: VecDeque::new(),
             partial: BytesMut::new(),
+            next_page: JoinSet::new(),
         }
     }
 
@@ -109,12 +113,16 @@ impl<'a> Bodies<'a> {
     async fn read(&mut self) -> anyhow::Result<ReadBodiesResponse> {
         let mut failures = Vec::new();
         loop {
-            if let Some(view) = &self.view {
-                let hashes = self.wanted.iter().take(BATCH).map(|it| Bytes::copy_from_slice(it));
-                match view.bodies(hashes.collect(), self.partial.len() as u64).await {
+            if let Some(view) = self.view.clone() {
+                let page = match self.next_page.join_next().await {
+                    Some(page) => page?,
+                    None => view.bodies(self.batch(0), self.partial.len() as u64).await,
+                };
+                match page {
                     Ok(page) if page.chunks.is_empty() => bail!("the node sent no body"),
                     Ok(page) => {
                         self.untried = self.source.copies(self.database).into();
+                        self.request_after(&page, view).await;
                         return Ok(page);
                     }
                     Err(error) => failures.push(format!("{error:#}")),
@@ -130,6 +138,19 @@ impl<'a> Bodies<'a> {
                 Ok(view) => self.view = Some(view),
                 Err(error) => failures.push(format!("{error:#}")),
             }
+        }
+    }
+
+    fn batch(&self, skipped: usize) -> Vec<Bytes> {
+        self.wanted.iter().skip(skipped).take(BATCH).map(|it| Bytes::copy_from_slice(it)).collect()
+    }
+
+    async fn request_after(&mut self, page: &ReadBodiesResponse, view: Arc<dyn View>) {
+        let (hashes, offset) = (self.batch(page.finished as usize), page.next_offset);
+        if !hashes.is_empty() {
+            self.next_page.spawn(async move { view.bodies(hashes, offset).await });
+            // Packing a page never waits, so the request has to leave first.
+            tokio::task::yield_now().await;
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use active_manager::directory::MailboxRecord as Listed;
 use anyhow::{Context as _, ensure};
@@ -41,6 +42,8 @@ pub struct State {
     /// No cursor from before this restart is accepted.
     pub restarts: u64,
     pub down: BTreeSet<DatabaseId>,
+    /// The time that DB1 needs for a token.
+    pub delay: Duration,
     /// This node sends bodies with wrong content.
     pub rotten: Option<NodeId>,
     /// The journal leaves out the rows of this mailbox.
@@ -163,7 +166,9 @@ impl Source for Dag {
             database_id: database.0,
             ..BackupToken::default()
         };
-        ready(self.reach(database).map(|()| token)).boxed()
+        let delay = if database == DB1 { self.state().delay } else { Duration::ZERO };
+        let token = self.reach(database).map(|()| token);
+        tokio::time::sleep(delay).map(|()| token).boxed()
     }
 
     fn copies(&self, _: DatabaseId) -> Vec<NodeId> {

@@ -65,6 +65,19 @@ async fn a_running_agent_does_not_take_its_own_unconfirmed_upload_for_another_ag
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_capture_that_misses_its_round_does_not_wait_for_the_next_interval() -> Result<()> {
+    let world = World::new().await?;
+    world.once().await?;
+    world.dag.deliver("ann", "late");
+    let interval = world.settings.interval;
+    world.dag.state().delay = interval * 6 / 10;
+    let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
+    let serving = crate::agent::serve(context, &mirror, saved);
+    ensure!(tokio::time::timeout(interval * 9 / 10, serving).await.is_err());
+    world.expect("ann", &["first", "second", "late"]).await
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_backup_resumes_wherever_an_upload_failed() -> Result<()> {
     for prefix in ["segments/", "dag/", "bases/"] {
         for fault in [Fault::Fail(ErrorKind::Full), Fault::LoseResponse] {

@@ -83,12 +83,12 @@ async fn compare(
 ) -> anyhow::Result<()> {
     let length = INTERVAL * run.scaled(2) as u32;
     let (mut cpu, mut ages) = ([Vec::new(), Vec::new()], Vec::new());
-    let (mut rates, mut is_running) = (Vec::new(), false);
+    let (mut rates, mut starts, mut is_running) = (Vec::new(), Vec::new(), false);
     sleep(Duration::from_secs(2)).await;
     for place in (0..run.rounds(2)).flat_map(|round| turns(round, 2)) {
         let wants_agent = place == 0;
         match (wants_agent, is_running) {
-            (true, false) => warm_up(agent).await?,
+            (true, false) => starts.push(warm_up(agent).await?),
             (false, true) => agent.kill(),
             _ => {}
         }
@@ -105,6 +105,7 @@ async fn compare(
         rates.push(rate);
     }
     run.series(&format!("Messages a second that the nodes accepted, of {PER_SECOND}"), rates)?;
+    run.series("Seconds from a start of the agent until it has caught up", starts)?;
     let name = "Node CPU per delivery: with the agent / without";
     run.ratio(Ratio::of_rounds(name, "us", cpu)?.target(1.15, 1.05))?;
     run.ratio(within("Age of the newest restore point, p99", "s", p99(ages), 30.0, 20.0)?)?;
@@ -127,11 +128,17 @@ async fn compare(
     run.ratio(within("The same across a failover", "s", p99(ages), 60.0, 30.0)?)
 }
 
-/// Starts the agent, and lets it finish the round that follows its catching up.
-async fn warm_up(agent: &mut Agent) -> anyhow::Result<()> {
-    timeout(HOPELESS, agent.start()).await.context("the agent has not caught up")??;
-    sleep(INTERVAL).await;
-    Ok(())
+/// Starts the agent, and waits until it has caught up with the mail that arrived without it. Returns the seconds.
+async fn warm_up(agent: &mut Agent) -> anyhow::Result<f64> {
+    let begin = Instant::now();
+    let caught_up = async {
+        agent.start().await?;
+        while agent.age().await? > INTERVAL.as_secs_f64() / 2.0 {
+            sleep(SAMPLE_EVERY).await;
+        }
+        Ok(begin.elapsed().as_secs_f64())
+    };
+    timeout(HOPELESS, caught_up).await.context("the agent has not caught up")?
 }
 
 async fn sample(agent: &Agent, length: Duration) -> anyhow::Result<Vec<f64>> {
