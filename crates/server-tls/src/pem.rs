@@ -5,7 +5,11 @@ use std::time::Duration;
 
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use x509_cert::der::Decode as _;
+use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::der::{self, Any, Decode as _, Tag, Tagged as _};
+use x509_cert::ext::pkix::name::DirectoryString;
+
+const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
 /// A file's text, and what was parsed from it.
 pub type Loaded<T> = (Vec<u8>, T);
@@ -48,4 +52,35 @@ pub fn expiry(certificate: &CertificateDer<'_>) -> Result<Duration, String> {
     let certificate = x509_cert::Certificate::from_der(certificate)
         .map_err(|error| format!("holds no certificate that can be read: {error}"))?;
     Ok(certificate.tbs_certificate().validity().not_after.to_unix_duration())
+}
+
+/// Returns the common names of a certificate's subject, or nothing if one of them cannot be read as text.
+pub fn common_names(certificate: &CertificateDer<'_>) -> Option<Vec<String>> {
+    let certificate = x509_cert::Certificate::from_der(certificate).ok()?;
+    let fields = certificate.tbs_certificate().subject().iter();
+    fields.filter(|field| field.oid == COMMON_NAME).map(|field| text(&field.value).ok()).collect()
+}
+
+/// Older authorities write letters beyond ASCII as a T61String, which OpenSSL reads as Latin-1.
+fn text(value: &Any) -> der::Result<String> {
+    match value.tag() {
+        Tag::TeletexString => Ok(value.value().iter().copied().map(char::from).collect()),
+        _ => DirectoryString::try_from(value).map(String::from),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_the_same_in_each_encoding() {
+        for (tag, bytes) in [
+            (Tag::Utf8String, "jörg".as_bytes()),
+            (Tag::TeletexString, b"j\xf6rg"),
+            (Tag::BmpString, b"\0j\0\xf6\0r\0g"),
+        ] {
+            assert_eq!(text(&Any::new(tag, bytes).unwrap()).unwrap(), "jörg", "{tag}");
+        }
+    }
 }

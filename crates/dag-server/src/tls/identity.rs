@@ -9,14 +9,11 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_cert::Certificate;
-use x509_cert::der::oid::ObjectIdentifier;
-use x509_cert::der::{self, Any, Decode as _, Tag, Tagged as _};
+use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::SubjectAltName;
-use x509_cert::ext::pkix::name::{DirectoryString, GeneralName};
+use x509_cert::ext::pkix::name::GeneralName;
 
 use super::files::{Files, end_of};
-
-const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
 /// The caller that showed this chain, from `address` to `own`. One that no authority signed is anonymous.
 pub fn identity(
@@ -36,27 +33,16 @@ pub fn identity(
         return Identity { name: Err(Nameless::Missing), ..anonymous };
     };
     Identity {
-        name: name(&certificate, signer),
+        name: name(&chain[0], signer),
         hosts: if signer == Signer::Dag { hosts(&certificate) } else { Vec::new() },
         ends: end_of(&chain[0]).ok(),
         ..anonymous
     }
 }
 
-fn name(certificate: &Certificate, signer: Signer) -> Result<Name, Nameless> {
-    let fields =
-        certificate.tbs_certificate().subject().iter().filter(|field| field.oid == COMMON_NAME);
-    let names = fields.map(|field| text(&field.value));
-    let names: Vec<String> = names.collect::<Result<_, _>>().map_err(|_| Nameless::Unprintable)?;
+fn name(certificate: &CertificateDer<'_>, signer: Signer) -> Result<Name, Nameless> {
+    let names = server_tls::pem::common_names(certificate).ok_or(Nameless::Unprintable)?;
     Name::of_subject(signer, &names)
-}
-
-/// Older authorities write letters beyond ASCII as a T61String, which OpenSSL reads as Latin-1.
-fn text(value: &Any) -> der::Result<String> {
-    match value.tag() {
-        Tag::TeletexString => Ok(value.value().iter().copied().map(char::from).collect()),
-        _ => DirectoryString::try_from(value).map(String::from),
-    }
 }
 
 fn hosts(certificate: &Certificate) -> Vec<String> {
@@ -120,21 +106,5 @@ impl ClientCertVerifier for AnyoneVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_verify_schemes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_is_the_same_in_each_encoding() {
-        for (tag, bytes) in [
-            (Tag::Utf8String, "jörg".as_bytes()),
-            (Tag::TeletexString, b"j\xf6rg"),
-            (Tag::BmpString, b"\0j\0\xf6\0r\0g"),
-        ] {
-            assert_eq!(text(&Any::new(tag, bytes).unwrap()).unwrap(), "jörg", "{tag}");
-        }
     }
 }
