@@ -11,6 +11,7 @@ use dag_api::admin::v1::{
 };
 use dag_api::limits::WIRE_BYTES_MAX;
 use dag_api::{Problem, Reason};
+use dag_client::PersonChannel;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use host_port::HostPort;
@@ -26,7 +27,13 @@ use crate::target::{Known, Target};
 use crate::way::{CONNECT, Way, was_lost};
 
 /// The generated client.
-pub type Client = DagAdminServiceClient<Channel>;
+pub type Client = DagAdminServiceClient<PersonChannel>;
+
+/// A client on an open connection. Its calls name the person of `way`, if that has one.
+pub fn client(way: &Way, channel: Channel) -> Client {
+    let channel = PersonChannel::new(channel, way.tls().as_ref());
+    DagAdminServiceClient::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4)
+}
 
 /// How long a node may take to answer what needs nobody else.
 pub(crate) const ATTEMPT: Duration = Duration::from_millis(1_500);
@@ -435,7 +442,7 @@ impl Admin {
 }
 
 /// The nodes that a status lists.
-fn members(status: &GetStatusResponse) -> Vec<Known> {
+pub fn members(status: &GetStatusResponse) -> Vec<Known> {
     let member = |node: &NodeStatus| {
         let identity = node.node.as_ref()?;
         let (admin, clients) = (node.admin_address.parse().ok()?, node.api_address.parse().ok()?);
@@ -453,7 +460,7 @@ fn in_order(nodes: &[Known], first: Option<Known>) -> Vec<Known> {
 
 /// How much an answer about the whole DAG is worth: a member's, then that of one that is not starting, then that
 /// of the last activation, then the youngest.
-fn standing(status: &GetStatusResponse) -> (bool, bool, u64, std::cmp::Reverse<u64>) {
+pub fn standing(status: &GetStatusResponse) -> (bool, bool, u64, std::cmp::Reverse<u64>) {
     let age = status.age.as_ref().map_or(u64::MAX, |age| age.age_ms);
     let epoch = status.lineage.as_ref().map_or(0, |lineage| lineage.epoch);
     let knows = status.state() == NodeState::Member && !status.is_starting();
@@ -497,7 +504,8 @@ fn has_reason(status: &Status, reason: Reason) -> bool {
     Problem::from_status(status).is_some_and(|problem| problem.reason == reason)
 }
 
-fn in_words(status: &Status) -> String {
+/// Why a call failed, as it is said after the name of the node.
+pub fn in_words(status: &Status) -> String {
     if Problem::from_status(status).is_some() {
         return status.message().to_owned();
     }
@@ -533,9 +541,7 @@ async fn send<Q: Clone, T>(
     request: &Q,
     call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
 ) -> Result<T, Status> {
-    let mut client =
-        DagAdminServiceClient::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4);
-    way.answer(limit, call(&mut client, request.clone())).await
+    way.answer(limit, call(&mut client(way, channel), request.clone())).await
 }
 
 #[cfg(test)]

@@ -51,6 +51,11 @@ impl Way {
         Ok(Self { tls: Some(tls.user_agent("dagctl")), key, ..Self::default() })
     }
 
+    /// The same way, for a delegate that calls for this person. Without TLS, nodes know no names.
+    pub fn on_behalf_of(self, person: &str) -> Self {
+        Self { tls: self.tls.map(|tls| tls.on_behalf_of(person)), ..self }
+    }
+
     /// Refuses where everybody may read the key that is shown.
     pub fn check_key(&self) -> Result {
         self.key.as_deref().map_or(Ok(()), check_private)

@@ -17,7 +17,6 @@ use dag_api::{Problem, REASON_HEADER, Reason, Retry, convert};
 use dag_types::DatabaseId;
 use tokio::time::{Instant, timeout_at};
 use tonic::metadata::MetadataValue;
-use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::chunks::chunks;
@@ -25,6 +24,7 @@ use crate::error::{Stop, is_passing, was_never_sent};
 use crate::lineage::{LineageMemory, NodeLineages, Standing};
 use crate::nodes::{Node, Nodes, Whom};
 use crate::options::Options;
+use crate::person::PersonChannel;
 use crate::places::Places;
 use crate::tls::Trouble;
 use crate::trial::{Sent, Trial};
@@ -45,7 +45,7 @@ pub(crate) struct Shared {
 /// One attempt at one node.
 #[derive(Clone)]
 pub(crate) struct Attempt {
-    pub(crate) service: MailboxServiceClient<Channel>,
+    pub(crate) service: MailboxServiceClient<PersonChannel>,
     /// `None` for an upload that is limited by its progress.
     until: Option<Instant>,
     /// Why the call is made, for the audit.
@@ -331,6 +331,6 @@ impl Shared {
     }
 }
 
-pub(crate) fn service(node: &Node) -> MailboxServiceClient<Channel> {
+pub(crate) fn service(node: &Node) -> MailboxServiceClient<PersonChannel> {
     MailboxServiceClient::new(node.channel.clone())
 }

@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use dag_types::DatabaseId;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use crate::client::InvalidEndpoint;
 use crate::options::Options;
+use crate::person::PersonChannel;
 use crate::tls::Tls;
 
 /// A DAG has tens of nodes; more endpoints than this come from hints that make no sense.
@@ -31,7 +32,7 @@ pub(crate) enum Whom {
 pub(crate) struct Node {
     number: usize,
     pub(crate) endpoint: Arc<str>,
-    pub(crate) channel: Channel,
+    pub(crate) channel: PersonChannel,
 }
 
 pub(crate) struct Nodes {
@@ -120,9 +121,9 @@ impl Nodes {
 
     /// The same node on a connection of its own, without pings. It closes with the last clone.
     pub(crate) fn unshared(&self, node: &Node) -> Node {
-        let endpoint = self.endpoint(&node.endpoint, self.state().tls.as_ref());
-        endpoint
-            .map_or_else(|_| node.clone(), |it| Node { channel: it.connect_lazy(), ..node.clone() })
+        let tls = self.state().tls.clone();
+        let Ok(endpoint) = self.endpoint(&node.endpoint, tls.as_ref()) else { return node.clone() };
+        Node { channel: PersonChannel::new(endpoint.connect_lazy(), tls.as_ref()), ..node.clone() }
     }
 
     fn learn(&self, endpoint: &str) -> Result<Node, InvalidEndpoint> {
@@ -155,12 +156,13 @@ impl Nodes {
         }
     }
 
-    fn channel(&self, endpoint: &str, tls: Option<&Tls>) -> Result<Channel, InvalidEndpoint> {
-        Ok(self
+    fn channel(&self, endpoint: &str, tls: Option<&Tls>) -> Result<PersonChannel, InvalidEndpoint> {
+        let channel = self
             .endpoint(endpoint, tls)?
             .http2_keep_alive_interval(Duration::from_secs(1))
             .keep_alive_timeout(Duration::from_secs(1))
-            .connect_lazy())
+            .connect_lazy();
+        Ok(PersonChannel::new(channel, tls))
     }
 
     fn endpoint(&self, endpoint: &str, tls: Option<&Tls>) -> Result<Endpoint, InvalidEndpoint> {

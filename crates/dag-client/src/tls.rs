@@ -23,6 +23,7 @@ pub struct Tls {
     /// Where it was read from, and what stood there.
     files: Option<Arc<Files>>,
     user_agent: Option<&'static str>,
+    person: Option<Arc<str>>,
 }
 
 struct Files {
@@ -45,7 +46,7 @@ impl Tls {
         let config = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(authority))
             .timeout(HANDSHAKE);
-        Self { config, files: None, user_agent: None }
+        Self { config, files: None, user_agent: None, person: None }
     }
 
     /// Shows this certificate to nodes that ask for one; both PEM.
@@ -81,13 +82,36 @@ impl Tls {
         Self { user_agent: Some(name), ..self }
     }
 
+    /// The file of the CA certificate, if it was read from files.
+    pub fn authority_file(&self) -> Option<&Path> {
+        Some(&self.files.as_ref()?.authority)
+    }
+
+    /// The files of the client's certificate and key, if it was read from files and has any.
+    pub fn identity_files(&self) -> Option<(&Path, &Path)> {
+        let (certificate, key) = self.files.as_ref()?.identity.as_ref()?;
+        Some((certificate, key))
+    }
+
+    /// Makes every call for this person. Nodes accept that only from a certificate with the role `delegate`.
+    pub fn on_behalf_of(self, person: &str) -> Self {
+        Self { person: Some(person.into()), ..self }
+    }
+
+    pub(crate) fn person(&self) -> Option<&str> {
+        self.person.as_deref()
+    }
+
     /// What its files hold now, if that is something else.
     pub(crate) fn renewed(&self) -> Option<Self> {
         let old = self.files.as_ref()?;
         let identity = old.identity.as_ref().map(|(certificate, key)| (&**certificate, &**key));
         let new = Self::read(&old.authority, identity).ok()?;
-        (new.files.as_ref()?.digest != old.digest)
-            .then_some(Self { user_agent: self.user_agent, ..new })
+        (new.files.as_ref()?.digest != old.digest).then_some(Self {
+            user_agent: self.user_agent,
+            person: self.person.clone(),
+            ..new
+        })
     }
 
     /// Adds it to an `https` endpoint. The error is in words.
