@@ -1,1 +1,153 @@
-fn main() {}
+//! `holdfast-console`: one web console for all sites. It is a client of the API, so mail never waits for it.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`settings`], [`credentials`] | the configuration; certificates and their renewal |
+//! | [`run`], [`console`], [`metrics`] | starting and stopping; what all requests share; `/metrics` |
+//! | [`web`], [`routes`], [`sign_in`] | HTTP and its safeguards; the table of routes; people, sessions and roles |
+//! | [`watch`], [`layout`], [`pages`] | the shared view of the DAG; the frame of a page; the pages that only show |
+//! | [`changes`], [`operations`] | plan, confirm and apply; follow and cancel |
+//! | [`history`] | series, events and notes, with their pages |
+#![forbid(unsafe_code)]
+
+mod changes;
+mod console;
+mod credentials;
+mod history;
+mod layout;
+mod metrics;
+mod operations;
+mod pages;
+mod routes;
+mod run;
+mod settings;
+mod sign_in;
+mod watch;
+mod web;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clap::Parser;
+use host_port::HostPort;
+
+use crate::run::Misconfigured;
+use crate::settings::Gateway;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Validate /etc/holdfast/console.toml and its certificates
+  holdfast-console --check
+
+  # Open a personal console; `dagctl console` does this with its own nodes and certificate
+  holdfast-console --personal --nodes 127.0.0.1:7403";
+
+/// Serve the web console of a Holdfast database availability group (DAG)
+#[derive(Parser)]
+#[command(name = "holdfast-console", version, after_help = EXAMPLES)]
+struct Arguments {
+    /// The service's configuration file
+    #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/console.toml")]
+    config: PathBuf,
+    /// Validate the configuration, the certificates and the directory, and exit
+    #[arg(long)]
+    check: bool,
+    /// With --check as root, read the files as this user [default: holdfast-console, if it exists]
+    #[arg(long, value_name = "NAME", requires = "check")]
+    user: Option<String>,
+    /// List every route with the API method whose roles it obeys, and exit
+    #[arg(long, exclusive = true)]
+    routes: bool,
+    /// Serve one person on loopback with that person's certificate, and print a sign-in link
+    #[arg(long, requires = "nodes", conflicts_with_all = ["config", "check"])]
+    personal: bool,
+    #[command(flatten)]
+    options: PersonalOptions,
+}
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Options of --personal")]
+#[group(requires = "personal")]
+struct PersonalOptions {
+    /// Admin addresses (`listen.admin`) of the nodes, as comma-separated HOST:PORT
+    #[arg(long, value_delimiter = ',')]
+    nodes: Vec<HostPort>,
+    /// The loopback address to serve at [default: 127.0.0.1 and a free port]
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<SocketAddr>,
+    /// A gateway for the graphs, with its `listen.web`; may be repeated
+    #[arg(long, value_name = "NAME=HOST:PORT", value_parser = gateway)]
+    gateway: Vec<Gateway>,
+    /// The DAG's CA certificate
+    #[arg(long, value_name = "FILE")]
+    tls_authority: Option<PathBuf>,
+    /// Your certificate
+    #[arg(long, value_name = "FILE", requires_all = ["tls_authority", "tls_key"])]
+    tls_certificate: Option<PathBuf>,
+    /// Your private key
+    #[arg(long, value_name = "FILE", requires = "tls_certificate")]
+    tls_key: Option<PathBuf>,
+    /// Print each link as a line of JSON
+    #[arg(long)]
+    json: bool,
+}
+
+fn gateway(text: &str) -> Result<Gateway, String> {
+    let (name, address) = text.split_once('=').ok_or("expected NAME=HOST:PORT")?;
+    Ok(Gateway { name: name.into(), site: None, metrics: address.parse()? })
+}
+
+/// A service manager does not restart the console after this exit code.
+const EXIT_CONFIGURATION: u8 = 2;
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let Err(error) = execute(&arguments) else { return ExitCode::SUCCESS };
+    eprintln!("{}holdfast-console: {error:#}", service_manager::error_prefix());
+    match arguments.check || error.is::<Misconfigured>() {
+        true => EXIT_CONFIGURATION.into(),
+        false => ExitCode::FAILURE,
+    }
+}
+
+fn execute(arguments: &Arguments) -> anyhow::Result<()> {
+    if arguments.routes {
+        routes::table().iter().for_each(|route| println!("{route}"));
+        return Ok(());
+    }
+    if arguments.check {
+        return check(arguments);
+    }
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let result = match arguments.personal {
+        true => runtime.block_on(run::personal(&arguments.options)),
+        false => runtime.block_on(run::service(&arguments.config)),
+    };
+    // A call to a file system that hangs must not keep the process from ending.
+    runtime.shutdown_timeout(Duration::from_secs(5));
+    result
+}
+
+fn check(arguments: &Arguments) -> anyhow::Result<()> {
+    let user = service_manager::become_user(arguments.user.as_deref(), "holdfast-console")?;
+    let checked = run::check(&arguments.config);
+    match user {
+        Some(user) => checked.with_context(|| format!("checked as the user {user}"))?,
+        None => checked?,
+    }
+    println!("{}: the configuration is valid", arguments.config.display());
+    Ok(())
+}
+
+/// A page that panics must not take the other pages with it.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

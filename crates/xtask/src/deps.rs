@@ -31,6 +31,7 @@ const OWNERS: [(&str, &[&str]); 8] = [
         "clap",
         &[
             "backup-agent",
+            "dag-console",
             "dag-server",
             "dagctl",
             "mail-front",
@@ -47,7 +48,7 @@ const OWNERS: [(&str, &[&str]); 8] = [
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 29] = [
+const EDGES: [(&str, &[&str]); 30] = [
     ("backup-target", &[]),
     ("dag-types", &[]),
     ("compression", &[]),
@@ -84,6 +85,20 @@ const EDGES: [(&str, &[&str]); 29] = [
     ("dag-client", &["dag-api", "dag-types"]),
     ("dag-admin", &["active-manager", "dag-api", "dag-client", "dag-types", "host-port"]),
     (
+        "dag-console",
+        &[
+            "active-manager",
+            "dag-admin",
+            "dag-api",
+            "dag-client",
+            "dag-types",
+            "host-port",
+            "server-tls",
+            "service-manager",
+            "units",
+        ],
+    ),
+    (
         "dagctl",
         &[
             "active-manager",
@@ -97,6 +112,7 @@ const EDGES: [(&str, &[&str]); 29] = [
             "mail-files",
             "mail-imap",
             "mailbox",
+            "server-tls",
             "testkit",
             "units",
         ],

@@ -1,0 +1,11 @@
+//! The pages that only show.
+
+mod backups;
+mod dag;
+pub mod databases;
+mod grid;
+pub mod mailboxes;
+pub mod nodes;
+pub mod overview;
+pub mod readiness;
+mod site_map;

@@ -1,0 +1,152 @@
+//! Starting and stopping, in either mode.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{IsTerminal as _, stderr};
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use rustix::fs::{Access, access};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use service_manager::JournalLines;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::EnvFilter;
+
+use crate::console::{Console, Mode};
+use crate::credentials::{Credentials, Source};
+use crate::settings::Settings;
+use crate::web::listener;
+use crate::{PersonalOptions, history, metrics, routes, sign_in, web};
+
+/// How often the files of the certificates are compared with those in use.
+const RENEWAL: Duration = Duration::from_secs(5);
+
+/// Marks an error that a restart does not cure.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot start")]
+pub struct Misconfigured;
+
+/// Validates a service's configuration, without contacting anything.
+pub fn check(file: &Path) -> anyhow::Result<()> {
+    let (settings, _) = configuration(file)?;
+    EnvFilter::try_new(&settings.log_level).context("log_level")?;
+    // A directory that is missing may be left to the service manager.
+    if let Some(directory) = settings.directory.filter(|directory| directory.exists()) {
+        let shown = directory.display();
+        ensure!(directory.is_dir(), "directory: {shown} is not a directory");
+        access(&directory, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)
+            .with_context(|| format!("directory: cannot write to {shown}"))?;
+    }
+    Ok(())
+}
+
+fn configuration(file: &Path) -> anyhow::Result<(Settings, Credentials)> {
+    let read = || {
+        let settings = Settings::load(file)?;
+        let credentials = Credentials::open(Source::Service(Box::new(settings.clone())))?;
+        anyhow::Ok((settings, credentials))
+    };
+    read().with_context(|| file.display().to_string())
+}
+
+pub async fn service(file: &Path) -> anyhow::Result<()> {
+    let (settings, credentials) = configuration(file).context(Misconfigured)?;
+    start_log(&settings.log_level).context(Misconfigured)?;
+    let _lock = settings.directory.as_deref().map(claim).transpose().context(Misconfigured)?;
+    let listener = listener::bind(settings.listen)?;
+    let console = Console::open(Mode::Service, settings, credentials)?;
+    if let Some(address) = console.settings.metrics {
+        let bound = TcpListener::bind(address).await;
+        let bound = bound.with_context(|| format!("metrics: cannot listen at {address}"))?;
+        tokio::spawn(metrics::serve(console.clone(), bound));
+    }
+    serve(console, listener).await
+}
+
+pub async fn personal(options: &PersonalOptions) -> anyhow::Result<()> {
+    let listen = options.listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
+    if !listen.ip().is_loopback() {
+        return Err(anyhow!(
+            "a personal console has no TLS, so it listens only on loopback, not at {listen}. Reach \
+             it through an SSH tunnel, or run the console as a service"
+        )
+        .context(Misconfigured));
+    }
+    let identity = options.tls_certificate.clone().zip(options.tls_key.clone());
+    let source = options.tls_authority.clone().map(|it| Source::Personal(it, identity));
+    let credentials = Credentials::open(source.unwrap_or(Source::Plain)).context(Misconfigured)?;
+    let listener = listener::bind(listen)?;
+    let mut settings = Settings::personal(listener.local_addr()?, options.nodes.clone());
+    settings.gateways.clone_from(&options.gateway);
+    start_log(&settings.log_level)?;
+    // All ports of a host share their cookies, so the cookie is limited to a path that others cannot guess.
+    web::set_root(format!("/{}", &sign_in::random_token()[..16]));
+    let mode = Mode::Personal { prints_json: options.json };
+    serve(Console::open(mode, settings, credentials)?, listener).await
+}
+
+async fn serve(console: Arc<Console>, listener: TcpListener) -> anyhow::Result<()> {
+    let files = getrlimit(Resource::Nofile);
+    // The limit on connections follows whichever limit on files results.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let admitted = console.spawn(sign_in::follow_grants).await?;
+    admitted.map_err(|why| anyhow!(why)).context(Misconfigured)?;
+    history::start(console.clone());
+    crate::operations::start(&console);
+    let serving = tokio::spawn(listener::serve(console.clone(), listener, routes::table()));
+    if console.is_personal() {
+        sign_in::print_link(&console).context("cannot print the link")?;
+    } else {
+        let (url, listen) = (&console.settings.url, console.settings.listen);
+        tracing::info!(name = console.name, %url, %listen, "serving");
+    }
+    service_manager::ready();
+    tokio::spawn(service_manager::feed_watchdog());
+    loop {
+        tokio::select! {
+            _ = terminate.recv() => break,
+            _ = interrupt.recv() => break,
+            // A personal console ends with its terminal. A service reloads at once.
+            _ = hangup.recv() => if console.is_personal() { break },
+            () = tokio::time::sleep(RENEWAL) => {}
+        }
+        let credentials = console.credentials.clone();
+        tokio::task::spawn_blocking(move || credentials.reload());
+    }
+    service_manager::stopping();
+    console.stopping.cancel();
+    Ok(serving.await?)
+}
+
+/// Creates the directory, and keeps other consoles out of it while the returned file is open.
+fn claim(directory: &Path) -> anyhow::Result<File> {
+    let shown = directory.display();
+    let file = (fs::DirBuilder::new().recursive(true).mode(0o700).create(directory))
+        .and_then(|()| File::open(directory))
+        .with_context(|| format!("directory: cannot open {shown}"))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => bail!("directory: another console is using {shown}"),
+        Err(TryLockError::Error(error)) => bail!("directory: cannot lock {shown}: {error}"),
+    }
+}
+
+fn start_log(level: &str) -> anyhow::Result<()> {
+    let log = tracing_subscriber::fmt()
+        .with_env_filter(EnvFilter::try_new(level).context("log_level")?)
+        .with_writer(stderr)
+        .with_ansi(stderr().is_terminal());
+    if service_manager::logs_to_journal() {
+        log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
+    } else {
+        log.init();
+    }
+    Ok(())
+}

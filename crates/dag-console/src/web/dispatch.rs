@@ -1,0 +1,190 @@
+//! From a routed request to its handler: the body, who is asking, and whether their roles allow it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::rejection::RawPathParamsRejection;
+use axum::extract::{RawPathParams, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::response::Response;
+use axum::routing::{MethodFilter, on};
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::listener::Connection;
+use super::route::{Handler, Target};
+use super::{Call, Outcome, Refusal, Reply, Route, Visit, link};
+use crate::console::Console;
+use crate::layout::Frame;
+use crate::sign_in;
+
+const FORM_BYTES_MAX: usize = 64 << 10;
+pub(super) const PEER_BYTES_MAX: usize = 8 << 20;
+/// So much more of a body is read and dropped, so that the sender gets to read the refusal.
+const DRAINED_BYTES_MAX: usize = 4 << 20;
+const BODY_WITHIN: Duration = Duration::from_secs(20);
+/// Handlers that may run at once, and how long a request waits for its turn.
+const HANDLERS: (usize, Duration) = (1_024, Duration::from_secs(5));
+/// Every call has a shorter deadline of its own.
+const PAGE_WITHIN: Duration = Duration::from_secs(60);
+const FORM_WITHIN: Duration = Duration::from_secs(300);
+
+type Parameters = Result<RawPathParams, RawPathParamsRejection>;
+
+struct Dispatcher {
+    console: Arc<Console>,
+    route: Route,
+    turns: Arc<Semaphore>,
+}
+
+pub(super) fn router(console: &Arc<Console>, routes: Vec<Route>) -> Router {
+    let turns = Arc::new(Semaphore::new(HANDLERS.0));
+    let mut router = Router::new();
+    for route in routes {
+        let path = link(route.path);
+        let method = MethodFilter::try_from(route.method.clone()).expect("GET or POST");
+        let dispatcher =
+            Arc::new(Dispatcher { console: console.clone(), route, turns: turns.clone() });
+        let handler = move |parameters: Parameters, request: Request| {
+            dispatcher.clone().respond(parameters, request)
+        };
+        router = router.route(&path, on(method, handler));
+    }
+    let always = |refusal: Refusal| {
+        let console = console.clone();
+        move |headers: HeaderMap| {
+            std::future::ready(refuse(&console, &refusal, None).into_response(&headers))
+        }
+    };
+    let what = "This page cannot be opened that way.";
+    let wrong_method = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", what);
+    router
+        .method_not_allowed_fallback(always(wrong_method.next("Go back, and use the page's form.")))
+        .fallback(always(Refusal::not_found("There is no such page.")))
+}
+
+impl Dispatcher {
+    async fn respond(self: Arc<Self>, parameters: Parameters, request: Request) -> Response {
+        let ((parts, body), mut visit) = (request.into_parts(), None);
+        let reply = match self.handle(parameters, &parts, body, &mut visit).await {
+            Ok(reply) => reply,
+            Err(refusal) if self.route.is_for_programs => {
+                self.console.metrics.refusals.get_or_create(&[("code", refusal.code)]).inc();
+                refusal.json()
+            }
+            Err(refusal) => refuse(&self.console, &refusal, visit.as_ref()),
+        };
+        reply.into_response(&parts.headers)
+    }
+
+    /// Sets `visit` once the person is known.
+    async fn handle(
+        &self,
+        parameters: Parameters,
+        parts: &Parts,
+        body: Body,
+        visit: &mut Option<Visit>,
+    ) -> Outcome {
+        let connection: &Connection =
+            parts.extensions.get().expect("the listener adds it to every request");
+        let parameters =
+            parameters.map_err(|_| Refusal::invalid("The address of this page is not UTF-8."))?;
+        let limit = match self.route.target {
+            Target::Peer(_) => {
+                sign_in::admit_peer(&self.console, &connection.presented)?;
+                connection.seat.is_known.store(true, Relaxed);
+                PEER_BYTES_MAX
+            }
+            _ => FORM_BYTES_MAX,
+        };
+        let call = Call {
+            console: self.console.clone(),
+            path: parts.uri.path()[link("").len()..].to_owned(),
+            raw_query: parts.uri.query().unwrap_or_default().to_owned(),
+            headers: parts.headers.clone(),
+            body: read(body, limit).await?,
+            presented: connection.presented.clone(),
+            parameters: parameters.iter().map(|(key, value)| (key.into(), value.into())).collect(),
+        };
+        let (method, handler) = match &self.route.target {
+            Target::Open(handler) | Target::Peer(handler) => return self.run(handler, call).await,
+            Target::Person(method, handler) => (*method, handler),
+        };
+        let person = sign_in::identify(&call)?;
+        connection.seat.is_known.store(true, Relaxed);
+        let visit = visit.insert(Visit { call, person });
+        visit.person.admit(method, &self.console.name)?;
+        if self.route.needs_nodes && !visit.person.is_current {
+            let what = "No node responds to this console.";
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no-node-responds", what)
+                .why("This request needs a node, so it was not sent.")
+                .next("Try again when the overview shows a node, or use another site's console."));
+        }
+        self.run(handler, visit.clone()).await
+    }
+
+    /// The handler runs in a task of its own, so it finishes without the browser, and its panic harms nobody else.
+    async fn run<Input: Send + 'static>(&self, handler: &Handler<Input>, input: Input) -> Outcome {
+        let Ok(Ok(turn)) = timeout(HANDLERS.1, self.turns.clone().acquire_owned()).await else {
+            let what = "The console has too many requests.";
+            let refusal = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", what);
+            return Err(refusal.next("Nothing was changed. Try again in a moment."));
+        };
+        let (handler, is_form) = (handler.clone(), self.route.method == Method::POST);
+        let task = self.console.spawn(move |_| async move {
+            let _turn = turn;
+            timeout(if is_form { FORM_WITHIN } else { PAGE_WITHIN }, handler(input)).await
+        });
+        let refusal = match task.await {
+            Ok(Ok(outcome)) => return outcome,
+            Ok(Err(_)) => Refusal::internal(format!("{} did not finish in time", self.route.path)),
+            Err(_) => Refusal::internal(format!("{} ended unexpectedly", self.route.path)),
+        };
+        Err(match is_form {
+            true => refusal.next("A change may have been made. Look at the page Operations."),
+            false => refusal,
+        })
+    }
+}
+
+/// The error page, with the navigation if the person is known.
+pub(super) fn refuse(console: &Console, refusal: &Refusal, visit: Option<&Visit>) -> Reply {
+    console.metrics.refusals.get_or_create(&[("code", refusal.code)]).inc();
+    let title = refusal.status.canonical_reason().unwrap_or("Error");
+    // The frame shows the DAG's name and verdict.
+    let frame = match visit.filter(|visit| visit.person.may("GetStatus")) {
+        Some(visit) => Frame::new(visit, title),
+        None => Frame::bare(title),
+    };
+    refusal.page(frame, console.is_personal() && refusal.status == StatusCode::UNAUTHORIZED)
+}
+
+async fn read(mut body: Body, limit: usize) -> Result<Bytes, Refusal> {
+    let (mut bytes, mut size) = (Vec::new(), 0);
+    let reading = async {
+        while size <= limit + DRAINED_BYTES_MAX
+            && let Some(frame) = body.frame().await
+        {
+            let data = frame?.into_data().unwrap_or_default();
+            size += data.len();
+            if size <= limit {
+                bytes.extend_from_slice(&data);
+            }
+        }
+        Ok::<(), axum::Error>(())
+    };
+    match timeout(BODY_WITHIN, reading).await {
+        _ if size > limit => {
+            let what = format!("The request is larger than {} KiB.", limit >> 10);
+            Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", what))
+        }
+        Ok(Ok(())) => Ok(bytes.into()),
+        Ok(Err(_)) | Err(_) => Err(Refusal::invalid("The request did not arrive completely.")),
+    }
+}

@@ -1,0 +1,198 @@
+//! Connections: how many there may be, and how long each may keep the console waiting.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use axum::body::Body;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustix::process::{Resource, getrlimit};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::Route;
+use super::front::Front;
+use super::stall::StallLimit;
+use crate::console::Console;
+use crate::lock;
+use crate::sign_in::Presented;
+
+const CONNECTIONS_MAX: u64 = 2_048;
+/// For a request's line and headers. Authenticating proxies forward large cookies.
+const HEAD_BYTES_MAX: usize = 32 << 10;
+/// What the kernel and TLS each hold for a reader who does not read.
+const SEND_BUFFERS: (u32, usize) = (64 << 10, 16 << 10);
+/// It includes the time in which a person chooses a client certificate.
+const HANDSHAKE: Duration = Duration::from_secs(30);
+/// For the head of the next request.
+const IDLE: Duration = Duration::from_secs(30);
+/// For taking one response.
+const STALL: Duration = Duration::from_secs(20);
+/// How long open requests may delay the end of the program.
+const LAST_REQUESTS: Duration = Duration::from_secs(10);
+/// The first byte of a TLS handshake (RFC 8446, section 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+
+/// What the requests of a connection know about it.
+#[derive(Clone)]
+pub(super) struct Connection {
+    pub(super) presented: Presented,
+    pub(super) seat: Arc<Seat>,
+}
+
+/// A connection's place among those that are open.
+#[derive(Default)]
+pub(super) struct Seat {
+    /// It has carried a request of somebody who has signed in.
+    pub(super) is_known: AtomicBool,
+    evicted: CancellationToken,
+}
+
+/// The open connections, oldest first.
+#[derive(Default)]
+struct Seats(BTreeMap<u64, Arc<Seat>>);
+
+impl Seats {
+    /// Closes one connection if there are `limit`. Strangers go first, so they cannot keep anybody out.
+    fn make_room(&mut self, limit: usize) -> bool {
+        if self.0.len() < limit {
+            return false;
+        }
+        let oldest = self.0.iter().min_by_key(|(_, seat)| seat.is_known.load(Relaxed));
+        let oldest = oldest.map(|(number, _)| *number);
+        oldest.and_then(|number| self.0.remove(&number)).map(|seat| seat.evicted.cancel()).is_some()
+    }
+}
+
+pub fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
+    let listen = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.set_send_buffer_size(SEND_BUFFERS.0)?;
+        socket.bind(address)?;
+        socket.listen(1_024)
+    };
+    listen().with_context(|| format!("cannot listen at {address}"))
+}
+
+/// Serves these routes until the console stops.
+pub async fn serve(console: Arc<Console>, listener: TcpListener, routes: Vec<Route>) {
+    let front = Front::new(console.clone(), routes);
+    // Half of the files are left for nodes and history.
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let limit = CONNECTIONS_MAX.min(files / 2) as usize;
+    let (seats, tasks) = (Arc::new(Mutex::new(Seats::default())), TaskTracker::new());
+    for number in 0.. {
+        let stream = match console.stopping.run_until_cancelled(listener.accept()).await {
+            None => break,
+            Some(Ok((stream, _))) => stream,
+            Some(Err(error)) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                sleep(Duration::from_millis(200)).await;
+                continue;
+            }
+        };
+        if lock(&seats).make_room(limit) {
+            console.metrics.evictions.inc();
+        }
+        let seat = Arc::new(Seat::default());
+        lock(&seats).0.insert(number, seat.clone());
+        let (console, front, seats) = (console.clone(), front.clone(), seats.clone());
+        tasks.spawn(async move {
+            console.metrics.connections.inc();
+            seat.evicted.run_until_cancelled(greet(&console, front, stream, seat.clone())).await;
+            console.metrics.connections.dec();
+            lock(&seats).0.remove(&number);
+        });
+    }
+    drop(listener);
+    tasks.close();
+    let _ = timeout(LAST_REQUESTS, tasks.wait()).await;
+}
+
+async fn greet(console: &Console, front: Front, mut stream: TcpStream, seat: Arc<Seat>) {
+    let _ = stream.set_nodelay(true);
+    let Some(tls) = console.credentials.service() else {
+        let connection = Connection { presented: Presented::default(), seat };
+        return converse(console, front, stream, connection).await;
+    };
+    let handshake = async {
+        let mut first = [0];
+        if stream.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
+            let url = &console.settings.url;
+            let text = format!("This console requires HTTPS. Open {url}\nCode: https-required\n");
+            let head = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain";
+            let response = format!("{head}\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+            stream.write_all(response.as_bytes()).await?;
+            stream.shutdown().await?;
+            // Closing with unread bytes would reset the connection before the response is read.
+            tokio::io::copy(&mut stream.take(HEAD_BYTES_MAX as u64), &mut tokio::io::sink())
+                .await?;
+            return Err(std::io::Error::other("the client does not use TLS"));
+        }
+        TlsAcceptor::from(tls.server.clone()).accept(stream).await
+    };
+    match console.stopping.run_until_cancelled(timeout(HANDSHAKE, handshake)).await {
+        Some(Ok(Ok(mut stream))) => {
+            let session = stream.get_mut().1;
+            session.set_buffer_limit(Some(SEND_BUFFERS.1));
+            let presented = Presented::of(session.peer_certificates().unwrap_or_default());
+            converse(console, front, stream, Connection { presented, seat }).await;
+        }
+        Some(Ok(Err(error))) => tracing::debug!(%error, "a handshake failed"),
+        Some(Err(_)) | None => {}
+    }
+}
+
+async fn converse(
+    console: &Console,
+    front: Front,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    connection: Connection,
+) {
+    let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
+        let mut request = request.map(Body::new);
+        request.extensions_mut().insert(connection.clone());
+        let front = front.clone();
+        async move { Ok::<_, Infallible>(front.respond(request).await) }
+    });
+    let served = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(StallLimit::new(stream, STALL)), service);
+    let mut served = std::pin::pin!(served);
+    if console.stopping.run_until_cancelled(served.as_mut()).await.is_none() {
+        served.as_mut().graceful_shutdown();
+        let _ = served.await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_stranger_makes_room_before_anybody_who_has_signed_in() {
+        let seat = |is_known: bool| Arc::new(Seat { is_known: is_known.into(), ..Seat::default() });
+        let all = [seat(true), seat(false), seat(false), seat(true)];
+        let mut seats = Seats((0..).zip(all.clone()).collect());
+        assert!(!seats.make_room(5));
+        for evicted in [1, 2, 0] {
+            assert!(!all[evicted].evicted.is_cancelled());
+            assert!(seats.make_room(1));
+            assert!(all[evicted].evicted.is_cancelled());
+        }
+    }
+}

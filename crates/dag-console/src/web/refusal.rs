@@ -1,0 +1,116 @@
+//! The error page: what went wrong, why, what to do next, and a stable code.
+
+use askama::Template;
+use axum::http::StatusCode;
+use dag_admin::exit::Exit;
+use dag_admin::failure::Failure;
+use dag_admin::wording::readable;
+use dag_api::Reason;
+
+use super::{Reply, UserText};
+use crate::layout::Frame;
+
+/// Why a request was not carried out. All of its texts may contain users' text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    pub status: StatusCode,
+    /// In lower case with hyphens. docs/console.md lists the console's own codes.
+    pub code: &'static str,
+    pub what: String,
+    pub why: Vec<String>,
+    pub next: Option<String>,
+}
+
+impl Refusal {
+    pub fn new(status: StatusCode, code: &'static str, what: impl Into<String>) -> Self {
+        Self { status, code, what: what.into(), why: Vec::new(), next: None }
+    }
+
+    /// 400: a field or parameter is not valid.
+    pub fn invalid(what: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "invalid-request", what)
+    }
+
+    /// 404.
+    pub fn not_found(what: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "not-found", what)
+    }
+
+    /// 500: a fault of the console or its machine. The cause is logged too.
+    pub fn internal(cause: impl std::fmt::Display) -> Self {
+        tracing::error!(%cause, "a request failed");
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "The console failed.")
+            .why(cause)
+            .next("Reload the page. If that does not help, read the console's log.")
+    }
+
+    /// Adds a reason.
+    pub fn why(mut self, why: impl ToString) -> Self {
+        self.why.push(why.to_string());
+        self
+    }
+
+    /// Says what helps: a sentence or a command.
+    pub fn next(self, next: impl Into<String>) -> Self {
+        Self { next: Some(next.into()), ..self }
+    }
+
+    /// The page, within this frame. A personal console `offers_link` to somebody who has not signed in.
+    pub(super) fn page(&self, frame: Frame, offers_link: bool) -> Reply {
+        let page = Page {
+            frame,
+            code: self.code,
+            what: UserText::new(&self.what),
+            why: self.why.iter().flat_map(|why| why.lines()).map(UserText::new).collect(),
+            next: self.next.as_ref().map(UserText::new),
+            next_is_command: self.next.as_ref().is_some_and(|next| next.starts_with("dagctl ")),
+            offers_link,
+        };
+        Reply::html(&page).unwrap_or_else(|_| self.json()).with_status(self.status)
+    }
+
+    /// The same for programs.
+    pub(super) fn json(&self) -> Reply {
+        let Self { status, code, what, why, next } = self;
+        let value = serde_json::json!({"error": what, "why": why, "next": next, "code": code});
+        Reply::bytes("application/json", value.to_string()).with_status(*status)
+    }
+}
+
+#[derive(Template)]
+#[template(path = "web/refusal.html")]
+struct Page {
+    frame: Frame,
+    code: &'static str,
+    what: UserText,
+    why: Vec<UserText>,
+    next: Option<UserText>,
+    next_is_command: bool,
+    offers_link: bool,
+}
+
+/// A node's reason stays the code.
+impl From<Failure> for Refusal {
+    fn from(failure: Failure) -> Self {
+        let is = |reason: Reason| failure.reason == Some(reason.as_str());
+        let is_about_caller = Reason::ALL.iter().any(|it| it.is_about_caller() && is(*it));
+        let (status, code) = match failure.exit {
+            _ if is_about_caller => (StatusCode::FORBIDDEN, "refused"),
+            Exit::Usage => (StatusCode::BAD_REQUEST, "invalid-request"),
+            Exit::Unreachable => (StatusCode::SERVICE_UNAVAILABLE, "no-node-responds"),
+            Exit::Unknown => (StatusCode::GATEWAY_TIMEOUT, "outcome-unknown"),
+            _ if failure.gave_up => (StatusCode::SERVICE_UNAVAILABLE, "refused"),
+            _ => (StatusCode::CONFLICT, "refused"),
+        };
+        let shown = |why: &String| if failure.is_recorded { readable(why) } else { why.clone() };
+        let why = failure.why.iter().map(shown).collect();
+        let code = failure.reason.unwrap_or(code);
+        Self { status, code, what: failure.what, why, next: failure.next }
+    }
+}
+
+impl From<askama::Error> for Refusal {
+    fn from(error: askama::Error) -> Self {
+        Self::internal(error)
+    }
+}
