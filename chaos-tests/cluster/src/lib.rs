@@ -10,6 +10,8 @@
 //! | [`work`] | clients that append, change flags, read and expunge, and write down what they saw |
 //! | [`ask`] | what `dagctl` says of the cluster |
 //! | [`backup_agent`] | a backup repository, and the agent that fills it |
+//! | [`chromium`] | a real browser in front of the console |
+//! | [`console`] | `holdfast-console`, and a client that speaks HTTP to it |
 //! | [`correspondent`] | delivers over LMTP and checks over IMAP that nothing acknowledged is missing |
 //! | [`damage`] | flips bits and cuts files of a node that is down |
 //! | [`dovecot`] | another mail server, whose mail comes here |
@@ -25,6 +27,8 @@
 
 pub mod ask;
 pub mod backup_agent;
+pub mod chromium;
+pub mod console;
 pub mod correspondent;
 pub mod cuts;
 pub mod damage;
