@@ -1,0 +1,241 @@
+//! Keeps the archive up to date with the nodes' audit logs and with the verdict.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use dag_admin::verdict::{State, Verdict};
+use dag_admin::words::hex;
+use dag_api::admin::v1::{ListEventsRequest, ListEventsResponse};
+use host_port::HostPort;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use super::events::Event;
+use super::{calendar, lock};
+use crate::console::Console;
+use crate::watch::Link;
+
+/// How often the node whose status is shown is asked, and how often the others are.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(5));
+const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a node is left alone after it has denied the call.
+const DENIED: Duration = Duration::from_secs(30);
+/// The pause for a node of an older release, which reads its whole log for every call.
+const COSTLY: Duration = Duration::from_secs(2);
+/// How often events are read again while their operation is running.
+const REVISITED: Duration = Duration::from_secs(30);
+/// The events that a node retains.
+const RETAINED: u32 = 10_000;
+/// A verdict that lasts less long does not go on the timeline.
+const SETTLED_MS: u64 = 1_000;
+
+/// How far the log of one node has been read.
+#[derive(Debug, Default)]
+struct Cursor {
+    lineage: String,
+    after: u64,
+    /// The first index whose operation was still running, and when that was seen.
+    running: Option<(u64, Instant)>,
+    /// An operation or a step has ended since then.
+    is_revisit_due: bool,
+    not_before: Option<Instant>,
+}
+
+impl Cursor {
+    /// The `after_index` of the next call.
+    fn next(&self) -> u64 {
+        match self.running {
+            Some((index, seen)) if self.is_revisit_due || seen.elapsed() >= REVISITED => {
+                index.saturating_sub(1)
+            }
+            _ => self.after,
+        }
+    }
+
+    /// Takes the response to a call with this `after_index`.
+    fn advance(
+        &mut self,
+        asked: u64,
+        lineage: String,
+        response: &ListEventsResponse,
+    ) -> Vec<Event> {
+        if lineage != self.lineage {
+            // Indexes may have been used again, so the next call starts over.
+            *self = Self { lineage, ..Self::default() };
+            if asked > 0 {
+                return Vec::new();
+            }
+        }
+        if asked < self.after {
+            (self.running, self.is_revisit_due) = (None, false);
+        }
+        let mut events = Vec::new();
+        for recorded in &response.events {
+            let event = Event::recorded(recorded, &self.lineage);
+            let is_news = asked == self.after && recorded.action.starts_with("end ");
+            self.is_revisit_due |= is_news && self.running.is_some();
+            if event.is_running() {
+                self.running.get_or_insert((recorded.index, Instant::now()));
+            }
+            events.push(event);
+        }
+        self.after = self.after.max(response.events.last().map_or(0, |it| it.index));
+        events
+    }
+}
+
+/// Follows the node whose status is shown.
+pub async fn best_node(console: Arc<Console>) {
+    let mut cursors = BTreeMap::new();
+    loop {
+        if let Some(link) = console.watch.links().first() {
+            read(&console, link, &mut cursors).await;
+        }
+        sleep(PAUSES.0).await;
+    }
+}
+
+/// Follows the other nodes, which know other events while the DAG is forked.
+pub async fn other_nodes(console: Arc<Console>) {
+    let mut cursors = BTreeMap::new();
+    loop {
+        sleep(PAUSES.1).await;
+        for link in console.watch.links().iter().skip(1) {
+            read(&console, link, &mut cursors).await;
+        }
+    }
+}
+
+async fn read(console: &Console, link: &Link, cursors: &mut BTreeMap<HostPort, Cursor>) {
+    let cursor = cursors.entry(link.node.admin.clone()).or_default();
+    let is_due = cursor.not_before.is_none_or(|it| it <= Instant::now());
+    let Some(mut client) = link.client().filter(|_| is_due) else { return };
+    let after_index = cursor.next();
+    let request = ListEventsRequest { last: RETAINED, after_index, ..Default::default() };
+    let response = match timeout(PATIENCE, client.list_events(request)).await {
+        Ok(Ok(response)) => response.into_inner(),
+        Ok(Err(status)) if status.code() == Code::PermissionDenied => {
+            cursor.not_before = Some(Instant::now() + DENIED);
+            return;
+        }
+        _ => return,
+    };
+    // A node of an older release does not name its lineage.
+    let shown = || console.watch.current().best().and_then(|best| best.lineage.clone());
+    let lineage = response.lineage.clone().or_else(shown).unwrap_or_default();
+    let lineage = format!(
+        "{}.{}",
+        lineage.epoch,
+        hex(&lineage.activation_id[..lineage.activation_id.len().min(4)])
+    );
+    let mut events = cursor.advance(after_index, lineage, &response);
+    cursor.not_before = response.lineage.is_none().then(|| Instant::now() + COSTLY);
+
+    let history = &console.history;
+    history.followed_ms.store(calendar::now_ms(), Ordering::Relaxed);
+    let Some(first) = events.first() else { return };
+    if response.incomplete && !lock(&history.archive).knows(first) {
+        events.push(Event::gap_before(first));
+    }
+    let _ = history.blocking(|history| history.archive(events, calendar::now())).await;
+}
+
+/// Puts each change of the verdict on the timeline, with the time at which it was first seen.
+pub async fn verdicts(console: Arc<Console>) {
+    let mut changes = Changes::default();
+    // A console that has just started has not heard from any node yet.
+    sleep(PATIENCE).await;
+    loop {
+        if let Some(event) = changes.see(&console.watch.current().verdict, calendar::now_ms()) {
+            let archive = |history: &super::History| history.archive(vec![event], calendar::now());
+            let _ = console.history.blocking(archive).await;
+        }
+        sleep(PAUSES.0 / 2).await;
+    }
+}
+
+/// A state with the code of its first cause. The summary would not do, because it contains durations.
+type Situation = (State, String);
+
+#[derive(Debug, Default)]
+struct Changes {
+    recorded: Option<Situation>,
+    /// Another situation, and since when it has lasted.
+    pending: Option<(Situation, u64)>,
+}
+
+impl Changes {
+    fn see(&mut self, verdict: &Verdict, now_ms: u64) -> Option<Event> {
+        let cause = verdict.causes.first().filter(|_| verdict.state != State::Well);
+        let situation = (verdict.state, cause.map(|it| it.code.to_string()).unwrap_or_default());
+        let pending = self.pending.take().filter(|(pending, _)| *pending == situation);
+        if self.recorded.as_ref() == Some(&situation) {
+            return None;
+        }
+        let since_ms = pending.map_or(now_ms, |(_, since_ms)| since_ms);
+        if now_ms.abs_diff(since_ms) < SETTLED_MS {
+            self.pending = Some((situation, since_ms));
+            return None;
+        }
+        self.recorded = Some(situation);
+        Some(Event::observed(verdict, since_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dag_admin::admin::Survey;
+    use dag_api::admin::v1::DagEvent;
+
+    use super::super::events::tests::event;
+    use super::*;
+
+    /// Asks a node that has this log, and returns the number of events that it sent.
+    fn ask(cursor: &mut Cursor, lineage: &str, log: &[(u64, &str, &str)]) -> usize {
+        let asked = cursor.next();
+        let row = |&(index, action, state): &(u64, &str, &str)| DagEvent {
+            operation_state: state.into(),
+            ..event(index, "ann", action, "")
+        };
+        let events = log.iter().filter(|it| it.0 > asked).map(row).collect();
+        cursor
+            .advance(asked, lineage.into(), &ListEventsResponse { events, ..Default::default() })
+            .len()
+    }
+
+    #[test]
+    fn a_new_lineage_is_read_from_the_start() {
+        let mut cursor = Cursor::default();
+        let old = [(1, "drain", ""), (9, "undrain", "")];
+        assert_eq!([(); 2].map(|()| ask(&mut cursor, "1.aa", &old)), [2, 0]);
+        let new = [(1, "drain", ""), (5, "activate site", "")];
+        assert_eq!([(); 3].map(|()| ask(&mut cursor, "2.bb", &new)), [0, 2, 0]);
+    }
+
+    #[test]
+    fn a_running_event_is_read_again_once_when_something_ends() {
+        let mut cursor = Cursor::default();
+        let running = [(1, "drain", ""), (2, "move", "Running")];
+        assert_eq!([(); 2].map(|()| ask(&mut cursor, "1.aa", &running)), [2, 0]);
+        let other = [running[0], running[1], (3, "end operation", "Done")];
+        assert_eq!([(); 3].map(|()| ask(&mut cursor, "1.aa", &other)), [1, 2, 0]);
+        let done = [other[0], (2, "move", "Done"), other[2], (4, "end operation", "Done")];
+        assert_eq!([(); 3].map(|()| ask(&mut cursor, "1.aa", &done)), [1, 3, 0]);
+        assert!(cursor.running.is_none());
+    }
+
+    #[test]
+    fn a_verdict_is_recorded_once_with_its_first_moment_and_a_flicker_is_not() {
+        let unknown = Verdict::of(&Survey::default());
+        let well = Verdict { state: State::Well, ..unknown.clone() };
+        let mut changes = Changes::default();
+        let seen =
+            [(&well, 0), (&well, 1_000), (&unknown, 2_000), (&well, 2_500), (&unknown, 3_000)];
+        let later = [(&unknown, 3_900), (&unknown, 4_100), (&unknown, 9_000)];
+        let events: Vec<_> =
+            seen.iter().chain(&later).filter_map(|it| changes.see(it.0, it.1)).collect();
+        assert_eq!(events, [Event::observed(&well, 0), Event::observed(&unknown, 3_000)]);
+    }
+}

@@ -1,0 +1,193 @@
+//! Operators' notes on the timeline.
+//!
+//! A note never changes and has a random ID, so consoles agree by keeping the union of their notes.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::calendar;
+use super::entry::{Entries, Entry, Key, Kind, Tone, without_addresses};
+
+/// The characters of a note.
+pub const TEXT_MAX: usize = 1_000;
+/// The bytes of a name.
+const NAME_MAX: usize = 320;
+/// The notes that are kept.
+const NOTES_MAX: usize = 5_000;
+/// The notes in one response to another console.
+const BATCH_MAX: usize = 100;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    /// Chosen when the form is shown, so that a form that is sent twice makes one note.
+    pub id: String,
+    pub time_ms: u64,
+    pub who: String,
+    /// The console at which it was written.
+    pub console: String,
+    pub text: String,
+}
+
+/// A typed text as it is stored, or the reason why it cannot be.
+pub fn text(typed: &str) -> Result<String, String> {
+    let text = without_addresses(&typed.split_whitespace().collect::<Vec<_>>().join(" "));
+    match text.chars().count() {
+        0 => Err("The note is empty. Write what others should know.".to_owned()),
+        1..=TEXT_MAX => Ok(text),
+        length => Err(format!("The note has {length} characters. Shorten it to {TEXT_MAX}.")),
+    }
+}
+
+impl Note {
+    /// Whether a console can have written it.
+    pub fn is_valid(&self) -> bool {
+        Uuid::try_parse(&self.id).is_ok()
+            && self.time_ms / 1_000 < calendar::END
+            && self.who.len().max(self.console.len()) <= NAME_MAX
+            && (1..=TEXT_MAX).contains(&self.text.chars().count())
+    }
+
+    /// A form that is edited and sent again is a new note, although it has the same ID.
+    fn digest(&self) -> u64 {
+        let hash = blake3::hash([&*self.id, &self.who, &self.text].join("\0").as_bytes());
+        u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+    }
+
+    fn key(&self) -> Key {
+        Key { digest: self.digest(), ..Key::at(self.time_ms) }
+    }
+}
+
+/// How far one console has read the notes of another.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Cursor {
+    /// The other console's process. The numbers of another one mean nothing.
+    pub run: String,
+    pub after: u64,
+}
+
+/// What one console responds to another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    pub notes: Vec<Note>,
+    pub next: Cursor,
+}
+
+#[derive(Debug)]
+pub struct Notes {
+    run: String,
+    /// By the order of their arrival in this process.
+    arrived: BTreeMap<u64, Note>,
+    arrivals: u64,
+    /// The arrival of each digest.
+    known: BTreeMap<u64, u64>,
+    entries: Entries,
+}
+
+impl Default for Notes {
+    fn default() -> Self {
+        let (arrived, known, entries) = Default::default();
+        Self { run: Uuid::new_v4().to_string(), arrived, arrivals: 0, known, entries }
+    }
+}
+
+impl Notes {
+    /// Whether [`add`](Self::add) would keep it.
+    pub fn is_new(&self, note: &Note) -> bool {
+        let oldest = self.entries.keys().next().filter(|_| self.entries.len() >= NOTES_MAX);
+        note.is_valid() && !self.known.contains_key(&note.digest()) && oldest < Some(&note.key())
+    }
+
+    pub fn add(&mut self, note: Note) {
+        if !self.is_new(&note) {
+            return;
+        }
+        let origin =
+            if note.console.is_empty() { String::new() } else { format!("at {}", note.console) };
+        let entry = Entry::new(Kind::Note, Tone::Plain, [&note.who, &note.text, "", &origin]);
+        self.arrivals += 1;
+        self.entries.insert(note.key(), entry);
+        self.known.insert(note.digest(), self.arrivals);
+        self.arrived.insert(self.arrivals, note);
+        if self.entries.len() > NOTES_MAX
+            && let Some((oldest, _)) = self.entries.pop_first()
+            && let Some(arrival) = self.known.remove(&oldest.digest)
+        {
+            self.arrived.remove(&arrival);
+        }
+    }
+
+    /// The next notes for another console, including those that this one has from a third.
+    pub fn after(&self, cursor: &Cursor) -> Batch {
+        let mut after = if cursor.run == self.run { cursor.after } else { 0 };
+        let mut notes = Vec::new();
+        for (arrival, note) in self.arrived.range(after.saturating_add(1)..).take(BATCH_MAX) {
+            after = *arrival;
+            notes.push(note.clone());
+        }
+        Batch { notes, next: Cursor { run: self.run.clone(), after } }
+    }
+
+    pub fn entries(&self) -> &Entries {
+        &self.entries
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub fn note(number: u64) -> Note {
+        let (who, console) = ("ann".to_owned(), "console-beta".to_owned());
+        let id = Uuid::from_u128(number.into()).to_string();
+        Note { id, time_ms: number, who, console, text: format!("note {number}") }
+    }
+
+    fn pull(into: &mut Notes, from: &Notes, cursor: &mut Cursor) {
+        loop {
+            let Batch { notes, next } = from.after(cursor);
+            *cursor = next;
+            if notes.is_empty() {
+                return;
+            }
+            notes.into_iter().for_each(|note| into.add(note));
+        }
+    }
+
+    #[test]
+    fn consoles_agree_on_the_newest_notes_also_after_a_restart() {
+        let (mut alpha, mut beta) = (Notes::default(), Notes::default());
+        (0..3_000).for_each(|number| alpha.add(note(2 * number)));
+        (0..3_000).for_each(|number| beta.add(note(2 * number + 1)));
+        let mut cursor = Cursor::default();
+        pull(&mut alpha, &beta, &mut cursor);
+        pull(&mut beta, &alpha, &mut Cursor::default());
+        assert_eq!(alpha.entries(), beta.entries());
+        assert_eq!((alpha.entries().len(), alpha.arrived.len()), (NOTES_MAX, NOTES_MAX));
+        assert!(!alpha.is_new(&note(999)) && alpha.entries().contains_key(&note(1_000).key()));
+
+        let mut restarted = Notes::default();
+        restarted.add(note(9_000));
+        pull(&mut alpha, &restarted, &mut cursor);
+        assert!(alpha.entries().contains_key(&note(9_000).key()));
+    }
+
+    #[test]
+    fn a_form_that_is_sent_twice_is_one_note_unless_it_was_edited() {
+        let mut notes = Notes::default();
+        notes.add(note(1));
+        assert!(!notes.is_new(&Note { time_ms: 50, ..note(1) }));
+        assert!(notes.is_new(&Note { text: "corrected".into(), ..note(1) }));
+    }
+
+    #[test]
+    fn typed_text_is_tidied_or_rejected_with_the_cause() {
+        assert_eq!(text(" Called\r\nann@example.org \t back ").unwrap(), "Called [address] back");
+        assert!(text(" \r\n").unwrap_err().contains("empty"));
+        assert!(text(&"ü".repeat(TEXT_MAX)).is_ok());
+        assert!(text(&"ü".repeat(TEXT_MAX + 1)).unwrap_err().contains("1001 characters"));
+    }
+}
