@@ -24,11 +24,13 @@
 //! | [`scale`] | large stores, disk space, distant nodes and idle databases, as ratios |
 //! | [`scale::backup`] | the age, cost and size of backups, and the speed of restores, beside restic |
 //! | [`access`] | what roles cost a delivery; how soon a block holds |
+//! | [`console`] | how soon the web console shows the truth, and what it costs |
 
 mod access;
 mod arena;
 mod cells;
 mod compare;
+mod console;
 mod disk;
 mod flat;
 mod front;
@@ -206,6 +208,8 @@ enum What {
         #[arg(long)]
         against: Option<PathBuf>,
     },
+    /// The web console, in a network namespace; no part of `all`
+    Console(console::Options),
     /// Large stores, disk space, distant nodes and idle databases, as ratios; no part of `all`
     Scale(scale::Options),
     /// The age, cost and size of backups and the speed of restores; no part of `all`
@@ -294,6 +298,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
             witness::run(folder, &parts, trials, seconds, report).await
         }
         What::Access { against } => access::run(folder, against, seconds, report).await,
+        What::Console(options) => console::run(folder, &options, seconds, report).await,
         What::Front(options) => front::run(folder, &options, seconds, report).await,
         What::Scale(options) => scale::run(folder, &options, report).await,
         What::Backup(options) => scale::backup::run(folder, options, report).await,
