@@ -9,9 +9,11 @@
 //! | [`deadline`] | how long a command may take |
 //! | [`identity`] | who the caller is to the nodes |
 //! | [`plan`], [`check`] | dry runs, and what they found |
+//! | [`change`] | plans and execution of switchover, drain, seed and site activation |
 //! | [`operation`] | long operations, and following them |
 //! | [`verdict`] | the conclusion from a status: how the DAG is, why, and what to do |
 //! | [`view`] | the status of nodes, databases, copies, gates and sites, and the events |
+//! | [`trace`] | what became of messages, and the state of a mailbox, also without a majority |
 //! | [`obstacles`] | what a command waits for |
 //! | [`names`] | the names of nodes and databases, and suggestions for mistyped ones |
 //! | [`failure`], [`exit`] | what went wrong, why, and what to do next |
@@ -21,6 +23,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod admin;
+pub mod change;
 pub mod check;
 pub mod deadline;
 mod dial;
@@ -35,6 +38,7 @@ mod round;
 pub mod target;
 pub mod text;
 pub mod time;
+pub mod trace;
 pub mod verdict;
 pub mod view;
 pub mod way;

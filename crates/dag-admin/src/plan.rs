@@ -23,7 +23,7 @@ use crate::names::Names;
 /// How long the control leader may take for one dry run.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
-/// The plan of a change that has no steps of its own to show.
+/// The plan of a change.
 #[derive(Debug, Serialize)]
 pub struct Plan {
     /// What is changed, such as `DB1`.
@@ -36,6 +36,10 @@ pub struct Plan {
     pub was_so: bool,
     /// Risks that do not prevent the change.
     pub warnings: Vec<String>,
+    /// What the nodes would do, in order. Most changes have no steps to show.
+    pub steps: Vec<String>,
+    /// With it, `--apply` executes this plan and no other. Only drains and seeds have one.
+    pub token: Option<String>,
     /// The error that the real call would get.
     #[serde(skip)]
     rejection: Option<Failure>,
@@ -49,7 +53,8 @@ impl Plan {
         checks: Vec<CheckLine>,
     ) -> Self {
         let (object, would) = (object.into(), would.into());
-        Self { object, would, checks, was_so: false, warnings: Vec::new(), rejection: None }
+        let (warnings, steps) = (Vec::new(), Vec::new());
+        Self { object, would, checks, was_so: false, warnings, steps, token: None, rejection: None }
     }
 
     /// Adds the result of a dry run: whether the requested state is already in effect, or the error. The nodes

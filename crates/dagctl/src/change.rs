@@ -84,13 +84,15 @@ impl<T: Object> Change<T> {
     }
 
     fn page(&self) -> String {
-        let steps: String = self
-            .steps
-            .iter()
-            .map(|step| format!("  {}\n", crate::wording::readable(step)))
-            .collect();
-        format!("{}\n{steps}{}", self.object.headline(), show_checks(&self.checks))
+        page(&self.object.headline(), &self.steps, &self.checks)
     }
+}
+
+/// A plan for people.
+pub fn page(headline: &str, steps: &[String], checks: &[CheckLine]) -> String {
+    let steps: String =
+        steps.iter().map(|step| format!("  {}\n", crate::wording::readable(step))).collect();
+    format!("{headline}\n{steps}{}", show_checks(checks))
 }
 
 /// Shows a plan that the typed command executes. Returns its exit code.
@@ -109,6 +111,12 @@ pub fn show_plan_for(plan: &Plan, apply: &str, form: Form) -> Result {
 /// The command that was typed, as it does what it planned.
 pub fn typed_command() -> String {
     without_plan(std::env::args().skip(1))
+}
+
+/// The command that was typed, as it executes this plan and no other.
+pub fn typed_command_for(plan: &Plan) -> String {
+    let apply = plan.token.as_ref().map(|token| format!(" --apply {token}"));
+    typed_command() + &apply.unwrap_or_default()
 }
 
 fn without_plan(typed: impl Iterator<Item = String>) -> String {

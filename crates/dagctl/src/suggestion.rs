@@ -3,6 +3,7 @@
 //! Nodes and commands write plain `dagctl ...`. The options are added where the text leaves the program.
 
 use clap::Subcommand as _;
+pub use dag_admin::words::quoted;
 
 use crate::cli::Command;
 
@@ -46,15 +47,6 @@ pub fn complete_json(document: &str, options: Options) -> String {
     };
     let lines = document.lines().map(|line| edited(line).unwrap_or_else(|| line.to_owned()));
     lines.collect::<Vec<_>>().join("\n")
-}
-
-/// A word as a shell must be given it.
-pub fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:@,=+".contains(letter);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 /// The length of the command at the start of `text`. `None` where the text only mentions the program.

@@ -3,24 +3,24 @@
 pub mod members;
 mod reconnect;
 
+use dag_admin::change::Approval;
+use dag_admin::change::drain::{Drain, maintenance};
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::admin::v1::proposed_change::Request;
-use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{
-    ChangeActivationRequest, ChangeActivationResponse, CopyActivation, EvacuateNode,
-    GetStatusResponse, MoveDatabaseRequest, NodeActivation, NodeLimits, NodeStatus,
+    ChangeActivationRequest, ChangeActivationResponse, CopyActivation, GetStatusResponse,
+    NodeActivation, NodeLimits,
 };
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
-use crate::change::{ChangeArgs, Plan, show_plan};
-use crate::checks::CheckLine;
+use crate::change::{ChangeArgs, Plan, show_plan, show_plan_for, typed_command_for};
 use crate::command::db::moves;
 use crate::command::ops::show_all;
 use crate::command::{seed, status};
 use crate::failure::Result;
 use crate::names::Names;
-use crate::operation::{ATTEMPT, OperationLine, run_on_many};
+use crate::operation::{ATTEMPT, OperationLine, follow};
 use crate::output::Form;
 
 /// What can be done with nodes.
@@ -39,6 +39,10 @@ pub enum Node {
         /// replay-queue, preferred-active, move-block-time, redundancy
         #[arg(long, value_name = "CHECK")]
         skip: Vec<String>,
+        /// Execute the plan that --plan printed with this token. Rejected if the state has changed
+        /// since then
+        #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
+        apply: Option<String>,
         #[command(flatten)]
         how: ChangeArgs,
     },
@@ -141,10 +145,12 @@ pub async fn run(command: Node, admin: &Admin, form: Form) -> Result {
     let names = Names::of(&status);
     let blocked = |node_id, blocked| Change::Node(NodeActivation { node_id, blocked });
     let (NodeArgs { node, how }, change) = match command {
-        Node::Drain { node, skip, how } => {
-            let node_id = names.number(&node)?;
-            let wish = EvacuateNode { node_id, draining: true, skip };
-            return drain(&node, wish, &how, &status, (admin, form)).await;
+        Node::Drain { node, skip, apply, how } => {
+            let wish = Drain { node: &node, skip: &skip };
+            return match how.plan {
+                true => plan_drain(wish, &status, admin, form).await,
+                false => drain(wish, Approval::new(apply, how.reason), &names, admin, form).await,
+            };
         }
         Node::List => {
             return form.print(&dag_admin::view::status::node_lines(&status), |lines| {
@@ -209,38 +215,38 @@ fn proposed(change: Change) -> Vec<Request> {
     vec![Request::ChangeActivation(request)]
 }
 
-/// `drained`, `blocked`, or nothing.
-fn maintenance(status: &GetStatusResponse, id: u64) -> &str {
-    let is_it = |known: &&NodeStatus| known.node.as_ref().is_some_and(|node| node.node_id == id);
-    status.nodes.iter().find(is_it).map_or("", |known| &known.maintenance)
+async fn plan_drain(
+    wish: Drain<'_>,
+    status: &GetStatusResponse,
+    admin: &Admin,
+    form: Form,
+) -> Result {
+    let mut plan = wish.plan(status, admin).await?;
+    let apply = typed_command_for(&plan.whole);
+    if plan.is_rejected() {
+        return show_plan_for(&plan.whole, &apply, form);
+    }
+    if plan.moves.is_empty() && !plan.is_drained {
+        plan.whole.would.push_str("; nothing is active there");
+        return show_plan_for(&plan.whole, &apply, form);
+    }
+    moves::show_plans(&plan.moves, &apply, form)
 }
 
 /// Begins maintenance. The control group moves everything away, also where nobody looks any more.
 async fn drain(
-    node: &str,
-    wish: EvacuateNode,
-    how: &ChangeArgs,
-    status: &GetStatusResponse,
-    (admin, form): (&Admin, Form),
+    wish: Drain<'_>,
+    approval: Approval,
+    names: &Names,
+    admin: &Admin,
+    form: Form,
 ) -> Result {
-    if how.plan {
-        let plan = Plan::new(node, "be drained", Vec::new());
-        let mut plan = plan.ask_leader(proposed(Change::DrainNode(wish.node_id)), admin).await?;
-        if plan.checks.iter().any(CheckLine::fails) {
-            return show_plan(&plan, form);
-        }
-        let order = MoveDatabaseRequest { draining: true, skip: wish.skip, ..Default::default() };
-        let moves = moves::plan_all(Some(wish.node_id), &order, status, admin).await?;
-        if moves.is_empty() && maintenance(status, wish.node_id) != "drained" {
-            plan.would.push_str("; nothing is active there");
-            return show_plan(&plan, form);
-        }
-        return moves::show_plans(&moves, form);
-    }
-    let doing = format!("Cannot drain {node}.");
-    let (was_so, operations) =
-        run_on_many(What::Evacuate(wish), &how.reason, &doing, admin, form).await?;
-    let shown = Changed { object: node.to_owned(), was_so, operations };
+    let (node, begun) = (wish.node, wish.start(approval, names, admin).await?);
+    let operations = match begun.operation {
+        0 => Vec::new(),
+        operation => follow(operation, Some(admin.patience()), admin, form).await?,
+    };
+    let shown = Changed { object: node.to_owned(), was_so: begun.was_so, operations };
     form.print(&shown, |shown| match shown.operations.as_slice() {
         [] => format!("{}; nothing was active there", words(shown)),
         lines @ [whole, ..] if whole.judge().is_err() => {

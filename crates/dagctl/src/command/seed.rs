@@ -5,18 +5,19 @@
 
 use std::time::Duration;
 
+use dag_admin::change::Approval;
+use dag_admin::change::seed::{Seed, SeedPlan, copy_plan};
 use dag_admin::plan::last_copy_warning;
 use dag_api::admin::v1::proposed_change::Request;
-use dag_api::admin::v1::{GetStatusResponse, RemoveCopyRequest, SeedCopyRequest, SeedKind};
+use dag_api::admin::v1::{GetStatusResponse, RemoveCopyRequest, SeedKind};
 use serde::Serialize;
 use units::Rate;
 
 use crate::admin::{Admin, Client};
-use crate::change::{ChangeArgs, Plan, show_plan};
-use crate::checks::CheckLine;
+use crate::change::{ChangeArgs, Plan, page, show_plan, show_plan_for, typed_command_for};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::names::{self, Names};
+use crate::names::Names;
 use crate::operation::follow;
 use crate::output::Form;
 
@@ -69,6 +70,10 @@ pub struct SeedArgs {
     /// operation
     #[arg(short, long)]
     follow: bool,
+    /// Execute the plan that --plan printed with this token. Rejected if the state has changed
+    /// since then
+    #[arg(long, value_name = "TOKEN", conflicts_with = "plan")]
+    apply: Option<String>,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -95,18 +100,7 @@ impl std::str::FromStr for CopyName {
 impl CopyName {
     /// Starts the plan for a copy that `exists` beforehand or not, with the checks that need no dry run.
     pub fn plan(&self, verb: &str, exists: bool, status: &GetStatusResponse) -> Result<Plan> {
-        let node = Names::of(status).number(&self.node)?;
-        let database = names::database(status, &self.database)?;
-        let (has, is_active) = (database.copy_nodes.contains(&node), database.active_node == node);
-        let (found, place) =
-            (if has { "one" } else { "none" }, if is_active { "active" } else { "passive" });
-        let there = match exists {
-            true => CheckLine::new("copy-exists", found, "an existing copy", has),
-            false => CheckLine::new("copy-absent", found, "no existing copy", !has),
-        };
-        let limit = "another copy is the active one";
-        let active = CheckLine::new("not-active", place, limit, !is_active);
-        Ok(Plan::new(self.to_string(), verb, vec![there, active]))
+        copy_plan((&self.database, &self.node), verb, exists, status)
     }
 }
 
@@ -136,25 +130,26 @@ pub async fn run(build: Build, admin: &Admin, form: Form) -> Result {
         Build::Add(args) => (SeedKind::Add, args),
         Build::Remove { copy, how } => return remove(&copy, how, &status, admin, form).await,
     };
-    let names = Names::of(&status);
-    let request = SeedCopyRequest {
-        database_name: args.copy.database.clone(),
-        node_id: names.number(&args.copy.node)?,
-        kind: kind.into(),
-        from_node: args.from.as_ref().map_or(Ok(0), |node| names.number(node))?,
+    let seed = Seed {
+        kind,
+        database: &args.copy.database,
+        node: &args.copy.node,
+        from: args.from.as_deref(),
         bytes_per_second: args.limit.map_or(0, |limit| limit.0),
-        request_id: uuid::Uuid::new_v4().to_string(),
-        reason: args.how.reason,
-        path: args.path.unwrap_or_default(),
+        path: args.path.as_deref().unwrap_or_default(),
         whole: args.whole,
     };
     if args.how.plan {
-        let plan = args.copy.plan("be seeded", kind != SeedKind::Add, &status)?;
-        return show_plan(&plan.ask_leader(vec![Request::SeedCopy(request)], admin).await?, form);
+        let SeedPlan { whole: plan, from } = seed.plan(&status, admin).await?;
+        if form == Form::Table {
+            let headline = format!("{}: from {}", args.copy, from.as_deref().unwrap_or("-"));
+            form.print(&plan, |plan| page(&headline, &plan.steps, &plan.checks))?;
+        }
+        return show_plan_for(&plan, &typed_command_for(&plan), form);
     }
-    let (copy, doing) = (args.copy.to_string(), format!("Cannot seed {}.", args.copy));
-    let begun = admin.change(&doing, ATTEMPT, &request, Client::seed_copy).await?;
-    see(copy, begun.operation, args.follow, admin, form).await
+    let approval = Approval::new(args.apply, args.how.reason);
+    let operation = seed.start(approval, &Names::of(&status), admin).await?;
+    see(args.copy.to_string(), operation, args.follow, admin, form).await
 }
 
 /// Says what was begun, or watches it to its end.

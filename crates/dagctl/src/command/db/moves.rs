@@ -1,29 +1,21 @@
 //! `dagctl db move` and `db rebalance`: where databases are active, and how that is changed.
 
-use std::time::{Duration, Instant};
-
+use dag_admin::change::switchover::{MoveLine, already_there, move_when_ready, plan_all};
 use dag_admin::plan::expect_leader;
 use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{
-    CopyStatus, EvacuateNode, GetStatusResponse, MoveDatabaseRequest, MoveDatabaseResponse,
-    MoveToSite, PlanBalanceRequest, Rebalance,
+    EvacuateNode, GetStatusResponse, MoveDatabaseRequest, MoveToSite, PlanBalanceRequest, Rebalance,
 };
-use dag_types::DatabaseId;
 use serde::Serialize;
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, plan_result, plan_results, typed_command};
-use crate::checks::{CheckLine, check, show_checks};
+use crate::checks::show_checks;
 use crate::command::ops::show_all;
 use crate::failure::Result;
 use crate::names::Names;
 use crate::operation::run_on_many;
 use crate::output::{Form, span, table};
-
-/// How long one attempt to move a database may take: its target may have to catch up first.
-const MOVE: Duration = Duration::from_secs(20);
-/// Between two looks at a copy that catches up.
-const LOOK: Duration = Duration::from_millis(200);
 
 /// A database that is to be moved, and how.
 #[derive(Debug, Clone, clap::Args)]
@@ -57,21 +49,6 @@ pub struct MoveArgs {
     how: ChangeArgs,
 }
 
-/// What became of one database.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct MoveLine {
-    database: String,
-    from: Option<String>,
-    to: Option<String>,
-    moved: bool,
-    took_ms: Option<u64>,
-    operation: Option<u64>,
-    token: Option<String>,
-    steps: Vec<String>,
-    checks: Vec<CheckLine>,
-    copies: Vec<String>,
-}
-
 /// Moves one database, all of a node, or all to a site.
 pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
     let status = admin.get_status().await?;
@@ -91,9 +68,6 @@ pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
         let from = args.from_node.map(|node| names.number(&node)).transpose()?;
         return all(from, order, &status, admin, form).await;
     };
-    if order.plan_only {
-        expect_leader(&format!("{database} would not be moved."), admin).await?;
-    }
     let order = MoveDatabaseRequest { database_name: database, ..order };
     if let Some(name) = already_there(&order, admin).await? {
         let active = names.name(order.to_node);
@@ -102,27 +76,12 @@ pub async fn run(args: MoveArgs, admin: &Admin, form: Form) -> Result {
             MoveLine { database: name.clone(), from: at.clone(), to: at, ..MoveLine::default() };
         return form.print(&there, |_| format!("{name} is already active on {active}"));
     }
-    let line = line(&move_when_ready(&order, admin, form).await?, &names);
+    let line = MoveLine::of(&move_when_ready(&order, admin, |text| form.say(text)).await?, &names);
     form.print(&line, show)?;
     if !order.plan_only {
         return Ok(());
     }
-    // A plan names the node, also where a site was asked for.
-    let (to, token) = (line.to.unwrap_or_default(), line.token.unwrap_or_default());
-    let skips: String = order.skip.iter().map(|check| format!(" --skip {check}")).collect();
-    let apply = format!("dagctl db move {} --to {to}{skips} --apply {token}", line.database);
-    Err(plan_result(&line.checks, &line.database, "be moved", &apply))
-}
-
-/// The database's name if it is active on the requested node. The control leader is asked, because a status can be a
-/// second old.
-async fn already_there(order: &MoveDatabaseRequest, admin: &Admin) -> Result<Option<String>> {
-    if order.to_node == 0 || !order.token.is_empty() {
-        return Ok(None);
-    }
-    let plan = ask(&MoveDatabaseRequest { plan_only: true, ..order.clone() }, admin).await?;
-    let is_active = plan.checks.iter().any(|it| it.name == "not-active-already" && !it.passed);
-    Ok((is_active || plan.from_node == order.to_node).then_some(plan.database_name))
+    Err(plan_result(&line.checks, &line.database, "be moved", &line.command(&order.skip)))
 }
 
 /// The databases that are active nowhere, by name.
@@ -148,7 +107,7 @@ async fn all(
     if order.plan_only {
         expect_leader("No database would be moved.", admin).await?;
         let lines = plan_all(from, &order, status, admin).await?;
-        return show_plans(&lines, form);
+        return show_plans(&lines, &typed_command(), form);
     }
     let MoveDatabaseRequest { to_site: site, skip, reason, .. } = order;
     let (what, doing) = match from {
@@ -175,117 +134,16 @@ async fn many((what, reason, doing): (What, &str, &str), admin: &Admin, form: Fo
     lines.first().map_or(Ok(()), |whole| whole.judge())
 }
 
-/// Plans the move of each database that is active on this node, or anywhere. What is at home already is
-/// left out.
-pub(crate) async fn plan_all(
-    from: Option<u64>,
-    order: &MoveDatabaseRequest,
-    status: &GetStatusResponse,
-    admin: &Admin,
-) -> Result<Vec<MoveLine>> {
-    let names = Names::of(status);
-    let is_meant = |node| from.is_none_or(|from| from == node);
-    let mounted = status.copies.iter().filter(|copy| {
-        copy.status() == CopyStatus::Mounted
-            && copy.database_id != DatabaseId::CONTROL.0
-            && is_meant(copy.node_id)
-    });
-    let mut lines = Vec::new();
-    for copy in mounted {
-        let database_name = copy.database_name.clone();
-        let order = MoveDatabaseRequest { plan_only: true, database_name, ..order.clone() };
-        let mut line = line(&ask(&order, admin).await?, &names);
-        line.from = Some(names.name(copy.node_id));
-        if !line.checks.iter().any(|it| it.name == "not-in-site-already" && !it.passed) {
-            lines.push(line);
-        }
-    }
-    Ok(lines)
-}
-
-/// Shows plans for several databases, and gives their exit code.
-pub(crate) fn show_plans(lines: &[MoveLine], form: Form) -> Result {
+/// Shows plans for several databases, and gives their exit code. `apply` is the command that executes them.
+pub(crate) fn show_plans(lines: &[MoveLine], apply: &str, form: Form) -> Result {
     form.print(&lines, |lines| {
         let rows = lines.iter().map(|line| {
-            let failing = line.checks.iter().find(|check| !check.passed && !check.skipped);
-            let why = failing.map(|check| format!("{}: {}", check.name, check.value));
+            let why = line.obstacle().map(|check| format!("{}: {}", check.name, check.value));
             [Some(line.database.clone()), line.from.clone(), line.to.clone(), why]
         });
         moves_table(rows.collect(), "nothing to move")
     })?;
-    plan_results(lines.iter().map(|line| line.checks.as_slice()), "be moved", &typed_command())
-}
-
-async fn ask(order: &MoveDatabaseRequest, admin: &Admin) -> Result<MoveDatabaseResponse> {
-    let doing = format!("Cannot move {}.", order.database_name);
-    admin.change(&doing, MOVE, order, Client::move_database).await
-}
-
-/// Moves or plans the move of a database. A copy that is behind for a moment, as after a start of its node, is
-/// waited for.
-async fn move_when_ready(
-    order: &MoveDatabaseRequest,
-    admin: &Admin,
-    form: Form,
-) -> Result<MoveDatabaseResponse> {
-    let end = Instant::now() + admin.patience();
-    let mut told = false;
-    loop {
-        let answer = ask(order, admin).await;
-        let check = match &answer {
-            Ok(plan) => plan.checks.iter().find(|it| !it.passed && !it.skipped).map(|it| &it.name),
-            Err(refused) => refused.check.as_ref(),
-        };
-        let Some(check) = check.filter(|_| Instant::now() + LOOK < end) else { return answer };
-        let status = admin.get_status().await?;
-        let Some(node) = copy_catching_up(order, Some(check), &status) else { return answer };
-        if !std::mem::replace(&mut told, true) {
-            let node = Names::of(&status).name(node);
-            form.say(format!("waiting for the copy on {node} to catch up"));
-        }
-        tokio::time::sleep(LOOK).await;
-    }
-}
-
-/// The node whose copy will do as soon as it has caught up, where that is what refused the move.
-fn copy_catching_up(
-    order: &MoveDatabaseRequest,
-    check: Option<&str>,
-    status: &GetStatusResponse,
-) -> Option<u64> {
-    let mut copies = status.copies.iter().filter(|copy| {
-        copy.database_name.eq_ignore_ascii_case(&order.database_name)
-            && (order.to_node == 0 || order.to_node == copy.node_id)
-    });
-    let starts = |node| status.gates.iter().any(|gate| gate.node_id == node && gate.starting);
-    let found = match check? {
-        "copy-status" | "best-copy" => {
-            copies.find(|copy| copy.status() == CopyStatus::Resynchronizing)
-        }
-        "gate-open" => copies.find(|copy| starts(copy.node_id)),
-        _ => None,
-    };
-    found.map(|copy| copy.node_id)
-}
-
-fn line(answer: &MoveDatabaseResponse, names: &Names) -> MoveLine {
-    let node = |id: u64| (id > 0).then(|| names.name(id));
-    MoveLine {
-        database: answer.database_name.clone(),
-        from: node(answer.from_node),
-        to: node(answer.to_node),
-        moved: answer.moved,
-        took_ms: answer.moved.then_some(answer.took_ms),
-        operation: (answer.operation > 0).then_some(answer.operation),
-        token: (!answer.token.is_empty()).then(|| answer.token.clone()),
-        steps: answer.steps.clone(),
-        checks: answer.checks.iter().map(check).collect(),
-        copies: answer
-            .verdicts
-            .iter()
-            .map(|verdict| format!("{}: {}", names.name(verdict.node_id), verdict.words))
-            .collect(),
-    }
+    plan_results(lines.iter().map(|line| line.checks.as_slice()), "be moved", apply)
 }
 
 fn show(line: &MoveLine) -> String {
@@ -369,36 +227,4 @@ fn moves_table(rows: Vec<[Option<String>; 4]>, none: &str) -> String {
     }
     let rows = rows.into_iter().map(|row| row.map(|cell| cell.unwrap_or_else(|| "-".into())));
     table(["DATABASE", "FROM", "TO", "STAYS BECAUSE"], rows)
-}
-
-#[cfg(test)]
-mod tests {
-    use dag_api::admin::v1::{DatabaseCopy, GateStatus};
-
-    use super::*;
-
-    #[test]
-    fn only_a_copy_that_catches_up_or_whose_node_starts_is_waited_for() {
-        let copy = |node_id, status: CopyStatus| DatabaseCopy {
-            database_name: "DB1".into(),
-            node_id,
-            status: status.into(),
-            ..DatabaseCopy::default()
-        };
-        let status = GetStatusResponse {
-            copies: vec![copy(1, CopyStatus::Resynchronizing), copy(2, CopyStatus::Failed)],
-            gates: vec![GateStatus { node_id: 2, starting: true, ..GateStatus::default() }],
-            ..GetStatusResponse::default()
-        };
-        let waits = |to_node, check| {
-            let database_name = "db1".into();
-            let order = MoveDatabaseRequest { database_name, to_node, ..Default::default() };
-            copy_catching_up(&order, Some(check), &status)
-        };
-        assert_eq!(waits(1, "copy-status"), Some(1));
-        assert_eq!(waits(0, "best-copy"), Some(1));
-        assert_eq!(waits(2, "gate-open"), Some(2));
-        assert_eq!(waits(2, "copy-status"), None, "it failed");
-        assert_eq!(waits(1, "node-policy"), None, "a person blocked it");
-    }
 }

@@ -1,10 +1,12 @@
 //! `dagctl dag recover`: resumes service on the nodes that are left. It is an activation of the primary site, for
 //! operators who have lost nodes and not a site.
 
-use dag_api::admin::v1::{ActivateSiteRequest, ActivateSiteResponse, SiteFate};
+use dag_admin::change::Approval;
+use dag_admin::change::activation::{Activated, plan, start};
+use dag_api::admin::v1::{ActivateSiteResponse, SiteFate};
 use serde::Serialize;
 
-use super::{Activated, PATIENCE, ask, end, settled};
+use super::{PATIENCE, end};
 use crate::admin::Admin;
 use crate::change::{Change, ChangeArgs, Object, typed_command};
 use crate::exit::Exit;
@@ -76,26 +78,19 @@ pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
             ));
     };
     let (site, names) = (site.name.clone(), Names::of(&status));
-    let request = ActivateSiteRequest {
-        site: site.clone(),
-        lost,
-        plan_only: true,
-        reason: how.reason,
-        ..ActivateSiteRequest::default()
-    };
-    let reword = |failure| reworded(failure, &request.lost);
-    let mut answer = settled(&request, admin, form).await.map_err(reword)?;
+    let reword = |failure| reworded(failure, &lost);
+    let planned = plan((&site, &lost), admin.patience(), admin, |text| form.say(text)).await;
+    let mut answer = planned.map_err(reword)?;
     // With a control majority and no site to give up, an activation would only move databases between sites.
     answer.was_so = answer.operation == 0 && answer.former_node == 0 && answer.lost.is_empty();
     if answer.was_so {
         expect_all_serving(&answer)?;
     }
     if !how.plan && !answer.was_so && answer.operation == 0 {
-        let token = apply.unwrap_or_default();
-        let request = ActivateSiteRequest { plan_only: false, token, ..request.clone() };
-        answer = ask(request, admin).await.map_err(reword)?;
+        let approval = Approval::new(apply, how.reason);
+        answer = start((&site, &lost), approval, admin).await.map_err(reword)?;
     }
-    let recovery = Recovery { activation: Activated::of(site, &answer, &names) };
+    let recovery = Recovery { activation: Activated::of(site.clone(), &answer, &names) };
     if answer.was_so {
         return Change::new(recovery, Vec::new(), &[]).done(form);
     }
@@ -107,7 +102,7 @@ pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
     let mut change = Change::new(recovery, answer.steps, &answer.checks);
     change.apply = format!("{} --apply {}", typed_command(), answer.token);
     change.look = "dagctl status".into();
-    end(change, answer.operation, (&request.site, "be recovered"), admin, form).await
+    end(change, answer.operation, (&site, "be recovered"), admin, form).await
 }
 
 /// Where the control group has quorum, single databases are recovered with `db reform`.

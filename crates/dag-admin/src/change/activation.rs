@@ -1,0 +1,297 @@
+//! A site activation: a site becomes the one that serves, with or without the others.
+
+use std::time::{Duration, Instant};
+
+use dag_api::admin::v1::{
+    ActivateSiteRequest, ActivateSiteResponse, GetStatusResponse, LossVerdict,
+    PlanSiteActivationRequest, SiteDatabase, SiteFate,
+};
+use serde::Serialize;
+use tonic::Code;
+
+use super::{Approval, command};
+use crate::admin::{Admin, Client};
+use crate::failure::Result;
+use crate::names::Names;
+use crate::operation::ATTEMPT;
+use crate::time::moment;
+use crate::view::sites::Missing;
+
+/// Between two looks at sites that are not settled.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// The plan or the result of an activation.
+#[derive(Debug, Serialize)]
+pub struct Activated {
+    /// The site that is to serve.
+    pub site: String,
+    /// The activation has completed.
+    pub active: bool,
+    /// It was so before.
+    pub was_so: bool,
+    /// Too few of the site's nodes respond, so the rest describes nothing that can happen.
+    #[serde(skip)]
+    pub is_unreachable: bool,
+    /// Silent sites that are given up.
+    pub lost: Vec<String>,
+    /// What becomes of each database.
+    pub databases: Vec<DatabaseLine>,
+    /// It accepts this plan, and the loss that the plan states.
+    pub token: String,
+    /// Until the gates of the lost sites are surely closed.
+    pub wait_ms: u64,
+    /// The node that forms the control group anew; null: the group has its majority.
+    pub former: Option<String>,
+    /// Nodes that went on apart, and follow now.
+    pub forked: Vec<String>,
+}
+
+/// What becomes of one database.
+#[derive(Debug, Serialize)]
+pub struct DatabaseLine {
+    /// Its name.
+    pub database: String,
+    /// `serves`, `moves`, `goes on` or `waits`.
+    pub fate: &'static str,
+    /// Where it serves now, or whose copy it goes on from.
+    pub node: Option<String>,
+    /// `NOTHING`, `AFTER`, `UNKNOWN` or `NO COPY`.
+    pub missing: &'static str,
+    /// Everything that was acknowledged before is there.
+    pub missing_after: Option<String>,
+    /// What earlier losses left missing.
+    pub missing_earlier: Vec<Missing>,
+    /// No current copy is left, and `node` has a copy of an earlier generation.
+    pub from_old_copy: bool,
+}
+
+impl DatabaseLine {
+    fn of(known: &SiteDatabase, names: &Names) -> Self {
+        let fate = match known.fate() {
+            SiteFate::Serves => "serves",
+            SiteFate::Moves => "moves",
+            SiteFate::GoesOn => "goes on",
+            SiteFate::Waits | SiteFate::Unspecified => "waits",
+        };
+        let missing = match known.missing() {
+            _ if fate == "waits" => "NO COPY",
+            LossVerdict::Zero => "NOTHING",
+            _ if known.missing_after_ms > 0 => "AFTER",
+            _ => "UNKNOWN",
+        };
+        let node = (known.node_id != 0).then(|| names.name(known.node_id));
+        let missing_after = (missing == "AFTER").then(|| moment(known.missing_after_ms)).flatten();
+        let missing_earlier = known.earlier_losses.iter().map(Missing::of).collect();
+        let (database, from_old_copy) = (known.name.clone(), known.from_old_copy);
+        Self { database, fate, node, missing, missing_after, missing_earlier, from_old_copy }
+    }
+}
+
+impl AsRef<Self> for Activated {
+    fn as_ref(&self) -> &Self {
+        self
+    }
+}
+
+impl Activated {
+    /// As a node tells it.
+    pub fn of(site: String, answer: &ActivateSiteResponse, names: &Names) -> Self {
+        Self {
+            site,
+            active: false,
+            was_so: answer.was_so,
+            is_unreachable: answer.checks.iter().any(|it| it.name == "site-answers" && !it.passed),
+            lost: answer.lost.clone(),
+            databases: answer
+                .databases
+                .iter()
+                .map(|known| DatabaseLine::of(known, names))
+                .collect(),
+            token: answer.token.clone(),
+            wait_ms: answer.wait_ms,
+            former: (answer.former_node != 0).then(|| names.name(answer.former_node)),
+            forked: answer.forked_nodes.iter().map(|node| names.name(*node)).collect(),
+        }
+    }
+
+    /// What the last line of a plan adds if not every database would serve.
+    pub fn shortfall(&self) -> String {
+        let waiting = self.databases.iter().filter(|line| line.fate == "waits");
+        match waiting.map(|line| line.database.as_str()).collect::<Vec<_>>() {
+            none if none.is_empty() => String::new(),
+            all if all.len() == self.databases.len() => ", but no database would serve".into(),
+            some => format!(", but {} would not serve", some.join(", ")),
+        }
+    }
+
+    /// Whether acknowledged mail may be missing or out of reach afterwards.
+    pub fn may_lack_mail(&self) -> bool {
+        self.databases.iter().any(|line| line.missing != "NOTHING")
+    }
+
+    /// What has to be known about the missing mail, one paragraph each.
+    pub fn caveats(&self) -> Vec<String> {
+        let named = |wanted: fn(&DatabaseLine) -> bool| {
+            let names = self.databases.iter().filter(|it| wanted(it)).map(|it| &*it.database);
+            Some(names.collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty())
+        };
+        let old = named(|line| line.from_old_copy).map(|names| {
+            format!(
+                "LAST RESORT: only old copies are left of {names}. They have none of the mail \
+                 that was accepted after these databases continued elsewhere."
+            )
+        });
+        let waiting = named(|line| line.fate == "waits")
+            .map(|names| format!("{} has no copy of {names}, and cannot serve them.", self.site));
+        let recovery = "Missing mail is recovered automatically when a node that has it returns.";
+        old.into_iter()
+            .chain(waiting)
+            .chain(self.may_lack_mail().then(|| recovery.into()))
+            .collect()
+    }
+
+    /// The command that executes this plan, which was requested with these nodes or sites declared `lost`.
+    pub fn command(&self, lost: &[String]) -> String {
+        let lost = lost.join(",");
+        command(&["site", "activate", &self.site], [("lost", &*lost), ("apply", &*self.token)])
+    }
+
+    /// What the activation would do, one paragraph on each line.
+    pub fn situation(&self) -> String {
+        let Self { site, former, .. } = self;
+        if self.is_unreachable {
+            return format!("{site} cannot take over: too few of its nodes respond.");
+        }
+        let count = |fate: &str| self.databases.iter().filter(|line| line.fate == fate).count();
+        let (lost, forked) = (self.lost.join(", "), self.forked.join(", "));
+        let (begin, pause) = (count("goes on"), count("serves"));
+        let databases = format!("{begin} databases start serving, {pause} pause briefly.");
+        match former {
+            Some(_) if !forked.is_empty() => format!(
+                "FORKED: {forked} continued separately (split brain). {site} is chosen: those \
+                 nodes stop serving, and the mail they accepted is merged.\n{databases}"
+            ),
+            Some(_) => format!(
+                "The reachable nodes are not a majority of the control group. {site} continues \
+                 with them: {databases}\nIf the unreachable nodes are still running, they serve \
+                 any client that can reach them: power them off.\nIf they keep running, the mail \
+                 they accept is merged when they are reachable again."
+            ),
+            None if lost.is_empty() && begin == 0 => {
+                format!("{} databases move to {site}, and nothing is lost.", count("moves"))
+            }
+            None if lost.is_empty() => format!("{site} takes over: {databases}"),
+            None => format!("{lost} is unreachable, and {site} continues without it: {databases}"),
+        }
+    }
+}
+
+/// The plan, once every node either responds or has been silent for long enough, or when `patience` is over.
+pub async fn plan(
+    (site, lost): (&str, &[String]),
+    patience: Duration,
+    admin: &Admin,
+    say: impl Fn(String),
+) -> Result<ActivateSiteResponse> {
+    let (end, mut told) = (Instant::now() + patience, false);
+    loop {
+        let answer = ask_plan(request(site, lost), admin).await?;
+        let unsure = answer.checks.iter().find(|it| it.name == "sites-settled" && !it.passed);
+        let Some(unsure) = unsure.filter(|_| Instant::now() + LOOK < end) else {
+            return Ok(answer);
+        };
+        if !std::mem::replace(&mut told, true) {
+            say(format!("waiting for nodes to respond or time out: {}", unsure.value));
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Starts the activation. It continues without the caller.
+pub async fn start(
+    (site, lost): (&str, &[String]),
+    approval: Approval,
+    admin: &Admin,
+) -> Result<ActivateSiteResponse> {
+    let Approval { token, request_id, reason } = approval;
+    let request = ActivateSiteRequest { token, request_id, reason, ..request(site, lost) };
+    let doing = format!("Cannot activate {site}.");
+    admin.change(&doing, ATTEMPT, &request, Client::activate_site).await
+}
+
+/// The sites and nodes that an operator has to declare lost before this plan passes. Every release lists them only
+/// in the advice of its check.
+pub fn to_declare_lost(plan: &ActivateSiteResponse) -> Option<Vec<String>> {
+    let check = plan.checks.iter().find(|it| it.name == "surely-lost" && !it.passed)?;
+    let (list, _) = check.advice.split_once("`--lost ")?.1.split_once('`')?;
+    Some(list.split(',').map(str::to_owned).collect())
+}
+
+fn request(site: &str, lost: &[String]) -> ActivateSiteRequest {
+    ActivateSiteRequest { site: site.to_owned(), lost: lost.to_vec(), ..Default::default() }
+}
+
+/// A node of an earlier release plans through `ActivateSite`, which only operators may call.
+async fn ask_plan(request: ActivateSiteRequest, admin: &Admin) -> Result<ActivateSiteResponse> {
+    let call = async |client: &mut Client, request: ActivateSiteRequest| {
+        let wrapped = PlanSiteActivationRequest { request: Some(request.clone()) };
+        match client.plan_site_activation(wrapped).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                client.activate_site(request).await
+            }
+            planned => Ok(planned?.map(|it| it.plan.unwrap_or_default())),
+        }
+    };
+    let request_id = super::new_request_id();
+    let request = ActivateSiteRequest { plan_only: true, request_id, ..request };
+    let doing = format!("Cannot activate {}.", request.site);
+    admin.clone().changing_nothing(true).change(&doing, ATTEMPT, &request, call).await
+}
+
+/// What a site serves after an activation that did not complete.
+pub fn served(status: &GetStatusResponse, site: &str) -> String {
+    let nodes = status.nodes.iter().filter_map(|node| node.node.as_ref());
+    let here: Vec<u64> = nodes.filter(|node| node.site == site).map(|node| node.node_id).collect();
+    let all = status.databases.len();
+    match status.databases.iter().filter(|it| here.contains(&it.active_node)).count() {
+        0 => format!("{site} serves no database."),
+        served if served < all => format!("{site} serves only {served} of {all} databases."),
+        _ => format!("{site} serves every database, but its activation has not completed."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dag_api::admin::v1::MoveCheck;
+
+    use super::*;
+
+    #[test]
+    fn only_a_failing_check_asks_for_nodes_to_be_declared_lost() {
+        let asked = |passed| {
+            let advice = "make sure that a1, a2, w is shut down, then add `--lost alpha,w`".into();
+            let check =
+                MoveCheck { name: "surely-lost".into(), passed, advice, ..Default::default() };
+            to_declare_lost(&ActivateSiteResponse { checks: vec![check], ..Default::default() })
+        };
+        assert_eq!(asked(false).unwrap(), ["alpha", "w"]);
+        assert_eq!(asked(true), None);
+    }
+
+    #[test]
+    fn after_a_failure_the_headline_counts_what_the_site_serves() {
+        use dag_api::admin::v1::{Database, NodeIdentity, NodeStatus};
+        let node = Some(NodeIdentity { node_id: 3, site: "beta".into(), ..Default::default() });
+        let headline = |active: [u64; 2]| {
+            let databases =
+                active.map(|active_node| Database { active_node, ..Default::default() });
+            let nodes = vec![NodeStatus { node: node.clone(), ..Default::default() }];
+            let status =
+                GetStatusResponse { nodes, databases: databases.into(), ..Default::default() };
+            served(&status, "beta")
+        };
+        assert_eq!(headline([0, 1]), "beta serves no database.");
+        assert_eq!(headline([3, 0]), "beta serves only 1 of 2 databases.");
+        assert!(headline([3, 3]).starts_with("beta serves every database, but"));
+    }
+}

@@ -1,0 +1,137 @@
+//! A seed: a copy is built from another copy.
+
+use std::time::Duration;
+
+use dag_api::admin::v1::{
+    GetStatusResponse, PlanSeedRequest, SeedCopyRequest, SeedKind, StartSeedRequest,
+};
+
+use super::{Approval, command};
+use crate::admin::{Admin, Client};
+use crate::check::{CheckLine, check};
+use crate::failure::Result;
+use crate::names::{self, Names};
+use crate::plan::{Plan, explain_unsupported};
+
+const ATTEMPT: Duration = Duration::from_secs(8);
+
+/// Which copy is seeded, and how.
+#[derive(Debug, Clone, Copy)]
+pub struct Seed<'a> {
+    /// Whether the copy is filled, rebuilt or added.
+    pub kind: SeedKind,
+    /// The database's name.
+    pub database: &'a str,
+    /// The name or number of the copy's node.
+    pub node: &'a str,
+    /// The source node. `None` selects the best one.
+    pub from: Option<&'a str>,
+    /// 0 means unlimited.
+    pub bytes_per_second: u64,
+    /// The directory for the copy. If it is empty, the copy stays where it is.
+    pub path: &'a str,
+    /// Nothing of the old copy is reused.
+    pub whole: bool,
+}
+
+/// What a seed would do.
+#[derive(Debug)]
+pub struct SeedPlan {
+    /// Its steps, checks and token.
+    pub whole: Plan,
+    /// The node from which the copy would be seeded now.
+    pub from: Option<String>,
+}
+
+impl Seed<'_> {
+    /// Plans it. With nodes of an earlier release, the plan has only the client's checks and no token.
+    pub async fn plan(self, status: &GetStatusResponse, admin: &Admin) -> Result<SeedPlan> {
+        let names = Names::of(status);
+        let request = PlanSeedRequest { request: Some(self.request(&names)?) };
+        let exists = self.kind != SeedKind::Add;
+        let mut whole = copy_plan((self.database, self.node), "be seeded", exists, status)?;
+        let call = async |client: &mut Client, request: PlanSeedRequest| {
+            client.plan_seed(request).await.map_err(explain_unsupported)
+        };
+        let admin = admin.clone().changing_nothing(true);
+        let planned = match admin.change("Cannot make a plan.", ATTEMPT, &request, call).await {
+            Ok(planned) => planned,
+            Err(failure) => return Ok(SeedPlan { whole: whole.judged(Err(failure))?, from: None }),
+        };
+        whole.checks = planned.checks.iter().map(check).collect();
+        whole.steps = planned.steps;
+        whole.token = Some(planned.token).filter(|token| !token.is_empty());
+        Ok(SeedPlan {
+            whole,
+            from: (planned.from_node != 0).then(|| names.name(planned.from_node)),
+        })
+    }
+
+    /// Starts it, and returns its operation. Without a token, every release accepts the call.
+    pub async fn start(self, approval: Approval, names: &Names, admin: &Admin) -> Result<u64> {
+        let Approval { token, request_id, reason } = approval;
+        let request = SeedCopyRequest { request_id, reason, ..self.request(names)? };
+        let doing = format!("Cannot seed {}@{}.", self.database, self.node);
+        if token.is_empty() {
+            return Ok(admin.change(&doing, ATTEMPT, &request, Client::seed_copy).await?.operation);
+        }
+        let request = StartSeedRequest { request: Some(request), token };
+        Ok(admin.change(&doing, ATTEMPT, &request, Client::start_seed).await?.operation)
+    }
+
+    /// The command that executes a plan.
+    pub fn command(self, plan: &SeedPlan) -> String {
+        let verb = match self.kind {
+            SeedKind::Reseed => "reseed",
+            SeedKind::Add => "add",
+            SeedKind::Seed | SeedKind::Unspecified => "seed",
+        };
+        let copy = format!("{}@{}", self.database, self.node);
+        let mut words = vec!["copy", verb, &copy];
+        words.extend(self.whole.then_some("--whole"));
+        let limit = (self.bytes_per_second > 0).then(|| format!("{}B/s", self.bytes_per_second));
+        let options = [
+            ("from", self.from),
+            ("limit", limit.as_deref()),
+            ("path", Some(self.path)),
+            ("apply", plan.whole.token.as_deref()),
+        ];
+        command(&words, options.map(|(option, value)| (option, value.unwrap_or_default())))
+    }
+
+    fn request(self, names: &Names) -> Result<SeedCopyRequest> {
+        Ok(SeedCopyRequest {
+            database_name: self.database.to_owned(),
+            node_id: names.number(self.node)?,
+            kind: self.kind.into(),
+            from_node: self.from.map_or(Ok(0), |node| names.number(node))?,
+            bytes_per_second: self.bytes_per_second,
+            path: self.path.to_owned(),
+            whole: self.whole,
+            ..SeedCopyRequest::default()
+        })
+    }
+}
+
+/// Starts the plan for a database's copy on a node, which `exists` beforehand or not, with the checks that need no
+/// dry run.
+pub fn copy_plan(
+    (database, node): (&str, &str),
+    verb: &str,
+    exists: bool,
+    status: &GetStatusResponse,
+) -> Result<Plan> {
+    let object = format!("{database}@{node}");
+    let node = Names::of(status).number(node)?;
+    let database = names::database(status, database)?;
+    let (has, is_active) = (database.copy_nodes.contains(&node), database.active_node == node);
+    let (found, place) =
+        (if has { "one" } else { "none" }, if is_active { "active" } else { "passive" });
+    let there = match exists {
+        true => CheckLine::new("copy-exists", found, "an existing copy", has),
+        false => CheckLine::new("copy-absent", found, "no existing copy", !has),
+    };
+    let limit = "another copy is the active one";
+    let active = CheckLine::new("not-active", place, limit, !is_active);
+    Ok(Plan::new(object, verb, vec![there, active]))
+}
