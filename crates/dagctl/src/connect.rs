@@ -1,7 +1,5 @@
 //! A mail client for the nodes that a command speaks to.
 
-use std::time::Duration;
-
 use dag_admin::plan::explain_unsupported;
 use dag_client::{Client, Options};
 
@@ -22,13 +20,7 @@ pub async fn connect(admin: &Admin) -> Result<Client> {
         nodes.sort_by_key(|node| !node.reachable);
         nodes.iter().map(|node| way.url(&node.api_address)).collect()
     };
-    connect_to(endpoints, admin.patience(), admin)
-}
-
-/// A client that starts with these endpoints, and gives each call `patience`.
-pub fn connect_to(endpoints: Vec<String>, patience: Duration, admin: &Admin) -> Result<Client> {
-    let way = admin.way();
-    let options = Options { patience, tls: way.tls(), ..Options::default() };
+    let options = Options { patience: admin.patience(), tls: way.tls(), ..Options::default() };
     Client::connect(endpoints, options)
         .map(|client| client.because(&way.reason).without_awaiting_restore())
         .map_err(|error| Failure::new(Exit::Failed, "Cannot connect to the nodes.").why(error))

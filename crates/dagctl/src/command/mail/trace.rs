@@ -1,34 +1,21 @@
 //! `dagctl mail trace`: what became of a message.
-//!
-//! The active copy of each database is asked. If it cannot answer, the most advanced copy that responds is read
-//! instead, and the answer is marked as possibly stale.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
-use dag_api::Reason;
-use dag_api::admin::v1::{CopyStatus, GetStatusResponse, NodeStatus};
-use dag_api::mailbox::v1::{
-    MessageState, ReadConsistency, ReadOptions, SearchMessageTraceRequest, TraceEvent,
-    TraceEventKind, UidSet,
-};
-use dag_client::{Client, Place, Timestamp};
+use dag_admin::trace::{self, CONCURRENT, Reading, Search, name, uids, without_brackets};
+use dag_api::admin::v1::GetStatusResponse;
+use dag_api::mailbox::v1::{MessageState, SearchMessageTraceRequest, TraceEvent, TraceEventKind};
+use dag_client::Timestamp;
 use dag_types::DatabaseId;
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::command::mailbox::{database_in, name_in};
-use crate::connect::{cannot, connect_to};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::{Form, table, warn};
-
-/// How long an active copy may take for a page before another copy is read.
-const ACTIVE: Duration = Duration::from_secs(3);
-/// Databases that are searched at the same time.
-const CONCURRENT: usize = 16;
 
 /// What is looked for; all that is given must be equal.
 #[derive(Debug, clap::Args)]
@@ -84,45 +71,28 @@ struct Line {
     present_folders: Vec<String>,
 }
 
-/// The nodes that a search can ask.
-struct Search<'a> {
-    admin: &'a Admin,
-    status: &'a GetStatusResponse,
-    client: Client,
-    /// For each call. Several in a row have to fit into the command's timeout.
-    patience: Duration,
-}
-
-/// The events of one database.
-struct Found {
-    events: Vec<TraceEvent>,
-    /// The node whose copy was read because the active one did not answer.
-    stale_on: Option<u64>,
-}
-
 /// Shows the events, oldest first.
 pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
     let mut request = SearchMessageTraceRequest {
-        message_id: without_brackets(args.message_id.as_deref()),
+        message_id: without_brackets(args.message_id.as_deref().unwrap_or_default()),
         delivery_id: args.delivery_id.clone().unwrap_or_default(),
         envelope_from: args.from.clone().unwrap_or_default(),
         recipient: args.to.clone().unwrap_or_default(),
         since: args.hours.map(ago),
-        page_size: 1_000,
         ..SearchMessageTraceRequest::default()
     };
     let status = &admin.get_status().await?;
-    let search = &Search::new(admin, status)?;
-    let databases = search.databases(args, &mut request).await?;
+    let search = &Search::new(admin, status);
+    let databases = databases(search, status, args, &mut request).await?;
     let request = &request;
-    let read = |database| async move { (database, search.read(database, request).await) };
+    let read = |database| async move { (database, search.events(database, request).await) };
     let all: Vec<_> = stream::iter(databases).map(read).buffered(CONCURRENT).collect().await;
     let (mut lines, mut stale, mut unread) = (Vec::new(), Vec::new(), Vec::new());
     let searched = all.len();
     for (database, found) in all {
         let name = name_in(status, database);
         match found {
-            Ok(Found { events, stale_on }) => {
+            Ok(Reading { value: events, stale_on }) => {
                 lines.extend(events.iter().map(|event| line(database, event, stale_on.is_some())));
                 stale.extend(stale_on.map(|at| format!("{name}@{}", Names::of(status).name(at))));
             }
@@ -146,121 +116,34 @@ pub async fn run(args: &TraceArgs, admin: &Admin, form: Form) -> Result {
     unread.into_iter().next().map_or(Ok(()), |(_, failure)| Err(Failure { what, ..failure }))
 }
 
-impl<'a> Search<'a> {
-    fn new(admin: &'a Admin, status: &'a GetStatusResponse) -> Result<Self> {
-        let mut nodes: Vec<&NodeStatus> = status.nodes.iter().collect();
-        nodes.sort_by_key(|node| (!node.reachable, node.witness));
-        let endpoints = nodes.iter().map(|node| admin.way().url(&node.api_address)).collect();
-        let patience = ACTIVE.min(admin.patience() / 4);
-        Ok(Self { admin, status, client: connect_to(endpoints, patience, admin)?, patience })
+/// Where to look.
+async fn databases(
+    search: &Search<'_>,
+    status: &GetStatusResponse,
+    args: &TraceArgs,
+    request: &mut SearchMessageTraceRequest,
+) -> Result<Vec<DatabaseId>> {
+    if let Some(address) = &args.mailbox {
+        let place = search.locate(address).await?.value;
+        request.mailbox_id = place.mailbox_id;
+        return Ok(vec![DatabaseId(place.database_id)]);
     }
-
-    /// Where to look.
-    async fn databases(
-        &self,
-        args: &TraceArgs,
-        request: &mut SearchMessageTraceRequest,
-    ) -> Result<Vec<DatabaseId>> {
-        if let Some(address) = &args.mailbox {
-            let place = self.locate(address).await?;
-            request.mailbox_id = place.mailbox.to_string();
-            return Ok(vec![place.database]);
-        }
-        if let Some(name) = &args.db {
-            return Ok(vec![database_in(self.status, name)?]);
-        }
-        // A stale directory may name the wrong database, so without an active one all are searched.
-        if let Some(address) = args.to.as_ref().filter(|_| self.is_mounted(DatabaseId::DIRECTORY))
-            && let Ok(place) = self.client.locate(address.as_str()).await
-        {
-            return Ok(vec![place.database]);
-        }
-        let ids = self.status.databases.iter().map(|database| DatabaseId(database.database_id));
-        let ids: Vec<_> = ids.filter(|id| *id >= DatabaseId::FIRST_MAILBOX_DATABASE).collect();
-        if ids.is_empty() {
-            return Err(Failure::new(Exit::Failed, "There is no database to search.")
-                .next("dagctl db create DB1"));
-        }
-        Ok(ids)
+    if let Some(name) = &args.db {
+        return Ok(vec![database_in(status, name)?]);
     }
-
-    /// By the directory's active copy, or else by any copy of it.
-    async fn locate(&self, address: &str) -> Result<Place> {
-        let cannot = || cannot(format!("find mailbox {address}"));
-        if self.is_mounted(DatabaseId::DIRECTORY) {
-            match self.client.locate(address).await.map_err(cannot()) {
-                Err(failure) if failure.gave_up => {}
-                located => return located,
-            }
-        }
-        self.client.locate_anywhere(address).await.map_err(cannot())
+    // A stale directory may name the wrong database, so without an active one all are searched.
+    if let Some(address) = &args.to
+        && search.active(DatabaseId::DIRECTORY).is_some()
+        && let Ok(Reading { value: place, stale_on: None }) = search.locate(address).await
+    {
+        return Ok(vec![DatabaseId(place.database_id)]);
     }
-
-    fn is_mounted(&self, database: DatabaseId) -> bool {
-        let mut copies = self.status.copies.iter().filter(|copy| copy.database_id == database.0);
-        copies.any(|copy| copy.status() == CopyStatus::Mounted)
+    let all = search.databases();
+    if all.is_empty() {
+        return Err(Failure::new(Exit::Failed, "There is no database to search.")
+            .next("dagctl db create DB1"));
     }
-
-    async fn read(
-        &self,
-        database: DatabaseId,
-        request: &SearchMessageTraceRequest,
-    ) -> Result<Found> {
-        if self.is_mounted(database) {
-            match pages(&self.client, database, request.clone()).await {
-                Err(failure) if failure.gave_up => {}
-                read => return read.map(|events| Found { events, stale_on: None }),
-            }
-        }
-        let read = ReadOptions { consistency: ReadConsistency::Stale.into(), min_token: None };
-        let request = SearchMessageTraceRequest { read: Some(read), ..request.clone() };
-        let mut failure = Failure::new(Exit::Failed, "").why("no copy of it responds");
-        failure.reason = Some(Reason::NotActiveCopy.as_str());
-        for (node, address) in self.copies(database) {
-            let client =
-                connect_to(vec![self.admin.way().url(address)], self.patience, self.admin)?;
-            match pages(&client, database, request.clone()).await {
-                Ok(events) => return Ok(Found { events, stale_on: Some(node) }),
-                Err(unanswered) if unanswered.gave_up => {}
-                Err(rejected) => return Err(rejected),
-            }
-        }
-        Err(failure.next("dagctl status"))
-    }
-
-    /// The reachable nodes with a copy and their client addresses, the most advanced copy first.
-    fn copies(&self, database: DatabaseId) -> Vec<(u64, &'a String)> {
-        let copies = self.status.copies.iter().filter(|copy| copy.database_id == database.0);
-        let mut copies: Vec<_> = copies.collect();
-        copies.sort_by_key(|copy| Reverse((copy.generation, copy.applied_index)));
-        let address = |id: u64| {
-            let mut nodes = self.status.nodes.iter().filter(|node| node.reachable);
-            let node = nodes.find(|it| it.node.as_ref().is_some_and(|it| it.node_id == id))?;
-            Some((id, &node.api_address))
-        };
-        copies.into_iter().filter_map(|copy| address(copy.node_id)).collect()
-    }
-}
-
-async fn pages(
-    client: &Client,
-    database: DatabaseId,
-    mut request: SearchMessageTraceRequest,
-) -> Result<Vec<TraceEvent>> {
-    let mut events = Vec::new();
-    loop {
-        let page = client.trace(database, request.clone()).await;
-        let page = page.map_err(cannot("read the trace"))?;
-        events.extend(page.events);
-        if page.next_page_token.is_empty() {
-            return Ok(events);
-        }
-        request.page_token = page.next_page_token;
-    }
-}
-
-fn without_brackets(id: Option<&str>) -> String {
-    id.unwrap_or_default().trim().trim_start_matches('<').trim_end_matches('>').to_owned()
+    Ok(all)
 }
 
 fn ago(span: Duration) -> Timestamp {
@@ -270,14 +153,12 @@ fn ago(span: Duration) -> Timestamp {
 }
 
 fn line(database: DatabaseId, event: &TraceEvent, possibly_stale: bool) -> Line {
-    let time = event.time.as_ref();
-    let time = time.and_then(|at| jiff::Timestamp::new(at.seconds, at.nanos).ok());
     let to = match event.kind() {
         TraceEventKind::Move => format!("{} {}", event.to_folder_id, uids(event.to_uids.as_ref())),
         _ => String::new(),
     };
     Line {
-        time: time.map(|time| time.to_string()),
+        time: trace::time(event).map(|time| time.to_string()),
         event: name(event.kind()).to_owned(),
         recipient: event.recipient.clone(),
         folder: event.folder_id.clone(),
@@ -305,29 +186,6 @@ fn line(database: DatabaseId, event: &TraceEvent, possibly_stale: bool) -> Line 
 /// By the moment, not by its text, which omits trailing zeros.
 fn order(line: &Line) -> (Option<jiff::Timestamp>, u64, u32) {
     (line.time.as_ref().and_then(|time| time.parse().ok()), line.log_index, line.log_part)
-}
-
-fn name(kind: TraceEventKind) -> &'static str {
-    match kind {
-        TraceEventKind::Unspecified => "?",
-        TraceEventKind::Deliver => "DELIVER",
-        TraceEventKind::Duplicate => "DUPLICATE",
-        TraceEventKind::Fail => "FAIL",
-        TraceEventKind::Append => "APPEND",
-        TraceEventKind::Expunge => "EXPUNGE",
-        TraceEventKind::Move => "MOVE",
-        TraceEventKind::Restore => "RESTORE",
-    }
-}
-
-/// As IMAP writes a set.
-fn uids(set: Option<&UidSet>) -> String {
-    let ranges = set.map(|set| set.ranges.as_slice()).unwrap_or_default();
-    let text = ranges.iter().map(|range| match range.first == range.last {
-        true => range.first.to_string(),
-        false => format!("{}:{}", range.first, range.last),
-    });
-    text.collect::<Vec<_>>().join(",")
 }
 
 fn show(lines: &[Line]) -> String {
@@ -366,22 +224,6 @@ fn show(lines: &[Line]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dag_api::mailbox::v1::UidRange;
-
-    #[test]
-    fn sets_read_as_imap_writes_them() {
-        let range = |first, last| UidRange { first, last };
-        let set = UidSet { ranges: vec![range(1, 3), range(7, 7)] };
-        assert_eq!(uids(Some(&set)), "1:3,7");
-        assert_eq!(uids(None), "");
-    }
-
-    #[test]
-    fn a_message_id_is_taken_with_and_without_brackets() {
-        assert_eq!(without_brackets(Some(" <a@b> ")), "a@b");
-        assert_eq!(without_brackets(Some("a@b")), "a@b");
-        assert_eq!(without_brackets(None), "");
-    }
 
     #[test]
     fn events_within_one_second_are_in_order() {
