@@ -1,0 +1,134 @@
+//! The console's search for mailboxes and messages, and `dagctl console`.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
+use anyhow::{Context as _, ensure};
+use cluster::ask;
+use cluster::console::{Browser, Console};
+use cluster::secured::{ANN, CALM, Secured};
+use dag_client::v1::{MoveMessagesRequest, UidSet};
+use dag_client::{Delivery, Expunge};
+use serde_json::Value;
+use testkit::scratch::Scratch;
+
+/// Searches, and fails unless the result has all of `wanted` and no part of a message's content.
+fn search(browser: &Browser, term: &str, wanted: &[&str]) -> anyhow::Result<String> {
+    let page = browser.post("/mailboxes", &[("q", term), ("reason", "ticket 7")])?;
+    let text = page.text().split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(page.status == 200, "{term}: {} {text}", page.status);
+    ensure!(!page.body.contains("Confidential") && !page.body.contains("<i>"), "{}", page.body);
+    for words in wanted {
+        ensure!(text.contains(words), "{term}: \"{words}\" is missing: {text}");
+    }
+    Ok(text)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -> anyhow::Result<()>
+{
+    let _turn = cluster::turn().await;
+    let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
+    cluster.certify("operator", &["sam"])?;
+    cluster.grant("sam=support")?;
+    let console = Console::service(&cluster, "console-beta", "")?;
+    let client = cluster.client_as("operator")?;
+    let mail = |queue_id: &str, id: &str| Delivery {
+        envelope_from: "bob@example.net".into(),
+        ..Delivery::new(
+            queue_id,
+            [ANN],
+            format!("Message-ID: <{id}>\r\nSubject: Confidential\r\n\r\nConfidential\r\n"),
+        )
+    };
+    for (queue_id, id) in [("4QA", "invoice@mx"), ("<i>4QB", "notes@mx")] {
+        ensure!(client.deliver(mail(queue_id, id)).await?.all_stored());
+    }
+    let folder_id = client.inbox(ANN).await?.folder_id;
+    let moving = MoveMessagesRequest {
+        folder_id: folder_id.clone(),
+        uids: Some(UidSet::range(1, 1)),
+        to_folder_id: client.create_folder(ANN, "", "<i>Invoices").await?.folder_id,
+        ..MoveMessagesRequest::default()
+    };
+    client.move_messages(ANN, moving).await?;
+    let uids = UidSet::range(2, 2);
+    client.expunge(ANN, Expunge { folder_id, uids, ..Expunge::default() }).await?;
+    cluster.dagctl(["mailbox", "set-quota", ANN, "--messages", "1"])?;
+    ensure!(!client.deliver(mail("4QC", "late@mx")).await?.all_stored());
+
+    let sam = console.sign_in("sam")?;
+    sam.wait_for("/databases", "DB1")?;
+    let moved = "Moved from INBOX to <i>Invoices";
+    let all =
+        ["Served", "DB1", "1 of 1", "Full", moved, "Deleted from INBOX", "OVER_QUOTA", "<i>4QB"];
+    search(&sam, " Ann <ANN@example.org>", &all)?;
+    for term in ["<Invoice@mx>", "4QA"] {
+        let text = search(&sam, term, &[ANN, "Delivered to INBOX", moved])?;
+        ensure!(!text.contains("notes@mx"), "{text}");
+    }
+    search(&sam, "bob@example.net", &["with this sender", "invoice@mx", "notes@mx", "late@mx"])?;
+    search(&sam, "nobody@example.org", &["No mailbox has this address", "has no message"])?;
+    search(&sam, "\"><i>@ @", &["Nothing found"])?;
+    for term in ["", "<>", &"x".repeat(2_000)] {
+        ensure!(sam.post("/mailboxes", &[("q", term)])?.status == 400, "{term}");
+    }
+    for action in ["view mailbox", "trace mail"] {
+        for event in cluster.events(action, 1)? {
+            let is_named = event["who"] == "sam via console-beta" && event["reason"] == "ticket 7";
+            ensure!(is_named, "{event:#}");
+        }
+    }
+
+    ask::expect_equal(&cluster, "DB1", 3)?;
+    let left = ask::passive(&cluster, "DB1")?;
+    let others: Vec<String> = cluster.names().into_iter().filter(|it| *it != left).collect();
+    cluster.kill_all(&others)?;
+    ask::eventually("no service", CALM, || Ok(search(&sam, ANN, &[])?.contains("No service")))?;
+    search(&sam, ANN, &["Possibly stale", &format!("DB1 on {left}"), "1 of 1", moved])?;
+    let text = search(&sam, "nobody@example.org", &["This mailbox may exist", "Possibly stale"])?;
+    ensure!(!text.contains("No mailbox") && !text.contains("30 days"), "{text}");
+
+    cluster.kill(&left)?;
+    let is_refused = || Ok(sam.post("/mailboxes", &[("q", ANN)])?.status == 503);
+    ask::eventually("a refusal", CALM, is_refused)?;
+    ensure!(!console.log().contains("@example"), "{}", console.log());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dagctl_starts_a_personal_console_and_gets_links_from_a_service() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Secured::single("").await?;
+    cluster.certify("operator", &["sam", "stranger"])?;
+    cluster.grant("sam=support")?;
+
+    let mut personal =
+        cluster.command_as("sam", "console -o json").stdout(Stdio::piped()).spawn()?;
+    let mut line = String::new();
+    BufReader::new(personal.stdout.take().context("its output")?).read_line(&mut line)?;
+    let fetch = || {
+        let printed: Value = serde_json::from_str(&line)?;
+        let url = printed["url"].as_str().and_then(|url| url.strip_prefix("http://"));
+        let url = url.context("a link")?;
+        let (address, path) = url.split_at(url.find('/').context("a path")?);
+        testkit::http::get(address.parse()?, path)
+    };
+    let page = fetch();
+    personal.kill()?;
+    personal.wait()?;
+    let (status, page) = page?;
+    ensure!(status == 200 && page.contains("Sign in"), "{status}: {page}");
+
+    let mut service = Console::service(&cluster, "console-beta", "")?;
+    let command = format!("console --at {}", service.url());
+    let link = cluster.json_as("sam", &command)?;
+    let path = link["url"].as_str().and_then(|url| url.strip_prefix(&service.url()));
+    let path = path.with_context(|| format!("{link}"))?;
+    ensure!(link["name"] == "sam" && service.browser().post(path, &[])?.status == 303, "{link}");
+    let refused = ask::within(cluster.command_as("stranger", &command), CALM)?;
+    ensure!(refused.code == 1 && refused.words.contains("stranger"), "{refused:?}");
+    service.kill();
+    ensure!(ask::within(cluster.command_as("sam", &command), CALM)?.code == 6);
+    Ok(())
+}
