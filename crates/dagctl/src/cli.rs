@@ -11,8 +11,8 @@ use crate::admin::Admin;
 use crate::command::mailbox::MailboxCommand;
 use crate::command::node::members;
 use crate::command::{
-    access, backup, cert, completion, copies, dag, db, events, gate, lint, local, mail, mailbox,
-    manual, node as nodes, ops, site, snapshot, status,
+    access, backup, cert, completion, console, copies, dag, db, events, gate, lint, local, mail,
+    mailbox, manual, node as nodes, ops, site, snapshot, status,
 };
 use crate::demo;
 use crate::examples;
@@ -68,6 +68,14 @@ pub enum Command {
     ///
     /// Exchange equivalent: Test-ReplicationHealth.
     Status(status::StatusArgs),
+    /// Open the web console
+    ///
+    /// Starts a personal console on this machine and prints a link to it. The console acts with
+    /// your certificate and runs until you press Ctrl-C. With --at, prints a sign-in link for a
+    /// console that runs as a service instead.
+    ///
+    /// Exchange equivalent: Exchange admin center.
+    Console(console::ConsoleArgs),
     /// List database copies with their state and replication lag
     ///
     /// Exchange equivalent: Get-MailboxDatabaseCopyStatus.
@@ -242,6 +250,7 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         Command::Dag(dag) => dag::run(dag, &cli.target, deadline, form).await,
         Command::Db(db) => db::run(db, &admin()?, form).await,
         Command::Status(args) => status::run(&args, &admin()?, form).await,
+        Command::Console(args) => console::run(&args, &cli.target, deadline, form).await,
         Command::Copies { database, node } => copies::run(database, node, &admin()?, form).await,
         Command::Node(command) => nodes::run(command, &admin()?, form).await,
         Command::Witness(command) => members::witness(command, &admin()?, form).await,
@@ -338,6 +347,8 @@ mod tests {
             "dagctl db verify",
             "dagctl status --watch",
             "dagctl status -w 5 --nodes 127.0.0.1:7403,127.0.0.2:7403",
+            "dagctl console --listen 127.0.0.1:7407",
+            "dagctl console --at https://console.example.org:7407",
             "dagctl copies DB1 --node n1",
             "dagctl db move DB1 --to n2 --plan",
             "dagctl db move DB1 --to n2 --apply p1-00000000-00000000-00000000-00000000",

@@ -5,7 +5,7 @@
 //! another.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use crate::mail::deliver::{Mail, Report, deliver};
 use crate::mail::progress::Progress;
 use crate::mail::reader;
 use crate::output::{Form, bytes};
+use crate::suggestion::quoted;
 use crate::target;
 use crate::way::Way;
 
@@ -102,7 +103,7 @@ pub async fn run(args: DemoArgs, form: Form) -> Result {
     }
     told?;
     times.total_seconds = begin.elapsed().as_secs_f64();
-    form.print(&times, summary)
+    form.print(&times, |times| summary(times, args.keep.then(|| cluster.folder())))
 }
 
 struct Story<'a> {
@@ -334,11 +335,20 @@ async fn active_of(database: &str, admin: &Admin) -> Result<String> {
     Ok(mounted.into_iter().find_map(|line| line.active).expect("it is mounted"))
 }
 
-fn summary(times: &Times) -> String {
+/// `kept` is the directory of a cluster that is left running.
+fn summary(times: &Times, kept: Option<&Path>) -> String {
+    let end = match kept.map(|folder| quoted(&folder.to_string_lossy())) {
+        None => "Nothing is left behind.".to_owned(),
+        Some(folder) => format!(
+            "The cluster is still running.\n\n\
+             To see it in a browser: dagctl console --cluster {folder}\n\
+             To stop it and delete its data: dagctl local down --wipe --cluster {folder}"
+        ),
+    };
     format!(
         "\nDone in {:.1} s: startup {:.1} s, DAG {:.1} s, databases {:.1} s, {} messages at \
          {:.0}/s with a pause of {} ms at the kill, comparison {:.1} s, node recovery {:.1} s. \
-         Nothing is left behind.",
+         {end}",
         times.total_seconds,
         times.cluster_up_seconds,
         times.dag_created_seconds,

@@ -15,7 +15,7 @@ const SLACK: Duration = Duration::from_secs(5);
 const AT_ONCE: usize = 8;
 
 /// These commands ask no DAG.
-const OFFLINE: [&str; 6] = ["backup", "cert", "completion", "demo", "help", "local"];
+const OFFLINE: [&str; 7] = ["backup", "cert", "completion", "console", "demo", "help", "local"];
 
 /// Arguments for the commands that need more than the placeholders of their usage line, or other values.
 const ARGUMENTS: [(&str, &str); 19] = [

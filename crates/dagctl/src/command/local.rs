@@ -19,6 +19,8 @@ use crate::output::{Form, state_name, table};
 use crate::target::TargetArgs;
 use crate::way;
 
+const CONSOLE: &str = "To watch the cluster in a browser, run `dagctl console`.";
+
 /// What can be done with a local cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Local {
@@ -163,7 +165,7 @@ async fn start_again(
     }
     let cluster = LocalCluster::start_again(folder, timeout).await?;
     status(&cluster, form).await?;
-    form.say("\nNext: dagctl status --wait-healthy");
+    form.say(format!("\n{CONSOLE}\nNext: dagctl status --wait-healthy"));
     Ok(())
 }
 
@@ -193,7 +195,7 @@ async fn up(args: UpArgs, folder: &Path, timeout: Option<Duration>, form: Form) 
     })?;
     let cluster = cluster.ready_within(timeout).started(Lifetime::Detached).await?;
     status(&cluster, form).await?;
-    form.say(format!("\nNext: {}", create_command(&cluster)));
+    form.say(format!("\n{CONSOLE}\nNext: {}", create_command(&cluster)));
     Ok(())
 }
 

@@ -4,6 +4,7 @@ pub mod access;
 pub mod backup;
 pub mod cert;
 pub mod completion;
+pub mod console;
 pub mod copies;
 pub mod dag;
 pub mod db;
