@@ -266,3 +266,42 @@ tests:
         expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
         exp_samples:
           - {labels: '{alertname="HoldfastBackupJobMissing", severity="warning"}', value: 1}
+
+  - name: a console that is down, cut off, without disk space or near the end of a certificate
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x130'
+      - series: 'up{job="holdfast-console", instance="alpha"}'
+        values: '1x4 0x19 1x105'
+      - series: 'holdfast_console_responding_nodes{job="holdfast-console", instance="alpha"}'
+        values: '5x130'
+      - series: 'holdfast_console_history_write_failures_total{job="holdfast-console", instance="alpha"}'
+        values: '0x29 1x100'
+      - series: 'holdfast_console_certificate_end_seconds{job="holdfast-console", instance="alpha"}'
+        values: '31536000x130'
+      - series: 'up{job="holdfast-console", instance="beta"}'
+        values: '1x130'
+      - series: 'holdfast_console_responding_nodes{job="holdfast-console", instance="beta"}'
+        values: '1x4 0x19 1x105'
+      - series: 'holdfast_console_history_write_failures_total{job="holdfast-console", instance="beta"}'
+        values: '0x29 6+6x49 300x50'
+      - series: 'holdfast_console_client_certificate_end_seconds{job="holdfast-console", instance="beta"}'
+        values: '864000x79 31536000x50'
+    promql_expr_test:
+      - eval_time: 12m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 20m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastConsoleDown", severity="warning", instance="alpha"}', value: 1}
+          - {labels: '{alertname="HoldfastConsoleCutOff", severity="warning", instance="beta"}', value: 1}
+      - eval_time: 70m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastConsoleHistoryFailing", severity="warning", instance="beta"}', value: 1}
+          - {labels: '{alertname="HoldfastConsoleCertificateEnds", severity="warning", instance="beta"}', value: 1}
+      - eval_time: 120m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []

@@ -1,5 +1,6 @@
 # Alert rules for Prometheus 2.42 or later. They expect the nodes to be scraped under the job `holdfast`, the
-# gateways under `holdfast-front` and the backup agents under `holdfast-backup`; see docs/monitoring.md.
+# gateways under `holdfast-front`, the backup agents under `holdfast-backup` and the consoles under
+# `holdfast-console`; see docs/monitoring.md.
 #
 # Every node reports the health of the whole cluster as it sees it. `max by (code)` merges these reports into one
 # alert, which fires as long as at least one node is reporting. `dagctl status` shows the affected databases and
@@ -281,3 +282,46 @@ groups:
           summary: "The task `{{ $labels.task }}` of the backup agent {{ $labels.instance }} keeps failing"
           description: "Run `journalctl -u holdfast-backup -p warning` on the agent's machine to see why."
           runbook: docs/runbooks/backup-failing.md
+
+  # Mail does not depend on a console, so none of these is critical.
+  - name: holdfast-console
+    rules:
+      - alert: HoldfastConsoleDown
+        expr: up{job="holdfast-console"} == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The console {{ $labels.instance }} is down"
+          description: "Run `journalctl -u holdfast-console` on its machine. Meanwhile, use another console or `dagctl console`."
+          runbook: docs/console.md
+
+      - alert: HoldfastConsoleCutOff
+        expr: up{job="holdfast-console"} == 1 unless on (job, instance) (holdfast_console_responding_nodes > 0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No node responds to the console {{ $labels.instance }}"
+          description: "It shows only the last known state. If the nodes are running, check its network, its certificate and its grant."
+          runbook: docs/console.md
+
+      - alert: HoldfastConsoleHistoryFailing
+        expr: increase(holdfast_console_history_write_failures_total[10m]) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The console {{ $labels.instance }} cannot save its history"
+          description: "Graphs and events since then will be lost when it restarts. Check the free space in its directory."
+          runbook: docs/console.md
+
+      - alert: HoldfastConsoleCertificateEnds
+        expr: holdfast_console_certificate_end_seconds - time() < 14 * 86400 or holdfast_console_client_certificate_end_seconds - time() < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of the console {{ $labels.instance }} expires within 14 days"
+          description: "Issue a new one with `dagctl cert console`, and replace the files."
+          runbook: docs/console.md
