@@ -35,8 +35,8 @@ build: prepare ## The daemon and the admin CLI for daily work: target/debug/hold
 
 .PHONY: dist
 dist: prepare ## The programs as they are shipped, optimised as a whole: target/dist
-	$(BUILD) build --locked --profile dist -p dag-server -p dagctl -p mail-front -p backup-agent --bins 9>&2
-	@! grep -l "$(MARKER)" target/dist/holdfastd target/dist/dagctl target/dist/holdfast-backup || \
+	$(BUILD) build --locked --profile dist -p dag-server -p dagctl -p mail-front -p backup-agent -p dag-console --bins 9>&2
+	@! grep -l "$(MARKER)" target/dist/holdfastd target/dist/dagctl target/dist/holdfast-backup target/dist/holdfast-console || \
 		{ echo "built with planted faults: do not ship"; exit 1; }
 
 .PHONY: deb
@@ -52,7 +52,7 @@ deb-test: deb ## The package installed, used, upgraded and removed in a fresh De
 	tools/deb-test
 
 .PHONY: demo
-demo: PROGRAMS := --bin holdfastd --bin dagctl --bin holdfast-front
+demo: PROGRAMS := --bin holdfastd --bin dagctl --bin holdfast-front --bin holdfast-console
 demo: build ## A two-site DAG: mails in, its active node killed, every mail back (MAIL=folder)
 	$(BIN)/dagctl demo $(if $(MAIL),--mail "$(MAIL)")
 
@@ -86,6 +86,18 @@ shard: faults-built ## One part of the other tests with real processes, as CI ru
 .PHONY: chaos
 chaos: faults-built ## Everything with real processes under real faults: an hour (ONLY=part of a test's name)
 	tools/process-tests all $(ONLY)
+
+.PHONY: browser
+browser: faults-built ## The console in Chromium: changes under load, the loss of a site, accessibility
+	tools/browser install
+	tools/process-tests all console_browser::
+
+.PHONY: screenshots
+screenshots: faults-built ## The README's picture, and every page of the console in target/screenshots (DATABASES=500)
+	tools/browser install
+	cd chaos-tests/cluster && HOLDFAST_BIN=$(BIN) HOLDFAST_DATABASES=$(or $(DATABASES),0) \
+		$(BIN)/process-tests --ignored --nocapture console_browser::screenshots
+	cp target/screenshots/readme.png docs/console.png
 
 .PHONY: clients
 clients: build ## Other people's mail programs against the gateway; as root (ONLY=part of a test's name)
@@ -138,5 +150,5 @@ mutants: prepare ## Plants each fault in the simulator (docs/testing.md); a tabl
 
 .PHONY: bench
 bench: prepare ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell, BENCH=scale
-	$(BUILD) build --locked --release -p dag-server -p dagctl -p mail-front -p backup-agent -p bench --bins 9>&2
+	$(BUILD) build --locked --release -p dag-server -p dagctl -p mail-front -p backup-agent -p dag-console -p bench --bins 9>&2
 	HOLDFAST_BIN=$(CURDIR)/target/release target/release/bench $(BENCH) --seconds $(SECS)
