@@ -108,6 +108,8 @@ async fn names_come_from_certificates_alone() -> anyhow::Result<()> {
     cluster.grant("")?;
     odd_subjects(&cluster).await?;
     claimed_name(&cluster).await?;
+    crate::console_node::provide(&cluster)?;
+    crate::console_node::person_is_checked(&cluster).await?;
     same_name_of_two_authorities(&cluster).await
 }
 
@@ -119,6 +121,7 @@ async fn planted_faults_are_found() -> anyhow::Result<()> {
         ("AuthorityForgotten", "the other authority's name is let in"),
         ("StreamOutlivesBlock", "outlives its block"),
         ("LastOperatorRevoked", "not LAST_OPERATOR"),
+        ("PersonNotChecked", "the person is not checked"),
     ] {
         let cluster = Secured::single(fault).await?;
         cluster.grant("")?;
@@ -126,6 +129,10 @@ async fn planted_faults_are_found() -> anyhow::Result<()> {
             "HeaderBelieved" => claimed_name(&cluster).await,
             "AuthorityForgotten" => same_name_of_two_authorities(&cluster).await,
             "StreamOutlivesBlock" => blocked_stream(&cluster).await,
+            "PersonNotChecked" => {
+                crate::console_node::provide(&cluster)?;
+                crate::console_node::person_is_checked(&cluster).await
+            }
             _ => last_operator(&cluster).await,
         };
         ensure!(

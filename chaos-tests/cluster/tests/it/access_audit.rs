@@ -137,7 +137,7 @@ async fn looks_into_mail_are_told_also_when_no_majority_saw_them() -> anyhow::Re
             .map(|line| Ok(serde_json::from_str::<Value>(line)?["action"].to_string()))
             .collect::<anyhow::Result<String>>()
     };
-    ensure!(collect()? == r#""trace mail""read snapshot""# && collect()?.is_empty());
+    ensure!(collect()? == r#""view mailbox""trace mail""read snapshot""# && collect()?.is_empty());
 
     // The cursor of another DAG.
     std::fs::write(&cursor, "\u{feff}999999\r\n")?;

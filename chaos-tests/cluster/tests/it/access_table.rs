@@ -33,12 +33,19 @@ fn documented() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" | "));
     let methods = rows.flat_map(|(roles, methods)| {
         let roles: BTreeSet<&str> = match roles {
-            "every role" => ROLES.into_iter().chain(["node"]).collect(),
+            "every role" => ROLES.into_iter().chain(["node", "delegate"]).collect(),
             roles => roles.split(", ").collect(),
         };
         methods.split('`').skip(1).step_by(2).map(move |method| (method, roles.clone()))
     });
     methods.collect()
+}
+
+/// The methods that the page lists as delegable.
+fn documented_as_delegable() -> BTreeSet<&'static str> {
+    let page = include_str!("../../../../docs/access.md");
+    let line = page.lines().find(|line| line.starts_with("These methods are delegable:"));
+    line.unwrap_or_default().split('`').skip(1).step_by(2).collect()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -147,6 +154,7 @@ const ALL: &[&str] = &["admin", "clients", "peers"];
 fn callers(cluster: &Secured, anonymous: &'static [&'static str]) -> anyhow::Result<Vec<Caller>> {
     cluster.certify("operator", &ROLES)?;
     cluster.certify("operator", &["stranger", "blocked"])?;
+    cluster.certify("console", &["console"])?;
     cluster.certify("front-end", &["webmail"])?;
     let yesterday = SystemTime::now() - Duration::from_secs(86_400);
     cluster
@@ -155,7 +163,8 @@ fn callers(cluster: &Secured, anonymous: &'static [&'static str]) -> anyhow::Res
         .write(&cluster.certificates(), "expired")?;
     let grants = ROLES.map(|role| format!("{role}={role}")).join(" ");
     cluster.grant(&format!(
-        "{grants} blocked=operator expired=operator clients/webmail=mail anonymous=delivery"
+        "{grants} blocked=operator expired=operator clients/webmail=mail anonymous=delivery \
+         console=delegate,operator"
     ))?;
     cluster.dagctl(["access", "block", "blocked"])?;
     let caller = |name, role, listeners| {
@@ -171,6 +180,8 @@ fn callers(cluster: &Secured, anonymous: &'static [&'static str]) -> anyhow::Res
     let mut callers = vec![
         caller("n1", "node", ALL)?,
         caller("stranger", "", ALL)?,
+        // It names no person, so its role `operator` allows nothing.
+        caller("console", "viewer", ALL)?,
         caller("webmail", "mail", &["clients"])?,
         Caller { refusal: Reason::NameBlocked, ..caller("blocked", "", ALL)? },
         // Where callers need no certificate, one that is over counts as none.
@@ -203,7 +214,7 @@ async fn compare(cluster: Secured, anonymous: &'static [&'static str]) -> anyhow
     let (table, node, mut wrong) = (documented(), cluster.nodes()[0].clone(), Vec::new());
     let listeners: [(&str, SocketAddr); 3] =
         [("admin", node.admin), ("clients", node.clients), ("peers", node.peers)];
-    let callers = callers(&cluster, anonymous)?;
+    let (callers, delegable) = (callers(&cluster, anonymous)?, documented_as_delegable());
     for caller in &callers {
         for (listener, address) in listeners {
             let channel = channel(caller.tls.clone(), address, None)?;
@@ -213,6 +224,8 @@ async fn compare(cluster: Secured, anonymous: &'static [&'static str]) -> anyhow
                     .with_context(|| format!("the page lacks {}", method.path))?;
                 let expected = if !caller.listeners.contains(&listener) {
                     Outcome::NoConnection
+                } else if caller.name == "console" && !delegable.contains(method.name()) {
+                    Outcome::Refused(Reason::NotDelegable)
                 } else if !roles.contains(caller.role) && !roles.contains("anyone") {
                     Outcome::Refused(caller.refusal)
                 } else if is_served(listener, method) {
@@ -242,6 +255,8 @@ fn the_page_has_every_method_with_its_roles() {
         (method.name(), roles.unwrap_or_else(|| BTreeSet::from(["anyone"])))
     });
     assert_eq!(documented(), declared.collect());
+    let delegable = Method::ALL.iter().filter(|method| method.delegable).map(Method::name);
+    assert_eq!(documented_as_delegable(), delegable.collect());
 }
 
 #[tokio::test(flavor = "multi_thread")]
