@@ -68,16 +68,16 @@ async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -
         ensure!(!text.contains("notes@mx"), "{text}");
     }
     search(&sam, "bob@example.net", &["with this sender", "invoice@mx", "notes@mx", "late@mx"])?;
+    search(&sam, "ann+shop@example.org", &["has a tag", "Served", moved])?;
     search(&sam, "nobody@example.org", &["No mailbox has this address", "has no message"])?;
     search(&sam, "\"><i>@ @", &["Nothing found"])?;
     for term in ["", "<>", &"x".repeat(2_000)] {
         ensure!(sam.post("/mailboxes", &[("q", term)])?.status == 400, "{term}");
     }
     for action in ["view mailbox", "trace mail"] {
-        for event in cluster.events(action, 1)? {
-            let is_named = event["who"] == "sam via console-beta" && event["reason"] == "ticket 7";
-            ensure!(is_named, "{event:#}");
-        }
+        let is_sams =
+            |it: &Value| it["who"] == "sam via console-beta" && it["reason"] == "ticket 7";
+        ask::eventually(action, CALM, || Ok(cluster.events(action, 1)?.iter().any(is_sams)))?;
     }
 
     ask::expect_equal(&cluster, "DB1", 3)?;

@@ -26,6 +26,8 @@ const EFFORT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct Findings {
     pub account: Account,
+    /// The mailbox's address, if the term is that address with a `+tag`.
+    pub untagged: Option<String>,
     /// The field in which the messages matched. None if they are those of the mailbox, or if there are none.
     pub field: Option<Field>,
     /// Newest first.
@@ -95,6 +97,12 @@ impl Lookup<'_> {
             Err(failure) if is(&failure, Reason::MailboxNotFound) => Account::Absent,
             Err(failure) => Account::Unknown(failure),
         };
+        if let Some(address) = term.without_tag()
+            && let Ok(place) = self.search.locate(&address).await
+        {
+            self.found.untagged = Some(address);
+            return Ok(Some(self.note(DatabaseId::DIRECTORY, place)));
+        }
         Ok(None)
     }
 

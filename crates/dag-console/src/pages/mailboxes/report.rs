@@ -6,6 +6,7 @@ use dag_admin::failure::Failure;
 use dag_admin::names::Names;
 use dag_admin::trace::{Reading, time};
 use dag_admin::words::bytes;
+use dag_api::Reason;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 use dag_api::mailbox::v1::{Folder, Mailbox, MessageState, TraceEvent, TraceEventKind};
 use dag_types::DatabaseId;
@@ -74,14 +75,16 @@ impl Report {
     pub fn new(term: &Term, found: &Findings, status: &GetStatusResponse) -> Self {
         let mailbox = match &found.account {
             Account::Found(database, read) => {
-                Some(MailboxCard::new(term, *database, (**read).as_ref().ok(), status))
+                let address = found.untagged.as_deref().unwrap_or(term.as_str());
+                Some(MailboxCard::new(address, *database, (**read).as_ref().ok(), status))
             }
             _ => None,
         };
         let heading = match found.field {
             Some(field) => format!("Messages with this {}", field.name()),
             None if mailbox.is_some() => "Messages".to_owned(),
-            None => "Nothing found".to_owned(),
+            None if found.is_complete() => "Nothing found".to_owned(),
+            None => "The search was incomplete".to_owned(),
         };
         let remarks = remarks(term, found);
         Self {
@@ -96,7 +99,10 @@ impl Report {
 
 fn doubts(found: &Findings, status: &GetStatusResponse) -> Vec<Doubt> {
     let names = Names::of(status);
-    let why = |failure: &Failure| format!("Cause: {}.", failure.why.join("; "));
+    let why = |failure: &Failure| match failure.reason == Some(Reason::NotActiveCopy.as_str()) {
+        true => "No active copy responds.".to_owned(),
+        false => format!("Cause: {}.", failure.why.join("; ")),
+    };
     let mut doubts = Vec::new();
     let mut add = |title, text: String| doubts.push(Doubt { title, text: UserText::new(text) });
     match &found.account {
@@ -110,6 +116,10 @@ fn doubts(found: &Findings, status: &GetStatusResponse) -> Vec<Doubt> {
             }
         }
         _ => {}
+    }
+    if let Some(address) = &found.untagged {
+        let text = format!("By default, gateways deliver mail for this address to {address}.");
+        add("The address has a tag.", text);
     }
     if !found.stale.is_empty() {
         let copies = found.stale.iter();
@@ -138,13 +148,16 @@ fn remarks(term: &Term, found: &Findings) -> Vec<String> {
     if found.stories.is_empty() {
         let fields: Vec<&str> = term.fields().iter().map(|field| field.name()).collect();
         let what = match (&found.account, fields.split_last()) {
-            (Account::Found(..), _) | (_, None) => "for this mailbox".to_owned(),
+            (Account::Found(..), _) | (_, None) => {
+                "for this mailbox in its present database".to_owned()
+            }
             (_, Some((last, rest))) => format!("with this {} or {last}", rest.join(", ")),
         };
         remarks.push(match found.is_complete() {
             true => format!(
                 "The trace of the last 30 days has no message {what}. Mail that is still queued, or \
-                 that was rejected before it reached a database, is in your mail server's log."
+                 that was rejected before it reached a database, is in your mail server's log. \
+                 Mail that was imported or copied may not be found by its ID."
             ),
             false => format!("What could be searched has no message {what}."),
         });
@@ -166,7 +179,7 @@ fn remarks(term: &Term, found: &Findings) -> Vec<String> {
 
 impl MailboxCard {
     fn new(
-        term: &Term,
+        address: &str,
         database: DatabaseId,
         read: Option<&Reading<(Mailbox, Vec<Folder>)>>,
         status: &GetStatusResponse,
@@ -174,7 +187,7 @@ impl MailboxCard {
         let (availability, availability_detail) = availability(database, read, status);
         let database = name(status, database);
         let mut card = Self {
-            address: UserText::new(term.as_str()),
+            address: UserText::new(address),
             database_link: link(&format!("/databases/{}", segment(&database))),
             database,
             availability,
@@ -186,7 +199,7 @@ impl MailboxCard {
             folders_left_out: 0,
         };
         let Some(Reading { value: (mailbox, folders), .. }) = read else { return card };
-        let others = mailbox.addresses.iter().filter(|it| !it.eq_ignore_ascii_case(term.as_str()));
+        let others = mailbox.addresses.iter().filter(|it| !it.eq_ignore_ascii_case(address));
         card.aliases = others.map(UserText::new).collect();
         let settings = mailbox.settings.clone().unwrap_or_default();
         card.quotas = vec![
@@ -225,11 +238,11 @@ fn availability<T>(
         }
         Some(node) => (
             Icon::UNKNOWN.with("Unknown"),
-            format!("The active copy is on {node}, but this console could not read it."),
+            format!("(the active copy is on {node}, but this console could not read it)"),
         ),
         None => (
             Icon::STOP.with("No service"),
-            "The user cannot open the mailbox, and new mail waits with its senders.".to_owned(),
+            "(the user cannot open it, and new mail waits with its senders)".to_owned(),
         ),
     }
 }

@@ -33,7 +33,12 @@ impl Term {
         if let Some(label) = LABELS.into_iter().find(labelled) {
             text = &text[label.len()..];
         }
-        let text = text.trim_end_matches([',', ';', ':']);
+        if text.split([',', ';']).filter(|part| part.contains('@')).count() > 1 {
+            return Err("Search for one address at a time.");
+        }
+        let text = text.trim_end_matches([',', ';', ':', '.']);
+        let commented = text.rsplit_once(" (").filter(|_| text.ends_with(')'));
+        let text = commented.map_or(text, |(value, _)| value);
         let bracketed = text.rfind(" <").filter(|_| text.ends_with('>'));
         let text = without_brackets(&text[bracketed.unwrap_or(0)..]);
         match text.len() {
@@ -49,6 +54,12 @@ impl Term {
 
     pub fn may_be_address(&self) -> bool {
         self.0.contains('@')
+    }
+
+    /// The address without its `+tag`, to which a gateway delivers by default.
+    pub fn without_tag(&self) -> Option<String> {
+        let (local, domain) = self.0.rsplit_once('@')?;
+        Some(format!("{}@{domain}", local.split_once('+')?.0))
     }
 
     /// Where to look for it if it is no mailbox's address, the likeliest first.
@@ -94,6 +105,7 @@ mod tests {
             ("\"Doe, Ann\" <ann@example.org>", "ann@example.org"),
             ("To: Ann <ann@example.org>", "ann@example.org"),
             ("mailto:ann@example.org", "ann@example.org"),
+            ("ann@example.org (Ann).", "ann@example.org"),
             ("to=<ann@example.org>,", "ann@example.org"),
             ("Message-ID: <1.2@mx>", "1.2@mx"),
             ("4XkQ2b0Tz9z1y:", "4XkQ2b0Tz9z1y"),
@@ -108,7 +120,7 @@ mod tests {
     /// An empty filter would match every message.
     #[test]
     fn nothing_and_too_much_are_rejected() {
-        for typed in ["", " \t", "<>", "to=<>,", "Ann <>", &"x".repeat(999)] {
+        for typed in ["", " \t", "<>", "to=<>,", "Ann <>", "a@b, c@d", &"x".repeat(999)] {
             assert!(Term::parse(typed).is_err(), "{typed}");
         }
     }
