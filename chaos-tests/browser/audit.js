@@ -1,6 +1,5 @@
 // Checks pages against WCAG 2.2 AA, and takes pictures of them.
 
-import assert from "node:assert/strict";
 import { join } from "node:path";
 
 import { load } from "./chromium.js";
@@ -34,8 +33,7 @@ export async function inspectAll(user, { name, pictures }) {
   const faults = [];
   for (const [kind, url] of kinds) {
     const response = await user.page.goto(url);
-    assert.notEqual(response.status(), 404, `a link leads to ${url}`);
-    assert.notEqual(response.status(), 500, url);
+    if ([404, 500].includes(response.status())) faults.push(`a link leads to ${url}: ${response.status()}`);
     for (const link of await user.page.locator("a[href]").evaluateAll((all) => all.map((it) => it.href))) {
       const found = link.startsWith(`${user.root}/`) && kindOf(link.slice(user.root.length));
       if (found && !kinds.has(found)) kinds.set(found, link);

@@ -8,11 +8,10 @@ const TABS_MAX = 300;
 
 export class User {
   // Opens a sign-in link in a new browser profile, and stops before its button.
-  static async open(browser, { link, root, keyboard = false, script = true, scale = 1 }) {
+  static async open(browser, { link, root, keyboard = false, script = true }) {
     const context = await browser.newContext({
       javaScriptEnabled: script,
       viewport: { width: 1440, height: 900 },
-      deviceScaleFactor: scale,
       // The service's certificate is from the CA of the test's own cluster.
       ignoreHTTPSErrors: true,
     });

@@ -128,15 +128,20 @@ async fn an_operator_signs_in_moves_a_database_and_finds_a_message() -> anyhow::
     Ok(())
 }
 
-/// Two sites and a witness with a console service, DB1 and DB2 active in alpha, and a mailbox in each.
-async fn two_sites() -> anyhow::Result<(Secured, Console)> {
+/// Two sites and a witness with a console service, and at least two databases with one mailbox each.
+async fn two_sites(databases: u64) -> anyhow::Result<(Secured, Console)> {
     let cluster = Secured::up(Scratch::shape("two-site-witness")).await?;
     cluster.dagctl(["db", "create", "DB2"])?;
     cluster.dagctl(["mailbox", "create", BOB, "--db", "DB2"])?;
+    for number in 3..=databases {
+        let (database, address) = (format!("DB{number}"), format!("reader{number}@example.org"));
+        cluster.dagctl(["db", "create", &database])?;
+        cluster.dagctl(["mailbox", "create", &address, "--db", &database])?;
+    }
+    ask::wait_healthy(&cluster, CALM)?;
     cluster.certify("operator", &["on-call"])?;
     cluster.grant("on-call=operator")?;
     let console = Console::service(&cluster, "console-beta", "")?;
-    ask::wait_healthy(&cluster, CALM)?;
     Ok((cluster, console))
 }
 
@@ -144,7 +149,7 @@ async fn two_sites() -> anyhow::Result<(Secured, Console)> {
 async fn under_load_a_lost_site_is_replaced_and_its_mail_is_found() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut browser = Chromium::start()?;
-    let (mut cluster, console) = two_sites().await?;
+    let (mut cluster, console) = two_sites(2).await?;
     let client = cluster.client_as("operator")?;
     // Enough for a throttled reseed to be watched.
     for number in 0..20 {
@@ -238,16 +243,14 @@ impl Inspection {
 
     /// A DAG that is healthy, then has lost a site, and then has no node left.
     async fn through_an_outage(&mut self) -> anyhow::Result<()> {
-        let (mut cluster, console) = two_sites().await?;
+        let (mut cluster, console) = two_sites(6).await?;
         let load = Load::start(cluster.client_as("operator")?);
-        cluster.dagctl(["mailbox", "set-quota", ANN, "--storage", "50MB"])?;
-        for number in 3..=6 {
-            let database = format!("DB{number}");
-            cluster.dagctl(["db", "create", &database])?;
-            let address = format!("reader{number}@example.org");
-            cluster.dagctl(["mailbox", "create", &address, "--db", &database])?;
+        // A long list of messages would only slow the inspection down.
+        let reader = "reader3@example.org";
+        cluster.dagctl(["mailbox", "set-quota", reader, "--messages", "3"])?;
+        for number in 0..4 {
+            cluster.client_as("operator")?.deliver(message(number, reader, 20_000)).await?;
         }
-        ask::wait_healthy(&cluster, CALM)?;
         let link = console.link("on-call")?;
         self.browser.step("open", json!({"link": link, "root": console.url()}))?;
         self.open_page("sign-in")?;
@@ -255,7 +258,7 @@ impl Inspection {
         let to = ask::passive(&cluster, "DB2")?;
         self.browser.step("move", json!({"database": "DB2", "to": to, "reason": "New disks"}))?;
         self.all_pages("healthy", &[&PAGES[..], &["plan-switchover", "operations-one"]].concat())?;
-        self.search("healthy-mailbox", ANN)?;
+        self.search("healthy-mailbox", reader)?;
         self.search("healthy-nothing-found", "nobody@example.org")?;
         self.browser.step("visit", json!({"path": "/no-such-page"}))?;
         self.open_page("error")?;
@@ -271,7 +274,7 @@ impl Inspection {
             self.browser.step("picture", json!({"path": path, "height": 900}))?;
         }
         self.all_pages("outage", &[&PAGES[..9], &["plan-activation"]].concat())?;
-        self.search("outage-mailbox", ANN)?;
+        self.search("outage-mailbox", reader)?;
 
         cluster.kill_all(&["b1", "b2", "w"].map(str::to_owned))?;
         self.overview_with("Unknown")?;
