@@ -84,7 +84,9 @@ async fn the_history_of_a_lost_site_survives_it_and_a_torn_restart() -> anyhow::
     dag.kill_all(&ALPHA.names())?;
     at_beta.wait_for("/timeline?show=verdicts", "Outage: ")?;
     at_beta.wait_for("/timeline", &format!("Recent notes from {} may be missing", alpha.url()))?;
-    BETA.activate(&dag, "--lost alpha")?;
+    let activate = "site activate beta --lost alpha --timeout 90";
+    let token = ask::plan(&dag, activate)?["token"].as_str().context("a token")?.to_owned();
+    ask::json(&dag, &format!("{activate} --apply {token}"))?;
     at_beta.wait_for("/timeline", "activate site beta")?;
     let graphs = at_beta.wait_for("/graphs", &format!("{target} does not respond"))?;
     ensure!(graphs.body.contains("Marked: "), "{}", graphs.text());

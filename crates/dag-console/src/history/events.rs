@@ -71,12 +71,25 @@ fn bounded(text: &str) -> String {
     text.chars().take(FIELD_MAX).collect()
 }
 
+/// Nodes put the address in the place of a mailbox's ID when they name it. This keeps the ID, and takes only the
+/// name of its database.
+fn object_named(event: &DagEvent) -> String {
+    if !(event.object.starts_with("mailbox ") && event.object_named.contains('@')) {
+        return event.object_named.clone();
+    }
+    let name = event.object_named.rsplit_once(" in ").map(|(_, name)| name);
+    match (event.object.rsplit_once(" in database "), name.filter(|it| !it.contains('@'))) {
+        (Some((mailbox, id)), Some(name)) if id.parse::<u64>().is_ok() => {
+            format!("{mailbox} in {name}")
+        }
+        _ => event.object.clone(),
+    }
+}
+
 impl Event {
     /// An event of a node's audit log.
     pub fn recorded(event: &DagEvent, lineage: &str) -> Self {
         let named = |named: &str, raw: &str| bounded(if named.is_empty() { raw } else { named });
-        // Nodes put the address in the place of a mailbox's ID when they name it.
-        let is_addressed = event.object.starts_with("mailbox ") && event.object_named.contains('@');
         Self {
             time_ms: event.time_ms,
             lineage: lineage.to_owned(),
@@ -86,7 +99,7 @@ impl Event {
             role: bounded(&event.role),
             from: bounded(&event.from),
             action: bounded(&event.action),
-            object: named(if is_addressed { "" } else { &event.object_named }, &event.object),
+            object: named(&object_named(event), &event.object),
             change: bounded(&without_addresses(&event.change)),
             reason: bounded(&without_addresses(&event.reason)),
             outcome: events::line(event).outcome().to_lowercase(),
@@ -130,8 +143,7 @@ impl Event {
         if self.index == 0 {
             let (tone, mark) = match &*self.action {
                 "Well" => (Tone::Good, None),
-                "At risk" | "Gap" => (Tone::Warn, None),
-                "Issue" => (Tone::Warn, Some("issue")),
+                "At risk" | "Issue" | "Gap" => (Tone::Warn, None),
                 "Outage" => (Tone::Bad, Some("outage")),
                 "Forked" => (Tone::Bad, Some("fork")),
                 _ => (Tone::Bad, Some("no contact")),
@@ -165,7 +177,8 @@ impl Event {
                 // "activate site" has the object "site beta".
                 let noun = action.rsplit(' ').next().unwrap_or_default();
                 let object = self.object.strip_prefix(&format!("{noun} ")).unwrap_or(&self.object);
-                format!("{} {object}", readable(action))
+                let joint = if noun == "mail" { " in " } else { " " };
+                format!("{}{joint}{object}", readable(action))
             }
         };
         if !self.change.is_empty() {
@@ -244,7 +257,7 @@ pub(super) mod tests {
         };
         let stored = serde_json::to_string(&Event::recorded(&event, "1.ab")).unwrap();
         assert!(!stored.contains("ann") && !stored.contains("bob"), "{stored}");
-        assert!(stored.contains("mailbox 0193") && stored.contains("DB1@a1"), "{stored}");
+        assert!(stored.contains("mailbox 0193 in DB1") && stored.contains("DB1@a1"), "{stored}");
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::console::Console;
 use crate::watch::Link;
 
 /// How often the node whose status is shown is asked, and how often the others are.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(5));
+const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long a node is left alone after it has denied the call.
 const DENIED: Duration = Duration::from_secs(30);
@@ -152,7 +152,7 @@ pub async fn verdicts(console: Arc<Console>) {
             let archive = |history: &super::History| history.archive(vec![event], calendar::now());
             let _ = console.history.blocking(archive).await;
         }
-        sleep(PAUSES.0 / 2).await;
+        sleep(PAUSES.0).await;
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use super::calendar::{self, DAY, HOUR, MINUTE, WEEK};
 use super::chart::{Chart, Line, Unit, number};
 use super::entry::Key;
-use super::series::{Measure, Series, Source, Window};
+use super::series::{Measure, Series, Source, Tier, Window};
 use super::{History, load, lock};
 use crate::layout::{Fragments, Frame};
 use crate::web::{Markup, Outcome, Refusal, UserText, Visit, link_with, printable};
@@ -93,7 +93,7 @@ const OF_GATEWAYS: [Graph; 4] = [
     graph(
         "deferrals",
         "Rejections by gateway",
-        "Recipients a second that were deferred, or rejected after the message",
+        "Deferrals, and rejections after the message, a second",
         Measure::Rejections,
     ),
     graph(
@@ -128,6 +128,8 @@ struct Deliveries {
     remark: String,
     chart: Option<Chart>,
     key: Option<&'static str>,
+    /// Each site with its current and its highest rate.
+    sites: Vec<(UserText, Option<String>, String)>,
 }
 
 #[derive(Template)]
@@ -181,11 +183,17 @@ impl Canvas<'_> {
         let band: Vec<_> =
             (0..window.buckets).filter(|_| self.range.span <= DAY).map(usual).collect();
         let rate = series.latest(&Source::Dag, now).and_then(|it| it.get(Measure::Deliveries));
+        let is_silent = |source: &Source| {
+            let mut measured = series.samples(source, Tier::Fine, window.from, now);
+            measured.next().is_some() && series.latest(source, now).is_none()
+        };
+        let is_partial = series.sources().any(|it| matches!(it, Source::Node(_)) && is_silent(it));
+        let scope = if is_partial { " on the nodes that respond" } else { "" };
         let remark = match (rate, load::usual(series, now), highest) {
             (Some(_), Some((low, high)), _) => {
-                format!("a second; usually {} to {}", number(low), number(high))
+                format!("a second{scope}; usually {} to {}", number(low), number(high))
             }
-            (Some(_), None, _) => "a second".to_owned(),
+            (Some(_), None, _) => format!("a second{scope}"),
             (None, _, Some(_)) => {
                 "The current rate is unknown, because no node has reported it.".to_owned()
             }
@@ -213,7 +221,20 @@ impl Canvas<'_> {
             remark,
             chart,
             key,
+            sites: Vec::new(),
         }
+    }
+
+    fn sites(&self) -> Vec<(UserText, Option<String>, String)> {
+        let row = |source: &Source| {
+            let Source::Site(site) = source else { return None };
+            let values = self.series.line(source, Measure::Deliveries, self.window);
+            let highest = values.into_iter().flatten().reduce(f64::max)?;
+            let now =
+                self.series.latest(source, self.now).and_then(|it| it.get(Measure::Deliveries));
+            Some((UserText::new(site), now.map(number), number(highest)))
+        };
+        self.series.sources().filter_map(row).collect()
     }
 
     fn last_mark(&self) -> String {
@@ -271,6 +292,7 @@ impl Canvas<'_> {
             let total = (of_nodes && only.is_none()).then(|| Deliveries {
                 title: "All deliveries",
                 has_link: false,
+                sites: self.sites(),
                 ..self.deliveries()
             });
             let total = total.as_ref().map(Markup::of).transpose()?;

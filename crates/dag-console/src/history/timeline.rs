@@ -61,7 +61,9 @@ struct Line {
     icon: Icon,
     is_note: bool,
     who: Option<UserText>,
-    what: UserText,
+    what: String,
+    /// The console wrote the text, so its commands are shown as code.
+    is_verdict: bool,
     outcome: &'static str,
     origin: Option<UserText>,
     reason: Option<UserText>,
@@ -84,7 +86,8 @@ impl Line {
             },
             is_note,
             who: text(entry.who()),
-            what: UserText::new(entry.what()),
+            what: entry.what().to_owned(),
+            is_verdict: entry.kind == Kind::Verdict,
             outcome: entry.outcome,
             origin: text(entry.origin()),
             reason: text(entry.reason()),
@@ -110,7 +113,7 @@ pub(super) fn card(history: &History, now: u64) -> askama::Result<Markup> {
     let brief = |found: &(Key, Entry)| {
         let (time, what) = (found.0.time_ms / 1_000, found.1.what());
         let cut = what.char_indices().nth(BRIEF).map(|(at, _)| format!("{}…", &what[..at]));
-        let what = UserText::new(cut.as_deref().unwrap_or(what));
+        let what = cut.unwrap_or_else(|| what.to_owned());
         Line {
             time: calendar::moment(time, now),
             what,
@@ -276,7 +279,7 @@ pub async fn add_note(visit: Visit) -> Outcome {
     let stored = console.history.blocking(|history| history.annotate(vec![note], calendar::now()));
     stored.await.flatten().map_err(|error| {
         tracing::warn!(%error, "cannot store a note");
-        Refusal::new(StatusCode::INSUFFICIENT_STORAGE, "NOTE_NOT_STORED", not_added)
+        Refusal::new(StatusCode::INSUFFICIENT_STORAGE, "note-not-stored", not_added)
             .why(format!("This console cannot write to its directory: {error}."))
             .next(format!("{back} Add it at another console, or free space on this one."))
     })?;
