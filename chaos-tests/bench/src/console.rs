@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::console::{Browser, Console};
-use cluster::cuts;
 use cluster::secured::Secured;
 use cluster::sites::{ALPHA, BETA};
 use serde_json::Value;
@@ -109,14 +108,14 @@ pub async fn run(
     window: Duration,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    OwnNetwork::enter()?;
+    let network = OwnNetwork::enter()?;
     let mut add = |name: String, values: Vec<f64>| {
         report.add(Line::Series(Series { name: format!("Console, {name}"), values }))
     };
     if options.parts.contains(&Part::Verdicts) {
         for shape in ["two-site-witness", "two-site"] {
             for fault in [Fault::Killed, Fault::Frozen, Fault::CutOff] {
-                lose_site(Stage::up(folder, shape, 2).await?, shape, fault, &mut add)?;
+                lose_site(Stage::up(folder, shape, 2).await?, shape, fault, &network, &mut add)?;
             }
         }
     }
@@ -143,20 +142,31 @@ fn verdict(overview: &str) -> (String, bool) {
 }
 
 /// The verdict is correct once it blames alpha and has the state that `dagctl status` gets from beta.
-fn lose_site(mut stage: Stage, shape: &str, fault: Fault, add: Add<'_>) -> anyhow::Result<()> {
-    let (_console, browser) = stage.console()?;
+fn lose_site(
+    mut stage: Stage,
+    shape: &str,
+    fault: Fault,
+    network: &OwnNetwork,
+    add: Add<'_>,
+) -> anyhow::Result<()> {
+    let (console, browser) = stage.console()?;
     let screen = Readers::open(&browser, &["/"], true);
     let status = BETA.command(&stage.secured, "status -o json")?;
     let (cluster, begin) = (&mut stage.arena.cluster, Instant::now());
     match fault {
         Fault::Killed => cluster.kill_all(&ALPHA.names())?,
         Fault::Frozen => ALPHA.nodes.iter().try_for_each(|node| cluster.pause(node))?,
-        Fault::CutOff => ALPHA.nodes.iter().try_for_each(|node| cuts::cut(cluster, node))?,
+        Fault::CutOff => {
+            let [a1, a2] = ALPHA.nodes.map(|node| cluster.node(node).map(|it| it.peers.ip()));
+            // The console listens on an address of alpha, but calls the nodes from another.
+            network.cut_off(&[a1?, a2?], console.address().port())?;
+        }
     }
     let shown = loop {
         let (at, overview) = screen.wait(begin + PATIENCE, |it| verdict(it).1)?;
-        let told: Value =
-            serde_json::from_slice(&stage.secured.try_dagctl(status.split(' '))?.stdout)?;
+        let told: Value = serde_json::from_slice(
+            &stage.secured.command_as("operator", &status).output()?.stdout,
+        )?;
         let state = verdict(&overview).0;
         if state != "well" && told["verdict"]["state"] == state {
             break at;
@@ -176,7 +186,7 @@ fn lose_site(mut stage: Stage, shape: &str, fault: Fault, add: Add<'_>) -> anyho
         }
     }
     if matches!(fault, Fault::CutOff) {
-        ALPHA.nodes.iter().try_for_each(|node| cuts::heal(cluster, node))?;
+        network.reconnect()?;
     }
     Ok(())
 }
@@ -232,6 +242,8 @@ fn load(mut stage: Stage, pages: usize, window: Duration, add: Add<'_>) -> anyho
     add("compressed assets, KB".into(), vec![assets.sum::<anyhow::Result<usize>>()? as f64 / 1e3])?;
     time_changes(&stage, &browser, add)?;
     add("peak resident memory of the console, MB".into(), vec![peak_bytes(pid)? / 1e6])?;
+    let anonymous = Figures::of(pid)?.anonymous_bytes as f64;
+    add("memory of the console without its program's pages, MB".into(), vec![anonymous / 1e6])?;
     crowd.close()?;
 
     // The nodes' own use drifts, so it is measured on both sides.

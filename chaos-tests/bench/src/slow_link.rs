@@ -37,6 +37,31 @@ impl OwnNetwork {
         Ok(())
     }
 
+    /// Drops everything to and from these addresses, except the traffic of one TCP port.
+    pub fn cut_off(&self, addresses: &[IpAddr], open_port: u16) -> anyhow::Result<()> {
+        // The rule for local addresses stands before all others; this makes room before it.
+        run("ip rule add pref 100 lookup local")?;
+        run("ip rule del pref 0")?;
+        for address in addresses {
+            for (end, port) in [("to", "dport"), ("from", "sport")] {
+                run(&format!(
+                    "ip rule add pref 10 {end} {address} {port} {open_port} lookup local"
+                ))?;
+                run(&format!("ip rule add pref 20 {end} {address} blackhole"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Undoes [`cut_off`](Self::cut_off).
+    pub fn reconnect(&self) -> anyhow::Result<()> {
+        run("ip rule add pref 0 lookup local")?;
+        for preference in [10, 20, 100] {
+            while run(&format!("ip rule del pref {preference}")).is_ok() {}
+        }
+        Ok(())
+    }
+
     /// Bytes over that link, headers included.
     pub fn bytes(&self) -> anyhow::Result<u64> {
         let shown = run("tc -s class show dev lo")?;
