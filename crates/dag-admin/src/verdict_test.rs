@@ -328,6 +328,33 @@ fn the_findings_of_a_lost_site_have_one_cause_and_others_keep_their_own() {
 }
 
 #[test]
+fn a_voter_that_was_just_admitted_is_no_outage_but_a_failed_one_is() {
+    for (status, state) in [
+        (CopyStatus::Seeding, State::AtRisk),
+        (CopyStatus::Resynchronizing, State::AtRisk),
+        (CopyStatus::Failed, State::Outage),
+        (CopyStatus::Suspended, State::Outage),
+        (CopyStatus::ServiceDown, State::Outage),
+    ] {
+        // Only beta votes, as after its activation.
+        let mut world = World::new();
+        world.lose(&[1, 2], "").find("DATABASE_MAJORITY_LOST", (0, DB1), "").with(|best| {
+            best.databases[0].active_node = 3;
+            for copy in best.copies.iter_mut().filter(|copy| copy.database_id == DB1) {
+                copy.voter = copy.node_id > 2;
+                match copy.node_id {
+                    3 => copy.set_status(CopyStatus::Mounted),
+                    4 => copy.set_status(status),
+                    _ => {}
+                }
+            }
+        });
+        let verdict = Verdict::of(&Survey { responses: world.0, unanswered: Vec::new() });
+        assert_eq!(verdict.state, state, "{status:?}: {verdict:#?}");
+    }
+}
+
+#[test]
 fn a_node_of_an_older_release_gets_a_verdict_from_its_messages() {
     let verdict = verdict(|it| {
         it.lose_alpha().with(|best| {
@@ -393,6 +420,12 @@ fn the_four_questions_are_answered_with_no_more_than_is_known() {
     }
     let missing = verdict(World::lose_alpha).outlook.unwrap().missing.why;
     assert!(missing.contains("after 2025-12-22T10:40:00.9Z"), "{missing}");
+}
+
+#[test]
+fn the_four_questions_are_about_the_site_that_serves() {
+    let outlook = verdict(|it| it.with(|best| best.databases[0].active_node = 3)).outlook.unwrap();
+    assert_eq!((&*outlook.site, &*outlook.other_site), ("beta", "alpha"));
 }
 
 #[test]

@@ -177,9 +177,33 @@ fn is_about_absence(warning: &Warning) -> bool {
     matches!(&*warning.code, "NODE_UNREACHABLE" | "WITNESS_UNREACHABLE")
 }
 
+/// The findings that count. A voter that has just been admitted still reports that it is being prepared, and for
+/// that moment a node finds the majority lost although the database is served and no voter is missing.
+fn findings(best: &GetStatusResponse) -> Vec<&Warning> {
+    use CopyStatus::{Healthy, Initializing, Mounted, Resynchronizing, Seeding, SeedingSource};
+    let is_reachable = |node: u64| best.nodes.iter().any(|it| id(it) == node && it.reachable);
+    let (mut served, mut weakened) = (BTreeSet::new(), BTreeSet::new());
+    for copy in best.copies.iter().filter(|copy| copy.voter) {
+        match (is_reachable(copy.node_id), copy.status()) {
+            (true, Mounted) => _ = served.insert(copy.database_id),
+            (true, Healthy | SeedingSource | Seeding | Initializing | Resynchronizing) => {}
+            _ => _ = weakened.insert(copy.database_id),
+        }
+    }
+    let stopped = best.witness_logs.iter().filter(|log| !log.running);
+    weakened.extend(stopped.map(|log| log.database_id));
+    let is_passing = |it: &Warning| {
+        it.code == "DATABASE_MAJORITY_LOST"
+            && served.contains(&it.database_id)
+            && !weakened.contains(&it.database_id)
+    };
+    best.warnings.iter().filter(|it| !is_passing(it)).collect()
+}
+
 /// The causes of all findings of `best`, the most urgent first. The other responses tell why a node is missing.
 pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> Vec<Cause> {
-    let mut causes = absences(best, responses);
+    let warnings = findings(best);
+    let mut causes = absences(best, &warnings, responses);
     let absent = causes.len();
     let is_stopped = best.warnings.iter().any(|it| stops_service(it) && it.database_id == 0);
     let is_forked = best.warnings.iter().any(|warning| warning.code == "FORKED");
@@ -189,7 +213,7 @@ pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> V
             || (warning.code == "GATE_CLOSED" && is_stopped)
             || (warning.code == "LINEAGE_DIFFERS" && is_forked)
     };
-    let (mut consequences, roots): (Vec<_>, Vec<_>) = best.warnings.iter().partition(follows);
+    let (mut consequences, roots): (Vec<_>, Vec<_>) = warnings.into_iter().partition(follows);
     let mut by_subject = BTreeMap::new();
     for warning in roots {
         let missing = causes[..absent].iter().position(|it| it.nodes.contains(&warning.node_id));
@@ -287,7 +311,11 @@ fn id(node: &NodeStatus) -> u64 {
 }
 
 /// One cause for each missing site or node, or one for all of them if together they stop the service.
-fn absences(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> Vec<Cause> {
+fn absences(
+    best: &GetStatusResponse,
+    warnings: &[&Warning],
+    responses: &[GetStatusResponse],
+) -> Vec<Cause> {
     let response_of = |node: &NodeStatus| {
         let named = node.node.as_ref().map(|it| (it.node_id, &it.name));
         let mut all = responses.iter();
@@ -298,7 +326,7 @@ fn absences(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> Vec<Ca
     let missing = best.nodes.iter().filter(|node| !node.reachable || is_empty(node));
     let mut missing: Vec<&NodeStatus> = missing.collect();
     let is_fatal = |it: &&Warning| stops_service(it) && it.code != "ACTIVATION_BLOCKED";
-    let fatal = best.warnings.iter().filter(is_fatal).min_by_key(|it| it.command.is_empty());
+    let fatal = warnings.iter().copied().filter(is_fatal).min_by_key(|it| it.command.is_empty());
     if let Some(warning) = fatal.filter(|it| is_about_absence(it) || missing.len() > 1) {
         let cause = of_many(best, &missing, split(warning).1);
         return vec![Cause { needs_operator: true, ..cause }];

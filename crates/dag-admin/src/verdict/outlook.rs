@@ -1,9 +1,10 @@
 //! The four questions before a site is activated: is the other one gone, what would be missing, how long would it
 //! take, and can this one carry the load.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use dag_api::admin::v1::{DatabaseCopy, GateState, GetStatusResponse, NodeStatus};
+use dag_api::admin::v1::{DatabaseCopy, GateState, GetStatusResponse, NodeStatus, SiteStatus};
 use serde::Serialize;
 
 use super::{listed, responder};
@@ -15,7 +16,7 @@ use crate::words::span;
 /// What the loss of a site means, whether or not it has happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Outlook {
-    /// The site that is unreachable, or else the primary one.
+    /// The site that is unreachable, or else the one that serves the most databases, or else the primary one.
     pub site: String,
     /// None of its data nodes is reachable from the responding node.
     pub unreachable: bool,
@@ -53,7 +54,13 @@ impl Outlook {
         let is_reachable = |site: &str| sites::data_nodes(best, site).any(|node| node.reachable);
         let has_data = |site: &str| sites::data_nodes(best, site).next().is_some();
         let started = best.sites.iter().filter(|site| site.started && has_data(&site.name));
-        let site = &started.clone().min_by_key(|it| (is_reachable(&it.name), !it.primary))?.name;
+        let served = |site: &str| {
+            let nodes = sites::data_nodes(best, site).flat_map(|it| &it.node);
+            let ids: Vec<u64> = nodes.map(|node| node.node_id).collect();
+            Reverse(best.databases.iter().filter(|it| ids.contains(&it.active_node)).count())
+        };
+        let rank = |it: &&SiteStatus| (is_reachable(&it.name), served(&it.name), !it.primary);
+        let site = &started.clone().min_by_key(rank)?.name;
         let others = started.filter(|other| other.name != *site && is_reachable(&other.name));
         let other = &others.min_by_key(|other| !other.primary)?.name;
         let loss = Loss::of(best, site, other);
@@ -89,7 +96,8 @@ fn name(node: &NodeStatus) -> &str {
 fn gone(best: &GetStatusResponse, responses: &[GetStatusResponse], site: &str) -> Answer {
     let members = responses.iter().filter(|it| it.dag_id == best.dag_id);
     for response in members.clone() {
-        if let Some(node) = sites::data_nodes(response, site).find(|node| node.reachable) {
+        let reached = sites::data_nodes(response, site).filter(|node| node.reachable);
+        if let Some(node) = reached.min_by_key(|node| name(node) != responder(response)) {
             return match (responder(response), name(node)) {
                 (own, node) if own == node => answer("no", format!("{node} responds")),
                 (other, node) => answer("no", format!("{other} can reach {node}")),
