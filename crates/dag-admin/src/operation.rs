@@ -116,6 +116,11 @@ impl OperationLine {
     }
 }
 
+/// An activation keeps reforming a database until it serves, so a reform that ends early is not its result.
+pub fn is_failed_attempt(known: &Operation) -> bool {
+    known.parent != 0 && known.kind == "ReformDatabase" && known.state == "Failed"
+}
+
 /// Running operations, and the last that are over.
 pub async fn list(admin: &Admin) -> Result<Vec<Operation>> {
     let request = ListOperationsRequest {};

@@ -100,7 +100,7 @@ pub async fn one(visit: Visit) -> Outcome {
             && snapshot.is_live()
             && visit.person.may("CancelOperation");
         let mut parts = lines(listing.operations.iter().filter(|it| it.parent == number), snapshot);
-        parts.sort_by_key(|part| (!part.is_running, part.state.icon == Icon::OK));
+        parts.sort_by_key(|part| (!part.is_running, part.state.icon != Icon::STOP));
         let steps = known.zip(snapshot.best()).map(|(known, status)| Step::all(known, status));
         Ok(OperationPage {
             frame,
@@ -127,6 +127,11 @@ pub async fn cancel(visit: Visit) -> Outcome {
         return Err(Refusal::new(StatusCode::CONFLICT, "refused", what)
             .why("The DAG is forked, and each side may have another operation with this number.")
             .next(format!("dagctl ops cancel {operation} --nodes HOST:PORT")));
+    }
+    let listing = visit.console.operations.current();
+    // Its page says how it ended.
+    if listing.find(operation).is_some_and(|known| known.end_ms != 0) {
+        return Ok(Reply::redirect(&links::operation(operation)));
     }
     let request = CancelOperationRequest { operation, reason: reason.trim().to_owned() };
     visit.admin(CANCELLING).change(&what, ATTEMPT, &request, Client::cancel_operation).await?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dag_admin::operation::{self, Observer};
+use dag_admin::operation::{self, Observer, is_failed_attempt};
 pub use dag_admin::operation::{ATTEMPT, OperationLine, list};
 use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{Operation, SeedPhase, SeedProgress, SeedWay};
@@ -107,11 +107,6 @@ impl Progress {
             self.form.say(format!("{:?}: {done} of {total}", seed.phase()));
         }
     }
-}
-
-/// An activation keeps reforming a database until it serves, so a reform that ends early is not its result.
-fn is_failed_attempt(known: &Operation) -> bool {
-    known.parent != 0 && known.kind == "ReformDatabase" && known.state == "Failed"
 }
 
 fn bar(seed: &SeedProgress) -> String {

@@ -104,7 +104,7 @@ async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<(
 
     let form = Form::ready(&ann, &to(&second))?;
     let planned = ask::plan(&cluster, &format!("db move DB1 --to {second}"))?;
-    ensure!(planned["token"] == form.value("token"), "dagctl has another plan: {planned}");
+    ensure!(planned["token"] == form.value("token"), "the plans differ: {planned}");
     let viewed = vera.get(&to(&second))?;
     expect(&viewed, 200, &[&format!("moves from {first} to {second}"), "not execute it"])?;
     ensure!(!has_form(&viewed) && form.send(&vera, &[REASON])?.status == 403);
@@ -114,6 +114,10 @@ async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<(
     expect(&unplanned.send(&ann, &[REASON])?, 400, &["does not belong to a plan"])?;
     expect(&ann.get("/plan/switchover?database=DB2")?, 404, &["perhaps DB1"])?;
     expect(&ann.get(&to(&first))?, 200, &["already active"])?;
+
+    Form::ready(&ann, "/plan/switchover?database=directory")?;
+    let directory = ann.get(&format!("/plan/reseed?database=directory&node={second}"))?;
+    expect(&directory, 200, &["Reseed directory"])?;
 
     let moves = operations(&cluster, "MoveDatabase")?;
     ask::json(&cluster, &format!("db move DB1 --to {third}"))?;
@@ -139,9 +143,16 @@ async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<(
 
     ask::json(&cluster, &format!("node block {first}"))?;
     let blocked = ann.get(&to(&first))?;
-    expect(&blocked, 200, &["node-policy", "Plan without the check"])?;
-    ensure!(!has_form(&blocked));
-    let form = Form::ready(&ann, &format!("{}&skip=node-policy", to(&first)))?;
+    expect(&blocked, 200, &["node-policy", "dagctl node allow"])?;
+    ensure!(!has_form(&blocked) && !blocked.text().contains("Plan without"));
+    ask::json(&cluster, &format!("node allow {first}"))?;
+
+    ask::json(&cluster, "db create DB2")?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ask::json(&cluster, &format!("db move DB2 --to {first}"))?;
+    ask::json(&cluster, &format!("node limit {first} --preferred-active 1"))?;
+    ann.wait_for(&to(&first), "Plan without the check preferred-active")?;
+    let form = Form::ready(&ann, &format!("{}&skip=preferred-active", to(&first)))?;
     ensure!(ask::json(&cluster, &form.command)?["moved"] == true);
     Ok(())
 }
@@ -186,6 +197,8 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
     ensure!(String::from_utf8_lossy(&planned.stderr).contains(form.value("token")), "{planned:?}");
     let operation = form.click_often(&ann, &[REASON])?;
     expect(&ann.wait_for(&operation, "moved ")?, 200, &["Done", "Switchover of DB2"])?;
+    ann.wait_for(&operation, &format!("{first} stays in maintenance"))?;
+    ensure!(target(&ann.post(&format!("{operation}/cancel"), &[REASON])?)? == operation);
     ann.wait_for(&drain, "is in maintenance, and no database is active there")?;
     ensure!(operations(&cluster, "DrainNode")? == 1);
 
@@ -208,6 +221,8 @@ async fn a_lost_site_is_given_up_only_with_its_name_and_a_statement() -> anyhow:
     let address = "/plan/activation?site=beta";
     let harmless = Form::ready(&browser, address)?;
     expect(&browser.get(address)?, 200, &["No acknowledged mail is lost"])?;
+    browser
+        .wait_for("/plan/switchover?database=DB1&to=b1", "DB1 will be active in another site")?;
 
     cluster.kill_all(&ALPHA.names())?;
     browser.wait_for(address, "I confirm that alpha is powered off")?;

@@ -14,6 +14,7 @@ use crate::names::{self, Names};
 use crate::plan::{Plan, explain_unsupported};
 
 const ATTEMPT: Duration = Duration::from_secs(8);
+const VERB: &str = "be seeded";
 
 /// Which copy is seeded, and how.
 #[derive(Debug, Clone, Copy)]
@@ -48,17 +49,20 @@ impl Seed<'_> {
     pub async fn plan(self, status: &GetStatusResponse, admin: &Admin) -> Result<SeedPlan> {
         let names = Names::of(status);
         let request = PlanSeedRequest { request: Some(self.request(&names)?) };
-        let exists = self.kind != SeedKind::Add;
-        let mut whole = copy_plan((self.database, self.node), "be seeded", exists, status)?;
         let call = async |client: &mut Client, request: PlanSeedRequest| {
             client.plan_seed(request).await.map_err(explain_unsupported)
         };
         let admin = admin.clone().changing_nothing(true);
         let planned = match admin.change("Cannot make a plan.", ATTEMPT, &request, call).await {
             Ok(planned) => planned,
-            Err(failure) => return Ok(SeedPlan { whole: whole.judged(Err(failure))?, from: None }),
+            Err(failure) => {
+                let exists = self.kind != SeedKind::Add;
+                let whole = copy_plan((self.database, self.node), VERB, exists, status)?;
+                return Ok(SeedPlan { whole: whole.judged(Err(failure))?, from: None });
+            }
         };
-        whole.checks = planned.checks.iter().map(check).collect();
+        let object = format!("{}@{}", self.database, self.node);
+        let mut whole = Plan::new(object, VERB, planned.checks.iter().map(check).collect());
         whole.steps = planned.steps;
         whole.token = Some(planned.token).filter(|token| !token.is_empty());
         Ok(SeedPlan {

@@ -3,14 +3,14 @@
 use askama::Template;
 use dag_admin::change::new_request_id;
 use dag_admin::check::CheckLine;
-use dag_admin::names::{self, Names};
-use dag_api::admin::v1::GetStatusResponse;
+use dag_admin::names::Names;
+use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 
 use super::confirmation::{Confirmation, Faults, REASON_BYTES_MAX};
 use super::links;
 use super::preview::{Preview, Row, Standing};
 use super::shown::Difference;
-use super::wish::Wish;
+use super::wish::{Wish, copies};
 use crate::layout::words::{listed, prose};
 use crate::layout::{Frame, Icon, Mark};
 use crate::operations::named;
@@ -18,6 +18,10 @@ use crate::web::{Markup, Outcome, Reply, UserText, Visit, link, printable};
 
 /// The databases that are listed before the others are folded.
 const UNFOLDED: usize = 12;
+
+/// A copy that fails one of these checks does not stand for election, so a move that ignores it fails later.
+const POLICIES: [&str; 4] =
+    ["node-policy", "database-policy", "site-policy", "activation-suspended"];
 
 /// Why a plan is shown.
 pub enum Occasion<'a> {
@@ -123,12 +127,12 @@ pub fn show(visit: &Visit, preview: &Preview, occasion: Occasion<'_>) -> Outcome
             name: it.name.clone(),
             found: text(&it.value),
             needed: text(&it.limit),
-            advice: (!it.advice.is_empty()).then(|| text(&it.advice)),
+            advice: advice(it).map(|advice| text(&advice)),
             is_skipped: it.skipped,
             without: preview
                 .wish
                 .skipping(&it.name)
-                .filter(|_| it.skippable)
+                .filter(|_| it.skippable && !POLICIES.contains(&&*it.name))
                 .map(|it| link(&it.path())),
         };
         preview.checks.iter().filter(|it| wanted(it)).map(check).collect()
@@ -199,7 +203,7 @@ impl Options {
     fn of(wish: &Wish, status: &GetStatusResponse) -> Option<Self> {
         let Wish::Reseed(reseed) = wish else { return None };
         let others =
-            copy_nodes(&reseed.database, status).into_iter().filter(|it| *it != reseed.node);
+            copy_nodes(&reseed.database, status, true).into_iter().filter(|it| *it != reseed.node);
         Some(Self {
             action: link(links::RESEED),
             database: reseed.database.clone(),
@@ -209,6 +213,18 @@ impl Options {
             whole: reseed.whole,
         })
     }
+}
+
+/// The nodes' advice to use `--skip` does not apply here.
+fn advice(check: &CheckLine) -> Option<String> {
+    let advice = match &*check.name {
+        _ if !check.advice.starts_with("use `--skip") => &check.advice,
+        "node-policy" => "lift the restriction with `dagctl node allow` or `dagctl node undrain`",
+        "activation-suspended" => "lift the suspension with `dagctl copy resume`",
+        "database-policy" | "site-policy" => "choose another copy, or change the activation policy",
+        _ => "",
+    };
+    (!advice.is_empty()).then(|| advice.to_owned())
 }
 
 fn title(wish: &Wish) -> String {
@@ -247,10 +263,15 @@ fn targets(wish: &Wish, status: &GetStatusResponse) -> Vec<(String, String, bool
             (links::switchover(database, Some(&node)), to.as_ref() == Some(&node));
         (node, link(&page), is_current)
     };
-    copy_nodes(database, status).into_iter().map(target).collect()
+    copy_nodes(database, status, false).into_iter().map(target).collect()
 }
 
-fn copy_nodes(database: &str, status: &GetStatusResponse) -> Vec<String> {
-    let found = names::database(status, database);
-    found.map(|it| Names::of(status).list(&it.copy_nodes)).unwrap_or_default()
+fn copy_nodes(database: &str, status: &GetStatusResponse, with_active: bool) -> Vec<String> {
+    let names = Names::of(status);
+    let wanted =
+        copies(database, status).filter(|it| with_active || it.status() != CopyStatus::Mounted);
+    let mut nodes: Vec<String> = wanted.map(|copy| names.name(copy.node_id)).collect();
+    nodes.sort();
+    nodes.dedup();
+    nodes
 }

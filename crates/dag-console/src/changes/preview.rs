@@ -82,11 +82,19 @@ impl Preview {
         Ok(match wish {
             Wish::Switchover { database, to, skip } => {
                 let order = order(database, to.as_deref(), skip, &names)?;
-                Self::switchover(to.clone(), skip, switchover::plan(&order, &names, admin).await?)
+                let line = switchover::plan(&order, &names, admin).await?;
+                let crossing = crossing(std::slice::from_ref(&line), status);
+                let mut preview = Self::switchover(to.clone(), skip, line);
+                preview.consequences.splice(..0, crossing);
+                preview
             }
             Wish::Drain { node, skip } => {
                 let drain = Drain { node, skip };
-                Self::drain(drain, drain.plan(status, admin).await?)
+                let plan = drain.plan(status, admin).await?;
+                let crossing = crossing(&plan.moves, status);
+                let mut preview = Self::drain(drain, plan);
+                preview.consequences.splice(..0, crossing);
+                preview
             }
             Wish::Reseed(reseed) => Self::reseed(reseed, reseed.seed().plan(status, admin).await?),
             Wish::Activation { site, .. } => {
@@ -207,8 +215,9 @@ impl Preview {
              copies continue to replicate."
         ));
         if go > 0 {
-            let text =
-                "Writes to each database wait while it moves. Its target is chosen again then.";
+            let text = "Writes to each database wait while it moves. Its target is chosen again then, and \
+                 can be in another site if no copy in this one is eligible by that time, for \
+                 example because another node is being drained too.";
             preview.consequences.push(text.to_owned());
         }
         let row = |line: &MoveLine| {
@@ -286,6 +295,20 @@ impl Preview {
         preview.is_forked = !found.forked.is_empty();
         Self { steps: plan.steps, ..preview }
     }
+}
+
+/// Says which databases would leave their site, if any would.
+fn crossing(moves: &[MoveLine], status: &GetStatusResponse) -> Option<String> {
+    let site = |name: &Option<String>| {
+        let mut nodes = status.nodes.iter().filter_map(|it| it.node.as_ref());
+        nodes.find(|node| Some(&node.name) == name.as_ref()).map(|node| node.site.clone())
+    };
+    let leaves = |line: &&MoveLine| {
+        let sites = site(&line.from).zip(site(&line.to));
+        line.obstacle().is_none() && sites.is_some_and(|(from, to)| from != to)
+    };
+    let leaving: Vec<&str> = moves.iter().filter(leaves).map(|line| &*line.database).collect();
+    (!leaving.is_empty()).then(|| format!("{} will be active in another site.", listed(&leaving)))
 }
 
 /// The checks of single moves that fail or are ignored, each name once, with the databases that it concerns.

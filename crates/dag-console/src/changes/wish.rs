@@ -6,7 +6,8 @@ use dag_admin::change::seed::Seed;
 use dag_admin::change::{Approval, activation, switchover};
 use dag_admin::failure::Failure;
 use dag_admin::names::{self, Names};
-use dag_api::admin::v1::{GetStatusResponse, MoveDatabaseRequest, SeedKind};
+use dag_api::admin::v1::{DatabaseCopy, GetStatusResponse, MoveDatabaseRequest, SeedKind};
+use dag_types::DatabaseId;
 use serde::Deserialize;
 use units::Rate;
 
@@ -174,6 +175,8 @@ impl Wish {
             }
         };
         let unknown = |it: Failure| Refusal { why: it.why, ..Refusal::not_found(it.what) };
+        // The directory has copies like any database, but the status does not list it as one.
+        let database = database.filter(|name| copies(name, status).next().is_none());
         database.map(|name| names::database(status, name)).transpose().map_err(unknown)?;
         let names = Names::of(status);
         nodes.into_iter().flatten().try_for_each(|it| names.number(it).map(drop).map_err(unknown))
@@ -203,6 +206,17 @@ impl Wish {
             }
         }
     }
+}
+
+/// The copies of a database or of the directory.
+pub fn copies<'a>(
+    database: &'a str,
+    status: &'a GetStatusResponse,
+) -> impl Iterator<Item = &'a DatabaseCopy> {
+    status.copies.iter().filter(move |copy| {
+        copy.database_id != DatabaseId::CONTROL.0
+            && copy.database_name.eq_ignore_ascii_case(database)
+    })
 }
 
 /// The request for a switchover.

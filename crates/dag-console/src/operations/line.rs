@@ -1,9 +1,12 @@
 //! An operation in words.
 
+use dag_admin::change::drain::maintenance;
 use dag_admin::names::Names;
+use dag_admin::operation::is_failed_attempt;
 use dag_admin::wording::readable;
 use dag_admin::words::{bytes, span};
 use dag_api::admin::v1::{GetStatusResponse, Operation, OperationStep, SeedPhase, SeedProgress};
+use dag_types::DatabaseId;
 
 use crate::changes::links;
 use crate::layout::words::{moment, prose};
@@ -19,6 +22,8 @@ pub struct Line {
     pub state: Mark,
     pub is_running: bool,
     pub is_activation: bool,
+    /// The node that it empties, if that node is in maintenance.
+    pub drained: Option<String>,
     pub plan: Markup,
     pub who: UserText,
     pub reason: Option<UserText>,
@@ -61,9 +66,13 @@ impl Line {
             link: page(known.operation),
             parent: (known.parent != 0).then(|| (known.parent, page(known.parent))),
             title: UserText::new(title(known, status)),
-            state: icon.with(&known.state),
+            state: match is_failed_attempt(known) {
+                true => Icon::GONE.with("Attempt ended early"),
+                false => icon.with(&known.state),
+            },
             is_running,
             is_activation: known.kind == "ActivateSite",
+            drained: drained(known, status),
             plan: prose(&named(&known.plan, status)),
             who: UserText::new(&known.who),
             reason: (!known.reason.is_empty()).then(|| UserText::new(&known.reason)),
@@ -116,6 +125,12 @@ impl Progress {
     }
 }
 
+fn drained(known: &Operation, status: &GetStatusResponse) -> Option<String> {
+    let node = known.object.strip_prefix("node ")?.parse().ok()?;
+    let is_drained = known.kind == "DrainNode" && maintenance(status, node) == "drained";
+    is_drained.then(|| Names::of(status).name(node))
+}
+
 fn title(known: &Operation, status: &GetStatusResponse) -> String {
     let object = named(&known.object, status);
     match known.kind.as_str() {
@@ -146,6 +161,7 @@ pub fn named(recorded: &str, status: &GetStatusResponse) -> String {
         let digits = word.trim_end_matches([',', ':', ';', '.', ')']);
         let name = digits.parse().ok().and_then(|number| match noun {
             "node" | "nodes" => Some(names.name(number)).filter(|name| names.has_name(name)),
+            "database" if number == DatabaseId::DIRECTORY.0 => Some("the directory".to_owned()),
             "database" => status
                 .databases
                 .iter()
@@ -191,7 +207,8 @@ mod tests {
             ("database 16 on node 2", "DB1 on a2"),
             ("from node 1 to node 2, 1 left", "from a1 to a2, 1 left"),
             ("make nodes 1, 2 the voters of 2", "make nodes a1, a2 the voters of 2"),
-            ("node 9, node 0 and database 1", "node 9, node 0 and database 1"),
+            ("node 9, node 0, database 7", "node 9, node 0, database 7"),
+            ("database 1", "the directory"),
         ] {
             assert_eq!(named(recorded, &status), shown);
         }
