@@ -210,7 +210,18 @@ impl Trial {
     }
 
     /// Runs what the plan suggests, or the command itself, and compares.
-    fn compare(&self, (line, is_accepted): Case, plan: &Output) -> anyhow::Result<()> {
+    fn compare(&self, case: Case, plan: &Output) -> anyhow::Result<()> {
+        let mut result = self.compare_once(case, plan);
+        // The DAG may still be adjusting voters after the previous case, and a token rightly notices that.
+        for _ in 0..2 {
+            if result.as_ref().is_err_and(|it| it.to_string().contains("the plan is out of date")) {
+                result = self.compare_once(case, &self.plan(case.0)?);
+            }
+        }
+        result
+    }
+
+    fn compare_once(&self, (line, is_accepted): Case, plan: &Output) -> anyhow::Result<()> {
         let is_approved = matches!(plan.status.code(), Some(0 | 10));
         let real = match plan.status.code() {
             Some(10) => suggested(plan)?,
