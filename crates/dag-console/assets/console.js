@@ -12,6 +12,7 @@
   let { poll: address, turn } = main.dataset;
   let heard = new Date();
   let paused = false;
+  let title = document.title;
 
   function patch(old, fresh) {
     if (old.nodeType !== Node.ELEMENT_NODE) {
@@ -55,13 +56,14 @@
       const byId = focused.id && document.getElementById(focused.id);
       (focused.isConnected ? focused : byId || twin || main).focus({ preventScroll: true });
     }
-    if (page.title && page.title !== document.title) news.textContent = document.title = page.title;
+    if (page.title && page.title !== title) news.textContent = title = page.title;
     ({ poll: address, turn } = page.querySelector("main").dataset);
   }
 
   function warn(why, offersReload) {
     const text = why ? `${why} This page shows the state of ${heard.toISOString().slice(11, 19)} UTC. ` : "";
     document.body.classList.toggle("adrift", Boolean(why));
+    document.title = why ? `Not current · ${title}` : title;
     if (contact.dataset.text === text) return;
     contact.textContent = contact.dataset.text = text;
     if (offersReload) contact.append(Object.assign(document.createElement("a"), { href: location.pathname + location.search, textContent: "Reload" }));

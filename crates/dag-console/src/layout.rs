@@ -138,7 +138,10 @@ impl Reader {
         };
         Self {
             name: printable(&person.name),
-            roles: person.roles.to_string().replace(',', ", "),
+            roles: Some(person.roles.to_string())
+                .filter(|it| *it != person.name)
+                .unwrap_or_default()
+                .replace(',', ", "),
             tabs: allowed.map(tab).collect(),
             may_search: person.may("SearchMessageTrace") && current != "mailboxes",
             may_sign_out: person.has_session,

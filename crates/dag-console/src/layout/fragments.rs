@@ -27,6 +27,7 @@ pub struct Fragments(Mutex<HashMap<Key, (Instant, Arc<OnceCell<Prepared>>)>>);
 struct Key {
     address: String,
     roles: String,
+    /// Changes with the snapshot and with the history.
     turn: u64,
 }
 
@@ -38,10 +39,15 @@ impl Fragments {
         title: impl FnOnce(&Snapshot) -> String,
         page: impl FnOnce(Frame, &Snapshot) -> Result<T, Refusal>,
     ) -> Outcome {
-        let watch = &visit.console.watch;
+        let (watch, history) = (&visit.console.watch, &visit.console.history);
         let seen = visit.headers.get(LIVE_HEADER);
         if let Some(seen) = seen.and_then(|it| it.to_str().ok()?.parse().ok()) {
-            watch.changed(seen, HELD).await;
+            // The history announces no change, so it is looked at halfway.
+            let generation = history.generation();
+            watch.changed(seen, HELD / 2).await;
+            if history.generation() == generation {
+                watch.changed(seen, HELD / 2).await;
+            }
         }
         let snapshot = watch.current();
         let page = || {
@@ -52,7 +58,8 @@ impl Fragments {
             return Reply::html(&page()?);
         }
         let address = format!("{}?{}", visit.path, visit.raw_query);
-        let key = Key { address, roles: visit.person.roles.to_string(), turn: snapshot.turn };
+        let turn = snapshot.turn.wrapping_add(history.generation());
+        let key = Key { address, roles: visit.person.roles.to_string(), turn };
         let cell = visit.console.fragments.cell(key, Instant::now());
         let render = || async { Ok::<_, Refusal>(Prepared::html(&page()?)?) };
         Ok(Reply::prepared(cell.get_or_try_init(render).await?))

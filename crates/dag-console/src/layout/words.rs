@@ -59,6 +59,19 @@ pub fn listed(names: &[impl AsRef<str>]) -> String {
     }
 }
 
+/// A node's text, with its long spans of milliseconds in larger units.
+pub fn rounded(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for piece in text.split_inclusive(" ms") {
+        let parts = piece.strip_suffix(" ms").and_then(|it| it.rsplit_once(' '));
+        match parts.and_then(|(before, number)| Some((before, number.parse().ok()?))) {
+            Some((before, millis @ 4_000..)) => shown.extend([before, " ", &span(millis)]),
+            _ => shown.push_str(piece),
+        }
+    }
+    shown
+}
+
 /// Makes a sentence of a clause that a node or `dag-admin` worded. A first word that is a name, by `is_name` or by
 /// its look, keeps its spelling.
 pub fn sentence(clause: &str, is_name: impl Fn(&str) -> bool) -> String {
@@ -98,6 +111,7 @@ mod tests {
     fn amounts_read_as_people_write_them() {
         assert_eq!([count(999), count(1_005), count(12_300_040)], ["999", "1,005", "12,300,040"]);
         assert_eq!([ago(0), ago(119_999), ago(120_000)], ["1 s ago", "119 s ago", "2 min ago"]);
+        assert_eq!(rounded("for 68825 ms; 150 ms, 600-9200 ms"), "for 68 s; 150 ms, 600-9200 ms");
         assert_eq!(span(3 * 86_400_000), "3 days");
         assert_eq!(moment(1_764_668_465_000), "2 Dec 2025, 09:41:05");
         assert_eq!(moment(u64::MAX), "an unknown time");

@@ -14,6 +14,9 @@ use crate::layout::{Icon, Mark, Tone, words};
 use crate::watch::Snapshot;
 use crate::web::{Markup, Refusal, link, segment};
 
+/// From this number, the findings with one code are shown as one.
+const FOLDED_FROM: usize = 3;
+
 /// See the module.
 pub struct Dag<'a> {
     pub snapshot: &'a Snapshot,
@@ -120,7 +123,7 @@ impl<'a> Dag<'a> {
 
     /// A clause as a sentence, in which the names of this DAG keep their spelling.
     pub fn sentence(&self, clause: &str) -> String {
-        words::sentence(clause, |word| {
+        words::sentence(&words::rounded(clause), |word| {
             self.nodes.iter().any(|node| node.name == word || node.site == word)
                 || self.databases().any(|database| database.name == word)
         })
@@ -161,6 +164,8 @@ impl<'a> Dag<'a> {
             }
             _ if !is_reachable => Icon::GONE.with("Unreachable"),
             (S::Mounted, _) => Icon::ACTIVE.with("Active"),
+            // After a switchover, the copy's own report comes last.
+            (S::Healthy, _) if group.active == copy.node_id => Icon::ACTIVE.with("Active"),
             (_, Some(seed)) if seed.total_bytes > 0 => {
                 let percent = u128::from(seed.bytes) * 100 / u128::from(seed.total_bytes);
                 Icon::CLOCK.with(format!("Seeding, {} %", percent.min(100)))
@@ -201,14 +206,24 @@ impl<'a> Dag<'a> {
         leader.status.reachable.then_some(leader)
     }
 
-    /// Errors first.
+    /// Errors first, and of many with one code only the first.
     pub fn findings(&self, warnings: impl IntoIterator<Item = &'a Warning>) -> Vec<Finding> {
         let mut warnings: Vec<&Warning> = warnings.into_iter().collect();
         warnings.sort_by_key(|it| it.severity() != Severity::Error);
-        let finding = |it: &Warning| {
-            Finding::new(it.severity() == Severity::Error, &it.code, &self.sentence(&it.message))
-        };
-        warnings.into_iter().map(finding).collect()
+        let mut counts = BTreeMap::<&str, usize>::new();
+        warnings.iter().for_each(|it| *counts.entry(&it.code).or_default() += 1);
+        let mut findings: Vec<Finding> = Vec::new();
+        for it in warnings {
+            let mut text = self.sentence(&it.message);
+            if let count @ FOLDED_FROM.. = counts[&*it.code] {
+                if findings.iter().any(|known| known.code == it.code) {
+                    continue;
+                }
+                text = format!("{text} There are {} more like it.", words::count(count as u64 - 1));
+            }
+            findings.push(Finding::new(it.severity() == Severity::Error, &it.code, &text));
+        }
+        findings
     }
 }
 
@@ -286,7 +301,10 @@ fn groups<'a>(snapshot: &'a Snapshot, status: &'a GetStatusResponse) -> Vec<Grou
         let counts = response.databases.iter().any(|it| it.mailboxes > 0);
         for database in response.databases.iter().filter(|_| counts) {
             let Some(group) = groups.get_mut(&database.database_id) else { continue };
-            let is_whole = |it: &&DatabaseCopy| it.node_id == own && copies::is_well(it.status());
+            let is_whole = |it: &&DatabaseCopy| {
+                let is_waiting = it.status() == CopyStatus::DisconnectedAndHealthy;
+                it.node_id == own && (is_waiting || copies::is_well(it.status()))
+            };
             if database.mailboxes > 0 || group.copies.iter().any(is_whole) {
                 group.mailboxes.get_or_insert(database.mailboxes);
             }

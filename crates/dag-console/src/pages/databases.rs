@@ -302,7 +302,8 @@ impl CopyRow {
     fn of(dag: &Dag, group: &Group, copy: &DatabaseCopy, allowed: Allowed) -> Self {
         let (node, name) = (dag.node(copy.node_id), dag.node_name(copy.node_id));
         let is_active = copy.status() == CopyStatus::Mounted;
-        let queue = |length: u64, lag_ms: u64| match (copy.queues_known, lag_ms) {
+        let is_known = copy.queues_known && node.is_some_and(|node| node.status.reachable);
+        let queue = |length: u64, lag_ms: u64| match (is_known, lag_ms) {
             (false, _) => "unknown".to_owned(),
             (true, 0..1_000) => words::count(length),
             (true, _) => format!("{} ({})", words::count(length), words::span(lag_ms)),

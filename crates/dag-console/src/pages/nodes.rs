@@ -7,7 +7,7 @@ use dag_api::admin::v1::GateState;
 use super::dag::{Action, Dag, Finding, Group, Node};
 use super::grid;
 use crate::changes::links;
-use crate::layout::{Fragments, Frame, Mark, words};
+use crate::layout::{Fragments, Frame, Icon, Mark, words};
 use crate::watch::Snapshot;
 use crate::web::{Markup, Outcome, Refusal, Visit, link_with, printable};
 
@@ -65,7 +65,7 @@ impl One {
         let is_here = |group: &&Group| group.copies.iter().any(|copy| copy.node_id == node.id);
         let groups: Vec<&Group> = dag.groups.iter().filter(is_here).collect();
         let all = Action {
-            text: format!("Showing {} of {}", groups.len().min(ROWS), groups.len()),
+            text: format!("List all {}", words::count(groups.len() as u64)),
             href: link_with("/databases", &[("node", node.name)]),
         };
         let table = || grid::of(&dag, &groups[..groups.len().min(ROWS)]);
@@ -74,7 +74,10 @@ impl One {
         Ok(Self {
             frame,
             name: printable(node.name),
-            condition: dag.condition(node),
+            condition: match dag.condition(node) {
+                now if dag.is_live => now,
+                last => Icon::UNKNOWN.with(format!("Last known: {}", last.word.to_lowercase())),
+            },
             intro: format!("{kind} in {}.", node.site),
             actions,
             findings: dag.findings(dag.status.warnings.iter().filter(|it| it.node_id == node.id)),
@@ -135,6 +138,16 @@ fn facts(dag: &Dag, node: &Node) -> Vec<(&'static str, String)> {
 mod tests {
     use super::*;
     use crate::watch::sample::{self, text};
+
+    #[test]
+    fn many_findings_of_one_kind_are_shown_as_one() {
+        let mut status = sample::without_alpha(3, 500);
+        status.warnings.iter_mut().for_each(|it| it.node_id = 1);
+        let page =
+            One::of(Frame::default(), &sample::snapshot(vec![status]), "a1", |_| true).unwrap();
+        assert_eq!(page.findings.len(), 1);
+        assert!(text(&page).contains("There are 499 more like it."));
+    }
 
     #[test]
     fn a_lost_node_shows_its_last_contact_and_a_witness_cannot_be_drained() {

@@ -49,6 +49,7 @@ struct Extras {
 
 /// What is shown of the current or the last known state.
 struct Known {
+    is_live: bool,
     control: String,
     map: Markup,
     /// None without a database.
@@ -120,6 +121,7 @@ impl Known {
         });
         let causes = &dag.snapshot.last_verdict.as_ref().unwrap_or(&dag.snapshot.verdict).causes;
         Ok(Self {
+            is_live: dag.is_live,
             control: control(dag),
             map: site_map::of(dag, gateways)?,
             grid: (!shown.is_empty()).then(|| grid::of(dag, shown)).transpose()?,

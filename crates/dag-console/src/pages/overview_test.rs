@@ -50,6 +50,13 @@ fn a_lost_site_is_one_cause_with_its_loss_and_its_button() {
 }
 
 #[test]
+fn an_empty_database_does_not_hide_how_many_mailboxes_are_affected() {
+    let mut status = without_alpha(3, 2);
+    status.databases[1].mailboxes = 0;
+    shows(&sample::snapshot(vec![status]), &["1,500 of 1,500 mailboxes", "DB2 0 No service"], &[]);
+}
+
+#[test]
 fn a_site_that_the_witness_still_reaches_is_not_called_gone() {
     let snapshot = sample::snapshot(vec![without_alpha(3, 1), healthy(5, 1)]);
     shows(&snapshot, &["Is alpha gone? No w can reach a1."], &[]);
@@ -85,7 +92,7 @@ fn the_last_known_state_is_dated_and_nothing_in_it_looks_good() {
 #[test]
 fn a_console_that_has_never_had_an_answer_says_so() {
     let snapshot = sample::snapshot(Vec::new());
-    shows(&snapshot, &["Unknown The console is connecting"], &["Sites and copies"]);
+    shows(&snapshot, &["Unknown The console is connecting"], &["Control group"]);
     shows(&sample::silenced(&snapshot), &["has not been seen", "No node responds."], &["Backup"]);
 }
 

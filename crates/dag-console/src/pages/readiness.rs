@@ -76,7 +76,7 @@ impl Readiness {
             frame,
             state,
             source,
-            failure: lint.failure.as_deref().map(words::prose),
+            failure: lint.failure.as_deref().filter(|_| snapshot.is_live()).map(words::prose),
             weaknesses: by_code.iter().map(|it| Weakness::of(dag.as_ref(), it)).collect(),
             backups: dag.as_ref().map(backups::of),
             backups_age: dag.map(|dag| format!("Reported {}", dag.ago(0))).unwrap_or_default(),
@@ -101,7 +101,10 @@ impl Weakness {
             subject: crate::web::printable(&first.subject),
             found: words::prose(&first.found),
             why: sentence(&first.why),
-            advice: sentence(&first.advice),
+            advice: match first.advice.starts_with("`dagctl ") {
+                true => sentence(&format!("Run {}", first.advice)),
+                false => sentence(&first.advice),
+            },
             others: alike[1..].iter().take(LISTED).map(other).collect(),
             other_count: alike.len() - 1,
         }

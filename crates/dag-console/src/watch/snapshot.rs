@@ -233,7 +233,11 @@ fn judge(responses: Vec<GetStatusResponse>, unanswered: Vec<Unanswered>) -> Arc<
     let is_alone = responses.is_empty();
     let mut verdict = Verdict::of(&Survey { responses, unanswered });
     verdict.summary = verdict.summary.replace("this command", "this console");
-    verdict.action.advice = verdict.action.advice.replace("check --nodes", "check the addresses");
+    verdict.action.advice = verdict
+        .action
+        .advice
+        .replace("check --nodes", "check the addresses")
+        .replace("with --nodes", "when you start the console");
     if verdict.state == State::Unknown && is_alone {
         "no node responds; this console may be the one that is cut off"
             .clone_into(&mut verdict.summary);

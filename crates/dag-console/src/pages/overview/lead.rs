@@ -12,6 +12,8 @@ use crate::web::{Markup, printable};
 
 /// A longer headline is not taken in at a glance.
 const HEADLINE_MAX: usize = 80;
+/// Below this lag, it is chance which database is furthest behind.
+const BEHIND_MS: u64 = 5_000;
 
 pub struct Lead {
     pub state: Mark,
@@ -41,7 +43,9 @@ impl Lead {
         let Some(dag) = dag.filter(|dag| dag.is_live) else { return Self::unknown(snapshot, dag) };
         let verdict = &*snapshot.verdict;
         let mut state = verdict_mark(verdict.state);
-        if let Some(lasted) = lasted_ms(dag).filter(|_| verdict.state != State::Well) {
+        if let Some(lasted) =
+            lasted_ms(dag).filter(|ms| *ms >= 1_000 && verdict.state != State::Well)
+        {
             state.word = format!("{} for {}", state.word, words::span(lasted));
         }
         let (headline, details) = statement(dag, verdict);
@@ -165,17 +169,19 @@ fn answers(dag: &Dag, outlook: &Outlook, proof: impl Fn(&str) -> Option<Answer>)
     let known = loss.as_ref().filter(|loss| loss.unknown.is_empty());
     let earliest = known.and_then(|loss| loss.whole_until.values().min().copied());
     let missing = match known.zip(earliest) {
-        Some((loss, time_ms)) if *unreachable => Answer {
+        Some((_, time_ms)) if *unreachable => Answer {
             answer: format!("mail after {}", words::moment(time_ms)),
             why: format!(
-                "at most what {site} accepted since then ({} is furthest behind). It is merged \
-                 back if {site} returns with its disks",
-                loss.worst
+                "at most what {site} accepted since then. It is merged back if {site} returns with \
+                 its disks"
             ),
         },
         Some((loss, _)) => Answer {
             answer: format!("up to {} of mail", words::span(loss.missing_ms.saturating_add(999))),
-            why: format!("if {site} were lost now. {} is furthest behind", loss.worst),
+            why: match loss.missing_ms < BEHIND_MS {
+                true => format!("if {site} were lost now"),
+                false => format!("if {site} were lost now; {} is furthest behind", loss.worst),
+            },
         },
         None => missing.clone(),
     };
