@@ -327,7 +327,8 @@ impl DagAdminService for AdminService {
         &self,
         request: Request<api::DrainNodeRequest>,
     ) -> Result<Response<api::DrainNodeResponse>, Status> {
-        let _turn = self.node.turns.take(&request.get_ref().request_id).await;
+        // All drains share one turn, so that each is judged with the maintenance of the one before it.
+        let _turn = self.node.turns.take("every drain").await;
         let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
         respond(self.leader.drain_node(request.into_inner(), caller, deadline).await)
     }

@@ -240,6 +240,33 @@ async fn viewers_plan_and_a_repeated_request_acts_once() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn of_two_drains_that_were_planned_side_by_side_one_is_stale() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Secured::up(Scratch::shape("two-site")).await?;
+    provide(&cluster)?;
+    let leader = admin(&cluster, CONSOLE, &ask::control_leader(&cluster)?)?;
+    let planned = async |node_id: u64| {
+        let request = api::PlanDrainRequest { node_id, skip: Vec::new() };
+        let token = leader.clone().plan_drain(by("vic", request)).await?.into_inner().token;
+        let request_id = format!("drain-{node_id}");
+        let request = api::DrainNodeRequest { node_id, token, request_id, ..Default::default() };
+        anyhow::Ok(by("on-call", request))
+    };
+    let (first, second) = (planned(1).await?, planned(2).await?);
+    let (mut one, mut two) = (leader.clone(), leader.clone());
+    let (a, b) = tokio::join!(one.drain_node(first), two.drain_node(second));
+    ensure!(a.is_ok() != b.is_ok(), "{a:?}, {b:?}");
+    let (stale, node_id) = if a.is_ok() { (problem(b)?, 2) } else { (problem(a)?, 1) };
+    ensure!(stale.facts.check.as_deref() == Some("plan-token"), "{stale}");
+    let all = async |it: &mut Admin| it.list_operations(api::ListOperationsRequest {}).await;
+    let are_over =
+        |all: &api::ListOperationsResponse| all.operations.iter().all(|it| it.end_ms > 0);
+    anywhere(&cluster, &[ask::control_leader(&cluster)?], all, are_over).await?;
+    one.drain_node(planned(node_id).await?).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_node_alone_answers_polls_and_records_every_look() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;

@@ -1,8 +1,9 @@
 //! A drain as a plan and its execution. `active_manager::drain` makes the plan; the moves are those of an evacuation.
 
-use active_manager::control::Order;
 use active_manager::control::command::NodeOrder;
+use active_manager::control::{ControlState, NodeRecord, Order};
 use active_manager::drain::{self, DrainPlan, plan_drain};
+use active_manager::movement::StalePlan;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_types::NodeId;
@@ -34,11 +35,12 @@ impl Leader {
             ..switchover::show(database, decision)
         });
         let is_possible = plan.checks.iter().all(|check| check.passed);
+        let token = format!("{}{}", plan.token, others_drained(&lead.state, node));
         Ok(api::PlanDrainResponse {
             checks: show_checks(&plan.checks),
             steps: if is_possible { steps(&plan, &lead.state.name_of(node)) } else { Vec::new() },
             moves: moves.collect(),
-            token: if is_possible { plan.token.to_string() } else { String::new() },
+            token: if is_possible { token } else { String::new() },
             was_so: plan.was_so,
         })
     }
@@ -71,7 +73,11 @@ impl Leader {
             return Ok(api::DrainNodeResponse { operation: 0, was_so: true });
         }
         if !token.is_empty() {
-            plan.check_token(&token).map_err(stale_plan)?;
+            let (own, others) = token.split_at(token.find('.').unwrap_or(token.len()));
+            plan.check_token(own).map_err(stale_plan)?;
+            if others != others_drained(&lead.state, node) {
+                return Err(stale_plan(StalePlan::Changed("the set of nodes in maintenance")));
+            }
         }
         let databases = plan.moves.iter().map(|(it, _)| (it.database, it.name.clone()));
         let databases: Vec<_> = databases.collect();
@@ -83,6 +89,14 @@ impl Leader {
         let operation = self.start(&request_id, plan, lead.term, caller).await?;
         Ok(api::DrainNodeResponse { operation, was_so })
     }
+}
+
+/// The end of a drain's token: the other nodes that are in maintenance, as in `.2.4`. Each of them takes targets
+/// away, and a drain that was planned within one site could otherwise move its databases to another.
+fn others_drained(state: &ControlState, node: NodeId) -> String {
+    let others = state.nodes.iter().map(NodeRecord::id).filter(|other| *other != node);
+    let drained = others.filter(|other| state.node_policy(*other).maintenance.is_some());
+    drained.fold(String::new(), |text, other| format!("{text}.{}", other.0))
 }
 
 fn steps(plan: &DrainPlan<'_>, node: &str) -> Vec<String> {
