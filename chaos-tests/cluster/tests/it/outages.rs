@@ -86,7 +86,12 @@ async fn gateway_down() -> anyhow::Result<()> {
     front.restart()?;
     ensure!(ready(&front)?.0 == 200);
     Wire::lmtp(front.host)?.deliver("2", "ann@example.org", "Subject: during")?;
-    front.login("ann")?.expect("SELECT INBOX", "* 2 EXISTS")
+    front.login("ann")?.expect("SELECT INBOX", "* 2 EXISTS")?;
+    for name in ["delivery", "command"] {
+        let count = metric(&front, &format!("holdfast_front_{name}_duration_seconds_count"))?;
+        ensure!(count == 1, "{count} {name} durations since the restart");
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
