@@ -72,6 +72,11 @@ impl Credentials {
         self.service().map(|tls| tls.name.to_string()).unwrap_or_default()
     }
 
+    /// Says what to do if a service's certificate for nodes has expired. Nodes then refuse its new connections.
+    pub fn expired(&self) -> Option<String> {
+        expired("tls", self.service()?.client_expiry)
+    }
+
     /// Whether the files have changed into something unusable.
     pub fn is_failing(&self) -> bool {
         lock(&self.failure).is_some()
@@ -219,6 +224,17 @@ impl Pair {
         check_private(key)?;
         Ok(Self { section, chain, key: parsed, expiry })
     }
+}
+
+/// Says what to do if the certificate of this section of the configuration has expired.
+pub fn expired(section: &str, expiry: Duration) -> Option<String> {
+    let end = jiff::Timestamp::from_second(expiry.as_secs().try_into().ok()?).ok()?;
+    (end < jiff::Timestamp::now()).then(|| {
+        format!(
+            "The console's {section}.certificate expired at {end}. Issue a new one with `dagctl \
+             cert console` and replace the files; no restart is needed."
+        )
+    })
 }
 
 fn is_valid_for(certificate: &CertificateDer<'_>, host: &str) -> bool {

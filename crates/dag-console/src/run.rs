@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use crate::console::{Console, Mode};
-use crate::credentials::{Credentials, Source};
+use crate::credentials::{Credentials, Source, expired};
 use crate::settings::Settings;
 use crate::web::listener;
 use crate::{PersonalOptions, history, metrics, routes, sign_in, web};
@@ -32,7 +32,11 @@ pub struct Misconfigured;
 
 /// Validates a service's configuration, without contacting anything.
 pub fn check(file: &Path) -> anyhow::Result<()> {
-    let (settings, _) = configuration(file)?;
+    let (settings, credentials) = configuration(file)?;
+    let https = || credentials.service().and_then(|tls| expired("https", tls.server_expiry));
+    if let Some(why) = credentials.expired().or_else(https) {
+        bail!(why);
+    }
     EnvFilter::try_new(&settings.log_level).context("log_level")?;
     // A directory that is missing may be left to the service manager.
     if let Some(directory) = settings.directory.filter(|directory| directory.exists()) {
@@ -109,7 +113,13 @@ async fn serve(console: Arc<Console>, listener: TcpListener) -> anyhow::Result<(
     }
     service_manager::ready();
     tokio::spawn(service_manager::feed_watchdog());
+    let mut was_expired = false;
     loop {
+        let expiry = console.credentials.expired();
+        if let Some(why) = expiry.as_ref().filter(|_| !was_expired) {
+            tracing::error!("{why}");
+        }
+        was_expired = expiry.is_some();
         tokio::select! {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,

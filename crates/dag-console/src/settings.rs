@@ -160,7 +160,8 @@ impl Settings {
         }
     }
 
-    fn urls(&self) -> impl Iterator<Item = &Origin> {
+    /// All addresses under which the console is reached.
+    pub fn urls(&self) -> impl Iterator<Item = &Origin> {
         std::iter::once(&self.url).chain(&self.other_urls)
     }
 

@@ -255,6 +255,11 @@ async fn only_the_proxys_certificate_may_name_a_person() -> anyhow::Result<()> {
         Ok(ask::json(&cluster, "events")?.to_string().contains("jörg@example.org via console-beta"))
     })?;
     expect(&person.get("/timeline")?, 403, "ROLE_MISSING");
+    let without_port = person.with_header("Host", &console.address().ip().to_string());
+    let search =
+        |origin: &str| without_port.with_header("Origin", origin).post("/mailboxes", &[("q", ANN)]);
+    ensure!(search(&console.url())?.is_ok());
+    expect(&search(&format!("https://{}:1", console.address().ip()))?, 403, "cross-site-request");
 
     let bob = console.browser().showing(&cluster.files("bob"))?;
     for forger in [console.browser(), bob, console.sign_in("bob")?] {
@@ -275,7 +280,7 @@ async fn only_the_proxys_certificate_may_name_a_person() -> anyhow::Result<()> {
         .write(console.folder(), "foreign")?;
     ensure!(person.showing(&TlsFiles::in_folder(console.folder(), "foreign"))?.get("/").is_err());
 
-    cluster.dagctl(["access", "block", "proxy"])?;
+    cluster.dagctl(["access", "block", "proxy", "--skip", "name-known"])?;
     wait_for_code(&person, "proxy-not-trusted").map(drop)
 }
 
@@ -434,6 +439,20 @@ async fn a_service_needs_its_grant_and_renews_its_certificates() -> anyhow::Resu
     console.signal(Signal::HUP)?;
     becomes("certificate_end_seconds", 4e9)?;
     ensure!(browser.get("/")?.is_ok());
+
+    // Its expired certificate is named as the cause, until it is renewed.
+    let search = |browser: &Browser| browser.post("/mailboxes", &[("q", ANN)]);
+    for (end, code) in
+        [(SystemTime::now() - CALM, Some("console-certificate-expired")), (end, None)]
+    {
+        let issued = cluster.authority()?.issue_until("console-beta", &[], end)?;
+        issued.write(&cluster.certificates(), "console-beta")?;
+        console.signal(Signal::HUP)?;
+        browser.until("the certificate counts", search, |page| page.code() == code)?;
+        if code.is_some() {
+            ends(&console, &["--check"], 2, "tls.certificate expired at")?;
+        }
+    }
 
     // A console whose own name is blocked shows nothing more, and recovers by itself.
     cluster.dagctl(["access", "block", "console-beta"])?;

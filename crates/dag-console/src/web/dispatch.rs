@@ -120,6 +120,22 @@ impl Dispatcher {
         connection.seat.is_known.store(true, Relaxed);
         let visit = visit.insert(Visit { call, person });
         visit.person.admit(method, &self.console.name)?;
+        let expired = self.console.credentials.expired().map(|why| {
+            let what = "This console's certificate has expired, so nodes refuse it.";
+            Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "console-certificate-expired", what)
+                .why(why)
+                .next("Until then, use another console, or `dagctl`.")
+        });
+        if let Some(expired) = expired {
+            if self.route.needs_nodes {
+                return Err(expired);
+            }
+            // What the console knows can still be shown. A page that needs a new connection fails for this reason.
+            let is_unreached = |it: &Refusal| it.status == StatusCode::SERVICE_UNAVAILABLE;
+            let outcome = self.run(handler, visit.clone()).await;
+            return outcome
+                .map_err(|refusal| if is_unreached(&refusal) { expired } else { refusal });
+        }
         if self.route.needs_nodes && !visit.person.is_current {
             let what = "No node responds to this console.";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no-node-responds", what)

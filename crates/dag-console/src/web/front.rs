@@ -39,7 +39,12 @@ pub(super) struct Front {
 
 impl Front {
     pub(super) fn new(console: Arc<Console>, routes: Vec<Route>) -> Self {
-        Self { routes: CsrfLayer::new().layer(dispatch::router(&console, routes)), console }
+        // A proxy may drop the port from `Host`, which then differs from the `Origin` of the console's own forms.
+        let own = console.settings.urls().filter(|_| !console.is_personal());
+        let csrf = own.fold(CsrfLayer::new(), |csrf, url| {
+            csrf.clone().add_trusted_origin(url.to_string()).unwrap_or(csrf)
+        });
+        Self { routes: csrf.layer(dispatch::router(&console, routes)), console }
     }
 
     pub(super) async fn respond(self, request: Request) -> Response {

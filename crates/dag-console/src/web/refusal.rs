@@ -7,8 +7,9 @@ use dag_admin::failure::Failure;
 use dag_admin::wording::readable;
 use dag_api::Reason;
 
-use super::{Reply, UserText};
+use super::{Markup, Reply, UserText};
 use crate::layout::Frame;
+use crate::layout::words::prose;
 
 /// Why a request was not carried out. All of its texts may contain users' text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,10 +62,11 @@ impl Refusal {
             frame,
             code: self.code,
             what: UserText::new(&self.what),
-            why: self.why.iter().flat_map(|why| why.lines()).map(UserText::new).collect(),
-            next: self.next.as_ref().map(UserText::new),
+            why: self.why.iter().flat_map(|why| why.lines()).map(prose).collect(),
+            next: self.next.as_deref().map(prose),
             next_is_command: self.next.as_ref().is_some_and(|next| next.starts_with("dagctl ")),
             offers_link,
+            offers_overview: self.status != StatusCode::UNAUTHORIZED,
         };
         Reply::html(&page).unwrap_or_else(|_| self.json()).with_status(self.status)
     }
@@ -83,10 +85,11 @@ struct Page {
     frame: Frame,
     code: &'static str,
     what: UserText,
-    why: Vec<UserText>,
-    next: Option<UserText>,
+    why: Vec<Markup>,
+    next: Option<Markup>,
     next_is_command: bool,
     offers_link: bool,
+    offers_overview: bool,
 }
 
 /// A node's reason stays the code.
