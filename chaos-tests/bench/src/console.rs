@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use cluster::console::{Browser, Console};
 use cluster::secured::Secured;
 use cluster::sites::{ALPHA, BETA};
+use rustix::process::Signal;
 use serde_json::Value;
 use testkit::LocalCluster;
 use testkit::figures::Figures;
@@ -24,6 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const PERSON: &str = "on-call";
 /// Changes whose way to the screen is timed.
 const CHANGES: usize = 7;
+/// Comparisons of the nodes' CPU with and without the console.
+const ROUNDS: usize = 5;
 /// Of ten open pages, these are not overviews.
 const OTHER_PAGES: [&str; 3] = ["/databases", "/graphs", "/timeline"];
 
@@ -219,17 +222,13 @@ fn response_times(browser: &Browser, node: &str) -> anyhow::Result<Vec<f64>> {
 }
 
 fn load(mut stage: Stage, pages: usize, window: Duration, add: Add<'_>) -> anyhow::Result<()> {
-    // What the creation left behind is flushed first.
-    std::thread::sleep(Duration::from_secs(5));
-    let before = stage.node_percent(window / 2)?;
-
-    let (mut console, browser) = stage.console()?;
+    let (console, browser) = stage.console()?;
     let pid = console.pid().context("the console runs")? as i32;
     let paths: Vec<&str> = (0..pages).map(|at| *OTHER_PAGES.get(at % 10).unwrap_or(&"/")).collect();
     let crowd = Readers::open(&browser, &paths, false);
     std::thread::sleep(Duration::from_secs(3));
     let (start, begin, responses) = (Figures::of(pid)?, Instant::now(), crowd.responses());
-    let during = stage.node_percent(window)?;
+    std::thread::sleep(window);
     let (used, took) = (Figures::of(pid)? - start, begin.elapsed());
     add("CPU of the console, % of a core".into(), vec![100.0 * used.cpu.div_duration_f64(took)])?;
     add(
@@ -244,27 +243,43 @@ fn load(mut stage: Stage, pages: usize, window: Duration, add: Add<'_>) -> anyho
     add("peak resident memory of the console, MB".into(), vec![peak_bytes(pid)? / 1e6])?;
     let anonymous = Figures::of(pid)?.anonymous_bytes as f64;
     add("memory of the console without its program's pages, MB".into(), vec![anonymous / 1e6])?;
-    crowd.close()?;
-
-    // The nodes' own use drifts, so it is measured on both sides.
-    console.stop()?;
-    let after = stage.node_percent(window / 2)?;
-    let alone: Vec<f64> =
-        before.iter().zip(&after).map(|(before, after)| (before + after) / 2.0).collect();
-    let added = during.iter().zip(&alone).map(|(during, alone)| during - alone).collect();
-    add("CPU of each node without a console, % of a core".into(), alone)?;
-    add("CPU that the console adds to each node, % of a core".into(), added)?;
-
-    console.start()?;
-    let browser = console.sign_in(PERSON)?;
-    browser.wait_for("/", "as seen by")?;
-    let browser = browser.with_header("Accept-Encoding", "gzip");
-    let crowd = Readers::open(&browser, &paths, false);
+    cost_to_nodes(&stage, &console, window / 8, add)?;
     for (nodes, left) in [(&["n2", "n3"][..], "one node left"), (&["n1"], "no node left")] {
         nodes.iter().try_for_each(|node| stage.arena.cluster.kill(node))?;
         add(format!("{left}: each page, ms"), response_times(&browser, "n1")?)?;
     }
     crowd.close()
+}
+
+/// The nodes' own use of CPU comes in bursts that are larger than the console's share. Each round therefore compares
+/// two adjacent windows, one of them with the console frozen, and each node gets the median of its rounds.
+fn cost_to_nodes(
+    stage: &Stage,
+    console: &Console,
+    window: Duration,
+    add: Add<'_>,
+) -> anyhow::Result<()> {
+    let (mut alone, mut added) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let with = stage.node_percent(window)?;
+        console.signal(Signal::STOP)?;
+        let without = stage.node_percent(window)?;
+        console.signal(Signal::CONT)?;
+        added.push(with.iter().zip(&without).map(|(with, without)| with - without).collect());
+        alone.push(without);
+        // The console catches up first.
+        std::thread::sleep(Duration::from_secs(2));
+    }
+    let medians = |rounds: Vec<Vec<f64>>| {
+        let median = |node: usize| {
+            let mut values: Vec<f64> = rounds.iter().map(|round| round[node]).collect();
+            values.sort_by(f64::total_cmp);
+            values[ROUNDS / 2]
+        };
+        (0..rounds[0].len()).map(median).collect()
+    };
+    add("CPU of each node without a console, % of a core".into(), medians(alone))?;
+    add("CPU that the console adds to each node, % of a core".into(), medians(added))
 }
 
 /// From the start of a command to its effect on open pages. A node knows of it a little later than that.
