@@ -87,7 +87,7 @@ pub(super) async fn status(watch: Watch, address: HostPort) {
         let why = in_words(&failure);
         update(&watch, &address, |contact| {
             if contact.failure.is_none() {
-                tracing::info!(node = %contact.node, why, "a node gives no status");
+                tracing::info!(peer = %contact.node, why, "a node gives no status");
             }
             (contact.channel, contact.answer) = (None, None);
             contact.failure.replace(why.clone()) != Some(why)
@@ -130,7 +130,7 @@ async fn follow(watch: &Watch, address: &HostPort, way: &Way, channel: Channel) 
         };
         update(watch, address, |contact| {
             if contact.failure.take().is_some() {
-                tracing::info!(node = %contact.node, "a node gives its status again");
+                tracing::info!(peer = %contact.node, "a node gives its status again");
             }
             if let Some(node) = answer.status.answered_by.as_ref().filter(|it| it.node_id != 0) {
                 contact.node.id = Some(node.node_id);
