@@ -100,12 +100,19 @@ impl Frame {
         };
         let is_fragment = visit.headers.contains_key(LIVE_HEADER);
         let query = if visit.raw_query.is_empty() { "" } else { "?" };
+        let mut frame = Self::about(snapshot, title, place, visit.path == "/");
+        if let Some((source, why)) = frame.source.as_mut().zip(visit.console.credentials.expired())
+        {
+            let about_the_dag = source.doubt.take().map(|(what, why)| format!(" {what} {why}"));
+            let why = why + &about_the_dag.unwrap_or_default();
+            source.doubt = Some(("This console cannot make new connections to nodes.", why));
+        }
         Self {
             is_fragment,
             // A fragment is shared by its readers, so it must not name one.
             reader: (!is_fragment).then(|| Reader::of(visit)),
             address: link(&format!("{}{query}{}", visit.path, visit.raw_query)),
-            ..Self::about(snapshot, title, place, visit.path == "/")
+            ..frame
         }
     }
 

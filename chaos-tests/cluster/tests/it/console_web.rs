@@ -451,6 +451,7 @@ async fn a_service_needs_its_grant_and_renews_its_certificates() -> anyhow::Resu
         browser.until("the certificate counts", search, |page| page.code() == code)?;
         if code.is_some() {
             ends(&console, &["--check"], 2, "tls.certificate expired at")?;
+            browser.wait_for("/", "tls.certificate expired at")?;
         }
     }
 

@@ -16,7 +16,8 @@ const HEADER: &[u8] = b"holdfast console status 1\n";
 const BYTES_MAX: u64 = dag_api::limits::WIRE_BYTES_MAX as u64 * 4 + 64;
 
 pub(super) fn save(path: &Path, snapshot: &Snapshot) -> io::Result<()> {
-    let Some(status) = snapshot.best() else { return Ok(()) };
+    // The file keeps the latest activation, so that a restart does not make an outdated view look current.
+    let Some(status) = snapshot.best().filter(|_| !snapshot.is_outdated()) else { return Ok(()) };
     let new = path.with_extension("new");
     let mut options = std::fs::OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
@@ -57,6 +58,7 @@ fn decode(bytes: &[u8]) -> Option<(GetStatusResponse, u64)> {
 #[cfg(test)]
 mod tests {
     use dag_api::admin::v1::{MergeConflicts, MergeStatus};
+    use std::time::Instant;
 
     use super::*;
     use crate::watch::sample;
@@ -72,6 +74,22 @@ mod tests {
         let snapshot = sample::snapshot(vec![status]);
         save(&path, &snapshot).unwrap();
         assert_eq!(load(&path), Some((sample::healthy(3, 2), snapshot.heard_ms)));
+    }
+
+    #[test]
+    fn a_view_that_missed_an_activation_is_still_outdated_after_a_restart() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("status");
+        let activated = GetStatusResponse { lineage: sample::lineage(2), ..sample::healthy(3, 1) };
+        let mut snapshot = sample::snapshot(vec![activated]);
+        let behind = [sample::contact(1, Some(sample::healthy(1, 1)))];
+        save(&path, &snapshot).unwrap();
+        for _restart in 0..2 {
+            snapshot = snapshot.next(&behind, Instant::now());
+            assert!(snapshot.is_outdated());
+            save(&path, &snapshot).unwrap();
+            snapshot = Snapshot::at_start(load(&path));
+        }
     }
 
     #[test]
