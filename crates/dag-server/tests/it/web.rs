@@ -79,8 +79,10 @@ async fn a_node_tells_its_numbers_and_a_balancer_where_to_go() {
 
     until(web(&nodes, &active), "/readyz", |status, _| status == 200).await;
     until(web(&nodes, &active), "/active/db1", |status, _| status == 200).await;
-    let elsewhere = until(web(&nodes, &other), "/active/DB1", |status, _| status == 503).await;
-    assert_eq!(elsewhere, format!("active on {active}\n"));
+    // Another node learns of the mount only with the active node's next report.
+    let elsewhere = format!("active on {active}\n");
+    until(web(&nodes, &other), "/active/DB1", |status, why| status == 503 && why == elsewhere)
+        .await;
     until(web(&nodes, &other), "/active/DB9", |status, _| status == 503).await;
     until(web(&nodes, &other), "/mail", |status, _| status == 404).await;
 
@@ -117,8 +119,10 @@ fn check_names(page: &str) {
     {
         let name: String = asked.chars().take_while(|c| is_of_name(*c)).collect();
         let name = format!("holdfast_{}", name.trim_end_matches("_bucket"));
-        // The test `gateway_down` checks the gateway's metrics.
-        assert!(known(&name) || name.starts_with("holdfast_front_"), "nobody tells {name}");
+        // The gateway, the backup agent and the console have metrics pages of their own.
+        let others = ["holdfast_front_", "holdfast_backup_", "holdfast_console_"];
+        let is_of_another = others.iter().any(|prefix| name.starts_with(prefix));
+        assert!(known(&name) || is_of_another, "nobody tells {name}");
     }
 }
 
