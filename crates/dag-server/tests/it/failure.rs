@@ -133,7 +133,8 @@ async fn a_node_that_is_behind_never_says_that_a_database_is_missing() {
     };
     let verified = nodes.admin(&behind).await.verify_database(verification).await;
     for reason in [reason(delivered), reason(fetched), reason(created), reason(verified)] {
-        assert_eq!(reason, Reason::NotActiveCopy);
+        // The first calls can arrive before the node has opened its copy of the control group.
+        assert!(matches!(reason, Reason::NotActiveCopy | Reason::Starting), "{reason:?}");
     }
     nodes.start(&others).await;
     nodes.deliver(&mailbox, "d1", b"x").await;

@@ -187,8 +187,14 @@ impl Cluster {
         let (network, ground, options) = (self.network.clone(), self.ground, self.options.clone());
         let node = self.nodes.get_mut(&id).expect("a node");
         let boot_id = 1000 * id + 7;
-        let root =
-            NodeRoot::start(node.disk.clone(), &node.folder, NodeId(id), boot_id).expect("start");
+        let start = || NodeRoot::start(node.disk.clone(), &node.folder, NodeId(id), boot_id);
+        // A thread of the previous life releases the lock just after it has reported its copy closed.
+        let mut root = None;
+        until("the data directory is unlocked", || {
+            !matches!(root.insert(start()), Err(storage::identity::RootFault::InUse { .. }))
+        })
+        .await;
+        let root = root.expect("an attempt").expect("start");
         root.join(DagId([1; 16])).expect("join");
         let peers = Arc::new(KnownPeers::new(identity(&root)));
         for other in 1..=9 {
