@@ -1,7 +1,7 @@
 //! S3 servers of the test's own, on loopback and without telemetry: SeaweedFS (`weed`), whose Object Lock holds, and
 //! Garage (`garage`), which has none. Both are packages of conda-forge.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -54,6 +54,8 @@ pub struct S3Server {
     host: Ipv4Addr,
     is_garage: bool,
     process: Option<Child>,
+    /// SeaweedFS names Unix sockets in /tmp by their ports alone, so two servers would answer each other's calls.
+    turn: Option<File>,
 }
 
 impl S3Server {
@@ -61,8 +63,8 @@ impl S3Server {
         // Each test has a process of its own, and no cluster uses this range.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let folder = tempfile::Builder::new().prefix("holdfast-s3-").tempdir()?;
-        let server =
-            Self { folder, host: Ipv4Addr::new(127, 254, high, low), is_garage, process: None };
+        let host = Ipv4Addr::new(127, 254, high, low);
+        let server = Self { folder, host, is_garage, process: None, turn: None };
         for user in [User::Admin, User::Agent, User::Reader] {
             let (id, secret) = user.key();
             let text = format!("access_key_id = {id:?}\nsecret_access_key = {secret:?}\n");
@@ -74,6 +76,11 @@ impl S3Server {
     /// Starts SeaweedFS without a bucket.
     pub fn seaweed() -> anyhow::Result<Self> {
         let mut server = Self::new(false)?;
+        server
+            .turn
+            .insert(File::create("/tmp/holdfast-seaweedfs.lock")?)
+            .lock()
+            .context("wait for another SeaweedFS")?;
         let identity = |name: &str, user: User, actions: &[&str]| {
             let (id, secret) = user.key();
             json!({"name": name, "credentials": [{"accessKey": id, "secretKey": secret}], "actions": actions})

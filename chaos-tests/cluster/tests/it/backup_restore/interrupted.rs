@@ -42,7 +42,10 @@ async fn waiting_mailboxes_receive_mail_stay_closed_and_are_restored_in_order_of
 
     let command = format!("dag restore --parallel 1 --first {CAT} --apply");
     let report = run(&backup, new, &command)?.expect(1, "--empty-if-damaged")?;
-    ensure!(listed(&report, "failed") == [CAT, ANN, "dan@example.org", BOB], "{report:#}");
+    // Ann's login does not wait for the listed mailbox, so these two end in either order.
+    let mut failed = listed(&report, "failed");
+    failed[..2].sort_unstable();
+    ensure!(failed == [ANN, CAT, "dan@example.org", BOB], "{report:#}");
 
     damage.remove(1);
     damage.into_iter().try_for_each(Truncation::repair)?;
