@@ -103,7 +103,7 @@ impl Search<'_> {
     }
 }
 
-fn first_page(
+pub(crate) fn first_page(
     database: DatabaseId,
     filter: &SearchMessageTraceRequest,
     copy: &copies::Source<'_>,
@@ -112,7 +112,7 @@ fn first_page(
     SearchMessageTraceRequest { database_id, read, page_size: PAGE, ..filter.clone() }
 }
 
-async fn page(
+pub(crate) async fn page(
     copy: &copies::Source<'_>,
     request: &SearchMessageTraceRequest,
 ) -> Result<SearchMessageTraceResponse, tonic::Status> {

@@ -52,7 +52,7 @@ pub struct Reading<T> {
 }
 
 /// One copy, as it is being read.
-pub(super) struct Source<'a> {
+pub(crate) struct Source<'a> {
     way: &'a Way,
     client: MailboxServiceClient<PersonChannel>,
     patience: Duration,
@@ -107,7 +107,7 @@ impl<'a> Search<'a> {
     }
 
     /// Runs all calls of `read` against one copy: the active one, or else the best other one.
-    pub(super) async fn read<T>(
+    pub(crate) async fn read<T>(
         &self,
         database: DatabaseId,
         what: &str,

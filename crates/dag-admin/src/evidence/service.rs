@@ -1,0 +1,144 @@
+//! A console's measurements of databases, and what they mean for mailboxes that move between them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Period;
+use super::homes::Homes;
+use super::report::{Availability, Incident, Interruption, Service};
+
+/// The measurements that a report needs. Times are Unix times in seconds.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Question {
+    /// Their names.
+    pub databases: Vec<String>,
+    /// The start of the period.
+    pub from: u64,
+    /// Its end.
+    pub until: u64,
+}
+
+/// A console's response to a [`Question`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Measurements {
+    /// Whether mail could be delivered, by the name of the database.
+    pub receiving: BTreeMap<String, Measured>,
+    /// Whether mail could be read.
+    pub reading: BTreeMap<String, Measured>,
+    /// The public incidents of the period.
+    pub incidents: Vec<Incident>,
+}
+
+/// Disjoint spans, each with its start and its end. All other time is unmeasured.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Measured {
+    /// Probes succeeded.
+    pub good: Vec<(u64, u64)>,
+    /// Probes failed.
+    pub failing: Vec<(u64, u64)>,
+}
+
+pub(super) fn of(homes: &Homes, period: Period, measurements: Measurements) -> Service {
+    Service {
+        receiving: availability(homes, period, &measurements.receiving),
+        reading: availability(homes, period, &measurements.reading),
+        incidents: measurements.incidents,
+    }
+}
+
+/// Mailboxes in each condition, or the change of their numbers at one moment.
+#[derive(Debug, Clone, Copy, Default)]
+struct Level {
+    good: i64,
+    failing: i64,
+}
+
+fn availability(homes: &Homes, period: Period, all: &BTreeMap<String, Measured>) -> Availability {
+    let mut changes = BTreeMap::from([(period.until.0, Level::default())]);
+    for ((database, stay), mailboxes) in &homes.stays {
+        let measured = homes.names.get(database).and_then(|name| all.get(name));
+        let Some((measured, stay)) = measured.zip(stay.overlap(period)) else { continue };
+        let mut add = |spans: &[(u64, u64)], field: fn(&mut Level) -> &mut i64| {
+            for span in spans.iter().filter_map(|it| Period::between(it.0, it.1).overlap(stay)) {
+                *field(changes.entry(span.from.0).or_default()) += mailboxes.cast_signed();
+                *field(changes.entry(span.until.0).or_default()) -= mailboxes.cast_signed();
+            }
+        };
+        add(&measured.good, |level| &mut level.good);
+        add(&measured.failing, |level| &mut level.failing);
+    }
+    let mut result = Availability::default();
+    let mut level = Level::default();
+    let mut from = period.from.0;
+    let mut good = 0.0;
+    let mut failing = 0.0;
+    for (until, change) in changes {
+        let step = Period::between(from, until);
+        good += step.seconds() as f64 * level.good as f64;
+        failing += step.seconds() as f64 * level.failing as f64;
+        let mailboxes = level.failing.unsigned_abs();
+        if mailboxes > 0 {
+            extend(&mut result.interruptions, step, mailboxes);
+        }
+        let unmeasured = homes.mailboxes.saturating_sub(level.good.unsigned_abs() + mailboxes);
+        if unmeasured > 0 && step.seconds() > 0 {
+            extend(&mut result.unmeasured, step, unmeasured);
+        }
+        level = Level { good: level.good + change.good, failing: level.failing + change.failing };
+        from = until;
+    }
+    let measured = good + failing;
+    if measured > 0.0 {
+        result.available = Some(good / measured);
+        result.measured = measured / (period.seconds() as f64 * homes.mailboxes as f64);
+    }
+    result
+}
+
+/// A step that follows the last entry immediately becomes part of it.
+fn extend(list: &mut Vec<Interruption>, step: Period, mailboxes: u64) {
+    match list.last_mut().filter(|last| last.period.until == step.from) {
+        Some(last) => {
+            last.period.until = step.until;
+            last.seconds = last.period.seconds();
+            last.mailboxes = last.mailboxes.max(mailboxes);
+        }
+        None => list.push(Interruption { period: step, seconds: step.seconds(), mailboxes }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::evidence::homes::tests::homes;
+
+    fn spans(list: &[Interruption]) -> Vec<(u64, u64, u64)> {
+        list.iter().map(|it| (it.period.from.0, it.period.until.0, it.mailboxes)).collect()
+    }
+
+    #[test]
+    fn an_interruption_counts_for_the_mailboxes_that_were_in_its_database() {
+        let first = Measured {
+            good: vec![(100, 200), (300, 1_200), (1_300, 2_000)],
+            failing: vec![(200, 300), (1_200, 1_300)],
+        };
+        let second = Measured {
+            good: vec![(0, 400), (500, 1_250), (1_400, 1_900)],
+            failing: vec![(400, 500), (1_250, 1_400)],
+        };
+        let all = [("DB1".to_owned(), first), ("DB2".to_owned(), second)].into();
+        let found = availability(&homes(), Period::between(0, 2_000), &all);
+        assert_eq!(spans(&found.interruptions), [(200, 300, 3), (1_200, 1_400, 3)]);
+        assert_eq!(spans(&found.unmeasured), [(0, 100, 3), (1_900, 2_000, 1)]);
+        assert_eq!(found.available, Some((5_600.0 - 650.0) / 5_600.0));
+        assert_eq!(found.measured, 5_600.0 / 6_000.0);
+    }
+
+    #[test]
+    fn without_measurements_nothing_is_available() {
+        let found = availability(&homes(), Period::between(10, 20), &BTreeMap::new());
+        assert_eq!((found.available, found.measured), (None, 0.0));
+        assert_eq!(spans(&found.unmeasured), [(10, 20, 3)]);
+    }
+}
