@@ -1,0 +1,123 @@
+//! "Is my account affected?" The console that publishes the status page saves what the answers need, so they
+//! survive the nodes, and `holdfast-console --public` gives them without any key.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`census`] | which databases hold each domain; renewed from the nodes |
+//! | [`conditions`] | which databases work; renewed from the probes |
+//! | [`answer`] | the answer from both, in words |
+//! | [`links`], [`desk`] | private pages for one customer; issuing and revoking them |
+
+mod answer;
+mod census;
+mod conditions;
+pub mod desk;
+mod file;
+#[cfg(test)]
+mod fuzz_test;
+mod links;
+mod settings;
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+pub use answer::Wording;
+pub use census::Census;
+pub use conditions::Conditions;
+pub use settings::{Settings, is_within};
+
+use crate::console::Console;
+use crate::watch::now_ms;
+
+const TICK: Duration = Duration::from_secs(1);
+/// Unchanged conditions and link pages get a new date this often.
+const REDATE: Duration = Duration::from_secs(60);
+/// The longest pause after a failure.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// Held while the links or their pages are changed, so that a revoked page is never written again.
+#[derive(Default)]
+pub struct LinksLock(Mutex<()>);
+
+/// Starts to keep the files and the link pages current, if this console publishes the status page.
+pub fn start(console: &Arc<Console>) {
+    if console.status_page.directory().is_some() {
+        console.spawn(follow_directory);
+        console.spawn(follow_probes);
+    }
+}
+
+/// Where the census and the conditions are saved.
+fn directory(console: &Console) -> anyhow::Result<&Path> {
+    let settings = &console.settings;
+    let directory = settings.lookup.directory.as_deref().or(settings.directory.as_deref());
+    directory.context("this console has no directory")
+}
+
+async fn follow_directory(console: Arc<Console>) {
+    let refresh = console.settings.lookup.refresh.0;
+    let mut trouble = Trouble::new("cannot renew which databases hold the customers' mailboxes");
+    loop {
+        let renewed = async {
+            let census = Census::take(&console, refresh).await?;
+            let saver = console.clone();
+            spawn_blocking(move || census.save(directory(&saver)?)).await??;
+            links::follow_moves(&console).await
+        };
+        let is_renewed = trouble.note(renewed.await);
+        sleep(if is_renewed { refresh } else { refresh.min(RETRY) }).await;
+    }
+}
+
+async fn follow_probes(console: Arc<Console>) {
+    let mut trouble = Trouble::new("cannot save the answers for customers");
+    let mut saved: Option<(Conditions, Instant)> = None;
+    loop {
+        let conditions = Conditions::of(&console, now_ms());
+        let is_current = saved.as_ref().is_some_and(|(saved, since)| {
+            conditions == Conditions { at_ms: conditions.at_ms, ..saved.clone() }
+                && since.elapsed() < REDATE
+        });
+        if !is_current {
+            let saver = console.clone();
+            let written = conditions.clone();
+            let save = move || {
+                let saved = directory(&saver).and_then(|directory| written.save(directory));
+                saved.and(links::write_pages(&saver))
+            };
+            let result = spawn_blocking(save).await.unwrap_or_else(|error| Err(error.into()));
+            saved = trouble.note(result).then(|| (conditions, Instant::now()));
+        }
+        sleep(if saved.is_some() { TICK } else { RETRY }).await;
+    }
+}
+
+/// Logs the start and the end of a series of failures.
+struct Trouble {
+    what: &'static str,
+    is_failing: bool,
+}
+
+impl Trouble {
+    fn new(what: &'static str) -> Self {
+        Self { what, is_failing: false }
+    }
+
+    /// Returns whether it is a success.
+    fn note(&mut self, result: anyhow::Result<()>) -> bool {
+        match &result {
+            Err(error) if !self.is_failing => {
+                tracing::warn!(error = format!("{error:#}"), "{}", self.what);
+            }
+            Ok(()) if self.is_failing => tracing::info!("no longer true: {}", self.what),
+            _ => {}
+        }
+        self.is_failing = result.is_err();
+        result.is_ok()
+    }
+}

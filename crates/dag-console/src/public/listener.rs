@@ -1,0 +1,143 @@
+//! Connections from anybody: how many there may be, and how long each may keep the server waiting.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustix::process::{Resource, getrlimit};
+use server_tls::ServerCertificate;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use super::client::Client;
+use super::site::Site;
+use crate::lock;
+use crate::web::StallLimit;
+
+const CONNECTIONS_MAX: u64 = 4_096;
+/// Of one client that is not a proxy. A whole office may share its address.
+const CLIENT_CONNECTIONS_MAX: usize = 128;
+const HEAD_BYTES_MAX: usize = 16 << 10;
+/// What TLS holds for a reader who does not read.
+const TLS_BUFFER: usize = 16 << 10;
+/// For the TLS handshake, and for the head of each request.
+const IDLE: Duration = Duration::from_secs(10);
+/// For taking one response.
+const STALL: Duration = Duration::from_secs(20);
+
+/// The open connections. A new one is never refused; an old one makes room, so idle ones keep nobody out.
+#[derive(Default)]
+struct Seats {
+    by_age: BTreeMap<u64, (Client, CancellationToken)>,
+    by_client: BTreeSet<(Client, u64)>,
+}
+
+impl Seats {
+    /// A client that has `each` connections loses one of its own.
+    fn take(
+        &mut self,
+        number: u64,
+        client: Client,
+        each: Option<usize>,
+        total: usize,
+    ) -> CancellationToken {
+        let own = self.by_client.range((client, 0)..=(client, u64::MAX)).map(|(_, number)| *number);
+        let oldest = if each.is_some_and(|each| own.clone().count() >= each) {
+            own.min()
+        } else {
+            self.by_age.keys().next().copied().filter(|_| self.by_age.len() >= total)
+        };
+        if let Some(oldest) = oldest {
+            self.free(oldest);
+        }
+        let evicted = CancellationToken::new();
+        self.by_age.insert(number, (client, evicted.clone()));
+        self.by_client.insert((client, number));
+        evicted
+    }
+
+    fn free(&mut self, number: u64) {
+        if let Some((client, evicted)) = self.by_age.remove(&number) {
+            self.by_client.remove(&(client, number));
+            evicted.cancel();
+        }
+    }
+}
+
+pub async fn serve(
+    listener: TcpListener,
+    certificate: Option<Arc<ServerCertificate>>,
+    site: Arc<Site>,
+) {
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let total = CONNECTIONS_MAX.min(files / 2) as usize;
+    let seats = Arc::new(Mutex::new(Seats::default()));
+    for number in 0.. {
+        let (stream, peer) = match listener.accept().await {
+            Ok((stream, peer)) => (stream, peer.ip().to_canonical()),
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                sleep(Duration::from_millis(200)).await;
+                continue;
+            }
+        };
+        let each = (!site.proxies.contains(&peer)).then_some(CLIENT_CONNECTIONS_MAX);
+        let evicted = lock(&seats).take(number, Client::at(peer), each, total);
+        let tls = certificate.as_ref().map(|it| TlsAcceptor::from(it.config()));
+        let served = greet(stream, peer, tls, site.clone());
+        let seats = seats.clone();
+        tokio::spawn(async move {
+            evicted.run_until_cancelled(served).await;
+            lock(&seats).free(number);
+        });
+    }
+}
+
+async fn greet(stream: TcpStream, peer: IpAddr, tls: Option<TlsAcceptor>, site: Arc<Site>) {
+    let _ = stream.set_nodelay(true);
+    let Some(tls) = tls else { return converse(stream, peer, site).await };
+    if let Ok(Ok(mut stream)) = timeout(IDLE, tls.accept(stream)).await {
+        stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER));
+        converse(stream, peer, site).await;
+    }
+}
+
+async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, peer: IpAddr, site: Arc<Site>) {
+    let service = service_fn(move |request| {
+        let site = site.clone();
+        async move { Ok::<_, Infallible>(site.respond(peer, request).await) }
+    });
+    let _ = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(StallLimit::new(stream, STALL)), service)
+        .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_with_many_connections_displaces_only_its_own() {
+        let mut seats = Seats::default();
+        let mut take =
+            |number, client| seats.take(number, Client::at([192, 0, 2, client].into()), Some(2), 3);
+        let first = take(0, 1);
+        let flood: Vec<_> = (1..10).map(|number| take(number, 2)).collect();
+        assert!(!first.is_cancelled());
+        assert_eq!(flood.iter().filter(|it| !it.is_cancelled()).count(), 2);
+        take(10, 3);
+        assert!(first.is_cancelled());
+        assert_eq!((seats.by_age.len(), seats.by_client.len()), (3, 3));
+    }
+}
