@@ -7,10 +7,12 @@ import { createInterface } from "node:readline";
 
 import * as audit from "./audit.js";
 import { launch } from "./chromium.js";
+import * as customers from "./customers.js";
+import * as status from "./status.js";
 import * as tasks from "./tasks.js";
 import { User } from "./user.js";
 
-const steps = { ...audit, ...tasks };
+const steps = { ...audit, ...customers, ...status, ...tasks };
 const browser = await launch();
 let user;
 

@@ -146,7 +146,7 @@ fn day_of(shelf: Shelf, name: &str) -> Option<u64> {
     (file_name(shelf, day) == name).then_some(day)
 }
 
-pub(super) fn encode<T: Serialize>(records: &[T]) -> Vec<u8> {
+pub fn encode<T: Serialize>(records: &[T]) -> Vec<u8> {
     let mut lines = Vec::new();
     for record in records {
         let document = serde_json::to_string(record).expect("a record has only text keys");
@@ -156,7 +156,7 @@ pub(super) fn encode<T: Serialize>(records: &[T]) -> Vec<u8> {
 }
 
 /// Returns the number of lines that are not records.
-pub(super) fn read<T: DeserializeOwned>(
+pub fn read<T: DeserializeOwned>(
     mut input: impl BufRead,
     mut each: impl FnMut(T),
 ) -> io::Result<usize> {

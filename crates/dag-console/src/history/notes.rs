@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::calendar;
 use super::entry::{Entries, Entry, Key, Kind, Tone, without_addresses};
+use super::exchange::{Arrivals, Batch, Cursor};
 
 /// The characters of a note.
 pub const TEXT_MAX: usize = 1_000;
@@ -16,8 +17,6 @@ pub const TEXT_MAX: usize = 1_000;
 const NAME_MAX: usize = 320;
 /// The notes that are kept.
 const NOTES_MAX: usize = 5_000;
-/// The notes in one response to another console.
-const BATCH_MAX: usize = 100;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
@@ -60,38 +59,12 @@ impl Note {
     }
 }
 
-/// How far one console has read the notes of another.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Cursor {
-    /// The other console's process. The numbers of another one mean nothing.
-    pub run: String,
-    pub after: u64,
-}
-
-/// What one console responds to another.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Batch {
-    pub notes: Vec<Note>,
-    pub next: Cursor,
-}
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Notes {
-    run: String,
-    /// By the order of their arrival in this process.
-    arrived: BTreeMap<u64, Note>,
-    arrivals: u64,
+    arrived: Arrivals<Note>,
     /// The arrival of each digest.
     known: BTreeMap<u64, u64>,
     entries: Entries,
-}
-
-impl Default for Notes {
-    fn default() -> Self {
-        let (arrived, known, entries) = Default::default();
-        Self { run: Uuid::new_v4().to_string(), arrived, arrivals: 0, known, entries }
-    }
 }
 
 impl Notes {
@@ -108,27 +81,19 @@ impl Notes {
         let origin =
             if note.console.is_empty() { String::new() } else { format!("at {}", note.console) };
         let entry = Entry::new(Kind::Note, Tone::Plain, [&note.who, &note.text, "", &origin]);
-        self.arrivals += 1;
         self.entries.insert(note.key(), entry);
-        self.known.insert(note.digest(), self.arrivals);
-        self.arrived.insert(self.arrivals, note);
+        self.known.insert(note.digest(), self.arrived.push(note));
         if self.entries.len() > NOTES_MAX
             && let Some((oldest, _)) = self.entries.pop_first()
             && let Some(arrival) = self.known.remove(&oldest.digest)
         {
-            self.arrived.remove(&arrival);
+            self.arrived.remove(arrival);
         }
     }
 
     /// The next notes for another console, including those that this one has from a third.
-    pub fn after(&self, cursor: &Cursor) -> Batch {
-        let mut after = if cursor.run == self.run { cursor.after } else { 0 };
-        let mut notes = Vec::new();
-        for (arrival, note) in self.arrived.range(after.saturating_add(1)..).take(BATCH_MAX) {
-            after = *arrival;
-            notes.push(note.clone());
-        }
-        Batch { notes, next: Cursor { run: self.run.clone(), after } }
+    pub fn after(&self, cursor: &Cursor) -> Batch<Note> {
+        self.arrived.after(cursor, Note::clone)
     }
 
     pub fn entries(&self) -> &Entries {
@@ -166,7 +131,7 @@ pub(super) mod tests {
         pull(&mut alpha, &beta, &mut cursor);
         pull(&mut beta, &alpha, &mut Cursor::default());
         assert_eq!(alpha.entries(), beta.entries());
-        assert_eq!((alpha.entries().len(), alpha.arrived.len()), (NOTES_MAX, NOTES_MAX));
+        assert_eq!((alpha.entries().len(), alpha.arrived.iter().count()), (NOTES_MAX, NOTES_MAX));
         assert!(!alpha.is_new(&note(999)) && alpha.entries().contains_key(&note(1_000).key()));
 
         let mut restarted = Notes::default();

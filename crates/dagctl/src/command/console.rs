@@ -1,5 +1,6 @@
 //! `dagctl console`: starts a personal web console, or gets a sign-in link from a service.
 
+pub mod call;
 mod link;
 
 use std::ffi::OsString;
@@ -15,7 +16,6 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;
 use crate::target::{Target, TargetArgs};
-use crate::way;
 
 const PROGRAM: &str = "holdfast-console";
 
@@ -24,7 +24,7 @@ const PROGRAM: &str = "holdfast-console";
 pub struct ConsoleArgs {
     /// Print a one-time sign-in link for the console service at this URL, instead of starting one
     #[arg(long, value_name = "URL", conflicts_with_all = ["listen", "gateways"])]
-    at: Option<link::Service>,
+    at: Option<call::Service>,
     /// Loopback address to listen on, for example 127.0.0.1:7407 [default: a free port]
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
@@ -41,8 +41,7 @@ pub async fn run(
     form: Form,
 ) -> Result {
     if let Some(service) = &args.at {
-        let way = way::find(&target.tls, Some(&target.folder()))?;
-        return link::print(service, &way, deadline.left(), form).await;
+        return link::print(&call::Caller::to(service.clone(), target, deadline)?, form).await;
     }
     let arguments = arguments(args, &target.resolve()?, form);
     let program = own_folder()?.join(PROGRAM);
@@ -68,6 +67,11 @@ fn arguments(args: &ConsoleArgs, target: &Target, form: Form) -> Vec<OsString> {
     }
     for gateway in &args.gateways {
         add("--gateway", gateway.into());
+    }
+    // `holdfast-front --local` creates this file.
+    let password_file = target.folder.as_ref().map(|folder| folder.join("probe-password"));
+    if let Some(file) = password_file.filter(|file| file.exists()) {
+        add("--probe-local", file.into());
     }
     let tls = target.way.tls();
     if let Some(authority) = tls.as_ref().and_then(|tls| tls.authority_file()) {

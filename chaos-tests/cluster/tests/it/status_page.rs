@@ -1,0 +1,303 @@
+//! The public status page and its notes, with real nodes, gateways and consoles.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::time::Instant;
+
+use anyhow::{Context as _, ensure};
+use cluster::ask;
+use cluster::chromium::Chromium;
+use cluster::console::{Console, Probed};
+use cluster::secured::{CALM, Secured};
+use cluster::sites::ALPHA;
+use serde_json::{Value, json};
+
+const PUBLISHING: &str = "[status_page]\nname = 'example.org mail'\nurl = 'https://status.example.org'\n\
+    directory = 'public'\nemergency_url = 'https://example.org/emergency'\n\
+    open_after = '3s'\nresolve_after = '3s'\nfirst_note_within = '4s'\n";
+const MARKUP: &str =
+    "One of our two data centres has lost power. <b>Do not</b> remove your account & wait.";
+
+/// Runs `dagctl notice` as somebody, with these words and then a text.
+fn notice(
+    cluster: &Secured,
+    console: &Console,
+    name: &str,
+    words: &str,
+    text: &str,
+) -> anyhow::Result<Output> {
+    let mut command = cluster.command_as(name, &format!("notice {words} -o json"));
+    command.args(Some(text).filter(|it| !it.is_empty()));
+    Ok(command.env("HOLDFAST_CONSOLE", console.url()).output()?)
+}
+
+/// Checks the exit code, and reads what was printed.
+fn ended(output: Output, code: i32) -> anyhow::Result<(Value, String)> {
+    let said = String::from_utf8(output.stderr)?;
+    ensure!(output.status.code() == Some(code), "{}: {said}", output.status);
+    Ok((serde_json::from_slice(&output.stdout).unwrap_or_default(), said))
+}
+
+fn document(directory: &Path, name: &str) -> Value {
+    let bytes = fs::read(directory.join(format!("api/v2/{name}.json"))).unwrap_or_default();
+    serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+fn wait_for_page(directory: &Path, text: &str) -> anyhow::Result<()> {
+    let page = || fs::read_to_string(directory.join("index.html")).unwrap_or_default();
+    ask::eventually(text, CALM, || Ok(page().contains(text))).with_context(page)
+}
+
+/// The content of all files, which another user must be able to read.
+fn everything(path: &Path) -> anyhow::Result<String> {
+    ensure!(fs::metadata(path)?.permissions().mode() & 0o006 == 0o004, "{}", path.display());
+    if !path.is_dir() {
+        return Ok(fs::read_to_string(path)?);
+    }
+    let entries = fs::read_dir(path)?.collect::<Result<Vec<_>, _>>()?.into_iter();
+    let published = entries.filter(|it| !it.file_name().to_string_lossy().starts_with('.'));
+    published.map(|it| everything(&it.path())).collect()
+}
+
+/// A browser that reads the public page, or writes notes in the console.
+struct Reader {
+    browser: Chromium,
+    host: String,
+    pictures: PathBuf,
+}
+
+impl Reader {
+    fn open(&mut self, path: &str) -> anyhow::Result<()> {
+        let link = format!("{}{path}", self.host);
+        self.browser.step("open", json!({"link": link, "root": self.host})).map(drop)
+    }
+
+    fn see(&mut self, text: &str) -> anyhow::Result<String> {
+        self.browser.text("see", json!({"text": text}))
+    }
+
+    /// Runs axe-core in both colour schemes and both widths, and saves the pictures.
+    fn inspect(&mut self, name: &str) -> anyhow::Result<()> {
+        let how = json!({"name": format!("status-{name}"), "pictures": self.pictures});
+        let faults = self.browser.step("inspect", how)?;
+        ensure!(faults == json!([]), "{faults:#}");
+        Ok(())
+    }
+
+    fn is_stale(&mut self, host: u64, reader: u64) -> anyhow::Result<bool> {
+        let minutes = json!({"hostMinutes": host, "readerMinutes": reader});
+        Ok(self.browser.step("isStale", minutes)? == true)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves()
+-> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut browser = Chromium::start()?;
+    let mut it = Probed::up("two-site-witness", &["DB1", "DB2"], PUBLISHING).await?;
+    it.cluster.certify("operator", &["helpdesk"])?;
+    it.cluster.grant("helpdesk=support")?;
+    let public = it.console.folder().join("public");
+    let pictures = testkit::scratch::bins()?.join("../screenshots");
+    fs::create_dir_all(&pictures)?;
+    browser.step("open", json!({"link": "about:blank", "root": it.console.url()}))?;
+    let host = browser.text("host", json!({"directory": public}))?;
+    let mut reader = Reader { browser, host, pictures };
+
+    wait_for_page(&public, "Mail is working")?;
+    reader.open("/")?;
+    reader.inspect("healthy")?;
+
+    it.cluster.kill_all(&ALPHA.names())?;
+    let lost = Instant::now();
+    wait_for_page(&public, "Automatic notice")?;
+    eprintln!("the incident was public {:?} after the site was lost", lost.elapsed());
+    // The open page updates itself.
+    reader.see("Mailboxes cannot be reached")?;
+    wait_for_page(&public, "https://example.org/emergency")?;
+    wait_for_page(&public, "We have not posted any details yet")?;
+
+    let names = it.cluster.names();
+    let others: Vec<_> =
+        names.iter().filter(|name| !ALPHA.nodes.contains(&name.as_str())).cloned().collect();
+    let say = |it: &Probed, words, text| notice(&it.cluster, &it.console, "helpdesk", words, text);
+    ended(say(&it, "post --stage identified --next-update 20m", MARKUP)?, 0)?;
+    reader.open("/")?;
+    ensure!(reader.see(MARKUP)?.contains("Next update by"));
+    reader.inspect("outage")?;
+
+    it.cluster.kill_all(&others)?;
+    ask::eventually("no node responds", CALM, || {
+        Ok(it.console.metric("holdfast_console_responding_nodes") == Some(0.0))
+    })?;
+    let begun = Instant::now();
+    let (receipt, _) = ended(say(&it, "post", "The second data centre is down too.")?, 0)?;
+    eprintln!("without nodes, a note was public after {:?}", begun.elapsed());
+    ensure!(fs::read_to_string(public.join("index.html"))?.contains("is down too"));
+    let incident = receipt["note"]["incident"].as_str().context("an ID")?.to_owned();
+
+    let sign_in = json!({"link": it.console.link("helpdesk")?, "root": it.console.url()});
+    reader.browser.step("open", sign_in)?;
+    reader.browser.step("signIn", json!({}))?;
+    reader.browser.step("visit", json!({"path": "/notices"}))?;
+    let mut write =
+        |text| reader.browser.text("writeNote", json!({"text": text, "stage": "monitoring"}));
+    let refused = write("Power is back in alpha, and DB2 starts.")?;
+    ensure!(refused.contains("internal name: DB2, alpha."), "{refused}");
+    let accepted = write("Power is back, and our servers are starting.")?;
+    ensure!(accepted.contains("Your note is public."), "{accepted}");
+    reader.inspect("notices")?;
+
+    it.cluster.restart(&names).await?;
+    it.wait_good()?;
+    wait_for_page(&public, "have been succeeding")?;
+    ensure!(document(&public, "summary")["incidents"][0]["status"] == "monitoring");
+    ended(say(&it, "resolve", "All mailboxes are available again. No mail was lost.")?, 0)?;
+    let window = "maintenance --start now --duration 1h --title Upgrade";
+    ended(say(&it, window, "We are upgrading our servers. Expect short interruptions.")?, 0)?;
+    reader.open("/")?;
+    ensure!(reader.see("Planned maintenance is in progress")?.contains("Resolved in"));
+    reader.inspect("maintenance")?;
+
+    let entries = reader.browser.step("feed", json!({}))?;
+    let entries: Vec<_> =
+        entries.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    ensure!(entries.len() >= 7 && entries.iter().any(|it| it.starts_with(MARKUP)), "{entries:#?}");
+    let past = reader.browser.step("document", json!({"name": "incidents"}))?["incidents"].take();
+    ensure!(
+        past[0]["id"] == *incident && past[0]["status"] == "resolved" && past[1].is_null(),
+        "{past:#}"
+    );
+    let summary = reader.browser.step("document", json!({"name": "summary"}))?;
+    ensure!(
+        summary["status"]["indicator"] == "maintenance" && summary["incidents"] == json!([]),
+        "{summary:#}"
+    );
+    reader.open("/history.html")?;
+    reader.inspect("history")?;
+    reader.open(&format!("/incidents/{incident}.html"))?;
+    reader.inspect("incident")?;
+
+    it.console.kill();
+    reader.open("/")?;
+    ensure!(!reader.is_stale(0, 600)?, "the reader's wrong clock counts");
+    ensure!(reader.is_stale(4, 4)?);
+    reader.inspect("stale")?;
+
+    let published = everything(&public)?;
+    let words: Vec<_> = published.split(|letter: char| !letter.is_alphanumeric()).collect();
+    // The letter that names the witness is also a class of the bars.
+    let nodes = names.iter().map(String::as_str).filter(|name| name.len() > 1);
+    for name in nodes.chain(["alpha", "beta", "DB1", "DB2", "gateway", "console", "helpdesk"]) {
+        ensure!(!words.contains(&name), "the public directory names {name}");
+    }
+    ensure!(
+        !published.contains("127.")
+            && !published.contains("@example")
+            && !published.contains(".invalid")
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cut()
+-> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut it = Probed::prepare(Secured::single("").await?, 1)?;
+    let mut other = Console::prepare(&it.cluster, "console-2")?;
+    let peers = format!("peers = ['{}', '{}']\n", it.console.url(), other.url());
+    other.set(&peers)?;
+    it.console.set(&format!("{peers}{PUBLISHING}export = 'export'\nexport_timeout = '3s'"))?;
+    let folder = it.console.folder().to_owned();
+    let script = "#!/bin/sh\ncd \"$1/..\"\n[ ! -e hang ] || sleep 600\n\
+                  cp public/index.html web/.new && mv web/.new web/index.html\n";
+    fs::write(folder.join("export"), script)?;
+    fs::set_permissions(folder.join("export"), fs::Permissions::from_mode(0o755))?;
+    let public = folder.join("public");
+    let web = folder.join("web");
+    fs::create_dir(&web)?;
+    other.start()?;
+    it.start()?;
+    wait_for_page(&web, "Mail is working")?;
+    let is_overdue = |cluster: &Secured, wanted: bool| {
+        ask::eventually("NOTICE_OVERDUE changes", CALM, || {
+            Ok(cluster.warns("NOTICE_OVERDUE")? == wanted)
+        })
+    };
+
+    // Nobody writes, so the incident is overdue, and then resolves automatically.
+    it.gateways[0].kill();
+    wait_for_page(&web, "We have not posted any details yet")?;
+    is_overdue(&it.cluster, true)?;
+    ensure!(ask::status(&it.cluster)?.to_string().contains("notice-overdue.md"));
+    ensure!(it.console.metric("holdfast_console_status_page_open_incidents") == Some(1.0));
+    ensure!(!fs::read_to_string(web.join("index.html"))?.contains("Meanwhile"));
+    it.gateways[0].start()?;
+    wait_for_page(&web, "Resolved in")?;
+    is_overdue(&it.cluster, false)?;
+
+    // A note at a console that does not publish is confirmed by the one that does. Its promise is missed.
+    let say = |cluster: &Secured, console: &Console, words: &str, text: &str, code| {
+        ended(notice(cluster, console, "operator", words, text)?, code)
+    };
+    say(&it.cluster, &other, "post --plan", "Only planned.", 10)?;
+    let (_, said) = say(&it.cluster, &other, "post", "Ask ann@example.org about db1.", 1)?;
+    ensure!(
+        said.contains("note-names-internals") && said.contains("DB1, ann@example.org"),
+        "{said}"
+    );
+    let (first, _) = say(&it.cluster, &other, "post --next-update 2s", "Mial is slow.", 0)?;
+    ensure!(fs::read_to_string(web.join("index.html"))?.contains("Mial is slow."));
+    let (again, _) = say(&it.cluster, &other, "post --next-update 2s", "Mial is slow.", 0)?;
+    ensure!(again["note"] == first["note"], "a repeated command made another note");
+    wait_for_page(&web, "The update that we promised is late")?;
+    is_overdue(&it.cluster, true)?;
+    let correct = format!("correct {}", first["note"]["id"].as_str().context("an ID")?);
+    say(&it.cluster, &it.console, &correct, "Mail is slow.", 0)?;
+    let published = everything(&public)?;
+    ensure!(!published.contains("Mial") && !published.contains("Only planned"));
+
+    // The consoles cannot see each other's notes, and both are killed after they have responded.
+    other.kill();
+    say(&it.cluster, &it.console, "post --stage identified", "We found the cause.", 0)?;
+    it.console.kill();
+    other.start()?;
+    let (_, said) = say(&it.cluster, &other, "resolve", "It seems to be over.", 5)?;
+    ensure!(said.contains("not yet known to be public"), "{said}");
+    other.kill();
+    other.start()?;
+    it.start()?;
+    wait_for_page(&web, "It seems to be over.")?;
+    wait_for_page(&web, "We found the cause.")?;
+    ensure!(document(&public, "summary")["incidents"][0]["status"] == "identified");
+    ask::eventually("both consoles have the incident open", CALM, || {
+        let (listing, _) = say(&it.cluster, &other, "list", "", 0)?;
+        Ok(listing["incidents"][0]["stage"] == "identified")
+    })?;
+
+    // A hook that hangs delays only the copy, and the author is told.
+    fs::write(folder.join("hang"), "")?;
+    let (_, said) = say(&it.cluster, &it.console, "resolve", "It is over.", 5)?;
+    ensure!(said.contains("killed after 3 s"), "{said}");
+    wait_for_page(&public, "Mail is working")?;
+    ensure!(it.console.metric("holdfast_console_status_page_export_failures_total") >= Some(1.0));
+    it.wait_good()?;
+    fs::remove_file(folder.join("hang"))?;
+    wait_for_page(&web, "Mail is working")?;
+
+    // To the console, this is the same as losing its own network.
+    let before = document(&public, "incidents")["incidents"].take();
+    it.gateways[0].kill();
+    let names = it.cluster.names();
+    it.cluster.kill_all(&names)?;
+    wait_for_page(&web, "The current status is unknown")?;
+    // This outlasts `open_after`, during which an incident would have opened.
+    std::thread::sleep(std::time::Duration::from_secs(6));
+    ensure!(document(&public, "status")["status"]["indicator"] == "minor");
+    let after = document(&public, "incidents")["incidents"].take();
+    ensure!(after.as_array().map(Vec::len) == before.as_array().map(Vec::len), "{after:#}");
+    Ok(())
+}

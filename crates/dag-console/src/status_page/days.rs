@@ -1,0 +1,45 @@
+//! The availability of each part on each of the last 90 days, in UTC.
+
+use std::collections::BTreeMap;
+
+use service_health::availability::{Availability, Record};
+use service_health::probe::Component;
+
+use super::standing::{Audience, Part};
+use crate::groups::Groups;
+use crate::history::calendar::{DAY, HOUR};
+
+pub const DAYS: u64 = 90;
+
+/// Earlier days are computed once an hour, and today for every publication.
+#[derive(Debug, Default)]
+pub struct Days {
+    hour: u64,
+    /// Oldest first.
+    parts: BTreeMap<(Audience, Component), Vec<Availability>>,
+}
+
+impl Days {
+    pub fn update(&mut self, part: &Part, record: &Record, groups: &Groups, now: u64) {
+        if self.hour != now / HOUR {
+            *self = Self { hour: now / HOUR, ..Self::default() };
+        }
+        let names: Vec<_> =
+            record.databases().filter(|name| part.audience.contains(groups, name)).collect();
+        let days = self.parts.entry((part.audience.clone(), part.component)).or_default();
+        days.pop();
+        for index in days.len() as u64..DAYS {
+            let start = start_of(index, now);
+            days.push(record.availability(&names, part.component, start..now.min(start + DAY)));
+        }
+    }
+
+    pub fn of(&self, part: &Part) -> &[Availability] {
+        self.parts.get(&(part.audience.clone(), part.component)).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// When the day with this index starts. Today has the last index.
+pub fn start_of(index: u64, now: u64) -> u64 {
+    (now / DAY + 1 + index).saturating_sub(DAYS) * DAY
+}

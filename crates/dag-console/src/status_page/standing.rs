@@ -1,0 +1,172 @@
+//! The state that the public is shown. No name of a node, site or database gets past this file.
+
+use service_health::incident::{Incident, Level, Measurement, Periods, Scope, public_level};
+use service_health::probe::{Component, DatabaseReport, Report, State};
+
+use super::words;
+use crate::groups::Groups;
+
+/// The public name of the databases that are in no group.
+pub const OTHERS: &str = "Other mailboxes";
+
+/// Which databases a part of the page is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Audience {
+    /// All of them, because no groups are configured.
+    Everybody,
+    Group(String),
+    /// Those in no group.
+    Others,
+}
+
+impl Audience {
+    fn all(groups: &Groups, report: &Report) -> Vec<Self> {
+        let mut all: Vec<_> = groups.names().map(|name| Self::Group(name.into())).collect();
+        if all.is_empty() {
+            all.push(Self::Everybody);
+        } else if report.databases.iter().any(|it| Self::Others.contains(groups, &it.name)) {
+            all.push(Self::Others);
+        }
+        all
+    }
+
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Everybody => None,
+            Self::Group(name) => Some(name),
+            Self::Others => Some(OTHERS),
+        }
+    }
+
+    pub fn contains(&self, groups: &Groups, database: &str) -> bool {
+        match self {
+            Self::Everybody => true,
+            Self::Group(name) => groups.contains(name, database),
+            Self::Others => !groups.names().any(|name| groups.contains(name, database)),
+        }
+    }
+}
+
+/// One component for one audience.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Part {
+    pub audience: Audience,
+    pub component: Component,
+    pub level: Level,
+}
+
+/// The page is written whenever this or a note changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Standing {
+    pub parts: Vec<Part>,
+    /// The share of the mailboxes whose probes fail, in words.
+    pub affected: Option<String>,
+    /// Whether receiving and reading are measured for every database.
+    pub is_measured: bool,
+    /// Whether emergency access works for those who need it.
+    pub has_emergency_access: bool,
+    /// For each incident or maintenance that has not ended: whether it is in progress, and whether it is overdue.
+    phases: Vec<(bool, bool)>,
+}
+
+impl Standing {
+    pub fn new(
+        report: &Report,
+        groups: &Groups,
+        incidents: &[Incident],
+        periods: &Periods,
+        now_ms: u64,
+    ) -> Self {
+        let current: Vec<Incident> =
+            incidents.iter().filter(|it| it.ended_ms(now_ms).is_none()).cloned().collect();
+        let is_shown = |it: &Component| *it != Component::Emergency || report.offered[*it];
+        let mut parts = Vec::new();
+        for audience in Audience::all(groups, report) {
+            let members: Vec<_> =
+                report.databases.iter().filter(|it| audience.contains(groups, &it.name)).collect();
+            for component in Component::ALL.into_iter().filter(is_shown) {
+                let concerns = |scope: &Scope| scope.includes(component, audience.name());
+                let level = public_level(level(&members, component), &current, concerns, now_ms);
+                parts.push(Part { audience: audience.clone(), component, level });
+            }
+        }
+        let weight = |it: &DatabaseReport| it.mailboxes.max(1);
+        let failing = report.databases.iter().filter(|it| essential(it).is_failing());
+        let affected =
+            words::share(failing.map(weight).sum(), report.databases.iter().map(weight).sum());
+        let is_measured = |it: &DatabaseReport| essential(it) != State::Unmeasured;
+        let phase = |it: &Incident| (it.is_in_progress(now_ms), it.is_overdue(periods, now_ms));
+        let is_emergency = |scope: &Scope| scope.includes(Component::Emergency, None);
+        let is_disowned = current.iter().any(|it| it.claim(is_emergency, now_ms) != Level::Working);
+        Self {
+            parts,
+            affected,
+            is_measured: !report.databases.is_empty() && report.databases.iter().all(is_measured),
+            has_emergency_access: has_emergency_access(report) && !is_disowned,
+            phases: current.iter().map(phase).collect(),
+        }
+    }
+
+    /// The worst level of a component.
+    pub fn level(&self, component: Component) -> Level {
+        let parts = self.parts.iter().filter(|it| it.component == component);
+        parts.map(|it| it.level).max().unwrap_or(Level::Unknown)
+    }
+
+    /// The level of the whole service. An outage is major only if it leaves nothing that works.
+    pub fn overall(&self) -> Level {
+        let essential = self.parts.iter().filter(|it| it.component != Component::Emergency);
+        let levels = essential.map(|it| it.level);
+        let worst = levels.clone().max().unwrap_or(Level::Unknown);
+        if levels.min() == Some(worst) { worst } else { worst.min(Level::PartialOutage) }
+    }
+}
+
+/// What decides about automatic notes.
+pub fn measurement(report: &Report, groups: &Groups) -> Measurement {
+    match State::worst(report.databases.iter().map(essential)) {
+        State::Good => Measurement::Good,
+        State::Unmeasured => Measurement::Unknown,
+        State::Failing { since } => {
+            let all: Vec<_> = report.databases.iter().collect();
+            let mut services = Component::ESSENTIAL.to_vec();
+            services.retain(|it| level(&all, *it) >= Level::PartialOutage);
+            let level =
+                services.iter().map(|it| level(&all, *it)).fold(Level::MajorOutage, Level::min);
+            let is_hit = |audience: &Audience| {
+                all.iter()
+                    .any(|it| essential(it).is_failing() && audience.contains(groups, &it.name))
+            };
+            let hit = Audience::all(groups, report).into_iter().filter(is_hit);
+            let groups = hit.filter_map(|it| it.name().map(str::to_owned)).take(100).collect();
+            Measurement::Failing {
+                since_ms: since * 1_000,
+                level,
+                scope: Scope { services, groups },
+            }
+        }
+    }
+}
+
+/// The worse of receiving and reading.
+pub fn essential(database: &DatabaseReport) -> State {
+    State::worst(Component::ESSENTIAL.map(|it| database.states[it]))
+}
+
+fn level(databases: &[&DatabaseReport], component: Component) -> Level {
+    let mut states = databases.iter().map(|it| it.states[component]);
+    match State::worst(states.clone()) {
+        State::Good => Level::Working,
+        State::Unmeasured => Level::Unknown,
+        State::Failing { .. } if states.all(State::is_failing) => Level::MajorOutage,
+        State::Failing { .. } => Level::PartialOutage,
+    }
+}
+
+/// It must work for every database that cannot be read otherwise, or for all if there is none.
+fn has_emergency_access(report: &Report) -> bool {
+    let is_unread = |it: &DatabaseReport| it.states[Component::Reading].is_failing();
+    let has_unread = report.databases.iter().any(is_unread);
+    let needing = report.databases.iter().filter(|it| is_unread(it) || !has_unread);
+    State::worst(needing.map(|it| it.states[Component::Emergency])) == State::Good
+}
