@@ -206,3 +206,34 @@ fn code(error: &anyhow::Error) -> Option<&'static str> {
     let of_node = || error.downcast_ref::<dag_api::Problem>().map(|it| it.reason.as_str());
     of_repository.or_else(of_target).or_else(of_node)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_metric_that_an_alert_uses_is_exported() {
+        let health = Health::default();
+        *health.gauges() = Gauges {
+            complete_until_ms: Some(1),
+            databases: [("DB1".to_owned(), 1)].into(),
+            point: Some(1),
+            mailboxes: Some(1),
+            unprotected: Some(0),
+            is_locked: Some(true),
+            locked_until_ms: Some(1),
+            damaged: Some(0),
+            last_drill_ms: Some(1),
+            last_comparison_ms: Some(1),
+            clock_offset_ms: Some(0),
+        };
+        let page = health.page(0);
+        let rules = include_str!("../../dag-server/monitoring/alerts.yml");
+        let words = rules.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+        let names: Vec<&str> = words.filter(|it| it.starts_with("holdfast_backup_")).collect();
+        assert!(!names.is_empty());
+        for name in names {
+            assert!(page.lines().any(|line| line.split([' ', '{']).next() == Some(name)), "{name}");
+        }
+    }
+}

@@ -25,6 +25,7 @@ mod mailbox;
 mod merge;
 mod message;
 mod numbers;
+mod probe;
 mod relocation;
 mod removal;
 mod staging;
@@ -45,7 +46,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{LogId, MailboxId, Millis, Write};
 
-use crate::command::{Command, Content, Operation, Parsed};
+use crate::command::{Command, Content, Operation, PROBES, Parsed};
 use crate::keys::{self, Due};
 use crate::records::{FolderRecord, MailboxRecord, Marker, RequestRecord};
 use crate::response::{Done, Outcome, Reason, Rejection, Response};
@@ -110,10 +111,15 @@ fn answer<V: MailboxView>(
     operation: &Operation,
 ) -> Result<Response, Stop<V::Error>> {
     access::check_actor(&transaction.actor, operation)?;
-    let Some(mailbox) = scope(operation)? else {
+    if transaction.version >= PROBES && operation.names_probe() {
+        staging::demand_staged(transaction, operation)?;
+        return Ok(Response::at(at, probe::carry_out(transaction, operation)?));
+    }
+    let Some(mailbox) = operation.scope() else {
         staging::demand_staged(transaction, operation)?;
         return Ok(Response::at(at, carry_out(transaction, operation)?));
     };
+    let mailbox = parse_mailbox_id(mailbox)?;
     if request_id.is_empty() {
         return Err(Rejection::new(Reason::FieldMissing).about("request_id").into());
     }
@@ -144,48 +150,6 @@ fn answer<V: MailboxView>(
     transaction.insert(key, &RequestRecord { digest, response: response.encode_to_bytes() });
     transaction.insert(keys::due(due_ms, &Due::Request(mailbox, id)), &Marker {});
     Ok(response)
-}
-
-/// The mailbox within which a request id is unique; none for operations that are harmless to
-/// repeat by themselves.
-fn scope(operation: &Operation) -> Result<Option<MailboxId>, Rejection> {
-    let mailbox_id = match operation {
-        Operation::CreateMailbox(create) => &create.mailbox_id,
-        Operation::DeleteMailbox(delete) => &delete.mailbox_id,
-        Operation::CreateFolder(create) => &create.mailbox_id,
-        Operation::Append(append) => &append.mailbox_id,
-        Operation::StoreFlags(store) => &store.mailbox_id,
-        Operation::Expunge(expunge) => &expunge.mailbox_id,
-        Operation::UpdateMailbox(update) => &update.mailbox_id,
-        Operation::UpdateFolder(update) => &update.mailbox_id,
-        Operation::DeleteFolder(delete) => &delete.mailbox_id,
-        Operation::RenameInbox(rename) => &rename.mailbox_id,
-        Operation::SubscribeName(subscribe) => &subscribe.mailbox_id,
-        Operation::SetRights(set) => &set.mailbox_id,
-        Operation::CopyMessages(copy) => &copy.transfer.mailbox_id,
-        Operation::MoveMessages(moved) => &moved.transfer.mailbox_id,
-        Operation::AppendMany(append) => &append.mailbox_id,
-        Operation::RestoreItems(restore) => &restore.mailbox_id,
-        Operation::PurgeItems(purge) => &purge.mailbox_id,
-        Operation::Deliver(_) | Operation::Sweep(_) | Operation::StageChunk(_) => return Ok(None),
-        Operation::UndeleteMailbox(_)
-        | Operation::PurgeMailbox(_)
-        | Operation::ChangeAddresses(_)
-        | Operation::SealMailbox(_)
-        | Operation::LeaveMailbox(_)
-        | Operation::AdoptRows(_)
-        | Operation::AdoptMailbox(_)
-        | Operation::CloseDatabase(_)
-        | Operation::CorrectTime(_)
-        | Operation::CompressBodies(_)
-        | Operation::ReadHistories(_)
-        | Operation::MergeFolder(_)
-        | Operation::MergeExpunge(_)
-        | Operation::JumpDatabase(_)
-        | Operation::JumpMailbox(_)
-        | Operation::MergeEmail(_) => return Ok(None),
-    };
-    parse_mailbox_id(mailbox_id).map(Some)
 }
 
 /// 16 bytes of BLAKE3 of what the client asked for. The body counts by its digest, and what the

@@ -15,6 +15,7 @@ mod messages;
 mod outline;
 mod relocation;
 mod removal;
+mod scope;
 mod settings;
 mod time;
 
@@ -71,6 +72,8 @@ pub const KEYWORDS_ARE_KEPT: u32 = 11;
 pub const SMALL_BODIES_ARE_STAGED: u32 = 11;
 /// From this version on a command can carry bodies in their compressed form.
 pub const BODIES_ARE_COMPRESSED: u32 = 11;
+/// From this version on each database has a probe mailbox; see [`dag_types::probe`].
+pub const PROBES: u32 = 11;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -669,6 +672,9 @@ impl Command {
             && known() >= KEYWORDS_ARE_KEPT
         {
             self.version = self.version.max(KEYWORDS_ARE_KEPT);
+        }
+        if self.operation.as_ref().is_some_and(Operation::names_probe) && known() >= PROBES {
+            self.version = self.version.max(PROBES);
         }
         if self.operation.as_ref().is_some_and(Operation::has_foreign_numbers) {
             // Whoever proposes it has asked whether all can read it.

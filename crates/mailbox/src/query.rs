@@ -21,7 +21,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::{MailboxId, Millis};
+use dag_types::{MailboxId, Millis, probe};
 
 pub use batches::{Batch, next_batch};
 pub use bodies::{Body, BodyRow, body_rows, list_bodies};
@@ -170,7 +170,7 @@ pub fn get_mailbox<V: MailboxView>(view: &V, id: MailboxId) -> Result<Option<Mai
     Ok(Some(Mailbox { addresses, ..mailbox_of(id, &record) }))
 }
 
-/// Mailboxes in the order of their ids, deleted ones too, without their addresses.
+/// Mailboxes in the order of their ids, deleted ones too, without their addresses. The probe mailbox is skipped.
 pub fn list_mailboxes<V: MailboxView>(
     view: &V,
     after: Option<MailboxId>,
@@ -187,6 +187,7 @@ pub fn list_mailboxes<V: MailboxView>(
         items.push(mailbox_of(id, &decode(&key, &value)?));
     }
     let next = if full { items.last().map(|mailbox| mailbox.id) } else { None };
+    items.retain(|mailbox| !probe::is_mailbox(&mailbox.id.0));
     Ok(Page { items, next })
 }
 

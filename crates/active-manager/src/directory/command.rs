@@ -172,6 +172,9 @@ pub struct Relocate {
     /// The attempt that brought it there.
     #[prost(uint64, tag = "2")]
     pub move_id: u64,
+    /// When, in milliseconds since 1970. It is 0 before DAG version 3, which keeps no former homes.
+    #[prost(uint64, tag = "3")]
+    pub at_ms: u64,
 }
 
 /// Holds an address, and decides id and database of its mailbox.

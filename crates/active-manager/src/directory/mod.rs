@@ -25,6 +25,7 @@
 mod alter;
 mod apply;
 pub mod command;
+mod domains;
 pub mod moves;
 pub mod placing;
 pub mod query;
@@ -36,5 +37,6 @@ pub use command::{
     ChangeAddresses, Claim, Command, Confirm, EndMove, Forget, Move, Order, Place, PlacedMailbox,
     Relocate, Reserve, Retire,
 };
+pub use domains::DomainCounts;
 pub use record::{MailboxCount, MailboxKey, MailboxRecord, MoveRecord};
 pub use response::{Altered, Outcome, Rejection, Reservation, Response};

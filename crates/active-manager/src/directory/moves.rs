@@ -14,7 +14,7 @@ use dag_types::{Generation, LogId, StateView};
 use super::alter::add_to_count;
 use super::apply::Verdict;
 use super::command::{Claim, EndMove, Move, Relocate};
-use super::record::{MOVES, MailboxRecord, MoveRecord, mailbox_key, move_key};
+use super::record::{FormerHome, MOVES, MailboxRecord, MoveRecord, mailbox_key, move_key};
 use super::response::{NoMailbox, NotMoving, Outcome, Rejection};
 use crate::change::{Change, Fault, read, read_table};
 
@@ -105,6 +105,14 @@ pub(super) fn relocate<V: StateView>(
     if !moving.is_relocated {
         add_to_count(change, record.database, -1)?;
         add_to_count(change, moving.to, 1)?;
+        if order.at_ms != 0 {
+            let homes = &mut record.former_homes;
+            homes.push(FormerHome { database: record.database, until_ms: order.at_ms });
+            if homes.len() > FormerHome::KEPT {
+                homes.remove(0);
+                homes[0].database = 0;
+            }
+        }
         record.database = moving.to;
         moving.is_relocated = true;
         change.put(key, &record);

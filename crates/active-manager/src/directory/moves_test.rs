@@ -65,7 +65,26 @@ fn claim(move_id: u64, expected: u64) -> Order {
 }
 
 fn relocate(move_id: u64) -> Order {
-    Order::Relocate(Relocate { mailbox: ann(), move_id })
+    Order::Relocate(Relocate { mailbox: ann(), move_id, at_ms: 0 })
+}
+
+#[test]
+fn a_mailbox_keeps_its_latest_homes_and_shows_that_it_had_more() {
+    let mut directory = with_ann();
+    let mut homes_after = |at_ms: u64| {
+        directory.run(to(17 - at_ms % 2));
+        directory.run(claim(1, 0));
+        for _ in 0..2 {
+            directory.run(Order::Relocate(Relocate { mailbox: ann(), move_id: 1, at_ms }));
+        }
+        directory.run(end(1));
+        let record = crate::directory::query::all(&directory.0).unwrap().remove(0);
+        record.former_homes.iter().map(|it| (it.database, it.until_ms)).collect::<Vec<_>>()
+    };
+    assert_eq!(homes_after(0), []);
+    assert_eq!(homes_after(1), [(17, 1)]);
+    let homes = (2..=20).map(homes_after).collect::<Vec<_>>().pop().unwrap();
+    assert_eq!((homes.len(), homes[0], homes[1], homes[15]), (16, (0, 5), (16, 6), (16, 20)));
 }
 
 fn end(move_id: u64) -> Order {

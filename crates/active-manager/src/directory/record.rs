@@ -108,6 +108,25 @@ pub struct MailboxRecord {
     /// It was deleted, and can be brought back until then; 0: it lives.
     #[prost(uint64, tag = "8")]
     pub deleted_until_ms: u64,
+    /// The databases that it was moved away from, oldest first.
+    #[prost(message, repeated, tag = "9")]
+    pub former_homes: Vec<FormerHome>,
+}
+
+/// A database that a mailbox has left.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct FormerHome {
+    /// 0 stands for older moves that are no longer recorded.
+    #[prost(uint64, tag = "1")]
+    pub database: u64,
+    /// When the mailbox left, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
+}
+
+impl FormerHome {
+    /// How many of them a mailbox keeps.
+    pub const KEPT: usize = 16;
 }
 
 impl MailboxRecord {

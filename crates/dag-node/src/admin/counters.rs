@@ -8,7 +8,7 @@ use crate::node::Node;
 
 impl Node {
     /// The counters as of now.
-    pub(super) fn counters(&self) -> api::GetCountersResponse {
+    pub(crate) fn counters(&self) -> api::GetCountersResponse {
         let mut copies = known_copies(self);
         copies.retain(|copy| copy.node_id == self.id().0);
         let longest = |queue: fn(&api::DatabaseCopy) -> u64| copies.iter().map(queue).max();
@@ -25,10 +25,20 @@ impl Node {
             replay_queue_max: longest(|copy| copy.replay_queue_length).unwrap_or(0),
             disk_free_bytes: space.root.iter().chain(space.copies.values()).map(|it| it.free).min(),
             disk_reserve_bytes: self.settings.budget.disk_reserve.0,
+            counts_databases: true,
             ..api::GetCountersResponse::default()
         };
         let databases = self.calls.databases();
-        for counted in databases.iter().map(|it| &**it).chain([self.calls.elsewhere()]) {
+        for (database, counted) in &databases {
+            let traffic = api::DatabaseTraffic {
+                deliveries: counted.delivered(),
+                expunged: counted.expunged(),
+            };
+            if traffic != api::DatabaseTraffic::default() {
+                response.databases.insert(database.0, traffic);
+            }
+        }
+        for counted in databases.values().map(|it| &**it).chain([self.calls.elsewhere()]) {
             response.deliveries += counted.delivered();
             for (reason, count) in counted.refused() {
                 *response.refusals.entry(reason.as_str().to_owned()).or_default() += count;

@@ -31,9 +31,17 @@ impl AdminService {
         let after: String = page.read(&request.page_token)?.unwrap_or_default();
         let size = page_size(request.page_size);
         let group = self.node.group(DatabaseId::DIRECTORY)?;
+        let only = Some(request.mailbox_id.as_str()).filter(|id| !id.is_empty());
+        let only = only.map(dag_api::convert::mailbox_id).transpose()?;
         let read = move || {
             let view = group.view();
-            let page = query::page(&View(&*view), &after, size)?;
+            let page = match only {
+                None => query::page(&View(&*view), &after, size)?,
+                Some(id) => Vec::from_iter(
+                    query::by_id(&View(&*view), id)?
+                        .map(|it| (it.address.to_ascii_lowercase(), it)),
+                ),
+            };
             Ok::<_, Fault<StateError>>((page, moves::all(&View(&*view))?))
         };
         let found = self.node.blocking(read).await;
@@ -44,7 +52,13 @@ impl AdminService {
                 return Err(Problem::new(Reason::Internal, "the listing stopped without a result"));
             }
         };
-        let next = (found.len() == size).then(|| found.last().map(|(address, _)| address.clone()));
+        let has_more = only.is_none() && found.len() == size;
+        let next = has_more.then(|| found.last().map(|(address, _)| address.clone()));
+        let has_domain = |address: &str| {
+            let domain = address.rsplit_once('@').map_or("", |(_, domain)| domain);
+            let mut wanted = request.domains.iter();
+            request.domains.is_empty() || wanted.any(|it| it.eq_ignore_ascii_case(domain))
+        };
         let name_of = |id: DatabaseId| {
             let record = control.database(id);
             record.map(|record| record.name.clone()).unwrap_or_default()
@@ -57,7 +71,12 @@ impl AdminService {
             let moving = moves.iter().find(|moving| moving.mailbox == record.mailbox);
             let moving = moving.filter(|moving| !moving.is_cancelled && !moving.is_relocated);
             let (text, alias_of) = shown(&address, &record);
-            (here && !gone).then(|| api::MailboxEntry {
+            let former_homes = record.former_homes.iter().map(|home| api::FormerHome {
+                database_id: home.database,
+                until_ms: home.until_ms,
+            });
+            (here && !gone && has_domain(&address)).then(|| api::MailboxEntry {
+                former_homes: former_homes.collect(),
                 address: text,
                 alias_of,
                 deleted_until_ms: record.deleted_until_ms,

@@ -154,7 +154,9 @@ impl<'a> Relocation<'a> {
             Source::Copy(group) => self.copy(group, moving.attempt).await?,
             Source::Snapshot(rows) => self.restore(rows).await?,
         }
-        let relocate = Relocate { mailbox: id_bytes(self.mailbox), move_id: self.id };
+        let keeps_homes = self.node.dag_version() >= dag_types::DagVersion::FORMER_HOMES;
+        let at_ms = if keeps_homes { self.node.wall().0 } else { 0 };
+        let relocate = Relocate { mailbox: id_bytes(self.mailbox), move_id: self.id, at_ms };
         self.anywhere.directory(Order::Relocate(relocate), by()).await?;
         tracing::info!(db = %self.from, "a mailbox moved to another database");
         self.leave().await

@@ -47,6 +47,7 @@ const PARTS: usize = 5;
 struct Notes {
     database: Option<DatabaseId>,
     refused: Option<Reason>,
+    is_probe: bool,
     spent: [Duration; PARTS],
 }
 
@@ -62,6 +63,11 @@ fn note(change: impl FnOnce(&mut Notes)) {
 /// The call is about this database.
 pub fn about(database: DatabaseId) {
     note(|notes| notes.database = Some(database));
+}
+
+/// The call is for a probe mailbox, so it is not counted.
+pub fn of_probe() {
+    note(|notes| notes.is_probe = true);
 }
 
 /// The call ends with this.
@@ -81,6 +87,7 @@ pub async fn spend<T>(part: Part, work: impl Future<Output = T>) -> T {
 #[derive(Debug)]
 pub struct OfDatabase {
     delivered: AtomicU64,
+    expunged: AtomicU64,
     elected: AtomicU64,
     refused: [AtomicU64; Reason::ALL.len()],
 }
@@ -88,7 +95,8 @@ pub struct OfDatabase {
 impl Default for OfDatabase {
     fn default() -> Self {
         let refused = std::array::from_fn(|_| AtomicU64::new(0));
-        Self { delivered: AtomicU64::new(0), elected: AtomicU64::new(0), refused }
+        let zero = AtomicU64::default;
+        Self { delivered: zero(), expunged: zero(), elected: zero(), refused }
     }
 }
 
@@ -96,6 +104,11 @@ impl OfDatabase {
     /// Deliveries that were acknowledged here, each once.
     pub fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
+    }
+
+    /// Messages that users expunged here, or deleted with their folder.
+    pub fn expunged(&self) -> u64 {
+        self.expunged.load(Ordering::Relaxed)
     }
 
     /// How often this node's copy was elected.
@@ -153,13 +166,16 @@ impl Calls {
         };
         let (done, notes) = NOTES.scope(RefCell::default(), noted).await;
         let took = began.elapsed();
+        self.slow.tell(method, took, &notes);
+        if notes.is_probe {
+            return done;
+        }
         if let Some(method) = self.methods.get(method) {
             method.durations.note(took);
         }
         if let Some(reason) = notes.refused {
             self.count_refusal(notes.database, reason);
         }
-        self.slow.tell(method, took, &notes);
         done
     }
 
@@ -181,6 +197,13 @@ impl Calls {
         }
     }
 
+    /// A user's deletion of messages is acknowledged.
+    pub fn expunged(&self, database: DatabaseId, messages: u64) {
+        if let Some(known) = self.known(database) {
+            known.expunged.fetch_add(messages, Ordering::Relaxed);
+        }
+    }
+
     /// A copy of this node has a place in its group; `elected`: to lead it.
     pub fn placed(&self, database: DatabaseId, elected: bool) {
         let known = self.known(database).unwrap_or_else(|| {
@@ -195,8 +218,8 @@ impl Calls {
     }
 
     /// What was counted of each database that has or had a copy here.
-    pub fn databases(&self) -> Vec<Arc<OfDatabase>> {
-        self.databases.read().expect(UNPOISONED).values().cloned().collect()
+    pub fn databases(&self) -> HashMap<DatabaseId, Arc<OfDatabase>> {
+        self.databases.read().expect(UNPOISONED).clone()
     }
 
     /// What was counted of all others.

@@ -23,6 +23,7 @@ mod meta;
 mod notify;
 mod parse;
 mod plan;
+mod probe;
 mod recoverable;
 pub(crate) mod restoring;
 mod rights;
@@ -123,6 +124,7 @@ impl MailboxServer {
         };
         check_is_mailbox_database(database)?;
         let place = Place { database, mailbox: id };
+        probe::note(place);
         self.check_home(place)?;
         Ok(place)
     }
@@ -130,6 +132,7 @@ impl MailboxServer {
     /// Where the database is not active here, and may be lost, the caller learns at once that the mailbox is in
     /// another one by now. This node's directory may be behind: then the caller locates it in vain, once.
     fn check_home(&self, place: Place) -> Result<(), Problem> {
+        probe::check_database(place)?;
         let group = self.node.group(place.database);
         let is_known = self.node.database(place.database).is_some();
         if !is_known || group.is_ok_and(|group| group.serving().is_ok()) {
@@ -275,6 +278,9 @@ struct Place {
 /// The mailbox, unless it is deleted or was never here.
 fn live_mailbox(view: View<'_>, place: Place) -> Found<query::Mailbox> {
     let mailbox = query::get_mailbox(&view, place.mailbox)?;
+    if mailbox.is_none() && dag_types::probe::is_mailbox(&place.mailbox.0) {
+        return Ok(Err(probe::unused(place)));
+    }
     let mailbox = mailbox.filter(|mailbox| mailbox.deleted.is_none());
     Ok(mailbox.ok_or_else(|| moved(place)))
 }

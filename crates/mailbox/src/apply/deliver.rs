@@ -10,7 +10,7 @@ use dag_types::MailboxId;
 
 use super::folder::INBOX;
 use super::message::{self, NewMessage, Target};
-use super::{known_mailbox, live_folder, parse_mailbox_id, refuse_deleted};
+use super::{known_mailbox, live_folder, parse_mailbox_id, probe, refuse_deleted};
 use crate::command::{Deliver, Recipient};
 use crate::keys::{self, BodyDigest, IdHash};
 use crate::records::{DeliveryRecord, Marker};
@@ -44,6 +44,14 @@ pub(super) fn deliver<V: MailboxView>(
     if stored > 0 {
         message::refer_to_body(transaction, &digest, &command.content, stored)?;
     }
+    // After the new body has its reference, because a removed message may have had the same one.
+    for (recipient, result) in command.recipients.iter().zip(&results) {
+        if result.code() == DeliverCode::Stored
+            && probe::applies(transaction, &recipient.mailbox_id)
+        {
+            probe::trim(transaction, parse_mailbox_id(&recipient.mailbox_id)?)?;
+        }
+    }
     Ok(Delivered { results })
 }
 
@@ -72,7 +80,7 @@ fn code_of(reason: Reason) -> DeliverCode {
 }
 
 /// Everything that can refuse comes before the first write: a recipient who is refused leaves no
-/// trace, and the others are not concerned.
+/// trace, apart from a probe mailbox that now exists, and the others are not concerned.
 ///
 /// The address is checked before the delivery id: where the directory still names this mailbox for
 /// an address that has moved away, "duplicate" would lose that recipient's copy.
@@ -85,6 +93,9 @@ fn deliver_to<V: MailboxView>(
 ) -> Result<(DeliverCode, StoredAt), Stop<V::Error>> {
     let mailbox_id = parse_mailbox_id(&recipient.mailbox_id)?;
     limits::ADDRESS_BYTES.check(recipient.address.len())?;
+    if probe::applies(transaction, &mailbox_id.0) {
+        probe::create(transaction, mailbox_id)?;
+    }
     let mailbox = known_mailbox(transaction, mailbox_id)?;
     check_address(transaction, recipient, mailbox_id)?;
     let delivery_key = keys::delivery(mailbox_id, &id);

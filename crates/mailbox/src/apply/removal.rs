@@ -11,7 +11,7 @@
 use alloc::string::ToString;
 
 use bytes::Bytes;
-use dag_types::MailboxId;
+use dag_types::{MailboxId, probe};
 
 use super::mailbox::normalise_addresses;
 use super::message::release_body;
@@ -188,11 +188,14 @@ pub(super) fn change_addresses<V: MailboxView>(
 pub(super) fn close_database<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
 ) -> Result<Done, Stop<V::Error>> {
-    let from = Bytes::from_static(&[table::MAILBOX]);
-    let first = transaction.scan::<MailboxRecord>(&from, &keys::end_of(&from), 1)?;
-    if !first.is_empty() {
-        let rejection = Rejection::new(Reason::DatabaseInUse).about("mailboxes");
-        return Err(rejection.with_value(transaction.database.mailboxes).into());
+    let mut from = Bytes::from_static(&[table::MAILBOX]);
+    let to = keys::end_of(&from);
+    while let Some((key, _)) = transaction.scan::<MailboxRecord>(&from, &to, 1)?.pop() {
+        if !probe::is_mailbox(&key[1..]) {
+            let rejection = Rejection::new(Reason::DatabaseInUse).about("mailboxes");
+            return Err(rejection.with_value(transaction.database.mailboxes).into());
+        }
+        from = keys::after(&key);
     }
     transaction.database.is_closed = true;
     Ok(Done {})

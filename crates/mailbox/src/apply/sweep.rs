@@ -113,7 +113,11 @@ fn expire<V: MailboxView>(
             }
             Ok(ONE_ROW)
         }
-        Due::Body(digest) => remove_body(transaction, &digest, swept),
+        Due::Body(digest) => {
+            remove_body(transaction, &digest)?;
+            swept.bodies += 1;
+            Ok(ONE_ROW)
+        }
         Due::Trace(hour) => trace::sweep(transaction, hour, budget).map(Step::of),
         Due::Mailbox(mailbox) => {
             let (rows, finished) = removal::sweep(transaction, mailbox, due_ms, budget)?;
@@ -180,11 +184,11 @@ fn expire_in<V: MailboxView>(
     }
 }
 
-fn remove_body<V: MailboxView>(
+/// The caller removes its row of the due table.
+pub(super) fn remove_body<V: MailboxView>(
     transaction: &mut Transaction<'_, V>,
     digest: &keys::BodyDigest,
-    swept: &mut Swept,
-) -> Result<Step, Stop<V::Error>> {
+) -> Result<(), Stop<V::Error>> {
     let key = keys::body_record(digest);
     let body = transaction.need::<BodyRecord>(&key)?;
     if body.references != 0 {
@@ -195,8 +199,7 @@ fn remove_body<V: MailboxView>(
     for row in 0..body.rows() {
         transaction.remove_body(digest, &body, row);
     }
-    swept.bodies += 1;
-    Ok(ONE_ROW)
+    Ok(())
 }
 
 /// Forgets what vanished from a folder at one mod-sequence, and raises the floor to it: whoever knew

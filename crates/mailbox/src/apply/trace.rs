@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::probe;
 use crate::command::{Content, Operation, Transfer, UidRange};
 use crate::keys::{self, Due};
 use crate::limits;
@@ -28,9 +29,14 @@ pub(super) fn note<V: MailboxView>(
     operation: &Operation,
     response: &Response,
 ) -> Result<(), Stop<V::Error>> {
-    let Some(record) = response.outcome.as_ref().and_then(|done| record(operation, done)) else {
+    let Some(mut record) = response.outcome.as_ref().and_then(|done| record(operation, done))
+    else {
         return Ok(());
     };
+    record.places.retain(|place| !probe::applies(transaction, &place.mailbox_id));
+    if !record.places.iter().any(|place| !place.uids.is_empty() || place.reason != 0) {
+        return Ok(());
+    }
     let now_ms = transaction.now_ms();
     let hour = now_ms / HOUR_MS;
     let due_ms = ((hour + 1) * HOUR_MS).saturating_add(limits::TRACE_KEPT_MS);
@@ -95,9 +101,7 @@ fn record(operation: &Operation, outcome: &Outcome) -> Option<TraceRecord> {
         }
         _ => return None,
     };
-    let says_something =
-        record.places.iter().any(|place| !place.uids.is_empty() || place.reason != 0);
-    says_something.then_some(record)
+    Some(record)
 }
 
 fn empty() -> TracePlace {

@@ -7,12 +7,14 @@ use bytes::Bytes;
 use dag_types::{MailboxId, Millis};
 
 use crate::keys;
-use crate::records::TraceRecord;
+use crate::records::{TraceKind, TraceRecord};
 use crate::transaction::decode;
 use crate::view::{Fault, MailboxView};
 
 /// Rows that one page may look at, however few of them match.
 const ROWS_PER_PAGE: usize = 10_000;
+/// A row has a place for each recipient, so the number of rows does not bound a page's size.
+const PLACES_PER_PAGE: usize = 10_000;
 const ROWS_PER_SCAN: usize = 256;
 
 /// Behind which row to go on.
@@ -37,6 +39,10 @@ pub struct TraceFilter {
     pub sender: String,
     /// A recipient's address.
     pub recipient: String,
+    /// A recipient's domain must be one of these.
+    pub domains: Vec<String>,
+    /// Leaves out what the mailbox's users did.
+    pub deliveries_only: bool,
     /// A mailbox that it concerns.
     pub mailbox: Option<MailboxId>,
     /// At or after.
@@ -65,7 +71,8 @@ impl TraceFilter {
         let is_it = equal(&self.message_id, &record.message_id)
             && (self.delivery_id.is_empty()
                 || self.delivery_id == crate::delivery_id::as_given(&record.delivery_id))
-            && equal(&self.sender, &record.sender);
+            && equal(&self.sender, &record.sender)
+            && (!self.deliveries_only || record.kind() == TraceKind::Deliver);
         if !is_it {
             return None;
         }
@@ -73,9 +80,15 @@ impl TraceFilter {
             let concerns = |id: &Bytes| self.mailbox.is_none_or(|wanted| wanted.0[..] == id[..]);
             let is_here = concerns(&place.mailbox_id)
                 || !place.to_mailbox_id.is_empty() && concerns(&place.to_mailbox_id);
-            is_here && equal(&self.recipient, &place.address)
+            is_here && equal(&self.recipient, &place.address) && self.has_domain_of(&place.address)
         });
         (!record.places.is_empty()).then_some(record)
+    }
+
+    fn has_domain_of(&self, address: &str) -> bool {
+        let is_wanted =
+            |domain: &str| self.domains.iter().any(|it| it.eq_ignore_ascii_case(domain));
+        self.domains.is_empty() || address.rsplit_once('@').is_some_and(|(_, it)| is_wanted(it))
     }
 }
 
@@ -94,6 +107,7 @@ pub fn search_trace<V: MailboxView>(
     let end = if filter.before_ms == 0 { u64::MAX } else { filter.before_ms };
     let to = keys::trace(end, 0, 0);
     let (mut found, mut looked_at) = (Vec::new(), 0);
+    let mut places = 0;
     while from < to {
         let rows = view.scan(&from, &to, ROWS_PER_SCAN)?;
         let full = rows.len() == ROWS_PER_SCAN;
@@ -102,9 +116,10 @@ pub fn search_trace<V: MailboxView>(
                 .ok_or_else(|| Fault::damaged(&key, "its key is not one of the trace"))?;
             looked_at += 1;
             if let Some(record) = filter.matching(decode(&key, &value)?) {
+                places += record.places.len();
                 found.push(Traced { at: Millis(stamp_ms), log_index, log_part, record });
             }
-            if found.len() >= limit || looked_at >= ROWS_PER_PAGE {
+            if found.len() >= limit || looked_at >= ROWS_PER_PAGE || places >= PLACES_PER_PAGE {
                 return Ok((found, Some(TracePosition { stamp_ms, log_index, log_part })));
             }
             from = keys::after(&key);

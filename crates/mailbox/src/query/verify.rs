@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::MailboxId;
+use dag_types::{MailboxId, probe};
 
 use super::read;
 use crate::digest::{Digest, RowHasher, Sum};
@@ -79,7 +79,7 @@ fn add_table<V: MailboxView>(
 /// one; none: there are no more.
 ///
 /// What belongs to no mailbox (bodies and their references, what expires when, the trace) does not
-/// count.
+/// count, and neither does the probe mailbox. The digest of the database covers them.
 pub fn mailbox_digests<V: MailboxView>(
     view: &V,
     after: Option<MailboxId>,
@@ -89,9 +89,11 @@ pub fn mailbox_digests<V: MailboxView>(
     let mut hasher = RowHasher::default();
     while seen < rows {
         let Some(mailbox) = next_mailbox(view, after)? else { break };
-        let digest = mailbox_digest(view, mailbox, &mut hasher)?;
-        seen += digest.rows;
-        digests.push(digest);
+        if !probe::is_mailbox(&mailbox.0) {
+            let digest = mailbox_digest(view, mailbox, &mut hasher)?;
+            seen += digest.rows;
+            digests.push(digest);
+        }
         after = Some(mailbox);
     }
     Ok(digests)

@@ -21,6 +21,7 @@ mod model_bodies;
 mod model_more;
 mod model_rights;
 mod numbers;
+mod probes;
 mod queries;
 mod relocation;
 mod removal;

@@ -39,6 +39,10 @@ fn a_delivery_is_found_by_everything_that_names_it() {
     assert_eq!(ben[0].record.places[0].mailbox_id, id(BEN).0.to_vec());
     let failed = find(&world, &TraceFilter { delivery_id: "d2".into(), ..filter() });
     assert_ne!(failed[0].record.places[0].reason, 0);
+    let of_domain = |domain: &str| TraceFilter { domains: vec![domain.into()], ..filter() };
+    let deliveries = TraceFilter { deliveries_only: true, ..filter() };
+    assert_eq!(find(&world, &of_domain("EXAMPLE.org")), find(&world, &deliveries));
+    assert!(find(&world, &of_domain("ample.org")).is_empty());
     let sender = TraceFilter { sender: "nobody@example.net".into(), ..filter() };
     assert!(find(&world, &sender).is_empty());
     assert_eq!(find(&world, &filter()).len(), 3);

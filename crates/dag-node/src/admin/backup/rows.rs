@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use active_manager::directory::record::BACKED_UP;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
-use dag_types::MailboxId;
+use dag_types::{MailboxId, probe};
 use mailbox::backup::{RowSum, mailbox_of};
 use mailbox::keys::{self, OF_MAILBOXES};
 use storage::state::{Row, StateRead};
@@ -121,7 +121,17 @@ impl<'v> MergedRows<'v> {
         Self { view, selection, start, scans: Vec::new(), current: None }
     }
 
+    /// A backup never sees the probe mailbox.
     fn next_row(&mut self) -> Result<Option<(MailboxId, Row)>, ReadFault> {
+        loop {
+            match self.next_stored_row()? {
+                Some((mailbox, _)) if probe::is_mailbox(&mailbox.0) => {}
+                row => return Ok(row),
+            }
+        }
+    }
+
+    fn next_stored_row(&mut self) -> Result<Option<(MailboxId, Row)>, ReadFault> {
         loop {
             if let Some((mailbox, at)) = self.current
                 && self.scans[at].mailbox(self.view)? == Some(mailbox)
@@ -221,6 +231,9 @@ pub(super) fn changes(
 ) -> Result<api::ReadChangesResponse, ReadFault> {
     let (mut page, mut next_page_token) = (Page::default(), Bytes::new());
     for key in &keys[keys.partition_point(|key| by_mailbox(key, start).is_lt())..] {
+        if key.get(1..17).is_some_and(probe::is_mailbox) {
+            continue;
+        }
         if page.is_full(limits) {
             next_page_token = key.clone();
             break;

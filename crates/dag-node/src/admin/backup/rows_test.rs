@@ -26,6 +26,10 @@ impl StateRead for Rows {
 
 const IDS: [[u8; 16]; 4] = [[0; 16], [1; 16], [7; 16], [0xff; 16]];
 
+fn probe() -> MailboxId {
+    probe::mailbox(dag_types::DatabaseId(16))
+}
+
 /// The second mailbox needs several scans of one table, and the third one has lost its record.
 fn state() -> Rows {
     let mut rows = Rows::default();
@@ -35,7 +39,12 @@ fn state() -> Rows {
         own.extend((0..messages).map(|uid| keys::message(id, 1, uid)));
         rows.0.extend(own.into_iter().map(|key| (key.clone(), key.slice(17..))));
     }
-    for other in [keys::database(), keys::body_record(&[1; 32]), keys::trace(1, 1, 0)] {
+    for other in [
+        keys::mailbox(probe()),
+        keys::database(),
+        keys::body_record(&[1; 32]),
+        keys::trace(1, 1, 0),
+    ] {
         rows.0.insert(other, "not saved".into());
     }
     rows
@@ -130,7 +139,12 @@ fn the_directory_gives_its_mailboxes_and_moves_only() {
 #[test]
 fn changes_tell_a_deleted_row_from_an_empty_one() {
     let (state, [first, second, ..]) = (state(), IDS.map(MailboxId));
-    let mut keys = [keys::mailbox(second), keys::email(first, 9), keys::mailbox(first)];
+    let mut keys = [
+        keys::mailbox(second),
+        keys::email(first, 9),
+        keys::mailbox(first),
+        keys::mailbox(probe()),
+    ];
     keys.sort_by(|left, right| by_mailbox(left, right));
     let found = all_pages(|start| {
         let page = changes(&state, &keys, &start, limits(1)).unwrap();

@@ -71,7 +71,13 @@ impl MailboxServer {
         let request = request.into_inner();
         let (database, named) = (request.database_id, objects([&request.mailbox_id]));
         let page = self.trace(request, deadline).await?;
-        let objects = if named.is_empty() { traced(database, &page.events) } else { named };
+        let objects = if !named.is_empty() {
+            named
+        } else if page.counts.is_empty() {
+            traced(database, &page.events)
+        } else {
+            vec![format!("database {database}")]
+        };
         Box::pin(self.node.audit_look(&caller, TRACE, &objects)).await?;
         Ok(page)
     }

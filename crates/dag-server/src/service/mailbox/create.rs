@@ -104,6 +104,7 @@ impl MailboxServer {
         restoring::check_not_restoring(&self.node)?;
         restoring::check_not_holding(&self.node, DatabaseId(request.database_id))?;
         request.address = stored_form(&self.node, &request.address)?;
+        super::probe::check_not_reserved(&request.address)?;
         let reserved = match self.reserve(&request, deadline).await {
             Err(problem) if problem.reason == Reason::MailboxExists => {
                 if !self.forget_if_removed(&request.address, deadline).await? {

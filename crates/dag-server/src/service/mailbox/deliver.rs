@@ -2,8 +2,8 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason, limits};
-use dag_node::request::status;
 use dag_node::request::text::{email_id, folder_id, need_folder_id};
+use dag_node::request::{calls, status};
 use dag_types::{DagVersion, DatabaseId};
 use mailbox::command::{
     Append, AppendItem, AppendMany, Content, Deliver, NUMBERS_TAKEN_OVER, Recipient,
@@ -15,7 +15,8 @@ use tokio::time::Instant;
 use super::list::uid_set;
 use super::locate::stored_form;
 use super::{
-    Carried, MailboxServer, Place, check_is_mailbox_database, check_request_id, parse, unexpected,
+    Carried, MailboxServer, Place, check_is_mailbox_database, check_request_id, parse, probe,
+    unexpected,
 };
 use crate::service::upload::{self, Upload};
 
@@ -72,6 +73,11 @@ impl MailboxServer {
     ) -> Result<api::Delivered, Problem> {
         let database = DatabaseId(header.database_id);
         check_is_mailbox_database(database)?;
+        let is_probe = probe::is_delivery(&header);
+        if is_probe {
+            calls::of_probe();
+            probe::check_size(body.content.len())?;
+        }
         for recipient in &header.recipients {
             let mailbox = dag_api::convert::mailbox_id(&recipient.mailbox_id)?;
             self.check_home(Place { database, mailbox })?;
@@ -103,7 +109,7 @@ impl MailboxServer {
             pairs.map(|(recipient, result)| deliver_result(recipient, result, database)).collect();
         let seen = |result: &RecipientResult| result.code() == DeliverCode::Duplicate;
         let replayed = !delivered.results.is_empty() && delivered.results.iter().all(seen);
-        if !replayed {
+        if !replayed && !is_probe {
             self.node.calls.delivered(database);
         }
         Ok(api::Delivered { replayed, results, token: Some(carried.token.into()) })

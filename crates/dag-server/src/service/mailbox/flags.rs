@@ -3,6 +3,7 @@
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_node::request::text::need_folder_id;
+use dag_types::probe;
 use mailbox::Outcome;
 use mailbox::command::{Expunge, FlagAction, StoreFlags, id_bytes};
 use tokio::time::Instant;
@@ -90,6 +91,10 @@ impl MailboxServer {
         let Outcome::Expunged(expunged) = outcome else {
             return Err(unexpected(place.database));
         };
+        if !replayed && !probe::is_mailbox(&place.mailbox.0) {
+            let messages = expunged.vanished.iter().map(|it| u64::from(it.last - it.first) + 1);
+            self.node.calls.expunged(place.database, messages.sum());
+        }
         Ok(api::ExpungeMessagesResponse {
             vanished: Some(uid_set(&expunged.vanished)),
             modseq: expunged.modseq,

@@ -128,6 +128,9 @@ impl MailboxServer {
         let Outcome::FolderDeleted(deleted) = outcome else {
             return Err(unexpected(place.database));
         };
+        if !replayed {
+            self.node.calls.expunged(place.database, deleted.messages.into());
+        }
         Ok(api::DeleteFolderResponse {
             modseq: deleted.modseq,
             messages: deleted.messages.into(),

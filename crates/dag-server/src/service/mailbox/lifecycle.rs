@@ -19,7 +19,7 @@ use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
 use super::locate::{by_address, directory_fault, forms, stored_form};
-use super::{MailboxServer, restoring, unexpected};
+use super::{MailboxServer, probe, restoring, unexpected};
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
 
@@ -168,6 +168,7 @@ impl MailboxServer {
         for text in request.add.iter_mut().chain(&mut request.remove) {
             *text = stored_form(&self.node, text)?;
         }
+        request.add.iter().try_for_each(|text| probe::check_not_reserved(text))?;
         let Known { record, token, .. } = self.find_mailbox(&request.mailbox, deadline).await?;
         let (had, added, removed) =
             (record.texts().count(), request.add.len(), request.remove.len());
@@ -291,6 +292,7 @@ impl MailboxServer {
             record.confirmed && (record.is_live() || record.deleted_until_ms > now_ms)
         });
         let Some(record) = record else {
+            probe::check_not_reserved(text)?;
             restoring::check_not_restoring(&self.node)?;
             let text = format!("there is no mailbox {text}");
             return Err(Problem::new(Reason::MailboxNotFound, text).database(DIRECTORY));

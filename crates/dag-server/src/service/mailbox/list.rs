@@ -55,10 +55,16 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::GetMailboxResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
-            live_mailbox(view, place)
-        });
-        let Seen { value, token, staleness } = read.await?;
+        let options = request.read.as_ref();
+        let read =
+            || self.read(place.database, options, deadline, move |view| live_mailbox(view, place));
+        let Seen { value, token, staleness } = match read().await {
+            Err(problem) if options.is_none() && problem == super::probe::unused(place) => {
+                Box::pin(self.create_probe(place, deadline)).await?;
+                read().await?
+            }
+            seen => seen?,
+        };
         let message_bytes_max = match value.settings.append_limit {
             0 => self.message_limit(),
             own => own.min(self.message_limit()),

@@ -13,13 +13,13 @@ use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::{Problem, Reason, Token};
 use dag_node::node::Node;
 use dag_node::request::admission::Kind;
-use dag_node::request::status;
+use dag_node::request::{calls, status};
 use dag_node::store::machine::{ReadFault, View};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId, probe};
 use storage::state::StateRead;
 use tokio::time::Instant;
 
-use super::{MailboxServer, restoring};
+use super::{MailboxServer, Place, restoring};
 use crate::service::names;
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
@@ -33,9 +33,18 @@ enum Wanted {
 
 impl Wanted {
     /// Gateways of every release ask for this address, and are ready only if the directory says that it is unknown.
-    fn is_probe(&self) -> bool {
-        let is_probe = |form: &Address| form.as_str() == "ready@holdfast.invalid";
-        matches!(self, Self::Address(forms) if forms.iter().any(is_probe))
+    fn is_readiness_check(&self) -> bool {
+        let is_it = |form: &Address| form.as_str() == "ready@holdfast.invalid";
+        matches!(self, Self::Address(forms) if forms.iter().any(is_it))
+    }
+
+    /// The database, if its probe mailbox is wanted.
+    fn probed_database(&self) -> Option<DatabaseId> {
+        match self {
+            Self::Address(forms) => probe::database_of_address(forms.first()?.as_str()),
+            Self::Id(id) => probe::database_of_mailbox(&id.0)
+                .filter(|database| *database >= DatabaseId::FIRST_MAILBOX_DATABASE),
+        }
     }
 }
 
@@ -46,22 +55,28 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::LocateMailboxResponse, Problem> {
         let wanted = wanted(request.mailbox)?;
+        if let Some(database) = wanted.probed_database() {
+            calls::of_probe();
+            if self.has_probes() {
+                return Box::pin(self.locate_probe(database, deadline)).await;
+            }
+        }
         let node = &self.node;
         let _permit = node.admit(DIRECTORY, Kind::Read, 0)?;
         if !request.authoritative {
             let group = node.group(DIRECTORY)?;
             let applied = group.status().applied.map_or(0, |at| at.index);
             if let Some(record) = find(&*group.view(), &wanted)? {
-                return Ok(located(node, &record, node.token(&group, applied)));
+                return Ok(located(node, place_of(&record), Some(node.token(&group, applied))));
             }
         }
         let reading = node.read(DIRECTORY, deadline).await?;
         let found = find(&*reading.view, &wanted)?;
         reading.still()?;
         match found {
-            Some(record) => Ok(located(node, &record, reading.token)),
+            Some(record) => Ok(located(node, place_of(&record), Some(reading.token))),
             None => {
-                if !wanted.is_probe() {
+                if !wanted.is_readiness_check() {
                     restoring::check_not_restoring(node)?;
                 }
                 let text = "there is no such mailbox";
@@ -73,6 +88,9 @@ impl MailboxServer {
 
 /// The database of a mailbox, by this node's own copy of the directory.
 pub(super) fn known_here(node: &Node, mailbox: MailboxId) -> Result<DatabaseId, Problem> {
+    if let Some(database) = probe::database_of_mailbox(&mailbox.0) {
+        return Ok(database);
+    }
     let group = node.group(DIRECTORY)?;
     let known = find(&*group.view(), &Wanted::Id(mailbox))?;
     known
@@ -148,21 +166,30 @@ pub(super) fn directory_fault(
     }
 }
 
-fn located(node: &Node, record: &MailboxRecord, token: Token) -> api::LocateMailboxResponse {
-    let database = record.database();
+fn place_of(record: &MailboxRecord) -> Place {
+    Place { database: record.database(), mailbox: record.id() }
+}
+
+/// The token is that of the directory, if it was read.
+pub(super) fn located(
+    node: &Node,
+    place: Place,
+    token: Option<Token>,
+) -> api::LocateMailboxResponse {
+    let Place { database, mailbox } = place;
     let active = node.active_node(database);
     let endpoint = active.and_then(|active| node.endpoint(active, database));
     let name = node.database(database).map(|record| record.name);
     api::LocateMailboxResponse {
         mailbox: Some(api::MailboxRef {
-            mailbox_id: record.id().to_string(),
+            mailbox_id: mailbox.to_string(),
             database_id: database.0,
             actor: Vec::new(),
         }),
         database_name: name.unwrap_or_default(),
         active_node: active.map_or(0, |node| node.0),
         active_endpoint: endpoint.unwrap_or_default(),
-        token: Some(token.into()),
+        token: token.map(Into::into),
         lineage_chain: chain(node),
     }
 }

@@ -55,8 +55,13 @@ pub(super) fn check_not_restoring(node: &Node) -> Result<(), Problem> {
     Err(if state.dag.directory_complete { problem.check(ADDRESS_NOT_RESTORED) } else { problem })
 }
 
-/// Refuses a holding database as the place for an ordinary mailbox.
+/// Refuses a holding database, or the canary of a rehearsal, as the place for an ordinary mailbox.
 pub(crate) fn check_not_holding(node: &Node, database: DatabaseId) -> Result<(), Problem> {
+    if node.database(database).is_some_and(|record| record.canary) {
+        let text =
+            "this is the canary of a rehearsal, and will be removed; choose another database";
+        return Err(Problem::new(Reason::CheckFailed, text).check("not-canary").database(database));
+    }
     if !node.is_holding(database) {
         return Ok(());
     }

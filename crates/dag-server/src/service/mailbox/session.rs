@@ -45,6 +45,10 @@ pub(super) trait Session: Send + 'static {
     fn frame(request: Self::Request) -> Frame<Self::Header>;
     /// Whose budget a message counts against.
     fn database(header: &Self::Header) -> DatabaseId;
+    /// Whether a message is a probe, which is not counted.
+    fn is_probe(_header: &Self::Header) -> bool {
+        false
+    }
     /// Carries a message out.
     fn carry_out(
         server: MailboxServer,
@@ -98,7 +102,9 @@ async fn read<S: Session>(
             match server.node.admit(S::database(header), Kind::Write, header.size()) {
                 Ok(permit) => admitted = Some(permit),
                 Err(problem) => {
-                    server.node.calls.turned_away(S::database(header), &problem);
+                    if !S::is_probe(header) {
+                        server.node.calls.turned_away(S::database(header), &problem);
+                    }
                     let id = frame.id.clone();
                     frames.abandon(&id);
                     if answers.send(Ok(S::answer(id, Err(problem)))).await.is_err() {
@@ -157,6 +163,10 @@ impl Session for Deliveries {
 
     fn database(header: &Self::Header) -> DatabaseId {
         DatabaseId(header.database_id)
+    }
+
+    fn is_probe(header: &Self::Header) -> bool {
+        super::probe::is_delivery(header)
     }
 
     fn carry_out(

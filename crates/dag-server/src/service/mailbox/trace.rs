@@ -1,5 +1,6 @@
 //! What became of messages: the trace of one database.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -7,7 +8,7 @@ use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
 use dag_node::request::text::{PageToken, email_id, folder_id, page_size};
 use dag_node::store::machine::{ReadFault, View};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DatabaseId, MailboxId, Millis};
 use mailbox::query::{self, TraceFilter, TracePosition, Traced, Whereabouts};
 use mailbox::records::{TraceKind, TracePlace};
 use tokio::time::Instant;
@@ -15,6 +16,10 @@ use tokio::time::Instant;
 use super::deliver::millis;
 use super::list::uid_set;
 use super::{MailboxServer, Seen, check_is_mailbox_database};
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+/// Each is compared with every recipient of a page.
+const DOMAINS_MAX: usize = 100;
 
 /// A position in the trace as a page token has it.
 struct Position(TracePosition);
@@ -48,12 +53,20 @@ impl MailboxServer {
     ) -> Result<api::SearchMessageTraceResponse, Problem> {
         let database = DatabaseId(request.database_id);
         check_is_mailbox_database(database)?;
+        if request.recipient_domains.len() > DOMAINS_MAX {
+            let what = format!("recipient_domains has more than {DOMAINS_MAX} entries");
+            return Err(Problem::new(dag_api::Reason::InvalidRequest, what));
+        }
         let filter = filter(&request)?;
         let page = PageToken::of_query(&["trace", &database.to_string(), &format!("{filter:?}")]);
         let after = page.read::<Position>(&request.page_token)?.map(|Position(at)| at);
-        let size = page_size(request.page_size);
+        let count_only = request.count_only;
+        let size = if count_only { usize::MAX } else { page_size(request.page_size) };
         let read = self.read(database, request.read.as_ref(), deadline, move |view| {
             let (found, next) = query::search_trace(&view, &filter, after, size)?;
+            if count_only {
+                return Ok(Ok((Vec::new(), counts(&found), next)));
+            }
             let mut events = Vec::new();
             for traced in &found {
                 for place in &traced.record.places {
@@ -62,11 +75,12 @@ impl MailboxServer {
                     events.push(event);
                 }
             }
-            Ok(Ok((events, next)))
+            Ok(Ok((events, Vec::new(), next)))
         });
-        let Seen { value: (events, next), token, staleness } = read.await?;
+        let Seen { value: (events, counts, next), token, staleness } = read.await?;
         Ok(api::SearchMessageTraceResponse {
             events,
+            counts,
             next_page_token: page.write(next.map(Position)),
             token,
             staleness,
@@ -84,10 +98,38 @@ fn filter(request: &api::SearchMessageTraceRequest) -> Result<TraceFilter, BadMe
         delivery_id: request.delivery_id.clone(),
         sender: request.envelope_from.clone(),
         recipient: request.recipient.clone(),
+        domains: request.recipient_domains.clone(),
+        deliveries_only: request.deliveries_only,
         mailbox,
         since_ms: millis(request.since.as_ref())?,
         before_ms: millis(request.before.as_ref())?,
     })
+}
+
+fn counts(found: &[Traced]) -> Vec<api::TraceCount> {
+    let mut counts = BTreeMap::new();
+    for traced in found {
+        let day = traced.at.0 - traced.at.0 % DAY_MS;
+        for place in &traced.record.places {
+            *counts.entry((day, kind(traced.record.kind(), place), reason(place))).or_insert(0) +=
+                1;
+        }
+    }
+    let counts = counts.into_iter().map(|((day, kind, reason), events)| api::TraceCount {
+        day: Some(dag_api::convert::timestamp(Millis(day))),
+        kind: kind.into(),
+        reason: reason.to_owned(),
+        events,
+    });
+    counts.collect()
+}
+
+/// Empty unless the recipient was rejected.
+fn reason(place: &TracePlace) -> &'static str {
+    match place.reason() {
+        mailbox::Reason::Unspecified => "",
+        reason => reason.name(),
+    }
 }
 
 /// Adds what the folders are called now, and where the message is.
@@ -124,7 +166,6 @@ fn event(traced: &Traced, place: &TracePlace) -> api::TraceEvent {
     let id = |mailbox: Option<MailboxId>| mailbox.map(|id| id.to_string()).unwrap_or_default();
     let folder = |folder: u32| if folder == 0 { String::new() } else { folder_id(folder) };
     let email = mailbox.filter(|_| place.email > 0);
-    let refused = place.reason() != mailbox::Reason::Unspecified;
     api::TraceEvent {
         kind: kind(record.kind(), place).into(),
         time: Some(dag_api::convert::timestamp(traced.at)),
@@ -139,7 +180,7 @@ fn event(traced: &Traced, place: &TracePlace) -> api::TraceEvent {
         envelope_from: record.sender.clone(),
         recipient: place.address.clone(),
         size: record.size,
-        reason: if refused { place.reason().name().to_owned() } else { String::new() },
+        reason: reason(place).to_owned(),
         to_mailbox_id: id(to_mailbox),
         to_folder_id: folder(place.to_folder),
         to_uids: Some(uid_set(&place.to_uids)),
