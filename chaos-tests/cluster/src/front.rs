@@ -20,6 +20,8 @@ pub const READING_ROOM: u16 = 2143;
 /// The port of `/readyz`.
 pub const WEB: u16 = 1080;
 const LMTP: u16 = 1024;
+/// Opens the probe mailboxes.
+pub const PROBE_PASSWORD: &str = "the-secret-of-the-probes";
 /// What `imap-proto` has no grammar for; `make clients` has IMAPClient read these.
 const UNKNOWN_TO_ORACLE: [&str; 16] = [
     "* THREAD",
@@ -69,6 +71,7 @@ impl Front {
         let settings = format!(
             "nodes = {nodes:?}\ninsecure = true\nimap.create_mailboxes = true\n{settings}\n\
              [auth]\npasswd_file = 'users'\nmaster_file = 'masters'\ndomain = 'example.org'\n\
+             probe_password_file = 'probe-password'\n\
              [listen]\nlmtp = '{host}:{LMTP}'\nimap = '{host}:{IMAP}'\nreading_room = '{host}:{READING_ROOM}'\nweb = '{host}:{WEB}'"
         );
         fs::write(folder.join("front.toml"), settings)?;
@@ -76,6 +79,7 @@ impl Front {
             folder.join("users"),
             "ann:{PLAIN}secret\nbob:{PLAIN}secret\ncat:{PLAIN}secret\n",
         )?;
+        fs::write(folder.join("probe-password"), PROBE_PASSWORD)?;
         fs::write(folder.join("masters"), "lda:{PLAIN}secret::::::delivers\n")?;
         let mut front = Self { log: folder.join("front.log"), cluster, host, process: None };
         front.restart().map(|()| front)

@@ -2,6 +2,7 @@
 //!
 //! Whatever is not understood denies access.
 
+mod census;
 mod crypt;
 mod dovecot;
 mod dovecot_reply;
@@ -12,6 +13,7 @@ mod password;
 #[cfg(test)]
 mod password_test;
 mod penalty;
+mod probe;
 mod review;
 mod rules;
 mod sasl;
@@ -30,10 +32,12 @@ use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 
 use crate::settings::Settings;
+pub use census::Census;
 use dovecot::AuthSocket;
 use passwd::PasswdFile;
 pub use penalty::Origin;
 use penalty::Penalties;
+use probe::ProbePassword;
 use rules::Rules;
 use sasl::Credential;
 pub use sasl::{Denied, Identity, Step};
@@ -52,6 +56,7 @@ pub struct Authenticator {
     sessions: Sessions,
     dovecot_recheck: Option<Duration>,
     pub penalties: Penalties,
+    pub probe_password: ProbePassword,
 }
 
 enum Source {
@@ -89,6 +94,7 @@ impl Authenticator {
             sessions: Sessions::default(),
             dovecot_recheck: Some(auth.dovecot_recheck_seconds).filter(|it| !it.is_zero()),
             penalties: Penalties::default(),
+            probe_password: ProbePassword::open(auth.probe_password_file.as_deref())?,
         })
     }
 
@@ -182,6 +188,13 @@ impl Authenticator {
         };
         let (wanted, user) = (wanted.to_lowercase(), user.to_lowercase());
         let is_own = wanted.is_empty() || self.rules.key(&wanted) == self.rules.key(&user);
+        // Before any other source, because Dovecot would count a failure against the client's address.
+        if crate::probe::is_address(&user) {
+            if !is_own || !self.probe_password.accepts(password) {
+                return Err(Denied::Wrong(user));
+            }
+            return Ok(Step::Done(Identity { is_probe: true, ..Identity::of(user) }, Vec::new()));
+        }
         let line = |file: &PasswdFile, fingerprint| {
             Some(Credential::Line { is_master: !is_own, key: file.rules.key(&user), fingerprint })
         };
@@ -192,6 +205,7 @@ impl Authenticator {
                     user: self.rules.qualified(&wanted),
                     master: Some(user.clone()),
                     delivers: entry.delivers,
+                    is_probe: false,
                     credential: line(masters, entry.fingerprint),
                 }
             }

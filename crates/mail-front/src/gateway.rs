@@ -47,10 +47,8 @@ impl Gateway {
             tls: tls.transpose().context("[nodes_tls]")?,
             ..Options::default()
         };
-        let scheme = if options.tls.is_some() { "https" } else { "http" };
-        let endpoint = |node: &String| {
-            if node.contains("://") { node.clone() } else { format!("{scheme}://{node}") }
-        };
+        let has_tls = options.tls.is_some();
+        let endpoint = |node: &String| node_url(node, has_tls);
         let client =
             Client::connect(settings.nodes.iter().map(endpoint), options).context("nodes")?;
         let metrics = Metrics::new();
@@ -91,6 +89,12 @@ impl Gateway {
             },
         }
     }
+}
+
+/// The URL of an entry of `nodes`.
+pub fn node_url(node: &str, has_tls: bool) -> String {
+    let scheme = if has_tls { "https" } else { "http" };
+    if node.contains("://") { node.to_owned() } else { format!("{scheme}://{node}") }
 }
 
 /// Why the store refused.

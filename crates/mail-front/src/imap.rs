@@ -41,6 +41,7 @@ use std::time::Duration;
 
 use crate::connection::{Connection, printable};
 use crate::gateway::Gateway;
+use crate::probe;
 use code::Code;
 use command::{Command, Enable};
 use failure::{Failure, Result};
@@ -71,6 +72,7 @@ async fn converse(
     };
     // RFC 9051 5.4.
     connection.read_timeout = Duration::from_secs(31 * 60);
+    let is_probe = probe::is_place(account.place);
     let mut session = Session::new(gateway, connection, account);
     loop {
         let (tag, command) = reader::next(gateway, session.connection, true).await?;
@@ -81,12 +83,17 @@ async fn converse(
             Command::Idle => session.idle().await,
             command => {
                 let began = std::time::Instant::now();
-                let result = Box::pin(run(&mut session, &tag, command)).await;
-                gateway.metrics.command_durations.since(began);
+                let work = Box::pin(run(&mut session, &tag, command));
+                let result = probe::scope(is_probe, work).await;
+                if !is_probe {
+                    gateway.metrics.command_durations.since(began);
+                }
                 result
             }
         };
-        gateway.metrics.commands.count(result.as_ref().map_or_else(Failure::kind, |_| "ok"));
+        if !is_probe {
+            gateway.metrics.commands.count(result.as_ref().map_or_else(Failure::kind, |_| "ok"));
+        }
         failure::answer(session.connection, &tag, result)?;
         if compresses {
             session.connection.wrap(compress::Deflated::new).await?;

@@ -7,7 +7,9 @@
 //! | [`lmtp`], [`imap`] | the protocols |
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
 //! | [`delivery`], [`outages`] | recipients, filing and retries, for any protocol; which databases are not waited for |
+//! | [`inventory`] | what the nodes compare with the other gateways |
 //! | [`folders`] | a mailbox's folders by their paths |
+//! | [`probe`] | what differs for the console's probes |
 //! | [`metrics`], [`web`] | `/metrics`, `/livez`, `/readyz` |
 #![forbid(unsafe_code)]
 
@@ -18,9 +20,11 @@ mod delivery;
 mod folders;
 mod gateway;
 mod imap;
+mod inventory;
 mod lmtp;
 mod metrics;
 mod outages;
+mod probe;
 mod proxy;
 mod run;
 mod settings;
@@ -114,6 +118,7 @@ fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
     };
     if let Some(password) = &settings.auth.common_password {
         println!("IMAP at 127.0.0.1:1143, LMTP at 127.0.0.1:1024, without TLS.");
+        println!("Read-only IMAP at 127.0.0.1:2143. Run `dagctl console` to probe this gateway.");
         println!("Log in with a mailbox's address and the password {password}");
     }
     let filter = EnvFilter::try_new(&settings.log_level).context("log_level")?;

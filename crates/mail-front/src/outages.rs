@@ -19,6 +19,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::probe;
+
 /// Longer than an ordinary failover.
 const LIMIT: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,7 +80,11 @@ impl Outages {
 
     /// Fails if the mailbox's database is down.
     pub fn check(&self, place: Place) -> Result<(), Outage> {
-        self.monitor(Some(place)).check()
+        if !probe::is_place(place) {
+            return self.monitor(Some(place)).check();
+        }
+        // The console's probes see what users see, but start no monitor, whose reads would keep an idle database busy.
+        self.monitors().get(&Subject::Database(place.database.0)).map_or(Ok(()), |it| it.check())
     }
 
     /// Waits for a lookup of an address. While the directory is down, known addresses are still found.
@@ -112,7 +118,14 @@ impl Outages {
         bytes: usize,
         delivery: impl Future<Output = (T, bool)>,
     ) -> Result<T, Outage> {
-        self.monitor(Some(place)).deliver(bytes, delivery).await
+        if !probe::is_place(place) {
+            return self.monitor(Some(place)).deliver(bytes, delivery).await;
+        }
+        let subject = Subject::Database(place.database.0);
+        let result = timeout(probe::PATIENCE, delivery).await;
+        result
+            .map(|(result, _)| result)
+            .map_err(|_| Outage { subject, has_interrupted_delivery: true })
     }
 
     /// The monitor of a mailbox's database, or of the directory. Its first use starts the probes.

@@ -57,6 +57,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     }
     let reviewer = gateway.clone();
     tokio::spawn(async move { reviewer.authenticator.review_sessions().await });
+    tokio::spawn(crate::inventory::report(gateway.clone()));
     service_manager::ready();
     tokio::spawn(service_manager::feed_watchdog());
     tracing::info!("listening");

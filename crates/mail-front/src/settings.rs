@@ -1,7 +1,11 @@
 //! The settings; `packaging/front.toml` explains each.
 
+mod drift;
+
 use std::fs;
+use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,6 +14,8 @@ use ipnet::IpNet;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use server_tls::{ServerCertificate, Source};
+
+pub use self::drift::Drift;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -27,6 +33,7 @@ pub struct Settings {
     pub auth: Auth,
     pub imap: Imap,
     pub lmtp: Lmtp,
+    pub drift: Drift,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -80,6 +87,18 @@ pub enum Service {
     ReadingRoom,
 }
 
+impl Service {
+    /// As the configuration writes it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Lmtp => "lmtp",
+            Self::Imap => "imap",
+            Self::Imaps => "imaps",
+            Self::ReadingRoom => "reading_room",
+        }
+    }
+}
+
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Auth {
@@ -88,6 +107,7 @@ pub struct Auth {
     #[serde(deserialize_with = "seconds")]
     pub dovecot_recheck_seconds: Duration,
     pub master_file: Option<PathBuf>,
+    pub probe_password_file: Option<PathBuf>,
     pub domain: Option<String>,
     pub ignored_fields: Vec<String>,
     /// Of `--local`.
@@ -118,6 +138,10 @@ pub struct Lmtp {
 pub struct Networks(Vec<IpNet>);
 
 impl Networks {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(&address))
     }
@@ -151,6 +175,7 @@ impl Default for Settings {
             auth: Auth::default(),
             imap: Imap::default(),
             lmtp: Lmtp::default(),
+            drift: Drift::default(),
         }
     }
 }
@@ -169,6 +194,7 @@ impl Default for Auth {
             dovecot_socket: None,
             dovecot_recheck_seconds: Duration::from_secs(20),
             master_file: None,
+            probe_password_file: None,
             domain: None,
             ignored_fields: Vec::new(),
             common_password: None,
@@ -256,6 +282,7 @@ impl Settings {
             settings.hostname.bytes().all(|it| it.is_ascii_graphic()),
             "hostname must consist of printable ASCII characters without spaces"
         );
+        settings.drift.check()?;
         Ok(settings)
     }
 
@@ -271,14 +298,31 @@ impl Settings {
                 .filter_map(|node| Some(node.get("clients")?.as_str()?.to_owned()))
                 .collect(),
             insecure: true,
-            listen: Listen { imap: here(1143), lmtp: here(1024), ..Listen::default() },
+            listen: Listen {
+                imap: here(1143),
+                lmtp: here(1024),
+                reading_room: here(2143),
+                ..Listen::default()
+            },
             auth: Auth {
                 common_password: Some(uuid::Uuid::new_v4().to_string()[..8].to_owned()),
+                probe_password_file: Some(local_probe_password(folder)?),
                 ..Auth::default()
             },
             ..Self::default()
         })
     }
+}
+
+/// Creates the file, unless it exists. `dagctl console` probes the local gateway if it finds one.
+fn local_probe_password(folder: &Path) -> anyhow::Result<PathBuf> {
+    let file = folder.join("probe-password");
+    if !file.exists() {
+        let created = fs::File::options().write(true).create_new(true).mode(0o600).open(&file);
+        let written = created.and_then(|mut it| writeln!(it, "{}", uuid::Uuid::new_v4()));
+        written.with_context(|| format!("cannot create {}", file.display()))?;
+    }
+    Ok(file)
 }
 
 /// Reads a number of seconds, or a duration with its unit.

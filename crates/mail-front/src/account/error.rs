@@ -3,6 +3,7 @@
 use dag_client::{Outcome, Reason};
 
 use crate::gateway::reason;
+use crate::probe;
 
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -73,12 +74,16 @@ impl Error {
                 return Self::refused(Refusal::Unavailable, why);
             }
             _ if error.to_string().contains(Reason::DiskLow.as_str()) => {
-                tracing::warn!(%error, "the mail store's disk is full");
+                if !probe::is_current() {
+                    tracing::warn!(%error, "the mail store's disk is full");
+                }
                 let why = "the mail store's disk is full; deleting still works";
                 return Self::refused(Refusal::Unavailable, why);
             }
             _ => {
-                tracing::warn!(%error, "the mail store failed to execute a command");
+                if !probe::is_current() {
+                    tracing::warn!(%error, "the mail store failed to execute a command");
+                }
                 let why = "the mail store is unavailable; try again later";
                 return Self::refused(Refusal::Unavailable, why);
             }
@@ -92,7 +97,9 @@ impl Error {
         match (&error, reason(&error)) {
             (TimedOut { outcome: Outcome::Unknown, .. } | Foreign { .. }, _)
             | (_, Some(Reason::OutcomeUnknown | Reason::Internal)) => {
-                tracing::warn!(%error, "the outcome of a command is unknown");
+                if !probe::is_current() {
+                    tracing::warn!(%error, "the outcome of a command is unknown");
+                }
                 let rejection = error.problem().and_then(|it| it.facts.check.as_deref());
                 let is_folder_gone = rejection == Some(Reason::FolderNotFound.as_str());
                 Self::UnknownOutcome { is_folder_gone }

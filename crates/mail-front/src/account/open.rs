@@ -1,14 +1,30 @@
 //! Opens the mailbox of a user who has been authenticated.
 
 use dag_client::{Reason, v1 as api};
+use tokio::time::timeout;
 
 use super::{Account, Error, Refusal, Result};
 use crate::auth::Identity;
-use crate::folders;
 use crate::gateway::{Gateway, reason};
+use crate::{folders, probe};
 
 impl<'a> Account<'a> {
     pub async fn open(
+        gateway: &'a Gateway,
+        identity: Identity,
+        is_reading_room: bool,
+    ) -> Result<Self> {
+        let is_probe = identity.is_probe;
+        let opening = probe::scope(is_probe, Self::enter(gateway, identity, is_reading_room));
+        if !is_probe {
+            return opening.await;
+        }
+        timeout(probe::PATIENCE, opening).await.unwrap_or_else(|_| {
+            Err(Error::refused(Refusal::Unavailable, "the mail store did not respond in time"))
+        })
+    }
+
+    async fn enter(
         gateway: &'a Gateway,
         identity: Identity,
         is_reading_room: bool,
@@ -19,8 +35,8 @@ impl<'a> Account<'a> {
             .users
             .take(address.clone())
             .ok_or_else(|| Error::refused(Refusal::Limit, "too many connections for this user"))?;
-        // Never from a cache: the address may be somebody else's by now.
-        let found = match is_reading_room {
+        // Never from a cache: the address may be somebody else's by now. Any node knows where a probe mailbox is.
+        let found = match is_reading_room || identity.is_probe {
             true => client.locate_anywhere(&address).await,
             false => match client.locate(&address).await {
                 Err(error)
@@ -32,12 +48,16 @@ impl<'a> Account<'a> {
                 found => found,
             },
         };
+        let missing =
+            || Error::Refused(Refusal::NoMailbox, format!("there is no mailbox for {address}"));
         let place = found.map_err(|error| match Error::of_read(error) {
-            Error::Refused(Refusal::NotFound | Refusal::Invalid, _) => {
-                Error::Refused(Refusal::NoMailbox, format!("there is no mailbox for {address}"))
-            }
+            Error::Refused(Refusal::NotFound | Refusal::Invalid, _) => missing(),
             other => other,
         })?;
+        // Before DAG version 3, a probe's address may lead to a user's mailbox.
+        if probe::is_place(place) != identity.is_probe {
+            return Err(missing());
+        }
         let read = is_reading_room.then(|| api::ReadOptions {
             consistency: api::ReadConsistency::Stale.into(),
             min_token: None,
@@ -51,7 +71,11 @@ impl<'a> Account<'a> {
             known_size_limit: None,
             _slot: slot,
         };
-        if !is_reading_room {
+        if identity.is_probe {
+            // Outside the reading room, this creates a probe mailbox that has not been used yet.
+            let request = api::GetMailboxRequest { mailbox: None, read: account.read.clone() };
+            client.get_mailbox(place.mailbox, request).await.map_err(Error::of_read)?;
+        } else if !is_reading_room {
             account.ensure_usual_folders().await?;
             account.read_size_limit().await;
         }

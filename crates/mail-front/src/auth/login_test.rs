@@ -253,3 +253,35 @@ async fn dovecot_is_asked_again_about_open_sessions() {
         assert_eq!(session.is_cancelled(), ends, "{later}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_probe_password_opens_only_probe_mailboxes() {
+    const PROBE: &str = "db-16@probe.holdfast.invalid";
+    const PASSWORD: &str = "sixteen letters.";
+    let mut stage = Stage::with_users(&format!("ann:{{PLAIN}}pw\n{PROBE}:{{PLAIN}}pw"));
+    let login = format!("\0{}\0{PASSWORD}", PROBE.to_uppercase());
+    assert_eq!(stage.plain(&login).await.err(), Some(Denied::Wrong(PROBE.into())));
+
+    let file = stage.path("probe-password");
+    let open = |text: &str| {
+        fs::write(&file, text).unwrap();
+        super::ProbePassword::open(Some(&file)).map_err(|error| format!("{error:#}"))
+    };
+    assert!(open("").is_err_and(|why| why.contains("shorter than 16")));
+    assert!(open("sixteen letters.\nand more").is_err_and(|why| why.contains("several lines")));
+    stage.authenticator.probe_password = open(&format!("\u{feff} {PASSWORD}\r\n")).unwrap();
+    let identity = stage.plain(&login).await.unwrap();
+    assert!(identity.is_probe && identity.user == PROBE);
+    for message in [
+        format!("\0ann\0{PASSWORD}"),
+        format!("ann\0{PROBE}\0{PASSWORD}"),
+        format!("\0ann@probe.holdfast.invalid\0{PASSWORD}"),
+        format!("\0{PROBE}\0pw"),
+    ] {
+        assert!(matches!(stage.plain(&message).await, Err(Denied::Wrong(_))), "{message:?}");
+    }
+    fs::write(&file, "").unwrap();
+    for message in [login, format!("\0{PROBE}\0")] {
+        assert!(matches!(stage.plain(&message).await, Err(Denied::Wrong(_))), "{message:?}");
+    }
+}

@@ -13,6 +13,8 @@ pub struct Identity {
     pub master: Option<String>,
     /// Its appends are deliveries: a repeated one is stored once.
     pub delivers: bool,
+    /// It knows the probe password, which opens only probe mailboxes.
+    pub is_probe: bool,
     /// What the session depends on; `None` if that cannot be checked again.
     pub credential: Option<Credential>,
 }
@@ -38,6 +40,6 @@ pub enum Denied {
 
 impl Identity {
     pub fn of(user: String) -> Self {
-        Self { user, master: None, delivers: false, credential: None }
+        Self { user, master: None, delivers: false, is_probe: false, credential: None }
     }
 }

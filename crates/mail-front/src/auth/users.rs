@@ -175,6 +175,19 @@ impl Users {
         }
     }
 
+    /// The number of users, and a hash of all that decides their logins. The hash is as secret as the file.
+    pub fn content(&self) -> (usize, blake3::Hash) {
+        let mut hasher = blake3::Hasher::new();
+        for (key, (_, line)) in self.lines.iter().collect::<BTreeMap<_, _>>() {
+            let line = match line {
+                Line::Enabled(it) => format!("{key} {} {:?}\n", it.fingerprint, it.networks),
+                Line::Disabled | Line::Unusable => format!("{key}\n"),
+            };
+            hasher.update(line.as_bytes());
+        }
+        (self.lines.len(), hasher.finalize())
+    }
+
     pub fn has_usable_line(&self) -> bool {
         !self.mailboxes.is_empty()
     }

@@ -82,7 +82,7 @@ async fn destinations(
 ) -> Vec<Result<Destination>> {
     let mut lookups = Vec::new();
     for recipient in recipients {
-        let folder = if is_spam {
+        let folder = if is_spam && !recipient.is_probe() {
             Some(Wanted::Junk(true))
         } else {
             recipient.detail.clone().map(Wanted::Path)

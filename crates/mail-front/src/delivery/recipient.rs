@@ -3,10 +3,12 @@
 use std::pin::pin;
 
 use dag_client::Place;
+use tokio::time::timeout;
 
 use super::error::{Error, Refusal, Result};
 use crate::auth::Listing;
 use crate::gateway::Gateway;
+use crate::probe;
 
 pub struct Recipient {
     /// As the sender wrote it, with `auth.domain` if it had no domain.
@@ -22,6 +24,9 @@ pub struct Recipient {
 impl Recipient {
     /// Tries the whole address, then the address without its detail, then the domain's catch-all address.
     pub async fn find(gateway: &Gateway, given: &str) -> Result<Self> {
+        if probe::is_address(given) {
+            return Box::pin(Self::find_probe(gateway, given)).await;
+        }
         let settings = &gateway.settings;
         let (local, domain) = match (given.rsplit_once('@'), &settings.auth.domain) {
             (Some(parts), _) => parts,
@@ -55,8 +60,31 @@ impl Recipient {
             found = locate(gateway, &address).await;
         }
         let place = found?;
+        // Another spelling of a probe's address must not pass a gateway that rejects probes.
+        if probe::is_place(place) {
+            return Err(Error::Refused(Refusal::NoMailbox));
+        }
         gateway.outages.check(place)?;
         Ok(Self { as_given, address, detail, place })
+    }
+
+    /// A probe never creates a mailbox, and never reaches a user's.
+    async fn find_probe(gateway: &Gateway, given: &str) -> Result<Self> {
+        if !gateway.authenticator.probe_password.is_set() {
+            return Err(Error::Refused(Refusal::NoMailbox));
+        }
+        let found = timeout(probe::PATIENCE, gateway.client.locate_cached(given)).await;
+        let found = found.map_err(|_| Error::Deferred("no node responded in time".into()))?;
+        let place = found.map_err(Error::of_lookup)?;
+        if !probe::is_place(place) {
+            return Err(Error::Refused(Refusal::NoMailbox));
+        }
+        gateway.outages.check(place)?;
+        Ok(Self { as_given: given.into(), address: given.into(), detail: None, place })
+    }
+
+    pub fn is_probe(&self) -> bool {
+        probe::is_place(self.place)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::account::Account;
 use crate::auth::{Denied, Identity, Step};
 use crate::connection::{Connection, printable};
 use crate::gateway::Gateway;
+use crate::probe;
 
 /// APPENDLIMIT is last, so that its value can follow.
 const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE CONDSTORE QRESYNC MOVE UIDPLUS \
@@ -22,6 +23,7 @@ const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE 
     ESORT SORT=DISPLAY THREAD=REFERENCES THREAD=ORDEREDSUBJECT WITHIN MULTIAPPEND CATENATE COMPRESS=DEFLATE APPENDLIMIT";
 pub const ID: &str = r#"* ID ("name" "Holdfast")"#;
 const LOGIN_WITHIN: Duration = Duration::from_secs(180);
+const PROBE_PENALTY: Duration = Duration::from_secs(1);
 
 /// None where the client logs out.
 pub async fn run<'a>(
@@ -119,6 +121,12 @@ async fn authenticate(
     }
     let (peer, mut heard, logins) = (connection.peer, Instant::now(), &gateway.metrics.logins);
     match exchange(gateway, connection, mechanism, response, &mut heard).await? {
+        Ok(identity) if identity.is_probe => Ok(identity),
+        // No penalty, and no line for tools that ban addresses: users may share the console's address.
+        Err(Denied::Wrong(user)) if probe::is_address(&user) => {
+            sleep_until(heard + PROBE_PENALTY).await;
+            Err(Failure::no(Code::AuthenticationFailed, "invalid user name or password"))
+        }
         Ok(identity) => {
             gateway.authenticator.watch(&identity, peer, &connection.end);
             logins.count("ok");

@@ -7,6 +7,7 @@ use dag_api::limits::RECIPIENTS_MAX;
 use super::reply::{Class, Reply};
 use crate::delivery::{self, Envelope, Error, Message, Recipient};
 use crate::gateway::Gateway;
+use crate::probe;
 
 pub struct Transaction<'a> {
     gateway: &'a Gateway,
@@ -38,6 +39,7 @@ impl<'a> Transaction<'a> {
                 self.envelope.recipients.push(recipient);
                 Reply::fixed(250, (1, 5), "OK")
             }
+            Err(error) if probe::is_address(address) => error.into(),
             Err(error) => self.failure(error),
         }
     }
@@ -53,8 +55,11 @@ impl<'a> Transaction<'a> {
     pub async fn deliver(mut self) -> Vec<Reply> {
         let (began, message) = (Instant::now(), self.take_message().await);
         let results = delivery::deliver(self.gateway, &self.envelope, message).await;
-        self.gateway.metrics.delivery_durations.since(began);
-        results.into_iter().map(|result| self.reply(result)).collect()
+        let recipients = &self.envelope.recipients;
+        if !recipients.iter().all(Recipient::is_probe) {
+            self.gateway.metrics.delivery_durations.since(began);
+        }
+        recipients.iter().zip(results).map(|(recipient, it)| self.reply(recipient, it)).collect()
     }
 
     async fn take_message(&mut self) -> Message {
@@ -64,11 +69,12 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn reply(&self, result: delivery::Result<String>) -> Reply {
-        let reply = match result {
-            Ok(id) => Reply::new(250, (0, 0), format_args!("stored as {id}")),
-            Err(error) => self.failure(error),
-        };
+    fn reply(&self, recipient: &Recipient, result: delivery::Result<String>) -> Reply {
+        let result = result.map(|id| Reply::new(250, (0, 0), format_args!("stored as {id}")));
+        if recipient.is_probe() {
+            return result.unwrap_or_else(Reply::from);
+        }
+        let reply = result.unwrap_or_else(|error| self.failure(error));
         self.gateway.metrics.recipients.count(match reply.class() {
             Class::Success => "stored",
             Class::Temporary => "deferred",

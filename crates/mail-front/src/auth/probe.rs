@@ -1,0 +1,71 @@
+//! The password that opens the probe mailboxes, and no other.
+
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use tokio::task::block_in_place;
+
+use crate::settings::read_text;
+
+/// Failed probe logins have no growing penalty, so the password must be too long to guess.
+const CHARACTERS_MIN: usize = 16;
+/// Between two log lines about failed probe logins.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+pub struct ProbePassword {
+    file: Option<PathBuf>,
+    last_warning: Mutex<Option<Instant>>,
+}
+
+impl ProbePassword {
+    pub fn open(file: Option<&Path>) -> anyhow::Result<Self> {
+        file.map(read).transpose()?;
+        Ok(Self { file: file.map(Path::to_owned), last_warning: Mutex::default() })
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Reads the file each time, so that a new password applies immediately.
+    pub fn accepts(&self, password: &[u8]) -> bool {
+        let Err(error) = self.check(password) else { return true };
+        let mut last = self.last_warning.lock().expect("no panic while held");
+        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            *last = Some(Instant::now());
+            let error = format!("{error:#}");
+            tracing::warn!(error, "rejected a probe; further ones are not logged for a minute");
+        }
+        false
+    }
+
+    fn check(&self, password: &[u8]) -> anyhow::Result<()> {
+        let file = self.file.as_ref().context("auth.probe_password_file is not set")?;
+        let stored = block_in_place(|| read(file))?;
+        // Digests are compared in constant time, whatever the lengths are.
+        let is_right = blake3::hash(stored.as_bytes()) == blake3::hash(password);
+        ensure!(is_right, "its password differs from the one in auth.probe_password_file");
+        Ok(())
+    }
+}
+
+fn read(file: &Path) -> anyhow::Result<String> {
+    let password = read_text(file).and_then(|text| parse(&text));
+    password.with_context(|| format!("auth.probe_password_file: {}", file.display()))
+}
+
+fn parse(text: &str) -> anyhow::Result<String> {
+    let password = text.trim();
+    ensure!(
+        !password.contains(char::is_control),
+        "the file has several lines or a control character; it must contain only the password"
+    );
+    ensure!(
+        password.chars().count() >= CHARACTERS_MIN,
+        "the password is shorter than {CHARACTERS_MIN} characters; generate one with `openssl rand \
+         -hex 16`"
+    );
+    Ok(password.to_owned())
+}
