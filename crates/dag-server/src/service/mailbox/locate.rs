@@ -67,14 +67,14 @@ impl MailboxServer {
             let group = node.group(DIRECTORY)?;
             let applied = group.status().applied.map_or(0, |at| at.index);
             if let Some(record) = find(&*group.view(), &wanted)? {
-                return Ok(located(node, place_of(&record), Some(node.token(&group, applied))));
+                return Ok(located(node, place_of(&record), node.token(&group, applied)));
             }
         }
         let reading = node.read(DIRECTORY, deadline).await?;
         let found = find(&*reading.view, &wanted)?;
         reading.still()?;
         match found {
-            Some(record) => Ok(located(node, place_of(&record), Some(reading.token))),
+            Some(record) => Ok(located(node, place_of(&record), reading.token)),
             None => {
                 if !wanted.is_readiness_check() {
                     restoring::check_not_restoring(node)?;
@@ -170,12 +170,7 @@ fn place_of(record: &MailboxRecord) -> Place {
     Place { database: record.database(), mailbox: record.id() }
 }
 
-/// The token is that of the directory, if it was read.
-pub(super) fn located(
-    node: &Node,
-    place: Place,
-    token: Option<Token>,
-) -> api::LocateMailboxResponse {
+pub(super) fn located(node: &Node, place: Place, token: Token) -> api::LocateMailboxResponse {
     let Place { database, mailbox } = place;
     let active = node.active_node(database);
     let endpoint = active.and_then(|active| node.endpoint(active, database));
@@ -189,7 +184,7 @@ pub(super) fn located(
         database_name: name.unwrap_or_default(),
         active_node: active.map_or(0, |node| node.0),
         active_endpoint: endpoint.unwrap_or_default(),
-        token: token.map(Into::into),
+        token: Some(token.into()),
         lineage_chain: chain(node),
     }
 }

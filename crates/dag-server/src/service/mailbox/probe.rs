@@ -31,7 +31,10 @@ impl MailboxServer {
             return Err(no_probe(database));
         }
         let place = Place { database, mailbox: probe::mailbox(database) };
-        Ok(locate::located(&self.node, place, None))
+        // Clients take the lineage from the token. Any copy of the directory has one, active or not.
+        let directory = self.node.group(DatabaseId::DIRECTORY)?;
+        let applied = directory.status().applied.map_or(0, |at| at.index);
+        Ok(locate::located(&self.node, place, self.node.token(&directory, applied)))
     }
 
     /// A delivery creates the mailbox too; this is for a login that comes first.
