@@ -305,3 +305,78 @@ tests:
       - eval_time: 120m
         expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
         exp_samples: []
+
+  - name: each finding of a console fires one alert, however many nodes export it, until it is gone
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x40'
+      - series: 'holdfast_health{job="holdfast", instance="n2", code="PROBE_FAILING"}'
+        values: '0x4 2x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="PROBE_FAILING"}'
+        values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="SLO_BURNING"}'
+        values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="MASS_DELETION"}'
+        values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="TRAFFIC_QUIET"}'
+        values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="NOTICE_OVERDUE"}'
+        values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="PROBES_UNKNOWN"}'
+        values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="PROBE_MISCONFIGURED"}'
+        values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="CONSOLE_SILENT"}'
+        values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="REHEARSAL_FAILED"}'
+        values: '0x4 1x24 0x10'
+    promql_expr_test:
+      - eval_time: 4m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 5m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastMassDeletion", severity="critical"}', value: 1}
+      - eval_time: 6m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastProbesFailing", severity="critical"}', value: 1}
+          - {labels: '{alertname="HoldfastErrorBudgetBurning", severity="critical"}', value: 1}
+          - {labels: '{alertname="HoldfastMassDeletion", severity="critical"}', value: 1}
+          - {labels: '{alertname="HoldfastTrafficQuiet", severity="warning"}', value: 1}
+          - {labels: '{alertname="HoldfastNoticeOverdue", severity="warning"}', value: 1}
+      - eval_time: 25m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastProbesFailing", severity="critical"}', value: 1}
+          - {labels: '{alertname="HoldfastErrorBudgetBurning", severity="critical"}', value: 1}
+          - {labels: '{alertname="HoldfastMassDeletion", severity="critical"}', value: 1}
+          - {labels: '{alertname="HoldfastTrafficQuiet", severity="warning"}', value: 1}
+          - {labels: '{alertname="HoldfastNoticeOverdue", severity="warning"}', value: 1}
+          - {labels: '{alertname="HoldfastProbesUnknown", severity="warning"}', value: 2}
+          - {labels: '{alertname="HoldfastConsoleSilent", severity="warning"}', value: 1}
+          - {labels: '{alertname="HoldfastRehearsalFailed", severity="warning"}', value: 1}
+      - eval_time: 31m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+
+  - name: a status page that is no longer published
+    interval: 1m
+    input_series:
+      - series: 'up{job="holdfast", instance="n1"}'
+        values: '1x30'
+      - series: 'holdfast_console_status_page_published_seconds{job="holdfast-console", instance="beta"}'
+        values: '0+60x9 540x9 1200+60x10'
+    promql_expr_test:
+      - eval_time: 13m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []
+      - eval_time: 16m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="HoldfastStatusPageStale", severity="warning", instance="beta"}', value: 1}
+      - eval_time: 21m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples: []

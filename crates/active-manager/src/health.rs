@@ -4,6 +4,7 @@
 pub mod advice;
 mod backups;
 pub mod clocks;
+pub mod consoles;
 mod restores;
 mod restrictions;
 
@@ -72,9 +73,28 @@ pub enum Code {
     BackupIncomplete,
     BackupDrillFailed,
     RestoreUnfinished,
+    ProbeFailing,
+    ProbeMisconfigured,
+    SloBurning,
+    NoticeOverdue,
+    TrafficQuiet,
+    MassDeletion,
+    ConsoleSilent,
+    ProbesUnknown,
+    RehearsalFailed,
 }
 
 impl Code {
+    /// The codes that a console may report.
+    pub const FROM_CONSOLES: [Self; 6] = [
+        Self::ProbeFailing,
+        Self::ProbeMisconfigured,
+        Self::SloBurning,
+        Self::NoticeOverdue,
+        Self::TrafficQuiet,
+        Self::MassDeletion,
+    ];
+
     /// As it is shown and matched.
     pub fn name(self) -> &'static str {
         CODES[self as usize].1
@@ -112,12 +132,20 @@ impl Code {
                 | Self::BackupIncomplete
                 | Self::BackupDrillFailed
                 | Self::RestoreUnfinished
+                | Self::ProbeMisconfigured
+                | Self::SloBurning
+                | Self::NoticeOverdue
+                | Self::TrafficQuiet
+                | Self::MassDeletion
+                | Self::ConsoleSilent
+                | Self::ProbesUnknown
+                | Self::RehearsalFailed
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 45] = [
+pub const CODES: [(Code, &str, &str); 54] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -336,6 +364,57 @@ pub const CODES: [(Code, &str, &str); 45] = [
         "no action is needed while the restore is running; if it was interrupted, run the same \
          command again",
     ),
+    (
+        Code::ProbeFailing,
+        "PROBE_FAILING",
+        "check the gateways and their network to the nodes, as described in \
+         docs/runbooks/probe-failing.md",
+    ),
+    (
+        Code::ProbeMisconfigured,
+        "PROBE_MISCONFIGURED",
+        "correct the probe settings of the console or the gateway, as described in \
+         docs/runbooks/probe-failing.md",
+    ),
+    (
+        Code::SloBurning,
+        "SLO_BURNING",
+        "find the cause of the interruptions, as described in docs/runbooks/slo-burning.md",
+    ),
+    (
+        Code::NoticeOverdue,
+        "NOTICE_OVERDUE",
+        "publish a note on the status page, as described in docs/runbooks/notice-overdue.md",
+    ),
+    (
+        Code::TrafficQuiet,
+        "TRAFFIC_QUIET",
+        "check DNS, the mail servers and their queues, as described in \
+         docs/runbooks/traffic-quiet.md",
+    ),
+    (
+        Code::MassDeletion,
+        "MASS_DELETION",
+        "find out whether it was intended, as described in docs/runbooks/mass-deletion.md",
+    ),
+    (
+        Code::ConsoleSilent,
+        "CONSOLE_SILENT",
+        "start the console or repair its network, or revoke its roles if it was removed, as \
+         described in docs/runbooks/console-silent.md",
+    ),
+    (
+        Code::ProbesUnknown,
+        "PROBES_UNKNOWN",
+        "test the gateways yourself and restore a console, as described in \
+         docs/runbooks/console-silent.md",
+    ),
+    (
+        Code::RehearsalFailed,
+        "REHEARSAL_FAILED",
+        "run `dagctl site rehearsals` to see the report, and fix the cause as described in \
+         docs/runbooks/rehearsal.md",
+    ),
 ];
 
 /// The eighteen checks of `Test-ReplicationHealth`, and the code that says the same here.
@@ -410,6 +489,12 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     found.extend(clocks::findings(state, reports));
     found.extend(backups::findings(state, reports));
     found.extend(restores::finding(state));
+    found.extend(crate::rehearsal::failures(state).map(|record| Finding {
+        code: Code::RehearsalFailed,
+        node: None,
+        database: None,
+        message: record.failure_words(),
+    }));
     for forgotten in maintenance::forgotten(state, reports.at_ms) {
         found.push(Finding {
             code: Code::ForgottenByPeople,

@@ -6,8 +6,8 @@
 //! | --- | --- |
 //! | unknown | no node that knows the DAG responds |
 //! | forked | two lineages serve |
-//! | outage | a database needs an operator or the lost nodes, or has not been served for two minutes |
-//! | issue | service is interrupted, but an election or the automatic site failover should restore it |
+//! | outage | a database needs an operator or the lost nodes, or its users have had no service for two minutes |
+//! | issue | service is interrupted, but an election or the automatic site failover may restore it |
 //! | at risk | everything is served, but something has failed or does not respond, or no other copy may take over |
 //! | well | otherwise |
 
@@ -196,7 +196,7 @@ fn judge(
     let Some((what, since_ms)) = interruption(best) else {
         return match needs_operator {
             true => (State::Outage, format!("service is about to stop{because}"), first_action),
-            false => served(best, causes, first_action),
+            false => unreached(best, causes).unwrap_or_else(|| served(best, causes, first_action)),
         };
     };
     // A node that has started during the interruption does not know when it began.
@@ -218,6 +218,29 @@ fn judge(
     (state, summary, action)
 }
 
+/// The verdict if the nodes serve every database, but the consoles' probes show that users cannot reach some.
+fn unreached(best: &GetStatusResponse, causes: &[Cause]) -> Option<(State, String, Action)> {
+    let outage = best.probe_outage.as_ref()?;
+    let databases =
+        best.databases.iter().filter(|it| outage.database_ids.contains(&it.database_id));
+    let names = listed(&databases.map(|database| &database.name).collect::<Vec<_>>());
+    let what = match (outage.receiving, outage.reading) {
+        (true, false) => "receive",
+        (false, true) => "read",
+        _ => "receive or read",
+    };
+    let cause = causes.iter().find(|cause| cause.code == "PROBE_FAILING");
+    let because = cause.map_or_else(String::new, |cause| format!(": {}", cause.summary));
+    let since = span(outage.failing_ms);
+    let summary = format!("users of {names} have been unable to {what} mail for {since}{because}");
+    let action = cause.map_or_else(
+        || Action::words("check the gateways, as described in docs/runbooks/probe-failing.md"),
+        |cause| cause.action.clone(),
+    );
+    let state = if outage.failing_ms >= LONG_MS { State::Outage } else { State::Issue };
+    Some((state, summary, action))
+}
+
 /// The verdict while every database is served.
 fn served(best: &GetStatusResponse, causes: &[Cause], action: Action) -> (State, String, Action) {
     let all = match best.databases.as_slice() {
@@ -225,6 +248,8 @@ fn served(best: &GetStatusResponse, causes: &[Cause], action: Action) -> (State,
         [only] => format!("{} is served", only.name),
         several => format!("all {} databases are served", several.len()),
     };
+    let rehearsal = crate::view::rehearsals::in_progress(&best.rehearsals);
+    let all = all + &rehearsal.map(|it| format!(" while {it}")).unwrap_or_default();
     let risk = causes.first().filter(|cause| cause.is_risk());
     if let Some(cause) = risk {
         let action = passing(best, cause).unwrap_or(action);
@@ -243,14 +268,13 @@ fn served(best: &GetStatusResponse, causes: &[Cause], action: Action) -> (State,
         let action = Action::wait("`dagctl copies` shows the progress");
         return (State::AtRisk, format!("{all}, but {why}"), action);
     }
-    match causes {
-        [] => (State::Well, all, action),
-        [only] => (State::Well, format!("{all}; 1 warning: {}", only.summary), action),
-        [first, ..] => {
-            let summary = format!("{all}; {} warnings, first: {}", causes.len(), first.summary);
-            (State::Well, summary, action)
-        }
-    }
+    let findings = |cause: &Cause| 1 + cause.findings.iter().map(|it| it.count).sum::<usize>();
+    let summary = match (causes.first(), causes.iter().map(findings).sum::<usize>()) {
+        (None, _) => all,
+        (Some(only), 1) => format!("{all}; 1 warning: {}", only.summary),
+        (Some(first), count) => format!("{all}; {count} warnings, first: {}", first.summary),
+    };
+    (State::Well, summary, action)
 }
 
 /// The advice to wait, if a risk ends without an operator.

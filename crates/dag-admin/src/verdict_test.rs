@@ -2,7 +2,7 @@
 
 use dag_api::admin::v1::{
     ControlGroupStatus, Database, DatabaseCopy, GateStatus, Interruption, NodeIdentity, NodeStatus,
-    Severity, SiteStatus, Warning, WholeUntil,
+    ProbeOutage, Severity, SiteStatus, Warning, WholeUntil,
 };
 use dag_api::mailbox::v1::Lineage;
 
@@ -439,4 +439,43 @@ fn a_node_that_does_not_respond_is_reported_before_the_others_miss_it() {
     assert!(early.headline().starts_with("AT RISK: a1 and a2 did not respond"), "{early:#?}");
     assert!(early.action.wait);
     assert_eq!(of(World::new().lose_alpha()), verdict(World::lose_alpha));
+}
+
+fn verdict_of(world: &World) -> Verdict {
+    Verdict::of(&Survey { responses: world.0.clone(), unanswered: Vec::new() })
+}
+
+#[test]
+fn users_without_service_are_an_outage_although_every_node_is_healthy() {
+    let mut world = World::new();
+    world.find("PROBE_FAILING", (0, DB1), "");
+    assert_eq!(verdict_of(&world).state, State::AtRisk, "another console's probes succeed");
+    for (failing_ms, state) in [(9_000, State::Issue), (LONG_MS, State::Outage)] {
+        world.best().probe_outage = Some(ProbeOutage {
+            database_ids: vec![DB1],
+            receiving: true,
+            reading: false,
+            failing_ms,
+        });
+        let verdict = verdict_of(&world);
+        assert_eq!((verdict.state, verdict.action.wait), (state, false));
+        assert!(verdict.summary.starts_with("users of DB1 have been unable to receive mail for"));
+        assert!(verdict.summary.ends_with(": found PROBE_FAILING"));
+    }
+}
+
+#[test]
+fn a_failing_probe_follows_from_a_lost_node_only_if_its_database_is_not_mounted() {
+    let mut world = World::new();
+    world.lose(&[4], "").find("PROBE_FAILING", (0, DB1), "");
+    assert_eq!(verdict_of(&world).causes.len(), 2);
+    world.stop(9_000);
+    assert_eq!(verdict_of(&world).causes.len(), 1);
+}
+
+#[test]
+fn a_silent_console_is_a_risk_only_if_no_other_one_probes() {
+    let mut world = World::new();
+    assert_eq!(verdict_of(world.find("CONSOLE_SILENT", (0, 0), "")).state, State::Well);
+    assert_eq!(verdict_of(world.find("PROBES_UNKNOWN", (0, 0), "")).state, State::AtRisk);
 }

@@ -151,6 +151,88 @@ groups:
           description: "Run `dagctl status` to see the details and the recommended action."
           runbook: docs/health.md
 
+  # The nodes export what the consoles report, so these rules need no scrape of a console.
+  - name: holdfast-service
+    rules:
+      - alert: HoldfastProbesFailing
+        expr: max by (code) (holdfast_health{code="PROBE_FAILING"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Probes through the gateways fail"
+          description: "Users may be unable to receive or read mail, even if every node is healthy. Run `dagctl status` to see where the fault is."
+          runbook: docs/runbooks/probe-failing.md
+
+      - alert: HoldfastErrorBudgetBurning
+        expr: max by (code) (holdfast_health{code="SLO_BURNING"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Interruptions are using up the error budget too fast"
+          description: "At this rate, the service will miss its availability objective. The console's page Service lists the interruptions."
+          runbook: docs/runbooks/slo-burning.md
+
+      - alert: HoldfastMassDeletion
+        expr: max by (code) (holdfast_health{code="MASS_DELETION"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "Far more messages were expunged than usual"
+          description: "Run `dagctl status` to see the database, the count and the command that restores the messages."
+          runbook: docs/runbooks/mass-deletion.md
+
+      - alert: HoldfastTrafficQuiet
+        expr: max by (code) (holdfast_health{code="TRAFFIC_QUIET"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Far fewer messages arrive than usual"
+          description: "Mail may not be reaching the gateways. Run `dagctl status` to see the usual and the actual count."
+          runbook: docs/runbooks/traffic-quiet.md
+
+      - alert: HoldfastNoticeOverdue
+        expr: max by (code) (holdfast_health{code="NOTICE_OVERDUE"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Customers are waiting for an update on the status page"
+          description: "An incident has no note, or the promised update is late. Publish one with `dagctl notice`."
+          runbook: docs/runbooks/notice-overdue.md
+
+      - alert: HoldfastProbesUnknown
+        expr: max by (code) (holdfast_health{code=~"PROBES_UNKNOWN|PROBE_MISCONFIGURED"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The service is not being measured ({{ $labels.code }})"
+          description: "No console reports probes, or their settings are wrong, so an outage of the gateways may go unnoticed. Run `dagctl status`."
+          runbook: docs/runbooks/console-silent.md
+
+      - alert: HoldfastConsoleSilent
+        expr: max by (code) (holdfast_health{code="CONSOLE_SILENT"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A console no longer reports to the nodes"
+          description: "Run `dagctl status` to see which. If it was removed, revoke its roles."
+          runbook: docs/runbooks/console-silent.md
+
+      - alert: HoldfastRehearsalFailed
+        expr: max by (code) (holdfast_health{code="REHEARSAL_FAILED"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last rehearsal of a site failed"
+          description: "That site may be unable to take over. Run `dagctl site rehearsals`."
+          runbook: docs/runbooks/rehearsal.md
+
   # Gateways are optional, so these rules are silent if the job `holdfast-front` does not exist.
   - name: holdfast-front
     rules:
@@ -325,3 +407,14 @@ groups:
           summary: "A certificate of the console {{ $labels.instance }} expires within 14 days"
           description: "Issue a new one with `dagctl cert console`, and replace the files."
           runbook: docs/console.md
+
+      # Only a console that publishes the status page has this metric.
+      - alert: HoldfastStatusPageStale
+        expr: time() - holdfast_console_status_page_published_seconds > 180
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The console {{ $labels.instance }} has not published the status page for three minutes"
+          description: "Customers see a page that is marked as stale. Check the console's log, its disk and its export hook."
+          runbook: docs/runbooks/status-page-stale.md

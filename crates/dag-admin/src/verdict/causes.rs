@@ -74,9 +74,10 @@ pub struct Findings {
 }
 
 impl Cause {
-    /// Whether one more failure may stop the service because of it.
+    /// Whether one more failure may stop the service because of it, or may have done so unnoticed.
     pub fn is_risk(&self) -> bool {
-        self.severity == "ERROR" || matches!(&*self.code, "NO_FAILOVER_TARGET" | "COPY_SUSPENDED")
+        self.severity == "ERROR"
+            || matches!(&*self.code, "NO_FAILOVER_TARGET" | "COPY_SUSPENDED" | "PROBES_UNKNOWN")
     }
 
     pub(super) fn is_about(&self, node: u64) -> bool {
@@ -207,11 +208,14 @@ pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> V
     let absent = causes.len();
     let is_stopped = best.warnings.iter().any(|it| stops_service(it) && it.database_id == 0);
     let is_forked = best.warnings.iter().any(|warning| warning.code == "FORKED");
+    let is_unmounted =
+        |id| best.databases.iter().any(|it| it.database_id == id && it.active_node == 0);
     // Gates close when the control group stops.
     let follows = |warning: &&Warning| {
         CONSEQUENCES.contains(&&*warning.code)
             || (warning.code == "GATE_CLOSED" && is_stopped)
             || (warning.code == "LINEAGE_DIFFERS" && is_forked)
+            || (warning.code == "PROBE_FAILING" && is_unmounted(warning.database_id))
     };
     let (mut consequences, roots): (Vec<_>, Vec<_>) = warnings.into_iter().partition(follows);
     let mut by_subject = BTreeMap::new();
@@ -234,7 +238,9 @@ pub(super) fn of(best: &GetStatusResponse, responses: &[GetStatusResponse]) -> V
         }
     }
     let members = members(best);
-    consequences.sort_by_key(|it| CONSEQUENCES.iter().position(|code| *code == it.code));
+    consequences.sort_by_key(|it| {
+        (it.code == "PROBE_FAILING", CONSEQUENCES.iter().position(|code| *code == it.code))
+    });
     for warning in consequences {
         let nodes = members.get(&warning.database_id);
         let explains = |cause: &Cause| {
@@ -271,8 +277,9 @@ fn group<'a, 'w>(
     warning: &'w Warning,
     node: u64,
 ) -> &'a mut Cause {
-    // Findings that concern no database differ in more than its name.
-    let text = if warning.database_id == 0 { &*warning.message } else { "" };
+    // Findings that concern no database differ in more than its name, and each mass deletion has its own command.
+    let is_distinct = warning.database_id == 0 || warning.code == "MASS_DELETION";
+    let text = if is_distinct { &*warning.message } else { "" };
     let at = *by_subject.entry((&warning.code, node, text)).or_insert(causes.len());
     match causes.get_mut(at) {
         Some(cause) => cause.add(warning),
