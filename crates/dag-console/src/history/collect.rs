@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use axum::http::{Request, header};
 use bytes::Bytes;
-use dag_api::admin::v1::GetCountersRequest;
+use dag_api::admin::v1::{GetCountersRequest, GetCountersResponse};
 use futures::future::join_all;
 use host_port::HostPort;
 use http_body_util::{BodyExt as _, Empty, Limited};
@@ -46,9 +46,11 @@ pub async fn run(console: Arc<Console>) {
         let (nodes, gateways) =
             tokio::join!(join_all(links.iter().map(read_node)), join_all(gateways));
         note_gateways(&console, &gateways);
+        let outcomes: Vec<Outcome> = links.iter().zip(&nodes).map(outcome).collect();
+        crate::baselines::count(&console, nodes.into_iter().flatten().collect(), now).await;
 
         let (mut readings, mut troubles) = (BTreeMap::new(), BTreeMap::new());
-        for (source, outcome) in nodes.into_iter().chain(gateways) {
+        for (source, outcome) in outcomes.into_iter().chain(gateways) {
             match outcome {
                 Ok(reading) => drop(readings.insert(source, reading)),
                 Err(why) => drop(troubles.insert(source, why)),
@@ -98,23 +100,23 @@ fn samples(
     samples
 }
 
-async fn read_node(link: &Link) -> Outcome {
+async fn read_node(link: &Link) -> Result<GetCountersResponse, String> {
     let silent = || "does not respond".to_owned();
-    let response = async {
-        let mut client = link.client().ok_or_else(silent)?;
-        let response = timeout(PATIENCE, client.get_counters(GetCountersRequest {})).await;
-        response.map_err(|_| silent())?.map_err(|status| match status.code() {
-            Code::Unimplemented => "runs an older release; upgrade it to see its graphs".to_owned(),
-            Code::PermissionDenied => {
-                format!("denies this console its counters: {}", status.message())
-            }
-            _ => silent(),
-        })
-    };
-    match response.await.map(tonic::Response::into_inner) {
+    let mut client = link.client().ok_or_else(silent)?;
+    let response = timeout(PATIENCE, client.get_counters(GetCountersRequest {})).await;
+    let response = response.map_err(|_| silent())?.map(tonic::Response::into_inner);
+    response.map_err(|status| match status.code() {
+        Code::Unimplemented => "runs an older release; upgrade it to see its graphs".to_owned(),
+        Code::PermissionDenied => format!("denies this console its counters: {}", status.message()),
+        _ => silent(),
+    })
+}
+
+fn outcome((link, response): (&Link, &Result<GetCountersResponse, String>)) -> Outcome {
+    match response {
         // The node's own name holds before any status has named it.
-        Ok(counters) => (Source::Node(counters.node_name.clone()), Ok(Reading::of_node(&counters))),
-        Err(why) => (Source::Node(link.node.name.clone()), Err(why)),
+        Ok(counters) => (Source::Node(counters.node_name.clone()), Ok(Reading::of_node(counters))),
+        Err(why) => (Source::Node(link.node.name.clone()), Err(why.clone())),
     }
 }
 
@@ -162,8 +164,6 @@ fn note_gateways(console: &Console, outcomes: &[Outcome]) {
 
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::GetCountersResponse;
-
     use super::*;
 
     #[test]

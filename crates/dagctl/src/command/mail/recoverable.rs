@@ -1,5 +1,7 @@
 //! `dagctl mail recoverable` and `dagctl mail recover`: expunged messages within their retention period.
 
+mod database;
+
 use std::collections::HashSet;
 
 use dag_admin::plan::Plan;
@@ -27,11 +29,18 @@ const ORPHANS: &str = "Recovered";
 /// The most that one call lists or restores.
 const BATCH: usize = 1_000;
 
-/// Selects the expunged messages of a mailbox.
+/// Which messages are listed.
 #[derive(Debug, clap::Args)]
-pub struct Selection {
+pub struct ListArgs {
     /// Address of the mailbox
     address: String,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// Selects the expunged messages of a mailbox.
+#[derive(Debug, clap::Args)]
+struct Selection {
     /// Only messages expunged at or after this time: an age such as 90m or 2d, or a date such as
     /// "2026-12-24 09:30" (UTC unless it has an offset)
     #[arg(long, value_name = "TIME", value_parser = moment)]
@@ -50,6 +59,12 @@ pub struct Selection {
 #[command(group = clap::ArgGroup::new("which")
     .args(["since", "before", "folder", "item", "all"]).required(true).multiple(true))]
 pub struct RecoverArgs {
+    /// Address of the mailbox
+    #[arg(required_unless_present = "db")]
+    address: Option<String>,
+    /// Recover messages in every mailbox of this database, for example after a mass deletion
+    #[arg(long, value_name = "DATABASE", conflicts_with_all = ["address", "folder", "item"])]
+    db: Option<String>,
     #[command(flatten)]
     selection: Selection,
     /// Recover this item, as shown by `dagctl mail recoverable`, even if the mailbox has a copy of
@@ -107,10 +122,9 @@ struct Recovery {
 }
 
 /// Lists the selected messages, in the order in which they were expunged.
-pub async fn list(selection: &Selection, admin: &Admin, form: Form) -> Result {
+pub async fn list(ListArgs { address, selection }: &ListArgs, admin: &Admin, form: Form) -> Result {
     let client = connect(admin).await?;
-    let (mailbox, lines) = select(&client, selection).await?;
-    let address = &selection.address;
+    let (mailbox, lines) = select(&client, address, selection).await?;
     form.print(&lines, |lines| match mailbox.settings.clone().unwrap_or_default() {
         _ if !lines.is_empty() => show(lines),
         settings if settings.retention_ms == 0 && !settings.litigation_hold => format!(
@@ -123,8 +137,11 @@ pub async fn list(selection: &Selection, admin: &Admin, form: Form) -> Result {
 
 /// Returns the selected messages to their folders.
 pub async fn recover(args: &RecoverArgs, admin: &Admin, form: Form) -> Result {
-    let (client, address) = (connect(admin).await?, &args.selection.address);
-    let (mailbox, lines) = select(&client, &args.selection).await?;
+    let Some(address) = &args.address else {
+        return database::recover(args.db.as_deref().unwrap_or_default(), args, admin, form).await;
+    };
+    let client = connect(admin).await?;
+    let (mailbox, lines) = select(&client, address, &args.selection).await?;
     let selected = lines.len();
     let (items, already_there) = if args.item.is_empty() {
         let items = without_duplicates(lines);
@@ -162,8 +179,11 @@ pub async fn recover(args: &RecoverArgs, admin: &Admin, form: Form) -> Result {
     restored
 }
 
-async fn select(client: &Client, selection: &Selection) -> Result<(Mailbox, Vec<ItemLine>)> {
-    let address = selection.address.as_str();
+async fn select(
+    client: &Client,
+    address: &str,
+    selection: &Selection,
+) -> Result<(Mailbox, Vec<ItemLine>)> {
     let unreadable = || cannot(format!("read mailbox {address}"));
     let mailbox = client.mailbox(address).await.map_err(unreadable())?;
     let folders = client.folders(address).await.map_err(unreadable())?;
