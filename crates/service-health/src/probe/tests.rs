@@ -1,0 +1,334 @@
+//! The monitor with its default timing, in a simulated world.
+
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use core::ops::Range;
+
+use super::*;
+use crate::availability::{Availability, Record, Recorder};
+
+const TICK: u64 = 500;
+const TIMEOUT: u64 = 10_000;
+const WALL: u64 = 1_800_000_000;
+
+/// What an entrance does with a probe. A fault takes the given time to show.
+type Fault = Option<(Outcome, u64)>;
+
+struct World {
+    monitor: Monitor,
+    targets: Vec<Target>,
+    now: u64,
+    nodes_respond: bool,
+    running: Vec<(u64, Task, Components<Option<Attempt>>)>,
+    started: usize,
+    record: Record,
+    recorder: Recorder,
+    report: Report,
+}
+
+fn hangs() -> Fault {
+    Some((Outcome::Failed("timeout".into()), TIMEOUT))
+}
+
+fn healthy(_: Subject, _: usize, _: Component) -> Fault {
+    None
+}
+
+/// The odd databases are on the node n1.
+fn is_on_n1(subject: Subject) -> bool {
+    matches!(subject, Subject::Database(id) if id % 2 == 1)
+}
+
+impl World {
+    /// Two gateways, and optionally a public address for reading, after two healthy minutes and `phase`.
+    fn new(databases: u64, has_public: bool, phase: u64) -> Self {
+        let entrance = |name: &str, is_public: bool| Entrance {
+            name: name.into(),
+            site: None,
+            is_public,
+            offers: Components([!is_public, true, !is_public]),
+        };
+        let mut entrances = vec![entrance("g0", false), entrance("g1", false)];
+        entrances.extend(has_public.then(|| entrance("public", true)));
+        let options = Options {
+            entrances,
+            interval: 30_000,
+            retry: 5_000,
+            timeout: TIMEOUT,
+            concurrency: 40,
+            has_account: true,
+            exchanger_interval: None,
+        };
+        let target = |id| Target {
+            id,
+            name: format!("DB{id}"),
+            node: Some(format!("n{}", id % 2)),
+            mailboxes: 1,
+            is_canary: false,
+        };
+        let mut world = Self {
+            monitor: Monitor::new(options, 0),
+            targets: (1..=databases).map(target).collect(),
+            now: 0,
+            nodes_respond: true,
+            running: Vec::new(),
+            started: 0,
+            record: Record::default(),
+            recorder: Recorder::new(0, WALL * 1_000),
+            report: Report::default(),
+        };
+        world.monitor.set_targets(world.targets.clone());
+        world.run(120 + phase, healthy);
+        assert!(world.is_good());
+        world
+    }
+
+    fn tick(&mut self, fault: &impl Fn(Subject, usize, Component) -> Fault) {
+        self.now += TICK;
+        if self.nodes_respond {
+            self.monitor.hear(self.now);
+        }
+        self.monitor.advance(self.now);
+        for (_, task, attempts) in self.running.extract_if(.., |it| it.0 <= self.now) {
+            self.monitor.finish(&task, attempts);
+        }
+        for task in self.monitor.due() {
+            let attempts = Components::from_fn(|component| {
+                let (outcome, took) = fault(task.subject, task.via[component]?, component)
+                    .unwrap_or((Outcome::Good, 100));
+                if !matches!(outcome, Outcome::Unreachable(_)) {
+                    self.monitor.hear(self.now);
+                }
+                Some(Attempt { outcome, finished: self.now + took })
+            });
+            let end = attempts.0.iter().flatten().map(|it| it.finished).max().unwrap();
+            self.running.push((end, task, attempts));
+            self.started += 1;
+        }
+        assert!(self.running.len() <= 40 + 3 * 5);
+        if self.now.is_multiple_of(1_000) {
+            self.report = self.monitor.report(|time| self.recorder.unix(time));
+            self.recorder.write(&mut self.record, self.now, self.monitor.stretches());
+        }
+    }
+
+    /// Returns the seconds until the first fault was reported.
+    fn run(
+        &mut self,
+        seconds: u64,
+        fault: impl Fn(Subject, usize, Component) -> Fault,
+    ) -> Option<u64> {
+        let start = self.now;
+        let mut named = None;
+        while self.now < start + seconds * 1_000 {
+            self.tick(&fault);
+            named =
+                named.or((!self.report.faults.is_empty()).then_some((self.now - start) / 1_000));
+        }
+        named
+    }
+
+    fn set_node(&mut self, is_mounted: bool) {
+        for target in self.targets.iter_mut().filter(|it| it.id % 2 == 1) {
+            target.node = is_mounted.then(|| "n1".into());
+        }
+        self.monitor.set_targets(self.targets.clone());
+    }
+
+    fn is_good(&self) -> bool {
+        let mut states = self.report.databases.iter().flat_map(|it| it.states.0);
+        self.report.faults.is_empty() && states.all(|it| it == State::Good)
+    }
+
+    fn places(&self) -> Vec<Place> {
+        self.report.faults.iter().map(|it| it.place.clone()).collect()
+    }
+
+    fn time(&self, database: u64, component: Component) -> Availability {
+        self.record.availability(
+            [format!("DB{database}")],
+            component,
+            WALL + 60..WALL + self.now / 1_000,
+        )
+    }
+
+    #[track_caller]
+    fn expect_failing(&self, database: u64, component: Component, seconds: Range<u64>) {
+        let time = self.time(database, component);
+        assert!(seconds.contains(&time.failing), "DB{database}, {component:?}: {time:?}");
+    }
+}
+
+const PHASES: [u64; 4] = [0, 7, 16, 29];
+
+#[test]
+fn a_healthy_service_is_probed_evenly_and_is_all_good_time() {
+    let mut world = World::new(100, true, 0);
+    for _ in 0..12 {
+        let before = world.started;
+        assert_eq!(world.run(5, healthy), None);
+        assert!((10..35).contains(&(world.started - before)), "{}", world.started - before);
+    }
+    assert_eq!(
+        world.time(1, Component::Reading),
+        Availability { good: 120, failing: 0, unmeasured: 0 }
+    );
+}
+
+#[test]
+fn a_dead_or_frozen_gateway_is_named_within_20_s_and_is_no_outage() {
+    for (databases, took) in [(1, 0), (1, TIMEOUT), (100, TIMEOUT)] {
+        for phase in PHASES {
+            let mut world = World::new(databases, false, phase);
+            let fault = |_, via, _| (via == 0).then(|| (Outcome::Unreachable("dead".into()), took));
+            assert!(world.run(120, fault).unwrap() <= 20);
+            assert_eq!(world.places(), [Place::Entrance("g0".into())]);
+            world.run(20, healthy);
+            assert!(world.is_good());
+            let time = world.time(1, Component::Receiving);
+            assert_eq!(time.good, time.total());
+        }
+    }
+}
+
+#[test]
+fn an_outage_that_the_nodes_report_is_named_within_20_s_and_measured_within_10_s() {
+    for (databases, phase) in [2, 100].into_iter().flat_map(|count| PHASES.map(|it| (count, it))) {
+        let mut world = World::new(databases, true, phase);
+        world.set_node(false);
+        assert!(
+            world.run(300, |subject, _, _| hangs().filter(|_| is_on_n1(subject))).unwrap() <= 25
+        );
+        assert!(world.places().contains(&Place::Database("DB1".into())), "{:?}", world.places());
+        world.set_node(true);
+        world.run(60, healthy);
+        assert!(world.is_good(), "{:?}", world.places());
+        // In this world a hanging probe keeps its place until it times out. A real one ends with the outage.
+        let late = if databases == 2 { 10 } else { 20 };
+        for database in 1..=databases {
+            let seconds = if database % 2 == 1 { 295..300 + late } else { 0..1 };
+            world.expect_failing(database, Component::Reading, seconds);
+        }
+    }
+}
+
+#[test]
+fn one_database_of_many_that_hangs_unnoticed_by_the_nodes_is_named_within_45_s() {
+    for phase in PHASES {
+        let mut world = World::new(100, false, phase);
+        let fault = |subject, _, component| {
+            hangs()
+                .filter(|_| subject == Subject::Database(51) && component == Component::Receiving)
+        };
+        assert!(world.run(300, fault).unwrap() <= 45);
+        assert_eq!(world.places(), [Place::Database("DB51".into())]);
+        world.run(60, healthy);
+        world.expect_failing(51, Component::Receiving, 270..311);
+        world.expect_failing(51, Component::Reading, 0..1);
+    }
+}
+
+#[test]
+fn a_node_that_gateways_cannot_reach_is_located() {
+    let mut world = World::new(10, false, 0);
+    world.run(90, |subject, via, _| hangs().filter(|_| is_on_n1(subject) && via == 1));
+    assert_eq!(world.places(), [Place::Path { entrance: "g1".into(), node: Some("n1".into()) }]);
+    world.expect_failing(1, Component::Reading, 0..1);
+    world.run(60, |subject, _, _| hangs().filter(|_| is_on_n1(subject)));
+    assert_eq!(world.places(), [Place::Node("n1".into())]);
+    world.expect_failing(1, Component::Reading, 45..61);
+    world.expect_failing(2, Component::Reading, 0..1);
+}
+
+#[test]
+fn a_dead_public_address_is_an_outage_of_what_it_offers() {
+    for phase in PHASES {
+        let mut world = World::new(100, true, phase);
+        world.run(300, |_, via, _| (via == 2).then(|| (Outcome::Unreachable("refused".into()), 0)));
+        assert_eq!(world.places(), [Place::Entrance("public".into())]);
+        world.run(30, healthy);
+        for database in [1, 50, 100] {
+            world.expect_failing(database, Component::Reading, 290..311);
+            world.expect_failing(database, Component::Receiving, 0..1);
+        }
+    }
+}
+
+#[test]
+fn broken_authentication_is_an_outage_although_probe_mailboxes_work() {
+    let mut world = World::new(10, false, 0);
+    world.run(300, |subject, _, component| {
+        let is_login = subject == Subject::Account && component == Component::Reading;
+        is_login.then(|| (Outcome::Failed("unavailable".into()), 0))
+    });
+    assert_eq!(world.places(), [Place::Account("g0".into()), Place::Account("g1".into())]);
+    world.run(30, healthy);
+    assert!(world.is_good());
+    world.expect_failing(3, Component::Reading, 285..315);
+
+    // The account's own database is no sign of trouble for the others.
+    let mut world = World::new(10, false, 0);
+    world.run(300, |subject, _, _| {
+        hangs().filter(|_| matches!(subject, Subject::Account | Subject::Database(1)))
+    });
+    world.expect_failing(3, Component::Reading, 0..1);
+}
+
+#[test]
+fn a_wrong_password_is_unmeasured_time_even_if_further_logins_time_out() {
+    let mut world = World::new(10, false, 0);
+    let logins = |fault: Fault| {
+        move |subject, _, component| {
+            fault
+                .clone()
+                .filter(|_| subject != Subject::Account && component != Component::Receiving)
+        }
+    };
+    world.run(60, logins(Some((Outcome::Rejected("password".into()), 1_000))));
+    world.run(120, logins(hangs()));
+    assert_eq!(
+        world.places(),
+        [Place::Configuration("g0".into()), Place::Configuration("g1".into())]
+    );
+    let time = world.time(1, Component::Reading);
+    assert!(time.failing == 0 && time.unmeasured >= 180, "{time:?}");
+    assert_eq!(world.time(1, Component::Receiving).unmeasured, 0);
+    world.run(50, healthy);
+    assert!(world.is_good());
+}
+
+#[test]
+fn a_console_that_is_cut_off_or_frozen_measures_nothing() {
+    for (seconds, took) in [(3, 0), (6, 0), (12, TIMEOUT), (120, 0), (120, TIMEOUT)] {
+        for phase in PHASES {
+            let mut world = World::new(10, true, phase);
+            world.nodes_respond = false;
+            assert_eq!(
+                world.run(seconds, |_, _, _| Some((Outcome::Unreachable("cut".into()), took))),
+                None
+            );
+            assert_eq!(world.report.is_cut_off, seconds > 8);
+            world.nodes_respond = true;
+            assert_eq!(world.run(30, healthy), None, "{seconds} s");
+            let time = world.time(1, Component::Reading);
+            assert!(world.is_good() && time.failing == 0, "{time:?}");
+            assert!(seconds <= 8 || time.unmeasured >= seconds, "{time:?}");
+        }
+    }
+    // Every probe that was running has timed out when the console wakes.
+    let mut world = World::new(100, false, 0);
+    world.run(4, |_, _, _| hangs());
+    world.now += 100_000;
+    assert_eq!(world.run(30, healthy), None);
+    let time = world.time(1, Component::Reading);
+    assert!(time.failing == 0 && time.unmeasured >= 100, "{time:?}");
+}
+
+#[test]
+fn gateways_that_respond_while_all_nodes_are_off_show_an_outage() {
+    let mut world = World::new(10, false, 0);
+    world.nodes_respond = false;
+    assert!(world.run(120, |_, _, _| hangs()).unwrap() <= 20);
+    assert!(!world.report.is_cut_off);
+    world.expect_failing(4, Component::Reading, 110..121);
+}
