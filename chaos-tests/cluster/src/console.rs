@@ -1,6 +1,7 @@
 //! `holdfast-console` as a process, personal or as a service.
 
 mod http;
+mod probed;
 
 use std::fs::{self, File, OpenOptions};
 use std::net::{SocketAddr, TcpListener};
@@ -17,6 +18,7 @@ use testkit::process::{Lifetime, start};
 use testkit::scratch::{KEEP, ScratchCluster};
 
 pub use self::http::{Browser, Page, Stream};
+pub use self::probed::{Firewall, Gateway, Probed};
 use crate::ask;
 use crate::secured::{CALM, Secured};
 
@@ -118,10 +120,11 @@ impl Console {
         })
     }
 
-    /// Replaces or adds settings of a service, given as lines of TOML. They count from its next start.
+    /// Replaces or adds settings of a service, given as lines of TOML. Tables are merged. They count from
+    /// its next start.
     pub fn set(&self, settings: &str) -> anyhow::Result<()> {
         let mut table: toml::Table = toml::from_str(&fs::read_to_string(self.settings())?)?;
-        table.extend(toml::from_str::<toml::Table>(settings)?);
+        merge(&mut table, toml::from_str(settings)?);
         Ok(fs::write(self.settings(), toml::to_string(&table)?)?)
     }
 
@@ -288,6 +291,15 @@ impl Drop for Console {
             && let Some(folder) = self.folder.take()
         {
             eprintln!("--- the console's directory is kept at {}", folder.keep().display());
+        }
+    }
+}
+
+fn merge(table: &mut toml::Table, more: toml::Table) {
+    for (key, value) in more {
+        match (table.get_mut(&key), value) {
+            (Some(toml::Value::Table(known)), toml::Value::Table(more)) => merge(known, more),
+            (_, value) => drop(table.insert(key, value)),
         }
     }
 }

@@ -1,0 +1,132 @@
+//! The service as users see it: probes through the real gateways, and the availability that they measure.
+//!
+//! `service_health::probe` decides what is due and what the results mean.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`settings`], [`secrets`] | `[probes]`; the passwords and the trusted CAs |
+//! | [`run`] | starts the probes that are due, and publishes the conclusions |
+//! | [`trip`], [`lmtp`], [`imap`], [`wire`] | one probe; its two protocols; its connections |
+//! | [`store`], [`budget`] | the record's files; availability against the objective |
+//! | [`findings`], [`metrics`], [`page`] | for the nodes; for Prometheus; for people |
+
+mod budget;
+mod findings;
+#[cfg(test)]
+#[path = "probes/fuzz_test.rs"]
+mod fuzz;
+mod imap;
+mod lmtp;
+mod metrics;
+pub mod page;
+mod run;
+mod secrets;
+mod settings;
+mod store;
+mod trip;
+mod wire;
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use service_health::availability::Record;
+use service_health::probe::Report;
+
+use self::budget::Budget;
+use self::secrets::Secrets;
+pub use self::settings::Settings;
+use self::store::Store;
+use crate::console::Console;
+use crate::lock;
+use crate::watch::now_ms;
+
+/// How long a stopping console waits for the record to be saved.
+const LAST_SAVE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct Probes {
+    report: Mutex<Arc<Report>>,
+    record: Mutex<Record>,
+    budgets: Mutex<Arc<Vec<Budget>>>,
+    /// None unless this console probes.
+    secrets: Mutex<Option<Arc<Secrets>>>,
+    store: Option<Mutex<Store>>,
+    troubles: Mutex<Troubles>,
+}
+
+/// Why the record is incomplete.
+#[derive(Debug, Clone, Default)]
+struct Troubles {
+    damage: Vec<String>,
+    write_failure: Option<String>,
+    is_clock_behind: bool,
+}
+
+impl Probes {
+    /// Reads the passwords and the record, if the settings ask for probes. A personal console keeps its record
+    /// in memory.
+    pub fn open(settings: &crate::settings::Settings) -> anyhow::Result<Self> {
+        let Some(directory) = settings.directory.as_ref().filter(|_| settings.probes.is_some())
+        else {
+            let secrets = Mutex::new(Secrets::load(settings)?.map(Arc::new));
+            return Ok(Self { secrets, ..Self::default() });
+        };
+        let directory = directory.join("availability");
+        let (store, record, damage) = Store::open(&directory)
+            .with_context(|| format!("cannot use {} for the availability", directory.display()))?;
+        damage.iter().for_each(|damage| tracing::warn!(%damage, "the availability is incomplete"));
+        Ok(Self {
+            record: Mutex::new(record),
+            secrets: Mutex::new(Secrets::load(settings)?.map(Arc::new)),
+            store: Some(Mutex::new(store)),
+            troubles: Mutex::new(Troubles { damage, ..Troubles::default() }),
+            ..Self::default()
+        })
+    }
+
+    /// The current conclusions. They are empty if this console does not probe.
+    pub fn report(&self) -> Arc<Report> {
+        lock(&self.report).clone()
+    }
+
+    /// What was measured in the last 13 months. Probes wait while it is held.
+    pub fn record(&self) -> MutexGuard<'_, Record> {
+        lock(&self.record)
+    }
+
+    /// Blocks until the record is on disk, and returns whether it is.
+    fn save(&self) -> bool {
+        let Some(store) = &self.store else { return true };
+        let failure =
+            lock(store).save(&self.record, now_ms() / 1_000).err().map(|it| it.to_string());
+        let is_saved = failure.is_none();
+        let known = &mut lock(&self.troubles).write_failure;
+        if let Some(error) = failure.as_ref().filter(|_| known.is_none()) {
+            tracing::warn!(%error, "cannot save the availability; it is kept in memory");
+        }
+        *known = failure;
+        is_saved
+    }
+}
+
+/// Validates the files that `[probes]` refers to.
+pub fn check(settings: &crate::settings::Settings) -> anyhow::Result<()> {
+    Secrets::load(settings).map(drop)
+}
+
+/// Starts to probe, if the settings ask for it.
+pub fn start(console: &Arc<Console>) {
+    if let Some(settings) = console.settings.probes.clone() {
+        drop(console.spawn(move |console| run::run(console, settings)));
+    }
+}
+
+/// Saves what was measured since the last time.
+pub async fn stop(console: &Arc<Console>) {
+    let console = console.clone();
+    let saved = tokio::task::spawn_blocking(move || console.probes.save());
+    if tokio::time::timeout(LAST_SAVE, saved).await.is_err() {
+        tracing::warn!("the last seconds of the availability were not saved in time");
+    }
+}

@@ -1,0 +1,124 @@
+//! The conclusions in words, and their way to the nodes.
+
+use service_health::availability::Objective;
+use service_health::probe::{Component, Components, DatabaseReport, Fault, Place, Report, State};
+
+use super::budget::{Budget, percent};
+use crate::layout::words;
+use crate::signals::{Code, Finding, ProbeResult, ProbeState, Signals};
+
+/// A fault's subject, and a clause that says where it lies.
+pub fn describe(report: &Report, fault: &Fault) -> (String, String) {
+    let entrance = |name: &str| {
+        let is_public =
+            report.entrances.iter().any(|it| it.entrance.name == name && it.entrance.is_public);
+        format!("{} {name}", if is_public { "public address" } else { "gateway" })
+    };
+    let what = words::listed(&fault.components.iter().map(|it| it.words()).collect::<Vec<_>>());
+    let databases = words::listed(&fault.databases);
+    let (subject, rest) = match &fault.place {
+        Place::Entrance(name) => (entrance(name), format!("does not respond for {what}")),
+        Place::Node(node) => (
+            format!("node {node}"),
+            format!("was last reported to serve {databases}, but no gateway can use it for {what}"),
+        ),
+        Place::Database(name) => {
+            (format!("database {name}"), format!("fails for {what} through every gateway"))
+        }
+        Place::Path { entrance: name, node: Some(node) } => (
+            format!("the path from {} to node {node}", entrance(name)),
+            format!("fails for {what} in {databases}"),
+        ),
+        Place::Path { entrance: name, node: None } => (
+            format!("the path through {}", entrance(name)),
+            format!("fails for {what} in {databases}"),
+        ),
+        Place::Account(name) => {
+            (format!("the ordinary account at {}", entrance(name)), format!("fails for {what}"))
+        }
+        Place::Exchanger => ("the mail exchanger".to_owned(), "does not deliver".to_owned()),
+        Place::Configuration(name) => {
+            (entrance(name), format!("does not accept the probes of {what}"))
+        }
+    };
+    let clause = format!("{subject} {rest}");
+    (subject, clause)
+}
+
+/// A clause on a budget that burns too fast.
+pub fn describe_burn(budget: &Budget, objective: Objective) -> Option<(String, String)> {
+    let burn = budget.burn?;
+    let subject = match &budget.group {
+        Some(group) => format!("{} in the group {group}", budget.component.words()),
+        None => budget.component.words().to_owned(),
+    };
+    let clause = format!(
+        "{subject} has spent its error budget {:.0} times as fast as the objective of {} allows, over the \
+         last {}; {} of the budget is left",
+        burn.rate,
+        percent(objective.ratio, 6),
+        words::span(burn.rule.long * 1_000),
+        percent(budget.left.unwrap_or(0.0).max(0.0), 0),
+    );
+    Some((subject, clause))
+}
+
+pub fn send_report(signals: &Signals, report: &Report) {
+    let finding = |fault: &Fault| {
+        let (subject, clause) = describe(report, fault);
+        let database_id = match &fault.place {
+            Place::Database(name) => report.database(name).map_or(0, |it| it.id),
+            _ => 0,
+        };
+        let message = format!("{clause} ({})", fault.cause);
+        Finding { subject, database_id, message, since_ms: fault.since * 1_000 }
+    };
+    let is_setting = |fault: &&Fault| matches!(fault.place, Place::Configuration(_));
+    signals.set(
+        Code::ProbeFailing,
+        report.faults.iter().filter(|it| !is_setting(it)).map(finding).collect(),
+    );
+    signals.set(
+        Code::ProbeMisconfigured,
+        report.faults.iter().filter(is_setting).map(finding).collect(),
+    );
+    let entrances = report.entrances.iter().map(|it| ProbeResult {
+        gateway: it.entrance.name.clone(),
+        site: it.entrance.site.clone().unwrap_or_default(),
+        ..result(report, it.states)
+    });
+    let database = |it: &DatabaseReport, states| ProbeResult {
+        database_id: it.id,
+        success_age_ms: it.success_age_ms,
+        ..result(report, states)
+    };
+    // A canary that fails affects no user, so it must not turn the verdict into an outage.
+    let harmless = |state: State| if state.is_failing() { State::Unmeasured } else { state };
+    let canaries =
+        report.canaries.iter().map(|it| database(it, Components(it.states.0.map(harmless))));
+    let databases = canaries.chain(report.databases.iter().map(|it| database(it, it.states)));
+    signals.set_probes(entrances.chain(databases).collect());
+}
+
+fn result(report: &Report, states: Components<State>) -> ProbeResult {
+    let state = |component| match states[component] {
+        State::Unmeasured => ProbeState::Unspecified,
+        State::Good => ProbeState::Good,
+        State::Failing { .. } => ProbeState::Failing,
+    };
+    ProbeResult {
+        receiving: state(Component::Receiving).into(),
+        reading: state(Component::Reading).into(),
+        failing_ms: match State::worst(Component::ESSENTIAL.map(|component| states[component])) {
+            State::Failing { since } => report.at.saturating_sub(since).max(1) * 1_000,
+            State::Good | State::Unmeasured => 0,
+        },
+        ..ProbeResult::default()
+    }
+}
+
+pub fn send_budgets(signals: &Signals, budgets: &[Budget], objective: Objective) {
+    let burning = budgets.iter().filter_map(|budget| describe_burn(budget, objective));
+    let finding = |(subject, message)| Finding { subject, message, ..Finding::default() };
+    signals.set(Code::SloBurning, burning.map(finding).collect());
+}

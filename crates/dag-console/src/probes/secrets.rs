@@ -1,0 +1,95 @@
+//! The passwords of probes, and the CAs that they trust.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Context as _, anyhow};
+use server_tls::pem;
+use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use super::Settings;
+
+const PASSWORD_BYTES_MAX: usize = 1_024;
+
+pub struct Secrets {
+    pub passwords: Passwords,
+    /// One for each entrance. Gateways may share a name, but they do not share their TLS sessions.
+    pub tls: Vec<Arc<ClientConfig>>,
+    pub loaded: Instant,
+}
+
+#[derive(PartialEq, Eq)]
+pub struct Passwords {
+    pub probe: String,
+    pub account: Option<String>,
+}
+
+impl Secrets {
+    /// None if the console does not probe.
+    pub fn load(console: &crate::settings::Settings) -> anyhow::Result<Option<Self>> {
+        let Some(settings) = &console.probes else { return Ok(None) };
+        let passwords = Passwords::load(settings)?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let own = console.tls.iter().map(|tls| ("tls.authority", &tls.authority));
+        for (key, path) in own.chain(settings.authority.iter().map(|it| ("probes.authority", it))) {
+            let (_, chain) = pem::load(key, path, pem::chain).map_err(|why| anyhow!(why))?;
+            chain.into_iter().try_for_each(|it| roots.add(it)).context(key)?;
+        }
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let with_own_sessions = |_| {
+            let mut config = config.clone();
+            config.resumption = Resumption::default();
+            Arc::new(config)
+        };
+        let tls = settings.endpoints.iter().map(with_own_sessions).collect();
+        Ok(Some(Self { passwords, tls, loaded: Instant::now() }))
+    }
+}
+
+impl Passwords {
+    pub fn load(settings: &Settings) -> anyhow::Result<Self> {
+        let account = settings.account_password_file.as_deref();
+        Ok(Self {
+            probe: password("probes.password_file", &settings.password_file)?,
+            account: account.map(|it| password("probes.account_password_file", it)).transpose()?,
+        })
+    }
+}
+
+fn password(key: &str, path: &Path) -> anyhow::Result<String> {
+    let parse = |bytes: &[u8]| {
+        let text = str::from_utf8(bytes).map_err(|_| "is not UTF-8 text")?.trim();
+        if text.is_empty() || text.len() > PASSWORD_BYTES_MAX || text.contains(char::is_control) {
+            return Err(format!(
+                "must hold one password of up to {PASSWORD_BYTES_MAX} bytes on one line"
+            ));
+        }
+        Ok(text.to_owned())
+    };
+    pem::load(key, path, parse).map(|(_, password)| password).map_err(|why| anyhow!(why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_read_as_editors_save_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            password("key", file.path()).ok()
+        };
+        assert_eq!(read("\u{feff} pass wörd \r\n\r\n".as_bytes()).as_deref(), Some("pass wörd"));
+        for wrong in [&b"\n"[..], b"one\ntwo\n", b"\xff\xfep\0", &[b'x'; 2_000]] {
+            assert_eq!(read(wrong), None);
+        }
+    }
+}
