@@ -12,11 +12,13 @@
 //! | `settings` | maxima, blocks, balancing, limits, operations that never end |
 //! | `backups` | whether there is one, its lock, its drills |
 //! | `callers` | what front ends call |
+//! | [`drift`] | differences between machines that should be alike |
 //! | `nodes` | what nodes said of themselves: versions, listeners, clocks, disks |
 
 mod backups;
 mod callers;
 mod databases;
+pub mod drift;
 mod layout;
 mod nodes;
 mod settings;
@@ -28,7 +30,7 @@ use dag_types::{DatabaseId, NodeId};
 
 use crate::control::{ControlState, DatabaseRecord, NodeRecord};
 use crate::report::Reports;
-pub use callers::lint_callers;
+pub use callers::{lint_callers, unreported_front_ends};
 
 /// What was found. Names are stable; the order is that of weight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,6 +60,14 @@ pub enum Code {
     NoBackup,
     BackupNotLocked,
     BackupNotDrilled,
+    HookMissing,
+    UsersDiffer,
+    CertificatesDiffer,
+    SiteTooSmall,
+    HooksDiffer,
+    SettingsDiffer,
+    SystemDiffers,
+    RehearsalOld,
     BalancingOff,
     ShortMoveBlock,
     QueueLimitHigh,
@@ -68,6 +78,7 @@ pub enum Code {
     VersionsDiffer,
     InsecureListener,
     NodeNotHeard,
+    DriftUnknown,
     FrontEndOversteps,
 }
 
@@ -84,7 +95,7 @@ impl Code {
 }
 
 /// Every code, its name, and what follows from it. `docs/lint.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 35] = [
+pub const CODES: [(Code, &str, &str); 44] = [
     (
         Code::FewControlVoters,
         "FEW_CONTROL_VOTERS",
@@ -185,6 +196,42 @@ pub const CODES: [(Code, &str, &str); 35] = [
         "a lost key or a corrupt repository would only be noticed when a restore is needed",
     ),
     (
+        Code::HookMissing,
+        "HOOK_MISSING",
+        "the hook fails whenever such a node leads the control group",
+    ),
+    (
+        Code::UsersDiffer,
+        "USERS_DIFFER",
+        "after a failover, some users cannot log in, or an old password works again",
+    ),
+    (
+        Code::CertificatesDiffer,
+        "CERTIFICATES_DIFFER",
+        "a connection that one machine accepts may fail on another",
+    ),
+    (
+        Code::SiteTooSmall,
+        "SITE_TOO_SMALL",
+        "that site may be unable to carry the whole load after a failover",
+    ),
+    (
+        Code::HooksDiffer,
+        "HOOKS_DIFFER",
+        "what the hook does depends on which node leads the control group",
+    ),
+    (Code::SettingsDiffer, "SETTINGS_DIFFER", "the service behaves differently after a failover"),
+    (
+        Code::SystemDiffers,
+        "SYSTEM_DIFFERS",
+        "a failover moves the service to software on which it has not been running",
+    ),
+    (
+        Code::RehearsalOld,
+        "REHEARSAL_OLD",
+        "a fault in that site would only be noticed when the site is needed",
+    ),
+    (
         Code::BalancingOff,
         "BALANCING_OFF",
         "after a failover, databases stay where they are until an operator moves them",
@@ -221,6 +268,11 @@ pub const CODES: [(Code, &str, &str); 35] = [
         Code::NodeNotHeard,
         "NODE_NOT_HEARD",
         "its version, listeners, clock and disk were not checked",
+    ),
+    (
+        Code::DriftUnknown,
+        "DRIFT_UNKNOWN",
+        "it may differ from the other machines without being noticed",
     ),
     (
         Code::FrontEndOversteps,

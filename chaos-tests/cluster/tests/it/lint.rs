@@ -35,7 +35,11 @@ fn expect(cluster: &ScratchCluster, options: &[&str], wanted: &[&str]) -> anyhow
 /// Waits until every node has told of itself.
 async fn all_heard(cluster: &ScratchCluster) -> anyhow::Result<()> {
     for _ in 0..100 {
-        if !codes(cluster, &[])?.0.iter().any(|code| code == "NODE_NOT_HEARD") {
+        if !codes(cluster, &[])?
+            .0
+            .iter()
+            .any(|code| code == "NODE_NOT_HEARD" || code == "DRIFT_UNKNOWN")
+        {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

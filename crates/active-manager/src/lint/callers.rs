@@ -1,4 +1,4 @@
-//! Front ends that call what no front end needs.
+//! Front ends that call what no front end needs, or that send no inventory.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -35,6 +35,26 @@ pub fn lint_callers(grants: &BTreeMap<Name, Grant>, callers: &[CallerReport]) ->
                 .into(),
     };
     called.into_iter().map(finding).collect()
+}
+
+/// The front ends that are connected and have never sent an inventory. They may be gateways of an earlier release or
+/// other programs, so the finding is informational.
+pub fn unreported_front_ends(callers: &[CallerReport]) -> Option<Finding> {
+    let has_reported = |it: &&CallerReport| it.methods.iter().any(|it| it.0 == "ReportFrontEnd");
+    let name = |caller: &CallerReport| format!("{} at {}", caller.name, caller.address);
+    let reported: BTreeSet<_> = callers.iter().filter(has_reported).map(name).collect();
+    let connected = callers.iter().filter(|it| it.is_front_end && !it.is_node && it.idle.0 == 0);
+    let others: BTreeSet<_> = connected.map(name).filter(|it| !reported.contains(it)).collect();
+    (!others.is_empty()).then(|| Finding {
+        code: Code::DriftUnknown,
+        subject: "front ends".into(),
+        node: None,
+        database: None,
+        found: format!("no inventory has arrived from {}", Vec::from_iter(others).join(", ")),
+        advice: "upgrade those that are gateways of an earlier release; other programs are not \
+                 compared"
+            .into(),
+    })
 }
 
 #[cfg(test)]

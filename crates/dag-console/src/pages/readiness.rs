@@ -1,13 +1,14 @@
-//! What would go wrong in the next failure: weaknesses of the layout, the backups and their drills.
+//! What would go wrong in the next failure: weaknesses of the layout, drift, the backups and their drills.
 
 use askama::Template;
-use dag_api::admin::v1::LintFinding;
+use dag_api::admin::v1::{ComparedMachine, DifferenceState, DriftReport, LintFinding};
 
 use super::backups::{self, Backup};
 use super::dag::Dag;
+use super::rehearsals::Rehearsals;
 use crate::layout::{Fragments, Frame, Icon, Mark, words};
 use crate::watch::{Lint, Snapshot};
-use crate::web::{Markup, Outcome, Visit};
+use crate::web::{Markup, Outcome, Visit, printable};
 
 /// Of the findings with one code, this many are listed.
 const LISTED: usize = 10;
@@ -21,9 +22,12 @@ struct Readiness {
     source: String,
     failure: Option<Markup>,
     weaknesses: Vec<Weakness>,
+    /// None if no node has compared the machines.
+    drift: Option<Drift>,
     /// None while the state of the DAG is not known.
     backups: Option<Vec<Backup>>,
     backups_age: String,
+    rehearsals: Markup,
 }
 
 /// The findings with one code.
@@ -35,22 +39,48 @@ struct Weakness {
     found: Markup,
     why: Markup,
     advice: Markup,
+    /// The id for `dagctl lint accept`; empty if there is none.
+    difference: String,
     /// The further subjects, with what was found.
     others: Vec<Markup>,
     other_count: usize,
 }
 
+/// The comparison of the machines, apart from its findings.
+struct Drift {
+    machines: Vec<Machine>,
+    has_gateways: bool,
+    /// The differences that are within their grace time, and the acceptances.
+    notes: Vec<Note>,
+    unlisted_notes: usize,
+}
+
+struct Machine {
+    name: String,
+    kind: String,
+    program: String,
+    inventory: Mark,
+}
+
+struct Note {
+    icon: Icon,
+    found: String,
+    state: String,
+    code: String,
+    id: String,
+}
+
 pub async fn page(visit: Visit) -> Outcome {
     let watch = &visit.console.watch;
-    let page = |frame, snapshot: &Snapshot| Ok(Readiness::of(frame, snapshot, &watch.lint()));
+    let page = |frame, snapshot: &Snapshot| Ok(Readiness::of(frame, snapshot, &watch.lint())?);
     Fragments::serve(&visit, |_| "Readiness".to_owned(), page).await
 }
 
 impl Readiness {
-    fn of(frame: Frame, snapshot: &Snapshot, lint: &Lint) -> Self {
+    fn of(frame: Frame, snapshot: &Snapshot, lint: &Lint) -> askama::Result<Self> {
         let dag = Dag::of(snapshot);
         let mut by_code: Vec<Vec<&LintFinding>> = Vec::new();
-        for finding in lint.findings.iter() {
+        for finding in lint.findings.iter().filter(|it| it.accepted_until_ms == 0) {
             let is_alike = |it: &&mut Vec<&LintFinding>| {
                 (&it[0].code, it[0].informational) == (&finding.code, finding.informational)
             };
@@ -72,15 +102,17 @@ impl Readiness {
             }
             None => "No node has checked the DAG since this console started".to_owned(),
         };
-        Self {
+        Ok(Self {
             frame,
             state,
             source,
             failure: lint.failure.as_deref().filter(|_| snapshot.is_live()).map(words::prose),
             weaknesses: by_code.iter().map(|it| Weakness::of(dag.as_ref(), it)).collect(),
+            drift: lint.drift.as_deref().map(|it| Drift::of(it, lint, snapshot)),
             backups: dag.as_ref().map(backups::of),
+            rehearsals: Markup::of(&Rehearsals::of(snapshot))?,
             backups_age: dag.map(|dag| format!("Reported {}", dag.ago(0))).unwrap_or_default(),
-        }
+        })
     }
 }
 
@@ -98,15 +130,59 @@ impl Weakness {
             icon,
             kind,
             code: first.code.clone(),
-            subject: crate::web::printable(&first.subject),
+            subject: printable(&first.subject),
             found: words::prose(&first.found),
             why: sentence(&first.why),
             advice: match first.advice.starts_with("`dagctl ") {
                 true => sentence(&format!("Run {}", first.advice)),
                 false => sentence(&first.advice),
             },
+            difference: printable(&first.difference_id),
             others: alike[1..].iter().take(LISTED).map(other).collect(),
             other_count: alike.len() - 1,
+        }
+    }
+}
+
+impl Drift {
+    fn of(report: &DriftReport, lint: &Lint, snapshot: &Snapshot) -> Self {
+        let checked_ms = lint.source.as_ref().map_or(0, |(_, at)| at.elapsed().as_millis() as u64);
+        let is_current = lint.failure.is_none() && snapshot.is_live();
+        let machine = |it: &ComparedMachine| Machine {
+            name: printable(&it.name),
+            kind: printable([&*it.kind, &it.group].join(", ").trim_end_matches(", ")),
+            program: printable(&it.program),
+            inventory: match it.age_ms.map(|ms| words::ago(ms.saturating_add(checked_ms))) {
+                None => Icon::UNKNOWN.with("Never"),
+                Some(ago) if it.unknown || !is_current => Icon::UNKNOWN.with(ago),
+                Some(ago) => Icon::OK.with(ago),
+            },
+        };
+        let pending = report.differences.iter().filter(|it| it.state() == DifferenceState::Pending);
+        let pending = pending.map(|it| Note {
+            icon: Icon::CLOCK,
+            found: printable(format!("{}: {}", it.subject, it.found)),
+            state: format!("It becomes a weakness in {}.", words::span(it.due_in_ms)),
+            code: printable(&it.code),
+            id: printable(&it.id),
+        });
+        let in_effect = report.acceptances.iter().filter(|it| it.matches && !it.expired);
+        let accepted = in_effect.map(|it| {
+            let until = words::format(it.until_ms, "%Y-%m-%d %H:%M UTC");
+            Note {
+                icon: Icon::INFO,
+                found: printable(&it.description),
+                state: printable(format!("Accepted by {} until {until}. {}", it.who, it.reason)),
+                code: printable(&it.code),
+                id: printable(&it.id),
+            }
+        });
+        let mut notes = pending.chain(accepted);
+        Self {
+            machines: report.machines.iter().map(machine).collect(),
+            has_gateways: report.machines.iter().any(|it| it.kind == "gateway"),
+            notes: notes.by_ref().take(3 * LISTED).collect(),
+            unlisted_notes: notes.count(),
         }
     }
 }
@@ -115,7 +191,9 @@ impl Weakness {
 mod tests {
     use std::time::Instant;
 
-    use dag_api::admin::v1::{BackupDrill, BackupProgress, BackupStatus};
+    use dag_api::admin::v1::{
+        AcceptedDifference, BackupDrill, BackupProgress, BackupStatus, Difference,
+    };
 
     use super::*;
     use crate::watch::sample::{self, text};
@@ -123,9 +201,46 @@ mod tests {
     #[test]
     fn a_dag_that_was_not_checked_is_not_called_ready() {
         let snapshot = sample::snapshot(vec![sample::healthy(3, 1)]);
-        let page = text(&Readiness::of(Frame::default(), &snapshot, &Lint::default()));
+        let page = text(&Readiness::of(Frame::default(), &snapshot, &Lint::default()).unwrap());
         assert!(page.contains("Not checked") && !page.contains("No weakness"), "{page}");
         assert!(page.contains("No backup agent has reported"), "{page}");
+        assert!(page.contains("Not compared") && !page.contains("section"), "{page}");
+    }
+
+    #[test]
+    fn accepted_and_pending_differences_are_listed_but_are_no_weakness() {
+        let accepted =
+            LintFinding { informational: true, accepted_until_ms: 1, ..Default::default() };
+        let drift = DriftReport {
+            machines: vec![ComparedMachine { name: "<b>b1".into(), ..Default::default() }],
+            differences: vec![Difference {
+                found: "kernel: 6.1 on a1".into(),
+                state: DifferenceState::Pending.into(),
+                due_in_ms: 600_000,
+                ..Default::default()
+            }],
+            acceptances: vec![AcceptedDifference {
+                who: "ann".into(),
+                until_ms: 86_400_000,
+                matches: true,
+                ..Default::default()
+            }],
+        };
+        let lint = Lint {
+            findings: [accepted].into(),
+            source: Some(("a1".to_owned(), Instant::now())),
+            drift: Some(drift.into()),
+            ..Lint::default()
+        };
+        let snapshot = sample::snapshot(vec![sample::healthy(3, 1)]);
+        let page = Readiness::of(Frame::default(), &snapshot, &lint).unwrap();
+        assert!(!page.render().unwrap().contains("<b>b1"));
+        let page = text(&page);
+        for wanted in
+            ["No weakness", "Never", "weakness in 10 min", "by ann until 1970-01-02", "No gateway"]
+        {
+            assert!(page.contains(wanted), "{wanted}: {page}");
+        }
     }
 
     #[test]
@@ -136,7 +251,7 @@ mod tests {
             ..Default::default()
         };
         let source = Some(("b1".to_owned(), Instant::now()));
-        let lint = Lint { findings: (1..=500).map(finding).collect(), source, failure: None };
+        let lint = Lint { findings: (1..=500).map(finding).collect(), source, ..Lint::default() };
         let mut status = sample::healthy(3, 1);
         status.backups.push(BackupStatus {
             progress: Some(BackupProgress { location: "s3://<b>".into(), ..Default::default() }),
@@ -145,7 +260,7 @@ mod tests {
             drill_age_ms: 3 * 86_400_000,
             ..Default::default()
         });
-        let page = Readiness::of(Frame::default(), &sample::snapshot(vec![status]), &lint);
+        let page = Readiness::of(Frame::default(), &sample::snapshot(vec![status]), &lint).unwrap();
         assert!(!page.render().unwrap().contains("s3://<b>"));
         let page = text(&page);
         for wanted in ["1 weakness", "499 more", "3 min old", "Failed 3 days ago", "key is missing"]

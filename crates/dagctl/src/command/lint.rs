@@ -1,8 +1,13 @@
 //! `dagctl lint`: what is wrong with layout and settings while everything still works.
 
-use dag_api::admin::v1::{LintDagRequest, LintFinding};
+mod change;
+mod drift;
+
+use dag_admin::time::time;
+use dag_api::admin::v1::{DriftReport, LintDagRequest, LintFinding};
 use serde::Serialize;
 
+use self::drift::Drift;
 use crate::admin::{Admin, Client};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -12,10 +17,24 @@ use crate::output::{Form, span};
 /// What is judged as a choice.
 #[derive(Debug, clap::Args)]
 pub struct LintArgs {
+    #[command(subcommand)]
+    command: Option<LintCommand>,
     /// Accept findings with this code: they are shown, but do not affect the exit code. Can be
     /// repeated
     #[arg(long, value_name = "CODE")]
     allow: Vec<String>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum LintCommand {
+    /// List the compared nodes and gateways, all their differences, and the accepted ones
+    Drift,
+    /// Accept one exact difference between machines until a date
+    Accept(change::AcceptArgs),
+    /// Revoke the acceptance of a difference
+    Revoke(change::RevokeArgs),
+    /// Stop comparing a gateway that is no longer used
+    Forget(change::ForgetArgs),
 }
 
 /// The whole answer.
@@ -24,6 +43,8 @@ struct Shown {
     answered_by: String,
     age_ms: Option<u64>,
     findings: Vec<FindingLine>,
+    /// Null if the node runs a release that does not compare machines.
+    drift: Option<Drift>,
 }
 
 /// One finding.
@@ -35,19 +56,53 @@ struct FindingLine {
     why: String,
     advice: String,
     allowed: bool,
+    /// The id for `dagctl lint accept`.
+    difference: Option<String>,
+    accepted_until: Option<String>,
+}
+
+/// Runs `dagctl lint` or one of its subcommands.
+pub async fn run(args: LintArgs, admin: &Admin, form: Form) -> Result {
+    match args.command {
+        None => check(&args.allow, admin, form).await,
+        Some(_) if !args.allow.is_empty() => {
+            Err(Failure::new(Exit::Usage, "--allow applies only to `dagctl lint` itself."))
+        }
+        Some(LintCommand::Drift) => form.print(&Drift::from(report(admin).await?), Drift::page),
+        Some(LintCommand::Accept(args)) => change::accept(args, admin, form).await,
+        Some(LintCommand::Revoke(args)) => {
+            change::revoke(args, &report(admin).await?, admin, form).await
+        }
+        Some(LintCommand::Forget(args)) => {
+            change::forget(args, &report(admin).await?, admin, form).await
+        }
+    }
+}
+
+/// Asks the node that knows the DAG best.
+async fn report(admin: &Admin) -> Result<DriftReport> {
+    admin.get_status().await?;
+    let what = "Cannot compare the machines.";
+    let answer = admin.ask(what, &LintDagRequest {}, Client::lint_dag).await?;
+    answer.drift.ok_or_else(|| {
+        Failure::new(Exit::Failed, what)
+            .why("The node that responded runs an earlier release; upgrade the nodes first.")
+            .next("dagctl dag version")
+    })
 }
 
 /// Shows the findings; ends with code 3 where one is not allowed.
-pub async fn run(args: &LintArgs, admin: &Admin, form: Form) -> Result {
+async fn check(allow: &[String], admin: &Admin, form: Form) -> Result {
     let names = Names::of(&admin.get_status().await?);
     let answer = admin.ask("Cannot check the DAG.", &LintDagRequest {}, Client::lint_dag).await?;
-    for allowed in &args.allow {
+    for allowed in allow {
         check_code(allowed, &answer.codes)?;
     }
     let shown = Shown {
         answered_by: names.name(answer.node_id),
         age_ms: answer.age.as_ref().map(|age| age.age_ms),
-        findings: answer.findings.into_iter().map(|found| line(found, &args.allow)).collect(),
+        findings: answer.findings.into_iter().map(|found| line(found, allow)).collect(),
+        drift: answer.drift.map(Drift::from),
     };
     form.print(&shown, show)?;
     let count = shown.findings.iter().filter(|finding| !finding.allowed).count();
@@ -72,9 +127,21 @@ fn check_code(allowed: &str, known: &[String]) -> Result {
 }
 
 fn line(found: LintFinding, allow: &[String]) -> FindingLine {
-    let LintFinding { code, subject, found, why, advice, informational, .. } = found;
+    let LintFinding {
+        code,
+        subject,
+        found,
+        why,
+        advice,
+        informational,
+        difference_id,
+        accepted_until_ms,
+        ..
+    } = found;
     let allowed = informational || allow.iter().any(|allowed| allowed.eq_ignore_ascii_case(&code));
-    FindingLine { code, subject, found, why, advice, allowed }
+    let difference = Some(difference_id).filter(|id| !id.is_empty());
+    let accepted_until = time(accepted_until_ms);
+    FindingLine { code, subject, found, why, advice, allowed, difference, accepted_until }
 }
 
 fn show(shown: &Shown) -> String {
@@ -85,10 +152,23 @@ fn show(shown: &Shown) -> String {
         1 => "1 finding".into(),
         count => format!("{count} findings"),
     });
-    for FindingLine { code, subject, found, why, advice, allowed } in &shown.findings {
-        let mark = if *allowed { " (allowed)" } else { "" };
+    for finding in &shown.findings {
+        let FindingLine { code, subject, found, why, advice, allowed, .. } = finding;
+        let mark = match &finding.accepted_until {
+            Some(until) => format!(" (accepted until {until})"),
+            None if *allowed => " (allowed)".to_owned(),
+            None => String::new(),
+        };
         text.push_str(&format!("\n\n{code}{mark}  {subject}: {found}\n  why: {why}"));
         text.push_str(&format!("\n  do:  {advice}"));
+        if let Some(id) = finding.difference.as_ref().filter(|_| !allowed) {
+            text.push_str(&format!("\n  or:  `dagctl lint accept {id} --until DATE`"));
+        }
+    }
+    let unsupported =
+        || Some("This node's release does not compare nodes and gateways.".to_owned());
+    if let Some(note) = shown.drift.as_ref().map_or_else(unsupported, Drift::pending_note) {
+        text.push_str(&format!("\n\n{note}"));
     }
     text
 }
@@ -117,7 +197,8 @@ mod tests {
             ..LintFinding::default()
         };
         let findings = vec![line(found.clone(), &[]), line(found, &["even_voters".into()])];
-        let text = show(&Shown { answered_by: "n1".into(), age_ms: Some(5), findings });
+        let text =
+            show(&Shown { answered_by: "n1".into(), age_ms: Some(5), findings, drift: None });
         for part in ["2 findings", "EVEN_VOTERS  DB1: 2 voters", "EVEN_VOTERS (allowed)", "do:"] {
             assert!(text.contains(part), "{text}");
         }

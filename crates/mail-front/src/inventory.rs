@@ -1,0 +1,191 @@
+//! Reports this gateway's version, configuration, system, certificates and users to the nodes, so that drift is found.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use dag_api::mailbox::v1::ReportFrontEndRequest;
+use dag_api::mailbox::v1::front_end_service_client::FrontEndServiceClient;
+use dag_client::Tls;
+use futures::future::join_all;
+use machine_inventory::{Inventory, InventoryItem, NOT_SET, System};
+use server_tls::pem;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Endpoint;
+
+use crate::auth::Census;
+use crate::gateway::Gateway;
+use crate::settings::{Auth, Drift, Imap, Listen, Lmtp, NodesTls, ProxyProtocol, Settings};
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Reports until the process ends. Mail never waits for it.
+pub async fn report(gateway: Arc<Gateway>) {
+    let Settings { drift, nodes, .. } = &gateway.settings;
+    let heading = ReportFrontEndRequest {
+        name: drift.name.clone().unwrap_or_else(|| default_name(&gateway.settings.listen)),
+        group: drift.group.clone().unwrap_or_default(),
+        instance: uuid::Uuid::new_v4().as_u64_pair().1,
+        interval_ms: drift.interval.0.as_millis() as u64,
+        items: Vec::new(),
+    };
+    let mut surveyor = Surveyor {
+        system: System::new(&drift.system_root, &drift.packages),
+        census: Census::default(),
+        gateway: gateway.clone(),
+    };
+    let mut had_failed = false;
+    loop {
+        let taking = spawn_blocking(move || (surveyor.take(), surveyor.tls(), surveyor));
+        let Ok((items, tls, returned)) = taking.await else { return };
+        surveyor = returned;
+        let request = ReportFrontEndRequest { items, ..heading.clone() };
+        let sending = nodes.iter().map(|node| async {
+            let tls = tls.as_ref().map_err(|error| anyhow!("{error:#}"))?;
+            timeout(PATIENCE, send(node, tls.as_ref(), request.clone())).await?
+        });
+        let results: Vec<anyhow::Result<()>> = join_all(sending).await;
+        // One node is enough, because the nodes pass it on.
+        let has_failed = results.iter().all(Result::is_err);
+        if let Some(Err(error)) = results.first().filter(|_| has_failed && !had_failed) {
+            let error = format!("{error:#}");
+            tracing::info!(error, "no node has accepted this gateway's inventory; retrying");
+        }
+        had_failed = has_failed;
+        sleep(drift.interval.0).await;
+    }
+}
+
+/// Each report has a connection of its own, which therefore uses the current certificate.
+async fn send(node: &str, tls: Option<&Tls>, request: ReportFrontEndRequest) -> anyhow::Result<()> {
+    let mut endpoint = Endpoint::from_shared(crate::gateway::node_url(node, tls.is_some()))?;
+    if let Some(tls) = tls {
+        endpoint = tls.secure(endpoint).map_err(|problem| anyhow!(problem))?;
+    }
+    let channel = endpoint.connect().await.with_context(|| node.to_owned())?;
+    let response = FrontEndServiceClient::new(channel).report_front_end(request).await;
+    response.map(drop).map_err(|status| anyhow!("{node}: {}", status.message()))
+}
+
+/// The setting `hostname` is often the same on all gateways, and one machine may run several.
+fn default_name(listen: &Listen) -> String {
+    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let name = match listen.lmtp.or(listen.imaps).or(listen.imap).or(listen.reading_room) {
+        Some(address) if address.ip().is_unspecified() => format!("{machine}:{}", address.port()),
+        Some(address) => format!("{machine}/{address}"),
+        None => machine,
+    };
+    name.chars().filter(|letter| Drift::is_name_character(*letter)).collect()
+}
+
+struct Surveyor {
+    gateway: Arc<Gateway>,
+    system: System,
+    census: Census,
+}
+
+impl Surveyor {
+    fn take(&mut self) -> Vec<InventoryItem> {
+        let Gateway { settings, authenticator, certificate, .. } = &*self.gateway;
+        let mut inventory =
+            Inventory::of_program(env!("CARGO_PKG_VERSION"), env!("HOLDFAST_COMMIT"));
+        add_settings(&mut inventory, settings);
+        inventory.system(&self.system);
+        self.census.take(authenticator, &mut inventory);
+        if let Some(certificate) = certificate {
+            inventory.host_names("host names of tls.certificate", &certificate.leaf());
+            inventory.expiry("tls.certificate", certificate.expiry());
+        }
+        if let Some(files) = &settings.nodes_tls {
+            add_nodes_tls(&mut inventory, files);
+        }
+        inventory.into_items()
+    }
+
+    fn tls(&self) -> anyhow::Result<Option<Tls>> {
+        let read = |it: &NodesTls| Tls::read(&it.authority, Some((&it.certificate, &it.key)));
+        Ok(self.gateway.settings.nodes_tls.as_ref().map(read).transpose()?)
+    }
+}
+
+fn add_nodes_tls(inventory: &mut Inventory, files: &NodesTls) {
+    const CAUSE: &str = "the file cannot be read, or holds no certificate";
+    let key = "nodes_tls.authority";
+    match pem::load(key, &files.authority, pem::chain) {
+        Ok((text, _)) => inventory.authorities(key, &text),
+        Err(_) => inventory.unreadable_certificate(key, CAUSE),
+    }
+    let key = "nodes_tls.certificate";
+    match pem::load(key, &files.certificate, |text| pem::expiry(&pem::chain(text)?[0])) {
+        Ok((_, expiry)) => inventory.expiry(key, expiry),
+        Err(_) => inventory.unreadable_certificate(key, CAUSE),
+    }
+}
+
+/// Every field is named, so that a new setting cannot be forgotten here.
+fn add_settings(inventory: &mut Inventory, settings: &Settings) {
+    let Settings {
+        hostname: _,
+        nodes,
+        log_level,
+        patience_seconds,
+        insecure,
+        listen: Listen { lmtp: lmtp_address, imap: imap_address, imaps, reading_room, web },
+        tls,
+        nodes_tls,
+        proxy_protocol: ProxyProtocol { from, listeners },
+        auth,
+        imap: Imap { create_mailboxes, connections_per_user, proxies },
+        lmtp: Lmtp { senders, create_mailboxes_in, delimiters, spam_fields },
+        drift: Drift { interval, name: _, group: _, packages: _, system_root: _ },
+    } = settings;
+    for (key, is_set) in [
+        ("listen.lmtp", lmtp_address.is_some()),
+        ("listen.imap", imap_address.is_some()),
+        ("listen.imaps", imaps.is_some()),
+        ("listen.reading_room", reading_room.is_some()),
+        ("listen.web", web.is_some()),
+        ("tls", tls.is_some()),
+        ("nodes_tls", nodes_tls.is_some()),
+        ("proxy_protocol.from", !from.is_empty()),
+        ("imap.proxies", !proxies.is_empty()),
+        ("lmtp.senders", !senders.is_empty()),
+    ] {
+        inventory.presence(key, is_set);
+    }
+    inventory.setting("nodes", format_args!("{} listed", nodes.len()));
+    inventory.setting("log_level", log_level);
+    inventory.setting("patience_seconds", patience_seconds.as_secs_f64());
+    inventory.setting("insecure", insecure);
+    inventory.setting("drift.interval", interval);
+    inventory.set("proxy_protocol.listeners", listeners.iter().map(|it| it.name()));
+    inventory.setting("imap.create_mailboxes", create_mailboxes);
+    inventory.setting("imap.connections_per_user", connections_per_user);
+    inventory
+        .set("lmtp.create_mailboxes_in", create_mailboxes_in.iter().map(|it| it.to_lowercase()));
+    inventory.set("lmtp.delimiters", delimiters.chars());
+    inventory.set("lmtp.spam_fields", spam_fields.iter().map(|it| it.to_lowercase()));
+    add_auth(inventory, auth);
+}
+
+fn add_auth(inventory: &mut Inventory, auth: &Auth) {
+    let Auth {
+        passwd_file,
+        dovecot_socket,
+        dovecot_recheck_seconds,
+        master_file,
+        probe_password_file,
+        domain,
+        ignored_fields,
+        common_password: _,
+    } = auth;
+    inventory.presence("auth.passwd_file", passwd_file.is_some());
+    inventory.presence("auth.dovecot_socket", dovecot_socket.is_some());
+    inventory.presence("auth.master_file", master_file.is_some());
+    inventory.presence("auth.probe_password_file", probe_password_file.is_some());
+    inventory.setting("auth.dovecot_recheck_seconds", dovecot_recheck_seconds.as_secs_f64());
+    let domain = domain.as_ref().map_or_else(|| NOT_SET.into(), |it| it.to_lowercase());
+    inventory.setting("auth.domain", domain);
+    inventory.set("auth.ignored_fields", ignored_fields);
+}
