@@ -135,7 +135,9 @@ async fn users_are_counted(front: &Front) -> anyhow::Result<()> {
     let traffic = ["deliveries 16", "expunged 16", "deliveries 17"].map(|it| counted.get(it));
     ensure!(traffic == [Some(&4), Some(&3), None], "{counted:?}");
 
-    let mut directory = admin(cluster, &ask::active(cluster, "directory")?).await?;
+    // Any node responds from its own copy of the directory.
+    ask::expect_equal(cluster, "directory", 2)?;
+    let mut directory = admin(cluster, "n2").await?;
     let page = directory.list_domains(api::ListDomainsRequest::default()).await?.into_inner();
     let domains = page.domains.iter().map(|it| (&*it.domain, it.database_id, it.mailboxes));
     let expected = [("example.org", DB1.0, 2), ("xn--bcher-kva.example", DB1.0, 1)];

@@ -71,7 +71,9 @@ impl MailboxServer {
             for traced in &found {
                 for place in &traced.record.places {
                     let mut event = event(traced, place);
-                    add_present_state(view, place, &mut event)?;
+                    if !filter.deliveries_only {
+                        add_present_state(view, place, &mut event)?;
+                    }
                     events.push(event);
                 }
             }
