@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use crate::best_copy::{BestCopy, Objection, objections, select_best_copy};
 use crate::check::{Check, SKIPPABLE};
-use crate::control::{ControlState, DatabaseRecord};
+use crate::control::{ControlState, DatabaseRecord, move_object};
 use crate::placement::{self, Wish};
 use crate::report::Reports;
 use crate::seed::none_joins;
@@ -91,6 +91,24 @@ pub struct MoveDecision {
     pub selection: Option<BestCopy>,
     /// Present where nothing forbids it.
     pub plan: Option<MovePlan>,
+}
+
+impl MoveDecision {
+    /// For a plan that is only shown: it fails if the control log would refuse to begin the move now.
+    pub fn unless_busy(mut self, state: &ControlState, database: &DatabaseRecord) -> Self {
+        let object = move_object(database.database);
+        if let Some(number) = state.running().find(|it| it.object == object).map(|it| it.operation)
+        {
+            let value = format!("operation {number} is moving {}", database.name);
+            let advice = format!(
+                "follow it with `dagctl ops show {number}`, and plan again when it has finished"
+            );
+            let limit = "no other move of this database";
+            self.checks.push(Check::new("operation-running", false, value, limit).advice(advice));
+            self.plan = None;
+        }
+        self
+    }
 }
 
 /// What a plan rests on, in four parts, so that a refusal can name the part that changed.

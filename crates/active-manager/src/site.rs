@@ -19,11 +19,13 @@ use alloc::vec::Vec;
 use dag_types::{DagVersion, DatabaseId, Millis, NodeId};
 
 use crate::check::Check;
+use crate::control::rehearsal::{Level, is_rehearsed_activation};
 use crate::control::{ControlState, DatabaseRecord, LossRecord, NodeRecord, Survive, voters};
 use crate::movement::is_settled;
 use crate::old_copy;
 use crate::placement;
 use crate::reform::{Verdict, has_majority, names, plan_reform, seconds, survivors, whole_until};
+use crate::rehearsal;
 use crate::report::{GateReport, NodeReport, Reports};
 use crate::seed;
 use crate::witness::layout;
@@ -118,7 +120,12 @@ pub fn plan_activation(
         }
         _ => false,
     };
-    let is_so = lost.is_empty() && state.dag.primary_site == site && databases.iter().all(at_home);
+    // A rehearsal would move everything again, unless a real activation ends it.
+    let is_rehearsed = rehearsal::running(state).is_some_and(|it| it.level() == Level::Full);
+    let is_so = lost.is_empty()
+        && !is_rehearsed
+        && state.dag.primary_site == site
+        && databases.iter().all(at_home);
     let token = token(state, site, &lost, &databases);
     Activation { checks, lost, databases, is_so, token }
 }
@@ -133,7 +140,7 @@ pub(crate) fn plan_databases(
         fate: fate(database),
         earlier: state.open_losses(database.id()),
     };
-    state.databases.iter().filter(|it| it.id() != DatabaseId::CONTROL).map(planned).collect()
+    state.databases.iter().filter(|it| rehearsal::journey::is_moved(it)).map(planned).collect()
 }
 
 /// A node that was heard a moment ago and does not answer is neither there nor lost.
@@ -342,7 +349,8 @@ pub(crate) fn reads_version(state: &ControlState, reports: &Reports, needed: Dag
 }
 
 fn nothing_runs(state: &ControlState) -> Check {
-    let running = state.running().find(|known| known.object == SITES);
+    let running =
+        state.running().find(|it| it.object == SITES && !is_rehearsed_activation(state, it));
     let value = match running {
         Some(known) => format!("operation {} is running", known.operation),
         None => "no operation is running".into(),

@@ -15,6 +15,7 @@ use super::operation::{
     OPERATIONS, OPERATIONS_KEPT, Operation, OperationKind, OperationState, StepRecord,
 };
 use super::record::{COUNTERS, Counters, DatabaseRecord, number_key};
+use super::rehearsal;
 use super::response::{FailedCheck, NoDag, OperationBegun, Outcome, Rejection, RequestIdReused};
 use super::state::ControlState;
 use crate::change::{Change, Fault, decode, read};
@@ -36,6 +37,9 @@ pub(super) fn begin<V: StateView>(
     };
     if let Some(check) = cannot_begin(&state, order) {
         return Ok(Verdict::failed(check));
+    }
+    if rehearsal::is_real_activation(&state, order) {
+        rehearsal::supersede(change, &state, command);
     }
     let mut counters = change.pending_or_before::<Counters>(COUNTERS, "the counters")?;
     counters.operations += 1;
@@ -99,7 +103,14 @@ fn cannot_begin(state: &ControlState, order: &BeginOperation) -> Option<FailedCh
     {
         return Some(check);
     }
-    let running = state.running().find(|operation| operation.object == order.object)?;
+    if let Some(check) = rehearsal::cannot_begin(state, order) {
+        return Some(check);
+    }
+    let gives_way = |operation: &Operation| {
+        rehearsal::is_real_activation(state, order)
+            && rehearsal::is_rehearsed_activation(state, operation)
+    };
+    let running = state.running().find(|it| it.object == order.object && !gives_way(it))?;
     let who = running.begun.as_ref().map_or("?", |begun| begun.who.as_str());
     Some(
         FailedCheck::new(

@@ -25,6 +25,11 @@ pub(crate) const OPERATIONS: u8 = 0x1b;
 /// Finished operations that are kept.
 pub const OPERATIONS_KEPT: u64 = 100;
 
+/// The operation that a request is a part of. Such a request's id starts like `op7-db16`.
+pub fn parent_of(request_id: &str) -> Option<u64> {
+    request_id.strip_prefix("op")?.split_once("-db")?.0.parse().ok()
+}
+
 /// What an operation does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
@@ -59,6 +64,8 @@ pub enum OperationKind {
     ActivateSite = 23,
     /// A site that was given up is whole, and counts again.
     StartSite = 24,
+    /// Databases move to another site and back, as a test. From DAG version 3.
+    Rehearse = 25,
 }
 
 /// How an operation stands.

@@ -4,14 +4,21 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use dag_api::admin::v1::{DatabaseCopy, GateState, GetStatusResponse, NodeStatus, SiteStatus};
+use dag_api::admin::v1::{
+    DatabaseCopy, GateState, GetStatusResponse, NodeStatus, RehearsalLevel, RehearsalReport,
+    RehearsalResult, SiteStatus,
+};
 use serde::Serialize;
 
 use super::{listed, responder};
 use crate::names::Names;
 use crate::view::site_loss::Loss;
-use crate::view::{gates, sites};
+use crate::view::{gates, rehearsals, sites};
 use crate::words::span;
+
+const DAY_MS: u64 = 86_400_000;
+/// An older rehearsal proves nothing about today's load.
+const PROOF_MS: u64 = 90 * DAY_MS;
 
 /// What the loss of a site means, whether or not it has happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -28,8 +35,11 @@ pub struct Outlook {
     pub missing: Answer,
     /// How long would the activation take? An estimate such as `about 11 s`, `no activation` or `unknown`.
     pub duration: Answer,
-    /// Can the other site carry the load? `no` or `not proven`.
+    /// Can the other site carry the load? `no`, `not proven`, or `rehearsed` with the load that it carried.
     pub capacity: Answer,
+    /// What the last rehearsal measured of a planned switch to the other site. It is part of `duration`.
+    #[serde(skip)]
+    pub rehearsed_switch: Option<String>,
     /// The figures behind `missing` and `duration`. None if no database depends on the site alone.
     #[serde(skip)]
     pub loss: Option<Loss>,
@@ -64,13 +74,19 @@ impl Outlook {
         let others = started.filter(|other| other.name != *site && is_reachable(&other.name));
         let other = &others.min_by_key(|other| !other.primary)?.name;
         let loss = Loss::of(best, site, other);
+        let rehearsed_switch = rehearsed_switch(best, other);
+        let mut duration = duration(loss.as_ref());
+        if let Some(switch) = &rehearsed_switch {
+            duration.why = format!("{}; {switch}", duration.why);
+        }
         Some(Self {
             site: site.clone(),
             unreachable: !is_reachable(site),
             other_site: other.clone(),
             gone: gone(best, responses, site),
             missing: missing(loss.as_ref(), site, other),
-            duration: duration(loss.as_ref()),
+            duration,
+            rehearsed_switch,
             capacity: capacity(best, site, other),
             loss,
         })
@@ -184,6 +200,95 @@ fn capacity(best: &GetStatusResponse, site: &str, other: &str) -> Answer {
             let nodes = listed(&Names::of(best).list(&ids));
             answer("no", format!("the limits of {nodes} allow {limit} of {needed} databases"))
         }
-        None => answer("not proven", "it has the copies, but its capacity has not been measured"),
+        None => rehearsed_load(best, other),
+    }
+}
+
+/// The rehearsals of a site that have ended, the newest first.
+fn rehearsed<'a>(
+    best: &'a GetStatusResponse,
+    site: &'a str,
+    level: RehearsalLevel,
+) -> impl Iterator<Item = &'a RehearsalReport> {
+    let reports = best.rehearsals.iter().rev();
+    reports.filter(move |it| it.site == site && it.level() == level && it.end_ms > 0)
+}
+
+fn occasion(report: &RehearsalReport) -> String {
+    let days = report.age_ms / DAY_MS;
+    let age = if days >= 2 { format!("{days} days") } else { span(report.age_ms) };
+    format!("in a rehearsal {age} ago")
+}
+
+/// A rehearsal measures a planned switch, and so does not replace the estimate for a lost site.
+fn rehearsed_switch(best: &GetStatusResponse, other: &str) -> Option<String> {
+    let levels = [RehearsalLevel::Full, RehearsalLevel::Canary];
+    let mut reports = levels.into_iter().flat_map(|level| rehearsed(best, other, level));
+    let (report, switch_ms) = reports.find_map(|it| Some((it, it.switch_ms?)))?;
+    let moved = match report.level() {
+        RehearsalLevel::Canary => "an empty database".to_owned(),
+        _ => rehearsals::databases(report.databases),
+    };
+    Some(format!("a planned switch of {moved} took {} {}", span(switch_ms), occasion(report)))
+}
+
+/// A rehearsal proves the load that it met, and no more.
+fn rehearsed_load(best: &GetStatusResponse, other: &str) -> Answer {
+    use RehearsalResult::{Failed, Inconclusive, Passed};
+    let reports = rehearsed(best, other, RehearsalLevel::Full);
+    let mut reports = reports.filter(|it| matches!(it.result(), Passed | Inconclusive | Failed));
+    let Some((report, load)) = reports.find_map(|it| Some((it, it.load.as_ref()?))) else {
+        return answer("not proven", "it has the copies, but its capacity has not been measured");
+    };
+    let occasion = occasion(report);
+    let doubt = if load.overloads > 0 {
+        format!("it rejected {} requests as overload {occasion}", load.overloads)
+    } else if report.result() == Failed {
+        format!("it failed {occasion}")
+    } else if load.deliveries == 0 || load.measured_ms == 0 {
+        format!("no load was measured {occasion}")
+    } else if report.age_ms > PROOF_MS {
+        format!("its capacity was last measured {occasion}")
+    } else {
+        let carried = format!(
+            "it served {} for {} {occasion}, with {} deliveries at up to {} a minute",
+            rehearsals::databases(report.databases),
+            span(report.held_ms),
+            load.deliveries,
+            load.peak_deliveries_per_minute
+        );
+        return answer("rehearsed", carried);
+    };
+    answer("not proven", doubt)
+}
+
+#[cfg(test)]
+mod tests {
+    use dag_api::admin::v1::RehearsalLoad;
+
+    use super::*;
+
+    #[test]
+    fn only_a_recent_rehearsal_with_load_and_without_overload_counts() {
+        let judged = |change: fn(&mut RehearsalReport, &mut RehearsalLoad)| {
+            let mut load = RehearsalLoad { measured_ms: 9, deliveries: 70, ..Default::default() };
+            let mut report = RehearsalReport {
+                site: "beta".into(),
+                level: RehearsalLevel::Full.into(),
+                result: RehearsalResult::Passed.into(),
+                end_ms: 1,
+                ..Default::default()
+            };
+            change(&mut report, &mut load);
+            let rehearsals = vec![RehearsalReport { load: Some(load), ..report }];
+            rehearsed_load(&GetStatusResponse { rehearsals, ..Default::default() }, "beta").answer
+        };
+        assert_eq!(judged(|_, _| ()), "rehearsed");
+        assert_eq!(judged(|_, load| load.overloads = 1), "not proven");
+        assert_eq!(judged(|_, load| load.deliveries = 0), "not proven");
+        assert_eq!(judged(|it, _| it.age_ms = PROOF_MS + 1), "not proven");
+        assert_eq!(judged(|it, _| it.site = "gamma".into()), "not proven");
+        assert_eq!(judged(|it, _| it.set_result(RehearsalResult::Failed)), "not proven");
+        assert_eq!(judged(|it, _| it.set_result(RehearsalResult::Cancelled)), "not proven");
     }
 }

@@ -32,9 +32,9 @@ use crate::cluster::reports::STALE;
 use crate::request::named::{site_named, with_names};
 
 /// How long one move may take to begin.
-const STEP: Duration = Duration::from_secs(10);
+pub(super) const STEP: Duration = Duration::from_secs(10);
 /// Databases that one operation moves side by side.
-const AT_A_TIME: usize = 6;
+pub(super) const AT_A_TIME: usize = 6;
 const WHY: &str = "back to the preferred copies";
 
 /// Everything that is active on a node is moved away.

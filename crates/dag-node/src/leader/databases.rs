@@ -39,6 +39,7 @@ impl Leader {
         }
         let order = CreateDatabase {
             holding: request.holding,
+            canary: false,
             survive: request.survive,
             request_id: request.request_id.clone(),
             name: request.name,

@@ -35,6 +35,9 @@ pub struct Happened {
     pub who: String,
     pub object: String,
     pub reason: String,
+    /// A rehearsal caused it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rehearsal: bool,
 }
 
 /// What an executable reads from its standard input, as one line of JSON.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use active_manager::control::state::audit_from;
 use active_manager::control::{AuditRow, ControlState, Hook, OperationState};
 use active_manager::health::CODES;
+use active_manager::rehearsal::{self, CANARY};
 use dag_types::NodeId;
 use tokio::time::Instant;
 
@@ -111,6 +112,10 @@ async fn tell_of_health(look: &Look<'_>, cursor: &mut Cursor) {
     }
     let now = node.running();
     for change in stories.look(now, &present) {
+        // A console that has fallen silent has not said that its finding is gone.
+        if !change.appeared && node.is_unconfirmed(change.code) {
+            continue;
+        }
         let is_error = CODES.iter().any(|(code, name, _)| *name == change.code && code.is_error());
         let happened = Happened {
             event: health_event(is_error, change.appeared).into(),
@@ -120,6 +125,7 @@ async fn tell_of_health(look: &Look<'_>, cursor: &mut Cursor) {
             who: format!("node {}", node.id()),
             object: change.code.into(),
             reason: change.words.clone(),
+            rehearsal: false,
         };
         if begin_all(look, &happened).await {
             stories.tell(now, &change);
@@ -161,6 +167,7 @@ fn closed_gates(look: &Look<'_>, cursor: &mut Cursor) -> Vec<Happened> {
             who: format!("node {id}"),
             object: format!("node {id} opening {}.{}", opening.0, opening.1),
             reason,
+            rehearsal: false,
         });
     }
     found
@@ -168,13 +175,18 @@ fn closed_gates(look: &Look<'_>, cursor: &mut Cursor) -> Vec<Happened> {
 
 fn of_entry(row: &AuditRow, state: &ControlState) -> Option<Happened> {
     let mut object = row.object.clone();
+    let mut rehearsal = false;
     let event = match row.action.as_str() {
         "end operation" => {
-            let (event, words) = ended(&row.object, state)?;
-            object = words;
+            let (event, plan) = ended(&row.object, state)?;
+            object = plan.words();
+            rehearsal = plan.is_part_of_rehearsal(state);
             event
         }
-        "create database" => "database-created",
+        "create database" => {
+            rehearsal = object == CANARY && rehearsal::was_running_at(state, row.at_ms);
+            "database-created"
+        }
         "open gate" => "gate-opened",
         "drain" => "node-drained",
         "undrain" => "node-undrained",
@@ -190,11 +202,12 @@ fn of_entry(row: &AuditRow, state: &ControlState) -> Option<Happened> {
         who: row.who.clone(),
         object,
         reason: row.reason.clone(),
+        rehearsal,
     })
 }
 
-/// The event of an operation that reached its end, and its plan in words; none where no hook may wait for it.
-fn ended(operation: &str, state: &ControlState) -> Option<(&'static str, String)> {
+/// The event of an operation that reached its end, and its plan; none where no hook may wait for it.
+fn ended(operation: &str, state: &ControlState) -> Option<(&'static str, Plan)> {
     let number: u64 = operation.strip_prefix("operation ")?.parse().ok()?;
     let known = state.operations.iter().find(|known| known.operation == number)?;
     let plan = Plan::of(known).filter(|_| known.state() == OperationState::Done)?;
@@ -204,7 +217,7 @@ fn ended(operation: &str, state: &ControlState) -> Option<(&'static str, String)
         Plan::StartSite(_) => "site-returned",
         _ => return None,
     };
-    Some((event, plan.words()))
+    Some((event, plan))
 }
 
 /// Whether it is on record now.

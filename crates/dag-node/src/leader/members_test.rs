@@ -27,7 +27,9 @@ pub(in crate::leader) fn leaving(site: &[u64]) -> ControlState {
         losses: Vec::new(),
         merges: Vec::new(),
         access: Default::default(),
+        drift: Default::default(),
         backups: Vec::new(),
+        rehearsals: Vec::new(),
         next_replica: 9,
         next_database: 16,
     }

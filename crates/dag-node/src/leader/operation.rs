@@ -14,13 +14,14 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use active_manager::control::command::{BeginOperation, BeginStep, EndOperation, EndStep, Ending};
+use active_manager::control::operation::parent_of;
 use active_manager::control::{
     ControlState, Operation, OperationKind, OperationState, Order, Outcome,
 };
 use active_manager::course::Next;
 use active_manager::removal::MEMBERS;
 use active_manager::site::SITES;
-use active_manager::{drain, reform};
+use active_manager::{drain, reform, rehearsal};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::NodeId;
@@ -35,6 +36,7 @@ use super::join_node::Join;
 use super::move_path::Paths;
 use super::orders::{Leadership, unreadable};
 use super::reform::Reform;
+use super::rehearsal::Rehearse;
 use super::remove_node::Leave;
 use super::site::Activate;
 use super::site_return::StartSite;
@@ -75,6 +77,8 @@ pub enum Plan {
     Activate(Activate),
     /// A site that was given up counts again.
     StartSite(StartSite),
+    /// Databases move to a site and back, as a test.
+    Rehearse(Rehearse),
 }
 
 impl Plan {
@@ -101,6 +105,7 @@ impl Plan {
             Self::Reform(_) => OperationKind::ReformDatabase,
             Self::Activate(_) => OperationKind::ActivateSite,
             Self::StartSite(_) => OperationKind::StartSite,
+            Self::Rehearse(_) => OperationKind::Rehearse,
         }
     }
 
@@ -113,6 +118,7 @@ impl Plan {
             Self::Join(planned) => &planned.request,
             Self::Reform(planned) => &planned.request,
             Self::Activate(planned) => &planned.request,
+            Self::Rehearse(planned) => &planned.request,
             _ => "",
         }
     }
@@ -129,6 +135,7 @@ impl Plan {
             Self::Leave(_) | Self::Join(_) => MEMBERS.into(),
             Self::Reform(planned) => reform::object(planned.database),
             Self::Activate(_) | Self::StartSite(_) => SITES.into(),
+            Self::Rehearse(_) => rehearsal::OBJECT.into(),
             Self::Hook(run) => run.object(),
         }
     }
@@ -146,14 +153,20 @@ impl Plan {
             Self::Reform(planned) => planned.words(),
             Self::Activate(planned) => planned.words(),
             Self::StartSite(planned) => planned.words(),
+            Self::Rehearse(planned) => planned.words(),
             Self::Hook(run) => run.words(),
         }
     }
 
     /// The operation that this one is a part of; 0: none.
     pub fn parent(&self) -> u64 {
-        let number = self.request().strip_prefix("op").and_then(|rest| rest.split_once("-db"));
-        number.and_then(|(number, _)| number.parse().ok()).unwrap_or(0)
+        parent_of(self.request()).unwrap_or(0)
+    }
+
+    /// Whether a rehearsal started it.
+    pub(super) fn is_part_of_rehearsal(&self, state: &ControlState) -> bool {
+        let parent = self.parent();
+        parent != 0 && state.rehearsals.iter().any(|record| record.operation == parent)
     }
 }
 
@@ -272,10 +285,15 @@ impl Leader {
     ) -> Result<u64, Problem> {
         let (operation, replayed) = self.begin(request, &plan, &caller).await?;
         if !replayed {
-            let (this, at) = (self.clone(), Execution { operation, plan, term, caller });
-            self.node.spawn(async move { this.carry_on(&at).await });
+            self.carry_beside(Execution { operation, plan, term, caller });
         }
         Ok(operation)
+    }
+
+    /// Carries an operation that has just begun on a task of its own.
+    pub(super) fn carry_beside(&self, at: Execution) {
+        let this = self.clone();
+        self.node.spawn(async move { this.carry_on(&at).await });
     }
 
     async fn carry_on(&self, at: &Execution) {
@@ -315,6 +333,7 @@ impl Leader {
                 Plan::Reform(planned) => self.take_steps(at, planned).await,
                 Plan::Activate(planned) => self.take_steps(at, planned).await,
                 Plan::StartSite(planned) => self.take_steps(at, planned).await,
+                Plan::Rehearse(planned) => self.take_steps(at, planned).await,
                 Plan::Evacuate(planned) => self.move_each(at, planned.moves(at)).await,
                 Plan::ToSite(planned) => self.move_each(at, planned.moves(at)).await,
                 Plan::Rebalance(planned) => self.move_each(at, planned.moves(at)).await,

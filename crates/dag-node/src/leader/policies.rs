@@ -69,6 +69,9 @@ impl Leader {
         if wish.retention_ms > Some(0) && state.dag.version() < DagVersion::DEFAULT_RETENTION {
             return Err(status::older_nodes(state.dag.version(), DagVersion::DEFAULT_RETENTION));
         }
+        if wish.rehearsal_check_ms.is_some() && state.dag.version() < DagVersion::REHEARSALS {
+            return Err(status::older_nodes(state.dag.version(), DagVersion::REHEARSALS));
+        }
         if wish.site_failover_ms > Some(0) {
             refuse(&[site::third_place(&state)], "site-failover")?;
         }
@@ -83,6 +86,7 @@ impl Leader {
             snapshots_kept: wish.snapshots_kept.or(before.snapshots_kept),
             site_failover_ms: wish.site_failover_ms.unwrap_or(before.site_failover_ms),
             retention_ms: wish.retention_ms.unwrap_or(before.retention_ms),
+            rehearsal_check_ms: wish.rehearsal_check_ms.or(before.rehearsal_check_ms),
             hooks: hooks(before.hooks, wish),
         };
         let settings = Some(shown(&after));
@@ -167,5 +171,6 @@ fn shown(settings: &Settings) -> api::DagSettings {
         snapshots_kept: settings.snapshot_keep(),
         site_failover_ms: settings.site_failover_ms,
         retention_ms: Some(settings.retention_ms),
+        rehearsal_check_ms: Some(settings.rehearsal_check()),
     }
 }

@@ -13,11 +13,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use active_manager::control::command::{ActivateSite, ConfirmLink};
+use active_manager::control::rehearsal::{is_rehearsed_activation, running_operation};
 use active_manager::control::{ControlState, DatabaseRecord, Operation, OperationState, Order};
 use active_manager::course::{Next, Row};
 use active_manager::movement::is_settled;
 use active_manager::old_copy;
 use active_manager::reform::{self, Verdict, in_started_sites, survivors};
+use active_manager::rehearsal::journey::is_moved;
 use active_manager::report::Reports;
 use active_manager::site::{
     Activation, Failover, Fate, Planned, SITES, control_voters, failover, may_gain_vote,
@@ -45,6 +47,8 @@ const GO_ON: Duration = Duration::from_secs(90);
 const COPY: Duration = Duration::from_secs(10);
 /// How long a link may take until this node has read it from its control log.
 const APPLIED: Duration = Duration::from_secs(10);
+/// How long the last moves of a rehearsal that has ended may take.
+const LAST_MOVES: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(200);
 
 /// A site that becomes the one that serves.
@@ -101,6 +105,18 @@ impl Activate {
         Self { request, site, lost, steps, databases, old_copies }
     }
 
+    /// For a site that has all databases already.
+    pub(super) fn after_moves(site: &str, request: &str) -> Self {
+        Self {
+            request: request.to_owned(),
+            site: site.to_owned(),
+            lost: Vec::new(),
+            steps: vec![ActivateStep::Decide, ActivateStep::Votes],
+            databases: Vec::new(),
+            old_copies: Vec::new(),
+        }
+    }
+
     /// Whether it begins with a link of the lineage.
     pub(super) fn has_link(&self) -> bool {
         !self.steps.contains(&ActivateStep::Decide)
@@ -143,7 +159,7 @@ impl Activate {
     fn step_words(&self, step: ActivateStep) -> String {
         let site = &self.site;
         match step {
-            ActivateStep::Move => format!("move {} databases to {site}", self.databases.len()),
+            ActivateStep::Move => format!("move all databases to {site}"),
             ActivateStep::Decide => format!("make {site} the primary site"),
             ActivateStep::Confirm => format!("wait until {site} follows the new control group"),
             ActivateStep::Votes => format!("give {site} the majority of the control group"),
@@ -166,11 +182,21 @@ impl Activate {
         leader: &Leader,
         at: &Execution,
     ) -> Result<Vec<(u64, String)>, Problem> {
+        // A move of the rehearsal that this activation has ended could take a database away again.
+        let have_finished = |lead: &Leadership, _: &_| {
+            let mut plans = lead.state.running().filter_map(Plan::of);
+            !plans.any(|plan| plan.is_part_of_rehearsal(&lead.state))
+        };
+        let waited = leader.until(at, "no rehearsal moves a database", LAST_MOVES, have_finished);
+        if let Err(StepError::LetGo(problem)) = waited.await {
+            return Err(problem);
+        }
         let (Leadership { state, .. }, _) = leader.record(at).await?;
         let reports = leader.node.ask_all(STALE).await;
         let is_home = |id: DatabaseId| {
-            let found = state.database(id).zip(reports.active(id));
-            found.is_some_and(|(record, active)| is_settled(&state, record, active, &self.site))
+            state.database(id).is_none_or(|record| {
+                reports.active(id).is_some_and(|at| is_settled(&state, record, at, &self.site))
+            })
         };
         Ok(self.databases.iter().filter(|(id, _)| !is_home(DatabaseId(*id))).cloned().collect())
     }
@@ -280,7 +306,11 @@ impl Leader {
             found.lost.iter().flat_map(|it| lead.state.data_nodes(it)).collect();
         let wait = self.takeover_wait(&lead, &lost).filter(|_| !lost.is_empty());
         let wait_ms = wait.map_or(0, |wait| wait.0);
-        let response = api::ActivateSiteResponse { wait_ms, ..plan.show(&found) };
+        let mut response = api::ActivateSiteResponse { wait_ms, ..plan.show(&found) };
+        if let Some(rehearsal) = running_operation(&lead.state).filter(|_| !found.is_so) {
+            let number = rehearsal.operation;
+            response.steps.insert(0, format!("end the rehearsal (operation {number}) where it is"));
+        }
         if request.plan_only || found.is_so {
             return Ok(response);
         }
@@ -398,7 +428,7 @@ impl Leader {
             let is_current =
                 |node| reports.node(node).is_some_and(|it| it.lineage == lead.state.last_lineage());
             let idle = |database: &&DatabaseRecord| {
-                database.id() != CONTROL && !serving(&reports, database).is_some_and(is_current)
+                is_moved(database) && !serving(&reports, database).is_some_and(is_current)
             };
             let idle: Vec<&DatabaseRecord> = lead.state.databases.iter().filter(idle).collect();
             let mut copyless = Vec::new();
@@ -408,7 +438,7 @@ impl Leader {
                     copyless.push(database.name.as_str());
                 }
             }
-            let served = lead.state.databases.len() - 1 - idle.len();
+            let served = lead.state.databases.iter().filter(|it| is_moved(it)).count() - idle.len();
             if idle.is_empty() {
                 return Ok(format!("all {served} databases are serving"));
             }
@@ -478,7 +508,9 @@ pub(super) fn last_activation(state: &ControlState) -> Option<u64> {
 /// The activation of a site that is under way.
 fn under_way(state: &ControlState, site: &str) -> Option<u64> {
     let same = |known: &&Operation| matches!(Plan::of(known), Some(Plan::Activate(planned)) if planned.site == site);
-    state.running().filter(|known| known.object == SITES).find(same).map(|known| known.operation)
+    let is_real =
+        |known: &&Operation| known.object == SITES && !is_rehearsed_activation(state, known);
+    state.running().filter(is_real).find(same).map(|known| known.operation)
 }
 
 fn show_database(planned: &Planned) -> api::SiteDatabase {

@@ -226,7 +226,10 @@ impl Leader {
         let database = named(&lead.state, &request.database_name)?;
         let decision = match lost {
             Some(lost) => MoveDecision { checks: vec![lost], selection: None, plan: None },
-            None => self.decide(&lead.state, database, &request).await?,
+            None => self
+                .decide(&lead.state, database, &request)
+                .await?
+                .unless_busy(&lead.state, database),
         };
         Ok(show(database, &decision))
     }

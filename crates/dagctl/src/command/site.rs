@@ -1,6 +1,7 @@
 //! `dagctl site activate`: a site becomes the one that serves.
 
 pub mod recover;
+mod rehearse;
 mod site_status;
 
 use std::time::Duration;
@@ -27,6 +28,14 @@ pub enum Site {
     /// until it returns, and are lost if it never does. Run the command with --plan first to see
     /// what may be missing.
     Activate(ActivateArgs),
+    /// Test whether a site could take over, and keep a report
+    ///
+    /// Without options, this checks the activation plan, the differences between the sites and the
+    /// probes, and changes nothing. --canary moves a temporary database to the site and back. --full
+    /// serves all mail from the site for a while. No level can lose mail.
+    Rehearse(rehearse::RehearseArgs),
+    /// List the reports of rehearsals. Works without quorum
+    Rehearsals(rehearse::RehearsalsArgs),
     /// Show the active site, what its loss would cost, and what was recovered from a lost site
     Status,
 }
@@ -107,6 +116,8 @@ impl Object for Activated {
 pub async fn run(command: Site, admin: &Admin, form: Form) -> Result {
     match command {
         Site::Activate(args) => activate(args, admin, form).await,
+        Site::Rehearse(args) => rehearse::run(args, admin, form).await,
+        Site::Rehearsals(args) => rehearse::list(args, admin, form).await,
         Site::Status => site_status::run(admin, form).await,
     }
 }

@@ -1,6 +1,7 @@
 //! `dagctl site status`: which site serves, what its loss would take, and what came back from a lost one.
 
 use dag_admin::verdict::outlook::Outlook;
+use dag_admin::view::rehearsals::in_progress;
 use dag_admin::view::sites::{Merged, SiteLine, line};
 
 use crate::admin::Admin;
@@ -16,9 +17,12 @@ pub async fn run(admin: &Admin, form: Form) -> Result {
     let outlook = Outlook::of(&status, std::slice::from_ref(&status));
     let capacity = outlook.map(|outlook| {
         let [.., (question, answer)] = outlook.lines();
-        format!("\n{question} {answer}")
+        let switch = outlook.rehearsed_switch.iter().map(|it| format!("\nRehearsed: {it}."));
+        format!("{}\n{question} {answer}", switch.collect::<String>())
     });
-    form.print(&sites, |sites| show(sites) + capacity.as_deref().unwrap_or_default())
+    let rehearsal = in_progress(&status.rehearsals).map(|it| format!("\nNote: {it}."));
+    let notes: String = capacity.into_iter().chain(rehearsal).collect();
+    form.print(&sites, |sites| show(sites) + &notes)
 }
 
 fn show(sites: &[SiteLine]) -> String {

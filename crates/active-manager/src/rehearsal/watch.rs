@@ -1,0 +1,245 @@
+//! What happens while a rehearsal holds: interruptions, the load, and the reasons to return early.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dag_types::NodeId;
+
+use super::journey::is_moved;
+use super::listed;
+use super::probes::{Condition, PROBES, Probes};
+use crate::control::rehearsal::{
+    CheckRecord, CheckState, INTERRUPTIONS_KEPT, Interruption, Level, Load, RehearsalRecord,
+};
+use crate::control::{ControlState, DatabaseRecord};
+use crate::report::Reports;
+
+/// How long the site may fail to serve a database. A failover takes less.
+pub const UNSERVED_MS: u64 = 30_000;
+/// How long a rehearsal that relies on probes goes on without them. Each database is probed once a minute.
+pub const UNPROBED_MS: u64 = 150_000;
+/// How long probes may fail. Those that a move or a failover hit recover sooner.
+pub const FAILING_MS: u64 = 15_000;
+
+/// How long a database that was created during the hold may take to mount.
+const MOUNTING_MS: u64 = 10_000;
+/// The name of the check that probes succeeded after the switch.
+const PROBES_THERE: &str = "probes-after-switch";
+
+/// What one control leader has seen of a hold. Times are milliseconds since 1970.
+#[derive(Debug, Clone, Default)]
+pub struct Watch {
+    /// When the hold started.
+    since_ms: u64,
+    /// The interruptions in progress, with their starts.
+    open: BTreeMap<String, u64>,
+    /// Since when a probe result has been missing.
+    unprobed_ms: Option<u64>,
+}
+
+/// What a rehearsal does after a look.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// It keeps holding.
+    Hold,
+    /// It has held long enough.
+    Done,
+    /// It returns early, for this reason.
+    Return(String),
+}
+
+impl Watch {
+    /// For a hold that started at this time.
+    pub fn new(since_ms: u64) -> Self {
+        Self { since_ms, ..Self::default() }
+    }
+
+    /// Enters what has changed into the report. The hold lasts until every database was probed in the site.
+    pub fn look(
+        &mut self,
+        record: &mut RehearsalRecord,
+        (state, reports): (&ControlState, &Reports),
+        probes: &Probes,
+        held_ms: u64,
+    ) -> Verdict {
+        let now_ms = self.since_ms + held_ms;
+        let site = record.site.clone();
+        let is_canary = record.level() == Level::Canary;
+        let is_meant = |it: &&DatabaseRecord| if is_canary { it.canary } else { is_moved(it) };
+        let databases = state.databases.iter().filter(is_meant);
+        let probed = databases.clone().filter(|it| it.is_mailbox_database() && !it.holding);
+        let conditions = probes.concerning(&site, probed.clone());
+
+        let is_served = |it: &DatabaseRecord| {
+            reports.active(it.id()).is_some_and(|node| state.site_of(node) == site)
+        };
+        let is_new =
+            |it: &DatabaseRecord| !it.canary && now_ms.abs_diff(it.created_at_ms) < MOUNTING_MS;
+        let unserved = databases.filter(|it| !is_served(it) && !is_new(it));
+        let unserved =
+            unserved.map(|it| (format!("{} was not active in {site}", it.name), 0, UNSERVED_MS));
+        // A failure that the operator has accepted by skipping the check is recorded, and ends nothing.
+        let is_accepted = |name: &str| {
+            let check = record.checks.iter().find(|check| check.name == PROBES);
+            check.is_some_and(|it| it.state() == CheckState::Skipped)
+                && name.starts_with("gateway ")
+        };
+        let failing = conditions.iter().filter_map(|(name, condition)| {
+            let Condition::Failing(for_ms) = *condition else { return None };
+            let is_older = for_ms > held_ms && is_accepted(name);
+            let limit = if is_older { u64::MAX } else { FAILING_MS };
+            Some((format!("probes of {name} failed"), for_ms, limit))
+        });
+        let present: Vec<(String, u64, u64)> = unserved.chain(failing).collect();
+        let overdue = self.follow(record, &present, now_ms);
+        record.held_ms = held_ms;
+
+        let is_confirmed = |it: &DatabaseRecord| match probes.of(it.id()) {
+            Condition::Good(at_ms) => at_ms >= self.since_ms,
+            Condition::Unmeasured | Condition::Failing(_) => false,
+        };
+        let unconfirmed: Vec<String> =
+            probed.filter(|it| !is_confirmed(it)).map(|it| it.name.clone()).collect();
+        let relies =
+            record.checks.iter().any(|it| it.name == PROBES && it.state() == CheckState::Passed);
+        record.set_check(probes_there(&site, &unconfirmed, relies));
+        let is_waiting = relies && !unconfirmed.is_empty();
+        self.unprobed_ms = is_waiting.then(|| self.unprobed_ms.unwrap_or(now_ms));
+
+        let is_troubled = present.iter().any(|(_, _, limit)| *limit != u64::MAX);
+        if !overdue.is_empty() {
+            Verdict::Return(listed(&overdue))
+        } else if self.unprobed_ms.is_some_and(|since| now_ms - since >= UNPROBED_MS) {
+            let seconds = UNPROBED_MS / 1000;
+            Verdict::Return(format!(
+                "no probe of {} succeeded for {seconds} s",
+                listed(&unconfirmed)
+            ))
+        } else if held_ms >= record.hold_ms && !is_waiting && !is_troubled {
+            Verdict::Done
+        } else {
+            Verdict::Hold
+        }
+    }
+
+    /// Takes each present interruption with its known age and its limit. Returns those that exceed their limit.
+    fn follow(
+        &mut self,
+        record: &mut RehearsalRecord,
+        present: &[(String, u64, u64)],
+        now_ms: u64,
+    ) -> Vec<String> {
+        self.open.retain(|open, _| present.iter().any(|(what, ..)| what == open));
+        let mut overdue = Vec::new();
+        for (what, age_ms, limit_ms) in present {
+            let started_ms = *self.open.entry(what.clone()).or_insert_with(|| {
+                let started_ms = now_ms.saturating_sub(*age_ms).max(self.since_ms);
+                record.interruption_count += 1;
+                if record.interruptions.len() < INTERRUPTIONS_KEPT {
+                    let begun = Interruption { what: what.clone(), started_ms, duration_ms: 0 };
+                    record.interruptions.push(begun);
+                }
+                started_ms
+            });
+            let duration_ms = now_ms.saturating_sub(started_ms);
+            let mut listed = record.interruptions.iter_mut();
+            if let Some(it) = listed.rfind(|it| it.what == *what && it.started_ms == started_ms) {
+                it.duration_ms = duration_ms;
+            }
+            if duration_ms >= *limit_ms {
+                overdue.push(format!("{what} for {} s", duration_ms / 1000));
+            }
+        }
+        overdue
+    }
+}
+
+fn probes_there(site: &str, unconfirmed: &[String], relies: bool) -> CheckRecord {
+    if unconfirmed.is_empty() {
+        let found = format!("mail was received and read while {site} served");
+        return CheckRecord::new(PROBES_THERE, CheckState::Passed, &found, "");
+    }
+    let found = format!("no probe confirms {} in {site}", listed(unconfirmed));
+    let state = if relies { CheckState::Unknown } else { CheckState::Skipped };
+    CheckRecord::new(PROBES_THERE, state, &found, "see docs/probes.md")
+}
+
+/// A node's counters since its start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Counts {
+    /// Tells one start of the node from the next.
+    pub started_ms: u64,
+    /// As in [`Load`].
+    pub deliveries: u64,
+    /// As in [`Load`].
+    pub requests: u64,
+    /// As in [`Load`].
+    pub slow_deliveries: u64,
+    /// As in [`Load`].
+    pub overloads: u64,
+}
+
+/// Turns the counters of a site's nodes into a [`Load`].
+#[derive(Debug, Clone, Default)]
+pub struct Meter {
+    /// The previous sample and its time.
+    last: Option<(u64, BTreeMap<NodeId, Counts>)>,
+}
+
+impl Meter {
+    /// A shorter sample would turn a single message into a high rate.
+    const PEAK_MS_MIN: u64 = 2_000;
+
+    /// Adds what happened since the previous sample. `nodes` is the number of nodes that should have responded.
+    pub fn add(
+        &mut self,
+        load: &mut Load,
+        at_ms: u64,
+        now: BTreeMap<NodeId, Counts>,
+        nodes: usize,
+    ) {
+        if let Some((before_ms, before)) = &self.last {
+            let span_ms = at_ms.saturating_sub(*before_ms);
+            let mut measured = 0;
+            let mut deliveries = 0;
+            for (node, new) in &now {
+                let old = before.get(node).filter(|old| old.started_ms == new.started_ms);
+                let Some(old) = old else { continue };
+                measured += 1;
+                deliveries += new.deliveries.saturating_sub(old.deliveries);
+                load.requests += new.requests.saturating_sub(old.requests);
+                load.slow_deliveries += new.slow_deliveries.saturating_sub(old.slow_deliveries);
+                load.overloads += new.overloads.saturating_sub(old.overloads);
+            }
+            load.deliveries += deliveries;
+            if measured == nodes {
+                load.measured_ms += span_ms;
+            }
+            if span_ms >= Self::PEAK_MS_MIN {
+                let rate = deliveries * 60_000 / span_ms;
+                load.peak_deliveries_per_minute = load.peak_deliveries_per_minute.max(rate);
+            }
+        }
+        self.last = Some((at_ms, now));
+    }
+}
+
+/// Fails if the site had to reject requests for lack of resources.
+pub fn check_load(load: &Load) -> CheckRecord {
+    let Load { measured_ms, deliveries, requests, overloads, .. } = *load;
+    let advice = "compare the nodes' [budget] and disks with those of the primary site";
+    let (state, found) = if overloads > 0 {
+        (CheckState::Failed, format!("{overloads} requests were rejected as overload"))
+    } else if measured_ms == 0 {
+        let found = "the counters of the site's nodes could not all be read";
+        return CheckRecord::new("load", CheckState::Unknown, found, "start its unreachable nodes");
+    } else {
+        (
+            CheckState::Passed,
+            format!("{deliveries} deliveries and {requests} requests, no overload"),
+        )
+    };
+    CheckRecord::new("load", state, &found, advice)
+}
