@@ -39,7 +39,7 @@ export async function isStale({ page }, { hostMinutes, readerMinutes }) {
   aheadMs = hostMinutes * 60_000;
   await page.clock.setSystemTime(Date.now() + readerMinutes * 60_000);
   await page.reload();
-  await page.locator("body[class]").waitFor();
+  await page.locator("body[data-stale]").waitFor();
   return page.getByText("This page is out of date.").isVisible();
 }
 

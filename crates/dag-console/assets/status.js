@@ -10,7 +10,7 @@
   function judge() {
     const isStale = Math.abs(Date.now() + offset - dateOf(document)) > STALE_MS;
     document.getElementById("stale").hidden = !isStale;
-    document.body.classList.toggle("stale", isStale);
+    document.body.dataset.stale = isStale;
   }
 
   async function reload() {

@@ -66,6 +66,7 @@ struct Reader {
     browser: Chromium,
     host: String,
     pictures: PathBuf,
+    faults: Vec<Value>,
 }
 
 impl Reader {
@@ -81,8 +82,7 @@ impl Reader {
     /// Runs axe-core in both colour schemes and both widths, and saves the pictures.
     fn inspect(&mut self, name: &str) -> anyhow::Result<()> {
         let how = json!({"name": format!("status-{name}"), "pictures": self.pictures});
-        let faults = self.browser.step("inspect", how)?;
-        ensure!(faults == json!([]), "{faults:#}");
+        self.faults.append(self.browser.step("inspect", how)?.as_array_mut().context("a list")?);
         Ok(())
     }
 
@@ -105,7 +105,7 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
     fs::create_dir_all(&pictures)?;
     browser.step("open", json!({"link": "about:blank", "root": it.console.url()}))?;
     let host = browser.text("host", json!({"directory": public}))?;
-    let mut reader = Reader { browser, host, pictures };
+    let mut reader = Reader { browser, host, pictures, faults: Vec::new() };
 
     wait_for_page(&public, "Mail is working")?;
     reader.open("/")?;
@@ -131,7 +131,7 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
 
     it.cluster.kill_all(&others)?;
     ask::eventually("no node responds", CALM, || {
-        Ok(it.console.metric("holdfast_console_responding_nodes") == Some(0.0))
+        Ok(it.console.metric("responding_nodes") == Some(0.0))
     })?;
     let begun = Instant::now();
     let (receipt, _) = ended(say(&it, "post", "The second data centre is down too.")?, 0)?;
@@ -150,6 +150,8 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
     let accepted = write("Power is back, and our servers are starting.")?;
     ensure!(accepted.contains("Your note is public."), "{accepted}");
     reader.inspect("notices")?;
+    reader.browser.step("visit", json!({"path": "/service"}))?;
+    reader.inspect("service")?;
 
     it.cluster.restart(&names).await?;
     it.wait_good()?;
@@ -186,6 +188,7 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
     ensure!(!reader.is_stale(0, 600)?, "the reader's wrong clock counts");
     ensure!(reader.is_stale(4, 4)?);
     reader.inspect("stale")?;
+    ensure!(reader.faults.is_empty(), "{:#?}", reader.faults);
 
     let published = everything(&public)?;
     let words: Vec<_> = published.split(|letter: char| !letter.is_alphanumeric()).collect();
@@ -233,7 +236,7 @@ async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cu
     wait_for_page(&web, "We have not posted any details yet")?;
     is_overdue(&it.cluster, true)?;
     ensure!(ask::status(&it.cluster)?.to_string().contains("notice-overdue.md"));
-    ensure!(it.console.metric("holdfast_console_status_page_open_incidents") == Some(1.0));
+    ensure!(it.console.metric("status_page_open_incidents") == Some(1.0));
     ensure!(!fs::read_to_string(web.join("index.html"))?.contains("Meanwhile"));
     it.gateways[0].start()?;
     wait_for_page(&web, "Resolved in")?;
@@ -283,7 +286,7 @@ async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cu
     let (_, said) = say(&it.cluster, &it.console, "resolve", "It is over.", 5)?;
     ensure!(said.contains("killed after 3 s"), "{said}");
     wait_for_page(&public, "Mail is working")?;
-    ensure!(it.console.metric("holdfast_console_status_page_export_failures_total") >= Some(1.0));
+    ensure!(it.console.metric("status_page_export_failures_total") >= Some(1.0));
     it.wait_good()?;
     fs::remove_file(folder.join("hang"))?;
     wait_for_page(&web, "Mail is working")?;
@@ -299,5 +302,24 @@ async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cu
     ensure!(document(&public, "status")["status"]["indicator"] == "minor");
     let after = document(&public, "incidents")["incidents"].take();
     ensure!(after.as_array().map(Vec::len) == before.as_array().map(Vec::len), "{after:#}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a measurement that takes three minutes"]
+async fn time_until_an_incident_is_public_with_the_default_periods() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let (page, _) = PUBLISHING.split_once("open_after").context("the periods")?;
+    let settings = format!("{page}[probes]\ninterval = '1m'\nretry = '5s'\ntimeout = '10s'");
+    let mut it = Probed::up("two-site-witness", &["DB1", "DB2"], &settings).await?;
+    let public = it.console.folder().join("public");
+    it.cluster.kill_all(&ALPHA.names())?;
+    let lost = Instant::now();
+    wait_for_page(&public, "We are checking")?;
+    eprintln!("the page showed a problem after {:?}", lost.elapsed());
+    ask::eventually("an incident is public", 4 * CALM, || {
+        Ok(document(&public, "summary")["incidents"][0].is_object())
+    })?;
+    eprintln!("the incident was public after {:?}", lost.elapsed());
     Ok(())
 }

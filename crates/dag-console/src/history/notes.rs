@@ -61,7 +61,8 @@ impl Note {
 
 #[derive(Debug, Default)]
 pub struct Notes {
-    arrived: Arrivals<Note>,
+    /// A note has no text here if its entry has the same, which halves their memory.
+    arrived: Arrivals<(Key, Note)>,
     /// The arrival of each digest.
     known: BTreeMap<u64, u64>,
     entries: Entries,
@@ -74,15 +75,19 @@ impl Notes {
         note.is_valid() && !self.known.contains_key(&note.digest()) && oldest < Some(&note.key())
     }
 
-    pub fn add(&mut self, note: Note) {
+    pub fn add(&mut self, mut note: Note) {
         if !self.is_new(&note) {
             return;
         }
         let origin =
             if note.console.is_empty() { String::new() } else { format!("at {}", note.console) };
         let entry = Entry::new(Kind::Note, Tone::Plain, [&note.who, &note.text, "", &origin]);
-        self.entries.insert(note.key(), entry);
-        self.known.insert(note.digest(), self.arrived.push(note));
+        let key = note.key();
+        if entry.what() == note.text {
+            note.text = String::new();
+        }
+        self.entries.insert(key, entry);
+        self.known.insert(key.digest, self.arrived.push((key, note)));
         if self.entries.len() > NOTES_MAX
             && let Some((oldest, _)) = self.entries.pop_first()
             && let Some(arrival) = self.known.remove(&oldest.digest)
@@ -93,7 +98,10 @@ impl Notes {
 
     /// The next notes for another console, including those that this one has from a third.
     pub fn after(&self, cursor: &Cursor) -> Batch<Note> {
-        self.arrived.after(cursor, Note::clone)
+        self.arrived.after(cursor, |(key, note)| {
+            let text = if note.text.is_empty() { self.entries[key].what() } else { &note.text };
+            Note { text: text.to_owned(), ..note.clone() }
+        })
     }
 
     pub fn entries(&self) -> &Entries {

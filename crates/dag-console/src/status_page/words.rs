@@ -51,7 +51,9 @@ pub fn label(note: &Note) -> &'static str {
         _ if note.corrects.is_some() => "Correction",
         Stage::Resolved if note.window.is_some_and(|it| note.time_ms < it.start_ms) => "Cancelled",
         Stage::Resolved if note.window.is_some() => "Completed",
-        Stage::Monitoring if note.is_automatic() => "Update",
+        Stage::Resolved => "Resolved",
+        // It does not change the stage that a person has set.
+        _ if note.is_automatic() && !note.follows.is_empty() => "Update",
         other => stage(other),
     }
 }
