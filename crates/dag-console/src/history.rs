@@ -9,11 +9,12 @@
 //! | [`follow`], [`events`] | archives the nodes' audit log and the changes of the verdict |
 //! | [`notes`], [`exchange`] | operators' notes, and their way to other consoles |
 //! | [`series`], [`load`] | samples in three resolutions; the usual load and the proof of capacity |
-//! | [`journal`] | the files |
+//! | [`journal`], [`blocks`] | the files; events in memory |
 //! | [`graphs`], [`chart`] | the page Graphs and the overview's graph |
 //! | [`timeline`], [`entry`] | the page Timeline and the overview's list |
 
-mod calendar;
+mod blocks;
+pub mod calendar;
 mod chart;
 mod collect;
 mod entry;
@@ -24,14 +25,14 @@ mod follow;
 #[path = "history/fuzz_test.rs"]
 mod fuzz;
 pub mod graphs;
-mod journal;
+pub mod journal;
 mod load;
 mod notes;
 mod reading;
 mod series;
 pub mod timeline;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -87,6 +88,8 @@ struct Derived {
     version: (u64, u64),
     deliveries: Option<Markup>,
     events: Option<Markup>,
+    /// The graphs that were drawn last, by their range and source.
+    graphs: VecDeque<((&'static str, Option<String>), Arc<graphs::Drawn>)>,
     capacities: BTreeMap<String, Option<Answer>>,
 }
 
@@ -197,6 +200,12 @@ impl History {
         let now = calendar::now();
         let prove = || load::capacity(&lock(&self.series), site, now);
         self.derived(now).capacities.entry(site.to_owned()).or_insert_with(prove).clone()
+    }
+
+    /// Adds something that this console has noticed to the timeline.
+    pub async fn remark(self: &Arc<Self>, label: &str, text: &str) {
+        let event = Event::remark(label, text, calendar::now_ms());
+        let _ = self.blocking(move |history| history.archive(vec![event], calendar::now())).await;
     }
 
     /// The gateways of the settings, once they have been asked.
@@ -336,7 +345,7 @@ mod tests {
         };
         let lines = [HOUR, DAY, 300 * DAY].map(line);
         assert!(lines.iter().all(|line| line.iter().any(Option::is_some)));
-        (lines, lock(&history.archive).entries().clone(), lock(&history.notes).entries().clone())
+        (lines, lock(&history.archive).entries(), lock(&history.notes).entries().clone())
     }
 
     #[test]

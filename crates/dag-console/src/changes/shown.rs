@@ -9,9 +9,9 @@ const KEPT: usize = 128;
 /// What a plan states about each of its subjects, such as a database or a check.
 pub type Facts = BTreeMap<String, String>;
 
-/// Plans by their request IDs.
+/// Plans by their request IDs. Each is one JSON text, which takes far less memory than its map.
 #[derive(Debug, Default)]
-pub struct Shown(Mutex<VecDeque<(String, Facts)>>);
+pub struct Shown(Mutex<VecDeque<(String, Box<str>)>>);
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Difference {
@@ -22,6 +22,7 @@ pub struct Difference {
 
 impl Shown {
     pub(super) fn remember(&self, request: &str, facts: Facts) {
+        let facts = serde_json::to_string(&facts).expect("its keys are text").into();
         let mut plans = self.0.lock().expect("no panic while held");
         plans.truncate(KEPT - 1);
         plans.push_front((request.to_owned(), facts));
@@ -31,6 +32,7 @@ impl Shown {
     pub(super) fn differences(&self, request: &str, now: &Facts) -> Option<Vec<Difference>> {
         let plans = self.0.lock().expect("no panic while held");
         let (_, before) = plans.iter().find(|(id, _)| id == request)?;
+        let before: &Facts = &serde_json::from_str(before).ok()?;
         let subjects = before.keys().chain(now.keys().filter(|it| !before.contains_key(*it)));
         let stated = |facts: &Facts, subject: &str| {
             facts.get(subject).cloned().unwrap_or_else(|| "not in the plan".to_owned())

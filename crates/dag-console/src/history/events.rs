@@ -8,7 +8,8 @@ use dag_admin::wording::readable;
 use dag_api::admin::v1::DagEvent;
 use serde::{Deserialize, Serialize};
 
-use super::entry::{Entries, Entry, Key, Kind, Tone, without_addresses};
+use super::blocks::Blocks;
+use super::entry::{Entries, Entry, Filter, Key, Kind, Tone, without_addresses};
 
 /// The entries that are kept, and the bytes of their text.
 const ENTRIES_MAX: usize = 100_000;
@@ -120,6 +121,12 @@ impl Event {
         Self { time_ms, action: action.to_owned(), object, ..Self::default() }
     }
 
+    /// Something else that this console has noticed, such as a surge of deliveries.
+    pub fn remark(label: &str, text: &str, time_ms: u64) -> Self {
+        let digest = digest(&[label, text]);
+        Self { time_ms, digest, action: label.to_owned(), object: bounded(text), ..Self::default() }
+    }
+
     /// The nodes had dropped events before this one when the console came to read them.
     pub fn gap_before(first: &Self) -> Self {
         let object = "the nodes no longer had all earlier events when this console read their log";
@@ -143,7 +150,9 @@ impl Event {
         if self.index == 0 {
             let (tone, mark) = match &*self.action {
                 "Well" => (Tone::Good, None),
-                "At risk" | "Issue" | "Gap" => (Tone::Warn, None),
+                "At risk" | "Issue" | "Gap" | "Quiet" | "Mass deletion" => (Tone::Warn, None),
+                "Surge" => (Tone::Plain, Some("surge")),
+                "Baseline reset" => (Tone::Plain, None),
                 "Outage" => (Tone::Bad, Some("outage")),
                 "Forked" => (Tone::Bad, Some("fork")),
                 _ => (Tone::Bad, Some("no contact")),
@@ -182,7 +191,7 @@ impl Event {
             }
         };
         if !self.change.is_empty() {
-            what = format!("{what}: {}", readable(&self.change));
+            what = format!("{what}: {}", readable(&self.change).replace(" -> ", " → "));
         }
         let origin = [("as", &self.role), ("from", &self.from)];
         let origin =
@@ -197,36 +206,51 @@ impl Event {
 /// The newest events.
 #[derive(Debug, Default)]
 pub struct Archive {
-    entries: Entries,
-    text_bytes: usize,
+    blocks: Blocks,
+    /// It has dropped events, and does not take them back.
+    is_full: bool,
 }
 
 impl Archive {
     /// Adds an event, or updates the outcome of one that was running. Returns whether anything changed.
     pub fn add(&mut self, event: &Event) -> bool {
-        let (key, entry) = (event.key(), event.entry());
-        if let Some(known) = self.entries.get(&key) {
-            // Nodes forget finished operations, and then report less than the archive knows.
-            if known.outcome != "running" || event.is_running() {
-                return false;
-            }
-            self.text_bytes -= known.text_bytes();
+        let key = event.key();
+        // Nodes forget finished operations, and then report less than the archive knows.
+        let is_final = |known: &Entry| known.outcome != "running" || event.is_running();
+        if self.is_too_old(key) || self.blocks.get(key).is_some_and(is_final) {
+            return false;
         }
-        self.text_bytes += entry.text_bytes();
-        self.entries.insert(key, entry);
-        while self.entries.len() > ENTRIES_MAX || self.text_bytes > TEXT_MAX {
-            self.text_bytes -= self.entries.pop_first().map_or(0, |(_, it)| it.text_bytes());
+        self.blocks.insert(key, event.entry());
+        while self.blocks.count() > ENTRIES_MAX || self.blocks.text_bytes() > TEXT_MAX {
+            self.blocks.drop_oldest_block();
+            self.is_full = true;
         }
-        self.entries.contains_key(&key)
+        !self.is_too_old(key)
+    }
+
+    fn is_too_old(&self, key: Key) -> bool {
+        self.is_full && Some(key) < self.blocks.first()
     }
 
     /// Whether it has the event.
-    pub fn knows(&self, event: &Event) -> bool {
-        self.entries.contains_key(&event.key())
+    pub fn knows(&mut self, event: &Event) -> bool {
+        self.blocks.get(event.key()).is_some()
     }
 
-    pub fn entries(&self) -> &Entries {
-        &self.entries
+    /// The newest `count` matches.
+    pub fn search(&self, filter: &Filter, count: usize) -> Entries {
+        self.blocks.search(filter, count)
+    }
+
+    /// The events before a key that graphs mark, newest first.
+    pub fn marks(&self, before: Key) -> impl Iterator<Item = (Key, &'static str)> {
+        self.blocks.marks(before)
+    }
+
+    #[cfg(test)]
+    pub fn entries(&self) -> Entries {
+        let kinds = &[Kind::Takeover, Kind::Change, Kind::Mailbox, Kind::Verdict, Kind::Routine];
+        self.search(&Filter { kinds, words: Vec::new(), before: None }, ENTRIES_MAX)
     }
 }
 
@@ -270,7 +294,8 @@ pub(super) mod tests {
         assert!(
             archive.add(&Event::recorded(&event(8, "bob", "activate site", "site beta"), "2.bb"))
         );
-        let all: Vec<_> = archive.entries().values().map(Entry::what).collect();
+        let entries = archive.entries();
+        let all: Vec<_> = entries.values().map(Entry::what).collect();
         assert_eq!(all.len(), 3);
         assert!(all.contains(&"undrain node 1") && all.contains(&"activate site beta"), "{all:?}");
     }
@@ -300,7 +325,7 @@ pub(super) mod tests {
         let large =
             |index| Event { index, time_ms: index, reason: long.clone(), ..Event::default() };
         (1..=11_000).for_each(|index| assert!(archive.add(&large(index))));
-        assert!(archive.text_bytes <= TEXT_MAX && archive.entries().len() > 10_000);
+        assert!(archive.blocks.text_bytes() <= TEXT_MAX && archive.entries().len() > 10_000);
         assert!(!archive.add(&large(1)), "it would be written again at every start");
     }
 }

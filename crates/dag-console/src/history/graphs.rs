@@ -1,5 +1,7 @@
 //! The page Graphs, and the overview's graph of deliveries.
 
+use std::sync::Arc;
+
 use askama::Template;
 use serde::Deserialize;
 
@@ -13,6 +15,8 @@ use crate::web::{Markup, Outcome, Refusal, UserText, Visit, link_with, printable
 
 /// The most marks that a graph has.
 const MARKS_MAX: usize = 12;
+/// The pages of graphs that are kept for their next readers.
+const DRAWN_MAX: usize = 4;
 
 /// A period that ends now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -317,19 +321,37 @@ fn name(source: &Source) -> Option<&str> {
 
 fn draw<T>(history: &History, range: Range, now: u64, draw: impl FnOnce(&Canvas<'_>) -> T) -> T {
     let window = Window::last(range.span, now);
-    let mut marks: Vec<_> = {
-        let archive = lock(&history.archive);
-        let within = archive
-            .entries()
-            .range(Key::at(window.from * 1_000)..Key::at((now.max(window.end()) + 1) * 1_000));
-        within
-            .rev()
-            .filter_map(|(key, it)| Some((key.time_ms / 1_000, it.mark?)))
-            .take(MARKS_MAX)
-            .collect()
-    };
+    let mut marks: Vec<_> = lock(&history.archive)
+        .marks(Key::at((now.max(window.end()) + 1) * 1_000))
+        .map(|(key, mark)| (key.time_ms / 1_000, mark))
+        .take_while(|(time, _)| *time >= window.from)
+        .take(MARKS_MAX)
+        .collect();
     marks.reverse();
     draw(&Canvas { series: &lock(&history.series), range, window, marks: &marks, now })
+}
+
+/// The graphs of a page. An open page asks every second, but they change only every ten, so they are drawn once and
+/// not sent again to a reader who has them.
+#[derive(Debug)]
+pub(super) struct Drawn {
+    tiles: Markup,
+    digest: String,
+}
+
+fn drawn(history: &History, range: Range, only: Option<&str>) -> askama::Result<Arc<Drawn>> {
+    let now = calendar::now();
+    let key = (range.key, only.map(str::to_owned));
+    let kept = &mut history.derived(now).graphs;
+    if let Some((_, drawn)) = kept.iter().find(|(other, _)| *other == key) {
+        return Ok(drawn.clone());
+    }
+    let tiles = Markup::of(&draw(history, range, now, |canvas| canvas.tiles(only))?)?;
+    let digest = blake3::hash(tiles.to_string().as_bytes()).to_hex()[..16].to_owned();
+    let drawn = Arc::new(Drawn { tiles, digest });
+    kept.truncate(DRAWN_MAX - 1);
+    kept.push_front((key, drawn.clone()));
+    Ok(drawn)
 }
 
 /// The overview's card.
@@ -343,6 +365,8 @@ pub(super) fn card(history: &History, now: u64) -> askama::Result<Markup> {
 struct Query {
     range: String,
     source: String,
+    /// The digest of the graphs that the script has.
+    drawn: String,
 }
 
 struct Tab {
@@ -361,7 +385,8 @@ struct Page {
     is_personal: bool,
     has_gateways: bool,
     troubles: Vec<UserText>,
-    tiles: Markup,
+    /// None if the reader has them.
+    tiles: Option<Markup>,
     damage: Vec<String>,
 }
 
@@ -398,18 +423,20 @@ pub async fn page(visit: Visit) -> Outcome {
         link: link(it, only.unwrap_or("")),
         is_current: it == range,
     };
-    let page = |frame, _: &_| {
+    let page = |frame: Frame, _: &_| {
+        let drawn = drawn(history, range, only)?;
+        let is_known = frame.is_fragment && drawn.digest == query.drawn;
+        let next =
+            [("range", &*query.range), ("source", &*query.source), ("drawn", &*drawn.digest)];
         Ok(Page {
-            frame,
+            frame: frame.polling(link_with("/graphs", &next)),
             source: only.map(printable),
             tabs: RANGES.map(tab).into(),
             all: link(range, ""),
             is_personal: visit.console.is_personal(),
             has_gateways: !visit.console.settings.gateways.is_empty(),
             troubles: troubles.iter().map(UserText::new).collect(),
-            tiles: Markup::of(&draw(history, range, calendar::now(), |canvas| {
-                canvas.tiles(only)
-            })?)?,
+            tiles: (!is_known).then(|| drawn.tiles.clone()),
             damage: history.damage.clone(),
         })
     };

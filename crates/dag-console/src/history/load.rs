@@ -11,7 +11,7 @@ const STEP: u64 = Tier::Coarse.step();
 const WEEKS: u64 = 7;
 
 /// The rate of a step that was measured for at least four fifths of its length.
-fn rate(sample: &Sample) -> Option<f64> {
+fn rate(sample: Sample) -> Option<f64> {
     sample.get(Measure::Deliveries).filter(|_| u64::from(sample.covered) * 5 >= STEP * 4)
 }
 

@@ -1,7 +1,7 @@
 //! The measurements of each node and gateway over time, in three resolutions.
 //!
 //! A step without a measurement has no sample, and a value that was not measured is absent. Neither is ever filled
-//! in, so an outage shows as a gap and not as zero.
+//! in, so an outage shows as a gap and not as zero. In memory, a value is rounded to within 0.05%.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -46,8 +46,8 @@ impl Measure {
     ];
 
     /// One value for several steps: the mean of a rate, and the worst of anything else.
-    fn combine<'a>(self, samples: impl Iterator<Item = &'a Sample>) -> Option<f64> {
-        let values = samples.filter_map(|it| Some((it.get(self)?, f64::from(it.covered))));
+    fn combine(self, samples: &[Packed]) -> Option<f64> {
+        let values = samples.iter().filter_map(|it| Some((it.get(self)?, f64::from(it.covered()))));
         match self {
             Self::Deliveries | Self::Rejections => {
                 let weighted = values.map(|(value, weight)| (value * weight, weight));
@@ -141,10 +141,61 @@ impl Sample {
         Some(f64::from(self.values[measure as usize])).filter(|value| !value.is_nan())
     }
 
-    fn of_all(time: u64, samples: &[Self]) -> Self {
-        let covered = samples.iter().map(|it| it.covered).sum();
+    fn of_all(time: u64, samples: &[Packed]) -> Self {
+        let covered = samples.iter().map(Packed::covered).sum();
         let empty = Self { covered, ..Self::at(time) };
-        Measure::ALL.iter().fold(empty, |all, it| all.with(*it, it.combine(samples.iter())))
+        Measure::ALL.iter().fold(empty, |all, it| all.with(*it, it.combine(samples)))
+    }
+}
+
+/// A sample in half the memory. A full history has 800,000 of them.
+#[derive(Debug, Clone, Copy)]
+struct Packed {
+    /// The time, and below it the seconds covered.
+    stamp: u64,
+    /// Floating-point numbers without a sign: the low six bits of an `f32`'s exponent, and ten of its fraction.
+    values: [u16; Measure::ALL.len()],
+}
+
+impl Packed {
+    const COVERED_BITS: u32 = 20;
+    const DROPPED_BITS: u32 = 13;
+    const ABSENT: u16 = u16::MAX;
+
+    fn new(sample: &Sample) -> Self {
+        let pack = |measure: Measure| {
+            let Some(value) = sample.get(measure) else { return Self::ABSENT };
+            let bits = ((value * Self::scale(measure)) as f32).abs().to_bits();
+            let rounded = (bits + (1 << (Self::DROPPED_BITS - 1))) >> Self::DROPPED_BITS;
+            rounded.min(u32::from(Self::ABSENT - 1)) as u16
+        };
+        let stamp = sample.time << Self::COVERED_BITS | u64::from(sample.covered);
+        Self { stamp, values: Measure::ALL.map(pack) }
+    }
+
+    /// Brings a measure's values to the lowest 64 exponents: bytes from 2 to 2^64, others from 2^-19 to 2^44.
+    fn scale(measure: Measure) -> f64 {
+        1.0 / (1_u128 << if measure == Measure::DiskFree { 127 } else { 107 }) as f64
+    }
+
+    fn time(&self) -> u64 {
+        self.stamp >> Self::COVERED_BITS
+    }
+
+    fn covered(&self) -> u32 {
+        (self.stamp % (1 << Self::COVERED_BITS)) as u32
+    }
+
+    fn get(&self, measure: Measure) -> Option<f64> {
+        let bits = Some(self.values[measure as usize]).filter(|it| *it != Self::ABSENT)?;
+        Some(
+            f64::from(f32::from_bits(u32::from(bits) << Self::DROPPED_BITS)) / Self::scale(measure),
+        )
+    }
+
+    fn sample(&self) -> Sample {
+        let values = Measure::ALL.map(|it| self.get(it).map_or(f32::NAN, |value| value as f32));
+        Sample { time: self.time(), covered: self.covered(), values }
     }
 }
 
@@ -201,7 +252,7 @@ impl Window {
 #[derive(Debug, Default)]
 pub struct Series {
     /// Each tier is in the order of time.
-    sources: BTreeMap<Source, [VecDeque<Sample>; 3]>,
+    sources: BTreeMap<Source, [VecDeque<Packed>; 3]>,
 }
 
 impl Series {
@@ -227,24 +278,28 @@ impl Series {
             self.make_room(now);
         }
         let samples = &mut self.sources.entry(source.clone()).or_default()[tier as usize];
-        let Err(place) = samples.binary_search_by_key(&sample.time, |it| it.time) else {
+        let Err(place) = samples.binary_search_by_key(&sample.time, Packed::time) else {
             return false;
         };
-        samples.insert(place, sample);
+        // A ring touches all of its memory in time, so it must not grow beyond its limit.
+        if samples.len() == samples.capacity() {
+            samples.reserve_exact(samples.len().max(16).min(tier.capacity() + 1 - samples.len()));
+        }
+        samples.insert(place, Packed::new(&sample));
         if samples.len() <= tier.capacity() {
             return true;
         }
-        let distance = |place: usize| samples[place].time.abs_diff(now);
+        let distance = |place: usize| samples[place].time().abs_diff(now);
         let dropped = match distance(0) >= distance(samples.len() - 1) {
             true => samples.pop_front(),
             false => samples.pop_back(),
         };
-        dropped.is_none_or(|it| it.time != sample.time)
+        dropped.is_none_or(|it| it.time() != sample.time)
     }
 
     fn make_room(&mut self, now: u64) {
-        let silence = |tiers: &[VecDeque<Sample>; 3]| {
-            tiers.iter().filter_map(VecDeque::back).map(|it| it.time.abs_diff(now)).min()
+        let silence = |tiers: &[VecDeque<Packed>; 3]| {
+            tiers.iter().filter_map(VecDeque::back).map(|it| it.time().abs_diff(now)).min()
         };
         let stalest = self.sources.iter().max_by_key(|(_, tiers)| silence(tiers));
         if let Some((source, _)) = stalest.filter(|_| self.sources.len() >= SOURCES_MAX) {
@@ -259,9 +314,9 @@ impl Series {
         for (source, tiers) in &mut self.sources {
             tiers[finer as usize].make_contiguous();
             let (details, known) = (tiers[finer as usize].as_slices().0, &tiers[tier as usize]);
-            for samples in details.chunk_by(|a, b| a.time / step == b.time / step) {
-                let time = samples[0].time / step * step;
-                if time + step <= now && known.binary_search_by_key(&time, |it| it.time).is_err() {
+            for samples in details.chunk_by(|a, b| a.time() / step == b.time() / step) {
+                let time = samples[0].time() / step * step;
+                if time + step <= now && known.binary_search_by_key(&time, Packed::time).is_err() {
                     due.push((source.clone(), Sample::of_all(time, samples)));
                 }
             }
@@ -281,10 +336,20 @@ impl Series {
         tier: Tier,
         from: u64,
         to: u64,
-    ) -> impl DoubleEndedIterator<Item = &Sample> {
+    ) -> impl DoubleEndedIterator<Item = Sample> {
+        self.packed(source, tier, from, to).map(Packed::sample)
+    }
+
+    fn packed(
+        &self,
+        source: &Source,
+        tier: Tier,
+        from: u64,
+        to: u64,
+    ) -> impl DoubleEndedIterator<Item = &Packed> {
         self.sources.get(source).into_iter().flat_map(move |tiers| {
             let samples = &tiers[tier as usize];
-            let place = |time: u64| samples.partition_point(|it| it.time < time);
+            let place = |time: u64| samples.partition_point(|it| it.time() < time);
             samples.range(place(from)..place(to.max(from)))
         })
     }
@@ -293,21 +358,21 @@ impl Series {
     pub fn line(&self, source: &Source, measure: Measure, window: Window) -> Vec<Option<f64>> {
         let (mut samples, mut from) = (Vec::new(), window.from);
         for tier in std::iter::successors(Some(window.tier), |tier| tier.finer()) {
-            for sample in self.samples(source, tier, from, window.end()) {
-                from = sample.time + tier.step();
-                samples.push(sample);
+            for sample in self.packed(source, tier, from, window.end()) {
+                from = sample.time() + tier.step();
+                samples.push(*sample);
             }
         }
-        let bucket = |sample: &Sample| ((sample.time - window.from) / window.bucket) as usize;
+        let bucket = |sample: &Packed| ((sample.time() - window.from) / window.bucket) as usize;
         let mut line = vec![None; window.buckets];
         for samples in samples.chunk_by(|a, b| bucket(a) == bucket(b)) {
-            line[bucket(samples[0])] = measure.combine(samples.iter().copied());
+            line[bucket(&samples[0])] = measure.combine(samples);
         }
         line
     }
 
     /// The sample of the last complete step, allowing for one that is still being collected.
-    pub fn latest(&self, source: &Source, now: u64) -> Option<&Sample> {
+    pub fn latest(&self, source: &Source, now: u64) -> Option<Sample> {
         let from = now.saturating_sub(3 * Tier::Fine.step() - 1);
         self.samples(source, Tier::Fine, from, now).next_back()
     }
@@ -315,7 +380,7 @@ impl Series {
     /// The time of the first sample, to within a day.
     pub fn first(&self) -> Option<u64> {
         let tiers = self.sources.values().flat_map(|tiers| &tiers[..Tier::Daily as usize]);
-        tiers.filter_map(VecDeque::front).map(|it| it.time).min()
+        tiers.filter_map(VecDeque::front).map(Packed::time).min()
     }
 }
 
@@ -339,6 +404,26 @@ pub(super) mod tests {
         let all = |sample: Sample, measure| sample.with(measure, Some(value));
         let sample = [Deliveries, CopyQueue, DiskFree].into_iter().fold(Sample::at(time), all);
         series.record(&Source::Dag, sample, time + 10).is_some()
+    }
+
+    #[test]
+    fn memory_keeps_every_plausible_value_to_within_a_twentieth_of_a_percent() {
+        let kept = |measure, value| {
+            let sample = Sample { covered: DAY as u32, ..Sample::at(calendar::END - DAY) };
+            let kept = Packed::new(&sample.with(measure, value)).sample();
+            assert_eq!((kept.time, kept.covered), (sample.time, sample.covered));
+            kept.get(measure)
+        };
+        for (measure, lowest, highest) in [(Deliveries, 2e-6, 1e13), (DiskFree, 2.0, 1e19)] {
+            let values = std::iter::successors(Some(lowest), |it: &f64| Some(it * 1.07));
+            for value in values.take_while(|it| *it < highest) {
+                let error = (kept(measure, Some(value)).unwrap() / value - 1.0).abs();
+                assert!(error < 0.0005, "{measure:?} {value}");
+            }
+            assert_eq!([None, Some(-0.0)].map(|it| kept(measure, it)), [None, Some(0.0)]);
+            assert!(kept(measure, Some(3e38)) >= Some(highest));
+        }
+        assert_eq!(size_of::<Packed>(), 8 + 2 * Measure::ALL.len().next_multiple_of(4));
     }
 
     #[test]

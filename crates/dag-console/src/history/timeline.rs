@@ -96,7 +96,8 @@ impl Line {
 }
 
 fn search(history: &History, filter: &Filter, count: usize) -> Vec<(Key, Entry)> {
-    filter.search(&[lock(&history.archive).entries(), lock(&history.notes).entries()], count)
+    let events = lock(&history.archive).search(filter, count);
+    filter.search(&[&events, lock(&history.notes).entries()], count)
 }
 
 #[derive(Template)]
