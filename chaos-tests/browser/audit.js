@@ -33,6 +33,7 @@ export async function inspectAll(user, { name, pictures }) {
   const faults = [];
   for (const [kind, url] of kinds) {
     const response = await user.page.goto(url);
+    await user.awaitResult();
     if ([404, 500].includes(response.status())) faults.push(`a link leads to ${url}: ${response.status()}`);
     for (const link of await user.page.locator("a[href]").evaluateAll((all) => all.map((it) => it.href))) {
       const found = link.startsWith(`${user.root}/`) && kindOf(link.slice(user.root.length));
@@ -63,6 +64,7 @@ async function examine(tags) {
   const faults = violations.map(({ id, nodes }) => `${id} (${nodes.length}): ${nodes[0].html} ${nodes[0].failureSummary}`);
   const { scrollWidth, clientWidth } = document.documentElement;
   if (scrollWidth > clientWidth) faults.push(`the page is ${scrollWidth} pixels wide`);
+  if (document.body.innerText.includes(' class="')) faults.push("a part of the page is escaped, and shows as markup");
   for (const state of document.querySelectorAll(".state")) {
     const hasBoth = state.querySelector("svg") && state.textContent.trim();
     if (!hasBoth) faults.push(`a state without a shape or a word: ${state.outerHTML}`);

@@ -84,7 +84,25 @@ export async function search(user, { term }) {
   await user.follow(user.link("Mailboxes"));
   await user.fill(user.field("Address, Message-ID or queue ID"), term);
   await user.follow(user.button("Search"));
-  assert.equal(user.page.url(), `${user.root}/mailboxes`);
+  assert.match(user.page.url().slice(user.root.length), /^\/mailboxes\?search=[0-9a-f-]{36}$/);
+  return user.page.locator("main").innerText();
+}
+
+// Leaves the open page and returns with the browser's Back button. Gives the text of its content.
+export async function comeBack(user) {
+  await user.follow(user.link("Databases"));
+  await user.page.goBack();
+  await user.awaitResult();
+  return user.page.locator("main").innerText();
+}
+
+// Opens a page that has to say that it is working, and does not wait for its result.
+export async function begin(user, { path }) {
+  assert.equal((await user.page.goto(user.root + path)).status(), 202);
+}
+
+export async function result(user) {
+  await user.awaitResult();
   return user.page.locator("main").innerText();
 }
 

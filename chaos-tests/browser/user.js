@@ -43,8 +43,15 @@ export class User {
     return `The page ${this.page.url()} reads:\n${text.slice(0, 4000)}`;
   }
 
-  visit(path) {
-    return this.page.goto(this.root + path);
+  async visit(path) {
+    await this.page.goto(this.root + path);
+    await this.awaitResult();
+  }
+
+  // A plan or a search may first say that it is working, and then replaces itself.
+  async awaitResult() {
+    await this.page.locator("main:not([data-working])").waitFor();
+    await this.page.waitForLoadState("load");
   }
 
   link(name) {
@@ -67,6 +74,7 @@ export class User {
       this.page.waitForEvent("load"),
       this.keyboard ? this.page.keyboard.press("Enter") : target.click(),
     ]);
+    await this.awaitResult();
   }
 
   async fill(target, text) {

@@ -3,7 +3,17 @@
 // If <main> has `data-poll`, that address is fetched each second, and every element with an id and
 // `data-live` is brought in line with its namesake in the response. Elements are patched in place, so
 // focus, selection, scroll positions, open <details> and typed text all stay.
+//
+// If <main> has `data-working`, the page is reloaded as soon as the console has its result.
 "use strict";
+(async () => {
+  if (!document.querySelector("main[data-working]")) return;
+  const ask = () => fetch(location.href, { headers: { "Holdfast-Live": "0" }, redirect: "manual" });
+  while (await ask().then((response) => response.status === 202, () => false)) {
+    await new Promise((wake) => setTimeout(wake, 100));
+  }
+  location.reload();
+})();
 (() => {
   const main = document.querySelector("main[data-poll]");
   if (!main) return;

@@ -24,7 +24,7 @@ use dag_admin::failure::Failure;
 use dag_api::admin::v1::GetStatusResponse;
 
 use crate::watch::Snapshot;
-use crate::web::{Outcome, Refusal, Reply, Visit};
+use crate::web::{Errands, Outcome, Refusal, Reply, Visit};
 use confirmation::Confirmation;
 pub use confirmation::{REASON_BYTES_MAX, reason_fault};
 use page::Occasion;
@@ -42,8 +42,12 @@ const LOOKUP: Duration = Duration::from_secs(1);
 /// Shows a plan.
 pub async fn plan(visit: Visit) -> Outcome {
     let wish = Wish::read(&visit.path, visit.query()?)?;
-    let preview = current_plan(&visit, &wish).await?;
-    page::show(&visit, &preview, Occasion::Requested)
+    let title = page::title(&wish);
+    let work = |visit: Visit| async move {
+        page::show(&visit, &current_plan(&visit, &wish).await?, Occasion::Requested)
+    };
+    Errands::serve(&visit, &title, "Asking the nodes for the plan, which changes nothing.", work)
+        .await
 }
 
 /// Executes a plan that was confirmed.

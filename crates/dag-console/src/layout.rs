@@ -24,13 +24,16 @@ use crate::web::{Visit, link, printable};
 const LIVE_HEADER: &str = "holdfast-live";
 
 /// The sections: name, path, and the method of the API that a reader needs.
-const SECTIONS: [(&str, &str, &str); 7] = [
+const SECTIONS: [(&str, &str, &str); 10] = [
     ("Overview", "/", "GetStatus"),
+    ("Service", "/service", "GetStatus"),
     ("Databases", "/databases", "GetStatus"),
     ("Operations", "/operations", "ListOperations"),
     ("Timeline", "/timeline", "ListEvents"),
+    ("Notices", "/notices", "GetStatus"),
     ("Graphs", "/graphs", "GetCounters"),
     ("Mailboxes", "/mailboxes", "SearchMessageTrace"),
+    ("Reports", "/reports", "SearchMessageTrace"),
     ("Readiness", "/readiness", "LintDag"),
 ];
 
@@ -123,9 +126,19 @@ impl Frame {
         Self { title, source: Some(source), ..Self::default() }
     }
 
+    /// The page's own address, with its query.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Has the script keep the page current, by requesting its own address. Only for pages that GET returns.
     pub fn live(self) -> Self {
         Self { poll: Some(self.address.clone()), ..self }
+    }
+
+    /// Has the script request another address. Parts that the response omits stay as they are.
+    pub fn polling(self, address: String) -> Self {
+        Self { poll: Some(address), ..self }
     }
 }
 
@@ -135,6 +148,8 @@ impl Reader {
         let current = match visit.path.split('/').nth(1).unwrap_or_default() {
             "nodes" => "databases",
             "plan" => "operations",
+            "links" => "reports",
+            "baselines" => "graphs",
             first => first,
         };
         let allowed = SECTIONS.into_iter().filter(|(.., method)| person.may(method));

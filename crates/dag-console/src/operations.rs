@@ -25,7 +25,7 @@ use line::{Line, Step};
 /// How long the nodes may take to accept a cancellation.
 const CANCELLING: Duration = Duration::from_secs(15);
 /// How long a node may take to look a request up.
-const LOOKUP: Duration = Duration::from_millis(250);
+const LOOKUP: Duration = Duration::from_millis(200);
 
 #[derive(Template)]
 #[template(path = "changes/operations.html")]

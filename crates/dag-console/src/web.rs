@@ -5,6 +5,7 @@
 //! ```
 
 mod dispatch;
+mod errands;
 mod front;
 mod link;
 pub mod listener;
@@ -18,10 +19,12 @@ mod stall;
 mod text;
 mod visit;
 
+pub use errands::Errands;
 pub use link::{link, link_with, segment, set_root};
 pub use refusal::Refusal;
 pub use reply::{Prepared, Reply};
 pub use route::{Route, api_method};
+pub use stall::StallLimit;
 pub use text::{Markup, UserText, printable};
 pub use visit::{Call, Visit};
 

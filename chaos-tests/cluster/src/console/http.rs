@@ -68,6 +68,17 @@ impl Browser {
             .send("POST", path, &form)
     }
 
+    /// Requests a page, and again for as long as it says that it is working.
+    pub fn open(&self, path: &str) -> anyhow::Result<Page> {
+        self.until(&format!("{path} has its result"), |it| it.get(path), |it| it.status != 202)
+    }
+
+    /// Posts a form, and opens the page to which it leads, if any.
+    pub fn submit(&self, path: &str, fields: &[(&str, &str)]) -> anyhow::Result<Page> {
+        let page = self.post(path, fields)?;
+        page.location().map(|next| self.open(next)).unwrap_or(Ok(page))
+    }
+
     /// Makes any request.
     pub fn send(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Page> {
         let mut stream = self.connect()?;
@@ -79,7 +90,7 @@ impl Browser {
     /// Requests a page until it shows this text.
     pub fn wait_for(&self, path: &str, text: &str) -> anyhow::Result<Page> {
         let what = format!("{path} shows {text:?}");
-        self.until(&what, |browser| browser.get(path), |page| page.text().contains(text))
+        self.until(&what, |browser| browser.open(path), |page| page.text().contains(text))
     }
 
     /// Repeats a request until its response is as wanted.

@@ -125,6 +125,19 @@ async fn an_operator_signs_in_moves_a_database_and_finds_a_message() -> anyhow::
     be_refused(&mut browser, &cluster, &from)?;
     let found = browser.text("search", json!({"term": "<1@mx.example.net>"}))?;
     ensure!(found.contains(ANN) && found.contains("Delivered to INBOX"), "{found}");
+    let found = browser.text("comeBack", json!({}))?;
+    ensure!(found.contains("Delivered to INBOX"), "{found}");
+
+    // While the nodes are frozen, a plan says that it is working. Its result then appears unasked.
+    for script in [true, false] {
+        sign_in(&mut browser, &console, json!({"script": script}))?;
+        cluster.names().iter().try_for_each(|node| cluster.pause(node))?;
+        browser.step("begin", json!({"path": format!("/plan/drain?node={to}")}))?;
+        cluster.names().iter().try_for_each(|node| cluster.resume(node))?;
+        let plan = browser.text("result", json!({}))?;
+        ensure!(plan.contains("Plan again"), "{plan}");
+        ask::wait_healthy(&cluster, CALM)?;
+    }
     Ok(())
 }
 

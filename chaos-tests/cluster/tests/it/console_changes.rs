@@ -105,18 +105,18 @@ async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<(
     let form = Form::ready(&ann, &to(&second))?;
     let planned = ask::plan(&cluster, &format!("db move DB1 --to {second}"))?;
     ensure!(planned["token"] == form.value("token"), "the plans differ: {planned}");
-    let viewed = vera.get(&to(&second))?;
+    let viewed = vera.open(&to(&second))?;
     expect(&viewed, 200, &[&format!("moves from {first} to {second}"), "not execute it"])?;
     ensure!(!has_form(&viewed) && form.send(&vera, &[REASON])?.status == 403);
     expect(&form.send(&ann, &[("reason", " ")])?, 422, &["Give a reason"])?;
     let mut unplanned = form.clone();
     unplanned.fields.retain(|(name, _)| *name != "token");
     expect(&unplanned.send(&ann, &[REASON])?, 400, &["does not belong to a plan"])?;
-    expect(&ann.get("/plan/switchover?database=DB2")?, 404, &["perhaps DB1"])?;
-    expect(&ann.get(&to(&first))?, 200, &["already active"])?;
+    expect(&ann.open("/plan/switchover?database=DB2")?, 404, &["perhaps DB1"])?;
+    expect(&ann.open(&to(&first))?, 200, &["already active"])?;
 
     Form::ready(&ann, "/plan/switchover?database=directory")?;
-    let directory = ann.get(&format!("/plan/reseed?database=directory&node={second}"))?;
+    let directory = ann.open(&format!("/plan/reseed?database=directory&node={second}"))?;
     expect(&directory, 200, &["Reseed directory"])?;
 
     let moves = operations(&cluster, "MoveDatabase")?;
@@ -142,7 +142,7 @@ async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<(
     elsewhere.wait_for("/operations", "ann via console-alpha")?;
 
     ask::json(&cluster, &format!("node block {first}"))?;
-    let blocked = ann.get(&to(&first))?;
+    let blocked = ann.open(&to(&first))?;
     expect(&blocked, 200, &["node-policy", "dagctl node allow"])?;
     ensure!(!has_form(&blocked) && !blocked.text().contains("Plan without"));
     ask::json(&cluster, &format!("node allow {first}"))?;
@@ -166,8 +166,8 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
     let ann = console.sign_in("ann")?;
     let [first, second, third] = places(&cluster)?;
 
-    let active = ann.get(&format!("/plan/reseed?database=DB1&node={first}"))?;
-    expect(&active, 200, &["not-active", "Not possible now"])?;
+    let active = ann.open(&format!("/plan/reseed?database=DB1&node={first}"))?;
+    expect(&active, 200, &["not-active", "Not possible now", "dagctl db move DB1"])?;
     let slow = format!("/plan/reseed?database=DB1&node={second}&whole=yes&limit=1B/s");
     let outdated = Form::ready(&ann, &slow)?;
     ask::json(&cluster, &format!("node limit {third} --maximum-active 9"))?;
@@ -202,10 +202,19 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
     ann.wait_for(&drain, "is in maintenance, and no database is active there")?;
     ensure!(operations(&cluster, "DrainNode")? == 1);
 
+    // A plan does not keep its reader waiting for frozen nodes.
+    let names = cluster.names();
+    names.iter().try_for_each(|node| cluster.pause(node))?;
+    let waiting = ann.get(&format!("/plan/reseed?database=DB2&node={first}"))?;
+    names.iter().try_for_each(|node| cluster.resume(node))?;
+    expect(&waiting, 202, &["Reseed DB2", "Asking the nodes"])?;
+    ensure!(waiting.body.contains("<noscript><meta http-equiv=\"refresh\""), "{}", waiting.body);
+    ann.wait_for(&format!("/plan/reseed?database=DB2&node={first}"), "is rebuilt from")?;
+
     cluster.kill_all(&[first, second.clone()])?;
     ann.wait_for(&format!("/plan/drain?node={third}"), "control-majority")?;
     cluster.kill_all(&[third])?;
-    ask::eventually("no plan without nodes", CALM, || Ok(ann.get(&drain)?.status == 503))?;
+    ask::eventually("no plan without nodes", CALM, || Ok(ann.open(&drain)?.status == 503))?;
     expect(&ann.wait_for("/operations", "may have changed")?, 200, &["Seed of DB1"])
 }
 
@@ -220,7 +229,7 @@ async fn a_lost_site_is_given_up_only_with_its_name_and_a_statement() -> anyhow:
     let browser = console.sign_in("")?;
     let address = "/plan/activation?site=beta";
     let harmless = Form::ready(&browser, address)?;
-    expect(&browser.get(address)?, 200, &["No acknowledged mail is lost"])?;
+    expect(&browser.open(address)?, 200, &["No acknowledged mail is lost"])?;
     browser
         .wait_for("/plan/switchover?database=DB1&to=b1", "DB1 will be active in another site")?;
 

@@ -14,7 +14,7 @@ use testkit::scratch::Scratch;
 
 /// Searches, and fails unless the result has all of `wanted` and no part of a message's content.
 fn search(browser: &Browser, term: &str, wanted: &[&str]) -> anyhow::Result<String> {
-    let page = browser.post("/mailboxes", &[("q", term), ("reason", "ticket 7")])?;
+    let page = browser.submit("/mailboxes", &[("q", term), ("reason", "ticket 7")])?;
     let text = page.text().split_whitespace().collect::<Vec<_>>().join(" ");
     ensure!(page.status == 200, "{term}: {} {text}", page.status);
     ensure!(!page.body.contains("Confidential") && !page.body.contains("<i>"), "{}", page.body);
@@ -74,6 +74,15 @@ async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -
     for term in ["", "<>", &"x".repeat(2_000)] {
         ensure!(sam.post("/mailboxes", &[("q", term)])?.status == 400, "{term}");
     }
+    // The result has an address without the term, to which only its author can return.
+    let sent = sam.post("/mailboxes", &[("q", ANN), ("reason", "ticket 7")])?;
+    let result = sent.location().context("a search leads to its result")?;
+    ensure!(!result.contains("example"), "{result}");
+    for _visit in 0..2 {
+        ensure!(sam.open(result)?.text().contains(moved));
+    }
+    let foreign = console.sign_in("operator")?.open(result)?;
+    ensure!(foreign.status == 410 && !foreign.body.contains(ANN), "{}", foreign.text());
     for action in ["view mailbox", "trace mail"] {
         let is_sams =
             |it: &Value| it["who"] == "sam via console-beta" && it["reason"] == "ticket 7";
@@ -90,7 +99,7 @@ async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -
     ensure!(!text.contains("No mailbox") && !text.contains("30 days"), "{text}");
 
     cluster.kill(&left)?;
-    let is_refused = || Ok(sam.post("/mailboxes", &[("q", ANN)])?.status == 503);
+    let is_refused = || Ok(sam.submit("/mailboxes", &[("q", ANN)])?.status == 503);
     ask::eventually("a refusal", CALM, is_refused)?;
     ensure!(!console.log().contains("@example"), "{}", console.log());
     Ok(())

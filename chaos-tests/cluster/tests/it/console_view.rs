@@ -1,7 +1,8 @@
 //! What the console shows while nodes fail, freeze and return.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use cluster::console::{Browser, Console};
+use cluster::prometheus::RULES;
 use cluster::secured::{CALM, Secured};
 use cluster::sites::{self, ALPHA};
 use testkit::scratch::Scratch;
@@ -11,6 +12,20 @@ const PAGES: [&str; 5] = ["/", "/databases", "/databases/DB1", "/nodes/n1", "/re
 
 fn expect(browser: &Browser, path: &str, wanted: &[&str]) -> anyhow::Result<()> {
     wanted.iter().try_for_each(|text| browser.wait_for(path, text).map(drop))
+}
+
+/// An alert on a metric that does not exist would never fire.
+fn expect_alerts_have_metrics(console: &Console) -> anyhow::Result<()> {
+    let address = console.metrics_address().context("it is a service")?;
+    let (_, page) = testkit::http::get(address, "/metrics")?;
+    let words = RULES.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    let names: Vec<&str> = words.filter(|it| it.starts_with("holdfast_console_")).collect();
+    ensure!(!names.is_empty(), "the console has no alerts");
+    for name in names {
+        let is_exported = page.lines().any(|line| line.split([' ', '{']).next() == Some(name));
+        ensure!(is_exported, "an alert uses {name}, which the console does not export");
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -45,10 +60,14 @@ async fn the_last_known_state_outlasts_all_nodes_and_a_restart() -> anyhow::Resu
     let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("single-node")).await?;
     cluster.grant("ann=viewer")?;
-    let mut console = Console::service(&cluster, "console-beta", "")?;
+    // Some metrics exist only with a status page.
+    let settings =
+        "[status_page]\nname = 'Mail'\nurl = 'https://status.example.org'\ndirectory = 'public'";
+    let mut console = Console::service(&cluster, "console-beta", settings)?;
     let browser = console.sign_in("ann")?;
     expect(&browser, "/", &["as seen by n1", "DB1 1 Served"])?;
     expect(&browser, "/readiness", &["Checked by n1", "NO_BACKUP"])?;
+    expect_alerts_have_metrics(&console)?;
 
     let fragment = browser.clone().with_header("Holdfast-Live", "0").get("/")?;
     ensure!(fragment.text().contains("DB1") && !fragment.body.contains("<nav"));

@@ -227,7 +227,7 @@ fn advice(check: &CheckLine) -> Option<String> {
     (!advice.is_empty()).then(|| advice.to_owned())
 }
 
-fn title(wish: &Wish) -> String {
+pub fn title(wish: &Wish) -> String {
     match wish {
         Wish::Switchover { database, to: Some(to), .. } => format!("Move {database} to {to}"),
         Wish::Switchover { database, .. } => format!("Move {database}"),

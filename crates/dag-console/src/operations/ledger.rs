@@ -1,5 +1,5 @@
 //! The list of operations, which one task reads for all pages. It is read when the control log changes, and more
-//! often while somebody watches an operation run.
+//! often while somebody has a page open.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use crate::watch::Link;
 const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// How long a node may take to respond.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The progress of a running operation is read again at this age.
+/// A page has the list read again at this age.
 const FRESH: Duration = Duration::from_millis(700);
 /// How long a page waits for a new reading.
 const PAGE_WAITS: Duration = Duration::from_millis(50);
@@ -66,8 +66,7 @@ impl Listing {
     }
 
     fn is_due(&self, number: u64) -> bool {
-        let runs = self.operations.iter().any(|it| it.end_ms == 0);
-        let is_old = |(_, asked): &(_, Instant)| runs && asked.elapsed() >= FRESH;
+        let is_old = |(_, asked): &(_, Instant)| asked.elapsed() >= FRESH;
         number > self.newest() || self.read.as_ref().is_none_or(is_old)
     }
 }
@@ -77,7 +76,7 @@ impl Ledger {
         self.listing.borrow().clone()
     }
 
-    /// Gives a new reading a moment, if progress is to be expected or operation `number` is not listed yet.
+    /// Gives a new reading a moment, if the list is old or operation `number` is not listed yet.
     pub async fn refresh(&self, number: u64) {
         let mut readings = self.listing.subscribe();
         let listing = self.current();
@@ -117,7 +116,11 @@ pub fn start(console: &Arc<Console>) {
         let ledger = &console.operations;
         loop {
             let turn = console.watch.current().turn;
-            let reading = read(&console).await;
+            let reading = tokio::select! {
+                reading = read(&console) => reading,
+                // A node that has frozen loses its place before the call to it times out.
+                () = source_replaced(&console) => continue,
+            };
             let is_denied = reading.as_ref().is_err_and(|it| it.code() == Code::PermissionDenied);
             ledger.note(reading.map_err(|status| status.message().to_owned()));
             sleep(PAUSES.0).await;
@@ -146,6 +149,15 @@ pub async fn started_by(console: &Console, request_id: &str, limit: Duration) ->
         }
     }
     None
+}
+
+/// Returns when another node's status is shown.
+async fn source_replaced(console: &Console) {
+    let source = || console.watch.links().into_iter().next().map(|link| link.node.admin);
+    let before = source();
+    while source() == before {
+        sleep(PAUSES.0).await;
+    }
 }
 
 /// Asks the node whose status is shown.

@@ -184,6 +184,8 @@ fn lifetime(status: &GetStatusResponse, is_shown: bool, state: State) -> Duratio
 pub struct Lint {
     /// The most serious first.
     pub findings: Arc<[LintFinding]>,
+    /// None if that node's release does not compare machines.
+    pub drift: Option<Arc<dag_api::admin::v1::DriftReport>>,
     /// Which node said so, and when. None if none has yet.
     pub source: Option<(String, Instant)>,
     /// Why the latest attempt failed.
@@ -205,7 +207,9 @@ pub(super) async fn lint(watch: Watch) {
                 match answer {
                     Ok(answer) => {
                         let source = Some((node.name, Instant::now()));
-                        *lint = Lint { findings: answer.findings.into(), source, failure: None };
+                        let drift = answer.drift.map(Arc::new);
+                        *lint =
+                            Lint { findings: answer.findings.into(), drift, source, failure: None };
                     }
                     Err(failure) => {
                         lint.failure = Some(format!("{}: {}", node.name, in_words(&failure)));

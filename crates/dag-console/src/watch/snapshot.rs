@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use dag_admin::admin::{Survey, Unanswered, standing};
 use dag_admin::verdict::{State, Verdict};
 use dag_admin::view::status::knows_databases;
-use dag_api::admin::v1::GetStatusResponse;
+use dag_api::admin::v1::{CopyStatus, Database, GetStatusResponse};
 use host_port::HostPort;
 
 use super::poll::{Answer, Contact};
@@ -16,6 +16,9 @@ use super::poll::{Answer, Contact};
 const EQUAL_MS: u64 = 2_000;
 /// A state that no node has confirmed for this long is not current, whatever else went wrong.
 const STALE: Duration = Duration::from_secs(10);
+/// After another copy has become active, nodes mix reports from before and after for up to a second, and find risks
+/// that do not exist. The verdict stays `Well` for at most this long, provided that everything is served.
+const HANDOVER: Duration = Duration::from_secs(2);
 
 /// The wall clock as Unix time.
 pub fn now_ms() -> u64 {
@@ -51,6 +54,8 @@ pub struct Snapshot {
     taken: Instant,
     /// The unanswered nodes that the verdict counts.
     missed: Vec<Unanswered>,
+    /// Since when the verdict has been kept because of a [handover](HANDOVER).
+    handover: Option<Instant>,
 }
 
 impl Snapshot {
@@ -75,6 +80,7 @@ impl Snapshot {
             ages: (age, age),
             taken: Instant::now(),
             missed: Vec::new(),
+            handover: None,
         }
     }
 
@@ -128,13 +134,21 @@ impl Snapshot {
         let missed: Vec<_> =
             contacts.iter().filter(|it| it.is_expected).filter_map(silent).collect();
         let is_same = missed == self.missed
+            && self.handover.is_none()
             && responses.iter().map(Arc::as_ptr).eq(self.responses.iter().map(Arc::as_ptr));
         let verdict = match is_same {
             true => self.verdict.clone(),
             false => judge(evidence(&responses), missed.clone()),
         };
+        let is_doubtful = (self.verdict.state, verdict.state) == (State::Well, State::AtRisk)
+            && missed.is_empty()
+            && responses[0].nodes.iter().all(|node| node.reachable);
+        let begins = || self.best().filter(|it| is_handover(it, &responses[0])).map(|_| now);
+        let handover = is_doubtful.then(|| self.handover.or_else(begins)).flatten();
+        let handover = handover.filter(|since| now - *since < HANDOVER);
         let mut next = Self {
-            verdict,
+            verdict: if handover.is_some() { self.verdict.clone() } else { verdict },
+            handover,
             responders: responders(&responses),
             unanswered: contacts.iter().filter_map(silent).collect(),
             responses,
@@ -194,6 +208,15 @@ impl Snapshot {
         };
         good.rev().max_by_key(rank).map(|(at, _)| at)
     }
+}
+
+/// Whether another copy of a database has become active between two responses, or is about to.
+fn is_handover(before: &GetStatusResponse, now: &GetStatusResponse) -> bool {
+    let has_moved = |(a, b): (&Database, &Database)| {
+        a.database_id == b.database_id && a.active_node != b.active_node
+    };
+    before.databases.iter().zip(&now.databases).any(has_moved)
+        || now.copies.iter().any(|copy| copy.status() == CopyStatus::Mounting)
 }
 
 fn epoch(status: &GetStatusResponse) -> u64 {

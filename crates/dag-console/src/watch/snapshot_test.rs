@@ -101,3 +101,24 @@ fn nodes_that_missed_an_activation_are_known_to_be_behind() {
     assert!(!seen.is_outdated());
     assert!(seen.next(&[contact(1, Some(healthy(1, 1)))], Instant::now()).is_outdated());
 }
+
+#[test]
+fn a_risk_is_held_back_only_for_a_moment_after_a_handover() {
+    let well = sample::snapshot(vec![healthy(3, 2)]);
+    assert_eq!(well.verdict.state, State::Well);
+    let mut failed = healthy(3, 2);
+    let passive = failed.copies.iter_mut().rfind(|it| it.status() == CopyStatus::Healthy);
+    passive.unwrap().set_status(CopyStatus::ServiceDown);
+    let mut moved = failed.clone();
+    moved.databases[0].active_node += 1;
+    let mut unserved = moved.clone();
+    unserved.databases[1].active_node = 0;
+    let now = Instant::now();
+    let state = |status| well.next(&[contact(3, Some(status))], now).verdict.state;
+    assert_eq!([state(failed), state(unserved)], [State::AtRisk, State::Issue]);
+
+    let contacts = [contact(3, Some(moved))];
+    let held = well.next(&contacts, now).next(&contacts, now + HANDOVER / 2);
+    assert_eq!(held.verdict.state, State::Well);
+    assert_eq!(held.next(&contacts, now + HANDOVER).verdict.state, State::AtRisk);
+}

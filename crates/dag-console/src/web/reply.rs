@@ -92,7 +92,7 @@ impl Reply {
     }
 
     /// The response to a request with these headers.
-    pub(super) fn into_response(mut self, request: &HeaderMap) -> Response {
+    pub fn into_response(mut self, request: &HeaderMap) -> Response {
         let tag = self.headers.get(ETAG).filter(|_| self.status == StatusCode::OK);
         let body = if tag.is_some() && tag == request.get(IF_NONE_MATCH) {
             self.status = StatusCode::NOT_MODIFIED;

@@ -5,6 +5,7 @@ use dag_api::mailbox::v1::SearchMessageTraceRequest;
 
 /// The longest line of a message (RFC 5322 2.1.1).
 const BYTES_MAX: usize = 998;
+const TOO_LONG: &str = "This is too long for an address, a Message-ID or a queue ID.";
 /// What stands before the value in a header or in a mail server's log, in lower case.
 const LABELS: [&str; 9] =
     ["message-id:", "message-id=", "mailto:", "to:", "to=", "from:", "from=", "queued as ", "id="];
@@ -25,6 +26,9 @@ pub enum Field {
 impl Term {
     /// Removes what is usually copied with the value: a label, a display name, brackets and punctuation.
     pub fn parse(typed: &str) -> Result<Self, &'static str> {
+        if typed.len() > 2 * BYTES_MAX {
+            return Err(TOO_LONG);
+        }
         let is_padding = |it: char| it.is_whitespace() || "\u{200b}\u{200e}\u{feff}".contains(it);
         let mut text = typed.trim_matches(is_padding);
         let labelled = |label: &&str| {
@@ -44,7 +48,7 @@ impl Term {
         match text.len() {
             0 => Err("Enter an address, a Message-ID or a queue ID."),
             1..=BYTES_MAX => Ok(Self(text)),
-            _ => Err("This is too long for an address, a Message-ID or a queue ID."),
+            _ => Err(TOO_LONG),
         }
     }
 
