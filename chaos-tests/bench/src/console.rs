@@ -1,12 +1,14 @@
 //! The web console as a service with TLS: how soon it shows the truth, and what it costs.
 
+mod history;
+mod probing;
 mod reader;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::console::{Browser, Console};
+use cluster::console::{Browser, Console, Page};
 use cluster::secured::Secured;
 use cluster::sites::{ALPHA, BETA};
 use rustix::process::Signal;
@@ -27,6 +29,12 @@ const PERSON: &str = "on-call";
 const CHANGES: usize = 7;
 /// Comparisons of the nodes' CPU with and without the console.
 const ROUNDS: usize = 5;
+/// Student's t for 95% with so many comparisons.
+const T_95: f64 = 2.776;
+/// The consoles whose cost to the nodes is measured together.
+const CONSOLES: usize = 8;
+/// How long consoles that were frozen get to catch up.
+const SETTLING: Duration = Duration::from_secs(3);
 /// Of ten open pages, these are not overviews.
 const OTHER_PAGES: [&str; 3] = ["/databases", "/graphs", "/timeline"];
 
@@ -35,16 +43,22 @@ const OTHER_PAGES: [&str; 3] = ["/databases", "/graphs", "/timeline"];
 pub enum Part {
     /// From a site that is killed, frozen or cut off to the correct verdict, with a witness and without
     Verdicts,
-    /// Many databases and open pages: CPU, memory, sizes, delays, and responses when nodes are lost
+    /// Many databases, open pages and a full history: CPU, memory, sizes, delays, and responses when nodes are lost
     Load,
+    /// The CPU that a console adds to each node of a DAG with many databases
+    Nodes,
+    /// Probes of 100 databases through two gateways: the console's CPU
+    Probes,
+    /// From a dead or frozen gateway or database to its name, and the error of a five-minute outage
+    Faults,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// What of it
-    #[arg(value_enum, default_values = ["verdicts", "load"])]
+    #[arg(value_enum, default_values = ["verdicts", "load", "nodes"])]
     parts: Vec<Part>,
-    /// Databases of `load`
+    /// Databases of `load` and `nodes`
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..))]
     databases: u16,
     /// Open pages of `load`
@@ -83,8 +97,12 @@ impl Stage {
     }
 
     /// A console, and a session that has seen it reach the nodes.
-    fn console(&self) -> anyhow::Result<(Console, Browser)> {
-        let console = Console::service(&self.secured, "console-beta", "")?;
+    fn console(&self, name: &str, has_history: bool) -> anyhow::Result<(Console, Browser)> {
+        let mut console = Console::prepare(&self.secured, name)?;
+        if has_history {
+            history::fill(&console.directory(), &self.arena.cluster)?;
+        }
+        console.start()?;
         let browser = console.sign_in(PERSON)?.with_header("Accept-Encoding", "gzip");
         let is_well = |page: &_| reader::html(page).is_ok_and(|it| verdict(&it).0 == "well");
         browser.until("a healthy DAG", |it| it.get("/"), is_well)?;
@@ -122,11 +140,26 @@ pub async fn run(
             }
         }
     }
+    if options.parts.contains(&Part::Probes) {
+        let stage = Stage::up(folder, "many-databases", 100).await?;
+        probing::cost(stage, window, &mut |name, values| {
+            add(format!("probing 100 databases, {name}"), values)
+        })?;
+    }
+    if options.parts.contains(&Part::Faults) {
+        probing::faults(Stage::up(folder, "two-servers", 2).await?, &mut add)?;
+    }
     if options.parts.contains(&Part::Load) {
         let stage = Stage::up(folder, "many-databases", options.databases.into()).await?;
         let prefix = format!("{} databases and {} pages", options.databases, options.pages);
         load(stage, options.pages, window, &mut |name, values| {
             add(format!("{prefix}, {name}"), values)
+        })?;
+    }
+    if options.parts.contains(&Part::Nodes) {
+        let stage = Stage::up(folder, "many-databases", options.databases.into()).await?;
+        cost_to_nodes(&stage, window, &mut |name, values| {
+            add(format!("{} databases, {name}", options.databases), values)
         })?;
     }
     Ok(())
@@ -152,7 +185,7 @@ fn lose_site(
     network: &OwnNetwork,
     add: Add<'_>,
 ) -> anyhow::Result<()> {
-    let (console, browser) = stage.console()?;
+    let (console, browser) = stage.console("console-beta", false)?;
     let screen = Readers::open(&browser, &["/"], true);
     let status = BETA.command(&stage.secured, "status -o json")?;
     let (cluster, begin) = (&mut stage.arena.cluster, Instant::now());
@@ -181,10 +214,10 @@ fn lose_site(
     if matches!(fault, Fault::Frozen) && shape == "two-site" {
         // A frozen node is the harder case, because connections to it neither fail nor respond.
         for (node, left) in [("b2", "one node left"), ("b1", "no node left")] {
-            cluster.pause(node)?;
+            stage.arena.cluster.pause(node)?;
             add(
                 format!("{left}, the others frozen: each page, ms"),
-                response_times(&browser, "b1")?,
+                response_times(&browser, &stage, "b1")?,
             )?;
         }
     }
@@ -194,9 +227,11 @@ fn lose_site(
     Ok(())
 }
 
-/// The slowest response of each page over five seconds, each on a new TLS connection.
-fn response_times(browser: &Browser, node: &str) -> anyhow::Result<Vec<f64>> {
-    let node = format!("/nodes/{node}");
+/// The slowest response of each page over five seconds, each on a new TLS connection. Plans and
+/// searches come last, and may respond that they are working or that no node responds.
+fn response_times(browser: &Browser, stage: &Stage, name: &str) -> anyhow::Result<Vec<f64>> {
+    let node = format!("/nodes/{name}");
+    let site = &stage.arena.cluster.node(name)?.site;
     let paths = [
         "/",
         "/databases",
@@ -207,23 +242,49 @@ fn response_times(browser: &Browser, node: &str) -> anyhow::Result<Vec<f64>> {
         "/graphs",
         "/mailboxes",
         "/readiness",
+        "/operations/requests/00000000-0000-4000-8000-000000000000",
     ];
-    let (mut slowest, begin) = (paths.map(|_| 0.0_f64), Instant::now());
+    let asking = [
+        "/plan/switchover?database=DB1".to_owned(),
+        format!("/plan/drain?node={name}"),
+        format!("/plan/reseed?database=DB1&node={name}"),
+        format!("/plan/activation?site={site}"),
+    ];
+    let search = |term| browser.post("/mailboxes", &[("q", term)]);
+    let searches = ["ann@example.org", "4QUEUEID"];
+    // Without any node, a search is refused before it gets an address.
+    let address = |term| Ok(search(term)?.location().unwrap_or("/mailboxes").to_owned());
+    let results = searches.map(address).into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    let asking: Vec<String> = asking.into_iter().chain(results).collect();
+    let mut slowest = vec![0.0_f64; paths.len() + asking.len() + 1];
+    let begin = Instant::now();
     while begin.elapsed() < Duration::from_secs(5) {
-        for (path, slowest) in paths.iter().zip(&mut slowest) {
+        let mut places = slowest.iter_mut();
+        let mut time = |request: &dyn Fn() -> anyhow::Result<Page>, statuses: &[u16]| {
             let asked = Instant::now();
-            let page = browser.get(path)?;
+            let page = request()?;
+            let slowest = places.next().context("each request has a place")?;
             *slowest = slowest.max(asked.elapsed().as_secs_f64() * 1e3);
-            ensure!(page.is_ok(), "{path} responds with {}", page.status);
-        }
+            ensure!(statuses.contains(&page.status), "{}: {}", page.status, reader::html(&page)?);
+            Ok(())
+        };
+        paths.iter().try_for_each(|path| time(&|| browser.get(path), &[200]))?;
+        asking.iter().try_for_each(|path| time(&|| browser.get(path), &[200, 202, 503]))?;
+        time(&|| search(searches[0]), &[303, 503])?;
         std::thread::sleep(Duration::from_millis(250));
     }
-    Ok(slowest.into())
+    Ok(slowest)
 }
 
 fn load(mut stage: Stage, pages: usize, window: Duration, add: Add<'_>) -> anyhow::Result<()> {
-    let (console, browser) = stage.console()?;
+    let (console, browser) = stage.console("console-beta", true)?;
     let pid = console.pid().context("the console runs")? as i32;
+    ensure!(!console.log().contains("the history is incomplete"), "{}", console.log());
+    let oldest = format!("/timeline?q={}", history::OLDEST);
+    let asked = Instant::now();
+    let found = reader::html(&browser.get(&oldest)?)?;
+    add("search for the oldest events, ms".into(), vec![asked.elapsed().as_secs_f64() * 1e3])?;
+    ensure!(found.contains(&format!("node {}", history::OLDEST)), "the history was not read");
     let paths: Vec<&str> = (0..pages).map(|at| *OTHER_PAGES.get(at % 10).unwrap_or(&"/")).collect();
     let crowd = Readers::open(&browser, &paths, false);
     std::thread::sleep(Duration::from_secs(3));
@@ -240,46 +301,53 @@ fn load(mut stage: Stage, pages: usize, window: Duration, add: Add<'_>) -> anyho
     let assets = assets.iter().map(|path| Ok(browser.get(path)?.bytes.len()));
     add("compressed assets, KB".into(), vec![assets.sum::<anyhow::Result<usize>>()? as f64 / 1e3])?;
     time_changes(&stage, &browser, add)?;
-    add("peak resident memory of the console, MB".into(), vec![peak_bytes(pid)? / 1e6])?;
     let anonymous = Figures::of(pid)?.anonymous_bytes as f64;
     add("memory of the console without its program's pages, MB".into(), vec![anonymous / 1e6])?;
-    cost_to_nodes(&stage, &console, window / 8, add)?;
     for (nodes, left) in [(&["n2", "n3"][..], "one node left"), (&["n1"], "no node left")] {
         nodes.iter().try_for_each(|node| stage.arena.cluster.kill(node))?;
-        add(format!("{left}: each page, ms"), response_times(&browser, "n1")?)?;
+        add(format!("{left}: each page, ms"), response_times(&browser, &stage, "n1")?)?;
     }
+    add("peak resident memory of the console, MB".into(), vec![peak_bytes(pid)? / 1e6])?;
     crowd.close()
 }
 
-/// The nodes' own use of CPU comes in bursts that are larger than the console's share. Each round therefore compares
-/// two adjacent windows, one of them with the console frozen, and each node gets the median of its rounds.
-fn cost_to_nodes(
-    stage: &Stage,
-    console: &Console,
-    window: Duration,
-    add: Add<'_>,
-) -> anyhow::Result<()> {
-    let (mut alone, mut added) = (Vec::new(), Vec::new());
+/// The nodes' own use of CPU varies by more than one console adds. Several consoles therefore run and are frozen in
+/// turn, and each difference is divided by their number. Open pages cost the nodes nothing, so there are none.
+fn cost_to_nodes(stage: &Stage, window: Duration, add: Add<'_>) -> anyhow::Result<()> {
+    let start = |number| Ok(stage.console(&format!("console-{number}"), false)?.0);
+    let consoles = (0..CONSOLES).map(start).collect::<anyhow::Result<Vec<Console>>>()?;
+    let signal = |signal| consoles.iter().try_for_each(|console| console.signal(signal));
+    let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
+        std::thread::sleep(SETTLING);
         let with = stage.node_percent(window)?;
-        console.signal(Signal::STOP)?;
-        let without = stage.node_percent(window)?;
-        console.signal(Signal::CONT)?;
-        added.push(with.iter().zip(&without).map(|(with, without)| with - without).collect());
-        alone.push(without);
-        // The console catches up first.
-        std::thread::sleep(Duration::from_secs(2));
+        signal(Signal::STOP)?;
+        let without = stage.node_percent(window / 2)?;
+        signal(Signal::CONT)?;
+        rounds.push((with, without));
     }
-    let medians = |rounds: Vec<Vec<f64>>| {
-        let median = |node: usize| {
-            let mut values: Vec<f64> = rounds.iter().map(|round| round[node]).collect();
-            values.sort_by(f64::total_cmp);
-            values[ROUNDS / 2]
-        };
-        (0..rounds[0].len()).map(median).collect()
-    };
-    add("CPU of each node without a console, % of a core".into(), medians(alone))?;
-    add("CPU that the console adds to each node, % of a core".into(), medians(added))
+    let (alone, added, uncertainty): (Vec<_>, Vec<_>, Vec<_>) = (0..stage
+        .arena
+        .cluster
+        .nodes()
+        .len())
+        .map(|node| {
+            let shares = rounds.iter().map(|it| (it.0[node] - it.1[node]) / CONSOLES as f64);
+            let (added, uncertainty) = mean(&shares.collect::<Vec<_>>());
+            (mean(&rounds.iter().map(|it| it.1[node]).collect::<Vec<_>>()).0, added, uncertainty)
+        })
+        .collect();
+    add("CPU of each node without a console, % of a core".into(), alone)?;
+    add("CPU that one console adds to each node, % of a core".into(), added)?;
+    add("half of its 95% confidence interval, % of a core".into(), uncertainty)
+}
+
+/// The mean of one value from each round, and half of its 95% confidence interval.
+fn mean(values: &[f64]) -> (f64, f64) {
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let variance = values.iter().map(|it| (it - mean).powi(2)).sum::<f64>() / (count - 1.0);
+    (mean, T_95 * (variance / count).sqrt())
 }
 
 /// From the start of a command to its effect on open pages. A node knows of it a little later than that.

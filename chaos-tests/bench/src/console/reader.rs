@@ -110,9 +110,13 @@ fn follow(
         let page = Page::read(&mut stream, "")?;
         ensure!(page.is_ok(), "status {}", page.status);
         let (at, text) = (Instant::now(), start_of(&page, length)?);
-        let turn = text.split_once("data-turn=\"").and_then(|(_, rest)| rest.split('"').next());
-        let live = browser.with_header("Holdfast-Live", turn.context("it is not a live page")?);
-        request = live.request("GET", path, "");
+        let attribute = |name: &str| {
+            let value =
+                text.split_once(&format!("{name}=\"")).and_then(|it| it.1.split('"').next());
+            value.context("it is not a live page")
+        };
+        let live = browser.with_header("Holdfast-Live", attribute("data-turn")?);
+        request = live.request("GET", &attribute("data-poll")?.replace("&#38;", "&"), "");
         shared.responses.fetch_add(1, Ordering::Relaxed);
         match &updates {
             Some(updates) => drop(updates.send((at, text))),
