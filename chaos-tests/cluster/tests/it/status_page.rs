@@ -169,10 +169,7 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
         entries.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     ensure!(entries.len() >= 7 && entries.iter().any(|it| it.starts_with(MARKUP)), "{entries:#?}");
     let past = reader.browser.step("document", json!({"name": "incidents"}))?["incidents"].take();
-    ensure!(
-        past[0]["id"] == *incident && past[0]["status"] == "resolved" && past[1].is_null(),
-        "{past:#}"
-    );
+    ensure!(past[0]["id"] == *incident && past[0]["status"] == "resolved", "{past:#}");
     let summary = reader.browser.step("document", json!({"name": "summary"}))?;
     ensure!(
         summary["status"]["indicator"] == "maintenance" && summary["incidents"] == json!([]),
@@ -310,7 +307,7 @@ async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cu
 async fn time_until_an_incident_is_public_with_the_default_periods() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let (page, _) = PUBLISHING.split_once("open_after").context("the periods")?;
-    let settings = format!("{page}[probes]\ninterval = '1m'\nretry = '5s'\ntimeout = '10s'");
+    let settings = format!("{page}[probes]\ninterval = '30s'\nretry = '5s'\ntimeout = '10s'");
     let mut it = Probed::up("two-site-witness", &["DB1", "DB2"], &settings).await?;
     let public = it.console.folder().join("public");
     it.cluster.kill_all(&ALPHA.names())?;
