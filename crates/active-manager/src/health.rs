@@ -627,7 +627,8 @@ fn of_database(
         Some(0) if tolerance.voters > 2 => say(Code::DatabaseOneFromStopping, tolerance.words()),
         Some(_) => {}
     }
-    if let Some(active) = active.filter(|_| database.is_mailbox_database()) {
+    let is_placed = database.is_mailbox_database() && !crate::rehearsal::displaces(state, database);
+    if let Some(active) = active.filter(|_| is_placed) {
         found.extend(elsewhere(state, database, active));
     }
     for copy in &database.replicas {

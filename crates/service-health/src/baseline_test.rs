@@ -1,6 +1,8 @@
 //! Baselines on generated office traffic, and on outside series with known results.
 
 use std::path::Path;
+use std::prelude::rust_2024::*;
+use std::{eprintln, println, vec};
 
 use super::*;
 

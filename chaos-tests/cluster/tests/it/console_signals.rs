@@ -184,7 +184,9 @@ fn delete_and_recover(probed: &Probed) -> anyhow::Result<()> {
     let command = found["command"].as_str().and_then(|it| it.strip_prefix("dagctl "));
     let command = command.context("a command")?;
 
-    let plan = cluster.dagctl(command.split(' ').chain(["--plan"]))?;
+    let plan = cluster.try_dagctl(command.split(' ').chain(["--plan"]))?;
+    ensure!(plan.status.code() == Some(10), "{plan:?}");
+    let plan = String::from_utf8(plan.stdout)?;
     ensure!(plan.contains(ANN) && plan.contains(BOB) && !plan.contains("cat@"), "{plan}");
     gateways[0].login(ANN)?.expect("SELECT INBOX", "* 0 EXISTS")?;
     ensure!(ask::json(cluster, command)?["recovered"] == 2 * MESSAGES);
@@ -215,8 +217,8 @@ async fn silence_and_a_mass_deletion_raise_warnings_that_outlast_a_restart() -> 
             let page = browser.wait_for("/baselines", "Whole DAG No warning 3,600")?.text();
             ensure!(page.contains("New Learning"), "{page}");
             delete_and_recover(&probed)?;
-            ensure!(!probed.cluster.warns("TRAFFIC_QUIET")?);
-            Ok(())
+            let is_quiet = |status: &Value| cause(status, "TRAFFIC_QUIET").is_some();
+            ask::watch_never(&probed.cluster, "a false alarm", Duration::from_secs(30), is_quiet)
         };
         let outcome = during_traffic();
         stop.store(true, Ordering::Relaxed);
