@@ -47,14 +47,15 @@ fn violations(text: &str, bans: &[(&str, &str)]) -> Vec<String> {
 fn nothing_bypasses_escaping_or_the_policy() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = Vec::new();
-    // askama chooses the escaping by a template's extension.
-    for (directory, extension, bans) in
-        [("templates", "html", &TEMPLATE_BANS[..]), ("src", "rs", &CODE_BANS[..])]
+    // askama chooses the escaping by a template's extension, and escapes XML like HTML.
+    for (directory, extensions, bans) in
+        [("templates", &["html", "xml"][..], &TEMPLATE_BANS[..]), ("src", &["rs"], &CODE_BANS[..])]
     {
         let files = files(&root.join(directory));
         assert!(files.len() > 5);
         for file in files.iter().filter(|file| !TRUSTED.iter().any(|it| file.ends_with(it))) {
-            assert_eq!(file.extension().unwrap(), extension, "{}", file.display());
+            let extension = file.extension().unwrap();
+            assert!(extensions.iter().any(|it| extension == *it), "{}", file.display());
             let broken = violations(&std::fs::read_to_string(file).unwrap(), bans);
             found.extend(broken.iter().map(|why| format!("{}: {why}", file.display())));
         }
