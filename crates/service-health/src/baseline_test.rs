@@ -168,8 +168,12 @@ fn a_silent_monday_is_reported_with_its_counts_until_a_normal_hour_has_passed() 
 #[test]
 fn a_decline_warns_and_a_surge_is_marked_once() {
     let mut office = Office::new(20_000, 2);
-    office.run(DAY + 10 * HOUR, MINUTE, 1.0);
-    assert!((30 * MINUTE..=2 * HOUR).contains(&office.delay(0.15)));
+    office.run(DAY + 10 * HOUR + MINUTE, MINUTE, 1.0);
+    // With noise, a fifth of the mail may be little enough for the quicker rule about silence.
+    office.day_noise = 1.0;
+    office.hour_noise = 1.0;
+    let delay = office.delay(0.2);
+    assert!((30 * MINUTE..=HOUR).contains(&delay), "{delay} s");
     office.run(2 * HOUR, STEP, 10.0);
     assert_eq!((office.surges, office.warnings), (1, 0));
 }
@@ -264,7 +268,7 @@ fn a_long_deletion_is_one_warning_which_ends_or_is_accepted() {
 /// The seconds since 1970 of a time such as `2015-02-26 21:42:53`.
 fn seconds(time: &str) -> u64 {
     let parts: Vec<u64> = time.split(['-', ' ', ':']).map(|it| it.parse().unwrap()).collect();
-    let [year, month, day, hour, minute, second] = parts[..] else { panic!("{time}") };
+    let [year, month, day, hour, minute, second] = parts[..] else { std::panic!("{time}") };
     let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
     (days - 719_469) * DAY + hour * HOUR + minute * MINUTE + second
