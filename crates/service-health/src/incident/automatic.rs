@@ -103,7 +103,10 @@ impl Announcer {
             Measurement::Failing { since_ms, level, scope } => {
                 // If a person resolves too early, the failure opens another incident after the usual time.
                 let resolved = shown.iter().filter(|it| !it.is_maintenance());
-                let resolved = resolved.filter_map(|it| it.resolved_ms).filter(|at| *at <= now_ms);
+                // The resolving console's clock may be ahead, but must not delay that for long.
+                let horizon_ms = now_ms + self.periods.open_ms;
+                let resolved =
+                    resolved.filter_map(|it| it.resolved_ms).filter(|at| *at <= horizon_ms);
                 let since_ms = resolved.fold(*since_ms, u64::max);
                 if now_ms.saturating_sub(since_ms) < self.periods.open_ms {
                     return None;
