@@ -195,7 +195,7 @@ impl Line {
                 Icon::STOP
             },
             text: printable(words::sentence(&clause, |_| false)),
-            detail: format!("Since {}. {}", words::moment(fault.since * 1_000), fault.cause),
+            detail: format!("Since {}: {}", words::moment(fault.since * 1_000), fault.cause),
             code: code(fault),
         }
     }

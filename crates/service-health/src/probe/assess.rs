@@ -62,6 +62,13 @@ impl View {
         self.shown_at = now;
     }
 
+    /// Its next probe is overdue. If that fails, the interruption still counts from the first sign of trouble.
+    fn expire(&mut self) {
+        let doubted = self.doubted;
+        self.lapse(self.shown_at);
+        self.doubted = doubted;
+    }
+
     /// Nothing is known from `since` on, or from an earlier sign of trouble that no probe has dispelled.
     pub fn lapse(&mut self, since: u64) {
         let doubted = self.doubted.take().filter(|_| self.is_good());
@@ -177,14 +184,15 @@ impl Monitor {
                 let last = self.failure_through(database, component, &open);
                 last.map(|streak| streak.since.max(closed_since.unwrap_or(0)))
             };
-            (since, open.is_empty() || self.is_stale(database.views[component].shown_at))
+            (since, self.is_stale(database.views[component].shown_at))
         };
         let judged: Vec<_> = self.databases.values().map(judge).collect();
-        for (database, (failing_since, is_unknown)) in self.databases.values_mut().zip(judged) {
+        for (database, (failing_since, is_stale)) in self.databases.values_mut().zip(judged) {
             let view = &mut database.views[component];
             match failing_since {
                 Some(since) => view.fail(since, self.now),
-                None if is_unknown => view.lapse(view.shown_at),
+                None if open.is_empty() => view.lapse(view.shown_at),
+                None if is_stale => view.expire(),
                 None => {}
             }
         }
@@ -236,7 +244,7 @@ impl Monitor {
         for (entrance, gate) in self.options.entrances.iter().zip(&self.gates) {
             let name = || entrance.name.clone();
             for (component, port) in gate.ports.iter() {
-                let Port { sessions, account, rejection, account_rejection, .. } = port;
+                let Port { sessions, account, account_rejection, .. } = port;
                 if let Some(streak) = sessions.confirmed() {
                     faults.add(Place::Entrance(name()), component, streak.since, &streak.cause);
                     continue;
@@ -244,7 +252,7 @@ impl Monitor {
                 if let Some(streak) = account.confirmed() {
                     faults.add(Place::Account(name()), component, streak.since, &streak.cause);
                 }
-                for it in rejection.iter().chain(account_rejection) {
+                for it in port.confirmed_rejection().into_iter().chain(account_rejection) {
                     faults.add(Place::Configuration(name()), component, it.since, &it.cause);
                 }
             }

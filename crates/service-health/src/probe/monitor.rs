@@ -10,6 +10,9 @@ use super::schedule::{Running, Subject, Task};
 use super::track::Track;
 use super::{Component, Components, Entrance};
 
+/// A port is misconfigured once it has rejected probes that started so many milliseconds apart.
+const REJECTED_FOR: u64 = 900;
+
 /// What is probed, and how often. Durations are milliseconds, and none is 0.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -147,13 +150,19 @@ pub(super) struct Rejection {
 impl Port {
     /// Whether probes of databases can learn something through it.
     pub fn is_open(&self) -> bool {
-        self.sessions.confirmed().is_none() && self.rejection.is_none()
+        self.sessions.confirmed().is_none() && self.confirmed_rejection().is_none()
+    }
+
+    /// A single rejection may only mean that a database was just created or removed.
+    pub fn confirmed_rejection(&self) -> Option<&Rejection> {
+        self.rejection.as_ref().filter(|it| it.latest >= it.since + REJECTED_FOR)
     }
 }
 
 fn reject(rejection: &mut Option<Rejection>, started: u64, cause: String) {
     let since = rejection.as_ref().map_or(started, |it| it.since);
-    *rejection = Some(Rejection { since, latest: started, cause });
+    let latest = rejection.as_ref().map_or(started, |it| it.latest.max(started));
+    *rejection = Some(Rejection { since, latest, cause });
 }
 
 impl Monitor {
@@ -253,29 +262,32 @@ impl Monitor {
         for (component, attempt) in Component::ALL.into_iter().zip(attempts.0) {
             let Some(attempt) = attempt else { continue };
             match (task.subject, task.via[component]) {
-                (Subject::Exchanger, _) => self.finish_exchanger(task.started, attempt),
+                (Subject::Exchanger, _) => self.finish_exchanger(task, attempt),
                 (Subject::Account, Some(via)) => {
-                    self.finish_account(via, component, task.started, attempt);
+                    self.finish_account(via, component, task, attempt);
                 }
+                (Subject::Database(id), _) if !self.databases.contains_key(&id) => {}
                 (Subject::Database(id), Some(via)) => {
-                    self.finish_port(via, component, task.started, &attempt);
-                    self.finish_path(id, via, component, task.started, attempt);
+                    self.finish_port(via, component, task, &attempt);
+                    self.finish_path(id, via, component, task, attempt);
                 }
                 (_, None) => {}
             }
         }
     }
 
-    fn finish_exchanger(&mut self, started: u64, attempt: Attempt) {
+    fn finish_exchanger(&mut self, task: &Task, attempt: Attempt) {
+        let Task { started, heard, .. } = *task;
         match attempt.outcome {
             Outcome::Good => self.exchanger.succeed(attempt.finished),
             Outcome::Unreachable(cause) | Outcome::Failed(cause) | Outcome::Rejected(cause) => {
-                self.exchanger.fail(started, self.heard, cause)
+                self.exchanger.fail(started, heard, cause)
             }
         };
     }
 
-    fn finish_account(&mut self, via: usize, component: Component, started: u64, attempt: Attempt) {
+    fn finish_account(&mut self, via: usize, component: Component, task: &Task, attempt: Attempt) {
+        let Task { started, heard, .. } = *task;
         let port = &mut self.gates[via].ports[component];
         let has_changed = match attempt.outcome {
             Outcome::Good => {
@@ -283,7 +295,7 @@ impl Monitor {
                 port.account.succeed(attempt.finished)
             }
             Outcome::Failed(cause) if port.account_rejection.is_none() => {
-                port.account.fail(started, self.heard, cause)
+                port.account.fail(started, heard, cause)
             }
             Outcome::Rejected(cause) => {
                 reject(&mut port.account_rejection, started, cause);
@@ -298,7 +310,8 @@ impl Monitor {
         }
     }
 
-    fn finish_port(&mut self, via: usize, component: Component, started: u64, attempt: &Attempt) {
+    fn finish_port(&mut self, via: usize, component: Component, task: &Task, attempt: &Attempt) {
+        let Task { started, heard, .. } = *task;
         let port = &mut self.gates[via].ports[component];
         let was_open = port.is_open();
         match &attempt.outcome {
@@ -307,10 +320,13 @@ impl Monitor {
                 port.worked_at = port.worked_at.max(Some(attempt.finished));
                 port.rejection = None;
             }
-            Outcome::Failed(_) => _ = port.sessions.succeed(started),
-            Outcome::Unreachable(cause) => {
-                _ = port.sessions.fail(started, self.heard, cause.clone())
+            Outcome::Failed(_) => {
+                port.sessions.succeed(started);
+                if let Some(rejection) = &mut port.rejection {
+                    rejection.latest = rejection.latest.max(started);
+                }
             }
+            Outcome::Unreachable(cause) => _ = port.sessions.fail(started, heard, cause.clone()),
             Outcome::Rejected(cause) => {
                 port.sessions.succeed(started);
                 reject(&mut port.rejection, started, cause.clone());
@@ -326,9 +342,10 @@ impl Monitor {
         id: u64,
         via: usize,
         component: Component,
-        started: u64,
+        task: &Task,
         attempt: Attempt,
     ) {
+        let Task { started, heard, .. } = *task;
         let is_open = self.gates[via].ports[component].is_open();
         let is_for_users =
             self.is_for_users(via, component) && self.account_outage(via, component).is_none();
@@ -346,13 +363,13 @@ impl Monitor {
                 }
             }
             Outcome::Failed(cause) if is_open => {
-                if track.fail(started, self.heard, cause) {
+                if track.fail(started, heard, cause) {
                     self.probe_after_failure(id, via, component, started);
                 }
                 self.probe_again(id, via, component, started);
             }
             // Another entrance has to show whether the database works.
-            Outcome::Unreachable(_) if is_open => self.probe_everywhere(id),
+            Outcome::Unreachable(_) | Outcome::Rejected(_) if is_open => self.probe_everywhere(id),
             Outcome::Failed(_) | Outcome::Unreachable(_) | Outcome::Rejected(_) => {}
         }
     }

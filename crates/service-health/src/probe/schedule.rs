@@ -28,6 +28,8 @@ pub struct Task {
     pub via: Components<Option<usize>>,
     /// When it was handed out.
     pub started: u64,
+    /// The console's latest contact with anything at that time.
+    pub(super) heard: u64,
     pub(super) serial: u64,
 }
 
@@ -71,7 +73,7 @@ impl Monitor {
 
     fn start(&mut self, subject: Subject, via: Components<Option<usize>>, is_watched: bool) {
         self.serial += 1;
-        let task = Task { subject, via, started: self.now, serial: self.serial };
+        let task = Task { subject, via, started: self.now, heard: self.heard, serial: self.serial };
         self.running.push(Running { task, is_watched });
     }
 
@@ -92,7 +94,9 @@ impl Monitor {
             let mut tried = self.options.entrances[via].offers;
             for component in Component::ALL {
                 // Frequent failed logins would get the console's address banned.
-                match &mut gate.ports[component].rejection {
+                let port = &mut gate.ports[component];
+                let is_rejected = port.confirmed_rejection().is_some();
+                match port.rejection.as_mut().filter(|_| is_rejected) {
                     Some(it) if now < it.latest + self.options.interval => tried[component] = false,
                     Some(it) => it.latest = now,
                     None => {}

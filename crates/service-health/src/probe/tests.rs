@@ -192,7 +192,7 @@ fn a_dead_or_frozen_gateway_is_named_within_20_s_and_is_no_outage() {
 }
 
 #[test]
-fn an_outage_that_the_nodes_report_is_named_within_20_s_and_measured_within_10_s() {
+fn an_outage_that_the_nodes_report_is_measured_from_its_start_even_if_probes_queue() {
     for (databases, phase) in [2, 100].into_iter().flat_map(|count| PHASES.map(|it| (count, it))) {
         let mut world = World::new(databases, true, phase);
         world.set_node(false);
@@ -331,4 +331,17 @@ fn gateways_that_respond_while_all_nodes_are_off_show_an_outage() {
     assert!(world.run(120, |_, _, _| hangs()).unwrap() <= 20);
     assert!(!world.report.is_cut_off);
     world.expect_failing(4, Component::Reading, 110..121);
+}
+
+#[test]
+fn a_database_that_is_removed_while_it_is_probed_is_no_wrong_setting() {
+    for phase in PHASES {
+        let mut world = World::new(2, false, phase);
+        let is_gone = |subject| subject == Subject::Database(1);
+        world.set_node(false);
+        world.run(1, |it, _, _| is_gone(it).then(|| (Outcome::Rejected("550".into()), 0)));
+        world.monitor.set_targets(world.targets[1..].to_vec());
+        assert_eq!(world.run(60, healthy), None);
+        assert_eq!(world.time(2, Component::Receiving).unmeasured, 0);
+    }
 }

@@ -31,8 +31,8 @@ impl Track {
         self.streak.take_if(|streak| streak.latest <= finished).is_some()
     }
 
-    /// Returns whether this starts a streak. `heard` is the console's latest contact with anything: without
-    /// contact since the first failure, a second one may only mean that the console is cut off.
+    /// Returns whether this starts a streak. `heard` is the console's latest contact before the probe started.
+    /// Without contact since the first failure, a second one may only mean that the console is cut off.
     pub fn fail(&mut self, started: u64, heard: u64, cause: String) -> bool {
         if self.good_at.is_some_and(|good_at| started < good_at) {
             return false;
