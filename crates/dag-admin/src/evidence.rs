@@ -75,7 +75,7 @@ impl Evidence {
             reason => format!("evidence report: {reason}"),
         };
         let person = person.clone().because(reason);
-        let search = Search::new(&person, status);
+        let search = Search::in_bulk(&person, status);
         let (filter, homes) = Homes::find(&query.customer, &search, viewer, status).await?;
         if homes.mailboxes == 0 && !query.all_databases {
             if homes.is_possibly_stale {

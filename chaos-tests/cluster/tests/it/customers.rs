@@ -12,6 +12,8 @@ use cluster::front::Wire;
 use cluster::public::PublicServer;
 use cluster::secured::{ANN, CALM, Secured};
 use cluster::sites::{self, ALPHA, BETA};
+use dag_api::admin::v1::ListMailboxesRequest;
+use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use serde_json::{Value, json};
 use testkit::scratch::Scratch;
 
@@ -207,6 +209,17 @@ async fn a_report_matches_the_senders_record_across_an_outage_and_a_move() -> an
             ensure!(!text.contains(private), "{private} in {text}");
         }
     }
+
+    // Whoever steals the console's key learns no address from the directory.
+    let node = stage.it.cluster.node(&stage.lone_node)?.admin;
+    let mut delegate = DagAdminServiceClient::new(stage.it.cluster.channel_as("console-1", node)?);
+    let request = ListMailboxesRequest { page_size: 2, ..ListMailboxesRequest::default() };
+    let first = delegate.list_mailboxes(request.clone()).await?.into_inner();
+    let page_token = first.next_page_token.clone();
+    let second = delegate.list_mailboxes(ListMailboxesRequest { page_token, ..request }).await?;
+    let listed = [first.mailboxes, second.into_inner().mailboxes].concat();
+    ensure!(listed.len() == 4 && listed.is_sorted_by(|a, b| a.mailbox_id < b.mailbox_id));
+    ensure!(!format!("{listed:?}").contains('@'), "{listed:?}");
 
     let audited = stage.it.cluster.events("trace mail", 1)?;
     let is_report =

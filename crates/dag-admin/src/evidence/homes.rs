@@ -125,9 +125,10 @@ pub async fn entries(
         let page =
             viewer.ask("Cannot read the directory.", &request, Client::list_mailboxes).await?;
         for entry in page.mailboxes {
-            if !entry.reserved_only
-                && matches(mailbox_id, domains, &entry.mailbox_id, &entry.address)
-            {
+            // A delegate is told no address, and only nodes that apply the filters serve delegates.
+            let domains = if entry.address.is_empty() { &[] } else { domains };
+            let is_wanted = matches(mailbox_id, domains, &entry.mailbox_id, &entry.address);
+            if is_wanted && !entry.reserved_only {
                 visit(entry);
             }
         }

@@ -24,6 +24,8 @@ use crate::way::{CONNECT, Way};
 
 /// How long an active copy may take for a call, or keep asking for a retry, before another copy is read.
 const ACTIVE: Duration = Duration::from_secs(3);
+/// The same for a reader of whole traces, whose pages are full and who has nobody waiting at a search field.
+const ACTIVE_IN_BULK: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The characters of a reason that nodes keep.
 const REASON_MAX: usize = 500;
@@ -92,6 +94,11 @@ impl<'a> Search<'a> {
         };
         let nodes = status.nodes.iter().filter_map(node).collect();
         Self { way: admin.way(), status, nodes, patience: ACTIVE.min(admin.patience() / 4) }
+    }
+
+    /// The same, with more time for each call.
+    pub fn in_bulk(admin: &'a Admin, status: &'a GetStatusResponse) -> Self {
+        Self { patience: ACTIVE_IN_BULK.min(admin.patience() / 3), ..Self::new(admin, status) }
     }
 
     /// All databases that hold mailboxes.

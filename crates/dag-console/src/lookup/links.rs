@@ -19,6 +19,7 @@ use crate::console::Console;
 use crate::lock;
 use crate::status_page::Shell;
 use crate::watch::now_ms;
+use crate::web::Markup;
 
 /// Every page is written and exported once a minute.
 pub(super) const LINKS_MAX: usize = 1_000;
@@ -80,7 +81,7 @@ impl TryFrom<String> for Token {
 #[template(path = "customers/link.html")]
 struct Page {
     shell: Shell,
-    wording: Wording,
+    wording: Markup,
 }
 
 /// Oldest first.
@@ -147,6 +148,7 @@ fn publish(
         };
         let whose = link.mailbox.is_none().then_some("of your domain");
         let wording = Wording::new(Some(&conditions), census.as_ref(), &databases, whose, now_ms);
+        let wording = Markup::of(&wording)?;
         let page = Page { shell: console.status_page.shell("Your account", "../"), wording };
         // The cause would name the file, and with it the secret.
         let written = public.write(&link.token.path(), page.render()?.as_bytes());

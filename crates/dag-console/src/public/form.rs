@@ -17,19 +17,20 @@ use crate::lock;
 use crate::lookup::{Census, Conditions, Wording};
 use crate::status_page::LOOKUP_SLOT;
 use crate::watch::now_ms;
+use crate::web::Markup;
 
 /// The form, with the answer once it has been sent.
 #[derive(Default, Template)]
 #[template(path = "customers/form.html")]
 pub struct Section {
     domain: String,
-    wording: Option<Wording>,
+    wording: Option<Markup>,
 }
 
 impl Section {
     pub fn invalid() -> Self {
         let wording = Wording::refusal("This is not a domain.", "A domain looks like example.org.");
-        Self { domain: String::new(), wording: Some(wording) }
+        Self { domain: String::new(), wording: Markup::of(&wording).ok() }
     }
 
     pub fn insert_into(&self, page: &[u8]) -> Vec<u8> {
@@ -79,7 +80,7 @@ impl Form {
             Some(&whose),
             now_ms(),
         );
-        Section { domain: domain.to_string(), wording: Some(wording) }
+        Section { domain: domain.to_string(), wording: Markup::of(&wording).ok() }
     }
 
     fn census(&self) -> anyhow::Result<Option<Arc<Census>>> {

@@ -39,15 +39,24 @@ const FORM_BYTES_MAX: usize = 8 << 10;
 const FORM_WITHIN: Duration = Duration::from_secs(10);
 /// Requests that may use the disk at once, and how long one may take with its wait.
 const DISK: (usize, Duration) = (4, Duration::from_secs(10));
+/// The path of a request must not make its error page large.
+const DEPTH_MAX: usize = 8;
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// A status, a stable code and a sentence.
-#[derive(Clone, Copy, Template)]
-#[template(path = "customers/refusal.html")]
+#[derive(Clone, Copy)]
 struct Refusal {
     status: StatusCode,
     code: &'static str,
     text: &'static str,
+}
+
+#[derive(Template)]
+#[template(path = "customers/refusal.html")]
+struct RefusalPage {
+    refusal: Refusal,
+    /// Leads to the top of the directory, also if a proxy serves that below a path.
+    root: String,
 }
 
 impl Refusal {
@@ -82,8 +91,10 @@ impl Refusal {
         text: "The status page is not available at the moment. This says nothing about your mail.",
     };
 
-    fn reply(self) -> Reply {
-        Reply::bytes(HTML, self.to_string()).with_status(self.status)
+    fn reply(self, head: &Parts) -> Reply {
+        let depth = head.uri.path().matches('/').skip(1).take(DEPTH_MAX).count();
+        let page = RefusalPage { refusal: self, root: "../".repeat(depth) };
+        Reply::bytes(HTML, page.to_string()).with_status(self.status)
     }
 }
 
@@ -114,7 +125,7 @@ impl Site {
         request: hyper::Request<Incoming>,
     ) -> Response {
         let (head, body) = request.into_parts();
-        let reply = self.route(peer, &head, body).await.unwrap_or_else(Refusal::reply);
+        let reply = self.route(peer, &head, body).await.unwrap_or_else(|it| it.reply(&head));
         let mut response = reply.into_response(&head.headers);
         let headers = response.headers_mut();
         let mut set = |name, value| headers.insert(name, HeaderValue::from_static(value));
@@ -154,7 +165,7 @@ impl Site {
                 match form.admit(Client::of_request(peer, &head.headers, &self.proxies)) {
                     Ok(()) => self.look_up(name, &body.to_bytes()).await,
                     Err(wait) => {
-                        Ok(Refusal::TOO_MANY.reply().with_header(RETRY_AFTER, wait.into()))
+                        Ok(Refusal::TOO_MANY.reply(head).with_header(RETRY_AFTER, wait.into()))
                     }
                 }
             }
@@ -165,7 +176,7 @@ impl Site {
             _ => {
                 let allowed = if form.is_some() { "GET, HEAD, POST" } else { "GET, HEAD" };
                 Ok(Refusal::WRONG_METHOD
-                    .reply()
+                    .reply(head)
                     .with_header(ALLOW, HeaderValue::from_static(allowed)))
             }
         }
