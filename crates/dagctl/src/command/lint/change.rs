@@ -112,6 +112,9 @@ async fn run(
     if how.plan {
         let mut plan = Plan::new(object, format!("be {done}"), Vec::new());
         plan.steps.extend(changed.iter().filter_map(|it| it.acceptance.as_ref()).map(described));
+        for step in &plan.steps {
+            form.say(step);
+        }
         return show_plan(&plan.judged(changed.map(|it| it.was_so))?, form);
     }
     form.print(&changed?, |changed| {
