@@ -44,7 +44,7 @@ pub(super) fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> 
 }
 
 /// A duration, rounded to the largest unit of which it has at least two.
-pub(super) fn span(Millis(ms): Millis) -> String {
+pub(crate) fn span(Millis(ms): Millis) -> String {
     let units = [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes")];
     let (unit, name) =
         units.into_iter().find(|(unit, _)| ms >= 2 * unit).unwrap_or((1_000, "seconds"));
