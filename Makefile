@@ -91,6 +91,7 @@ chaos: faults-built ## Everything with real processes under real faults: an hour
 browser: faults-built ## The console in Chromium: changes under load, the loss of a site, accessibility
 	tools/browser install
 	tools/process-tests all console_browser::
+	tools/process-tests all status_page::in_a_browser_
 
 .PHONY: screenshots
 screenshots: faults-built ## The README's picture, and every page of the console in target/screenshots (DATABASES=500)

@@ -36,6 +36,7 @@ pub mod dovecot;
 pub mod front;
 pub mod imap_proxy;
 pub mod prometheus;
+pub mod public;
 pub mod s3_server;
 pub mod scripted_imap;
 pub mod secured;

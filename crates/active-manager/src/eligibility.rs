@@ -200,7 +200,9 @@ mod tests {
             losses: vec![],
             merges: vec![],
             access: Default::default(),
+            drift: Default::default(),
             backups: vec![],
+            rehearsals: vec![],
             next_replica: 9,
             next_database: 16,
         };

@@ -15,6 +15,7 @@ use crate::control::backup::{BackupRecord, Drill, ForgetBackup, NoteBackup, Prog
 use crate::control::command::SetAddresses;
 use crate::control::command::*;
 use crate::control::definition::{NodeDefinition, example};
+use crate::control::drift::{Acceptance, ForgottenGateway, Revocation};
 use crate::control::{ControlState, Settings};
 use crate::test_state::State;
 use crate::{Fault, control, directory};
@@ -65,6 +66,7 @@ fn orders() -> Vec<Order> {
     };
     let create = CreateDatabase {
         holding: false,
+        canary: false,
         survive: 0,
         request_id: "c1".into(),
         name: "DB1".into(),
@@ -135,6 +137,13 @@ fn orders() -> Vec<Order> {
             },
             only_if_known: false,
         }),
+        Order::AcceptDifference(Acceptance {
+            id: "d".into(),
+            until_ms: NOW + 1,
+            ..Acceptance::default()
+        }),
+        Order::RevokeAcceptance(Revocation { id: "d".into() }),
+        Order::ForgetGateway(ForgottenGateway { name: "g".into(), until_ms: NOW }),
         Order::ForgetBackup(ForgetBackup { repository: "r".into() }),
         Order::SetRestoring(crate::control::command::SetRestoring {
             restoring: true,

@@ -25,6 +25,7 @@
 //! | [`dag_clock`] | which time dates messages, and how far expiry may go |
 //! | [`mark`] | up to when a copy surely has all that was acknowledged |
 //! | [`site`] | which site serves, which silent ones are given up for it, when they are whole again |
+//! | [`rehearsal`] | whether a site may be rehearsed, which step comes next, and when it returns early |
 //! | [`takeover`] | the same without the control group's majority, and after a fork |
 //! | [`recovery`] | which command helps when most nodes are lost, and who votes afterwards |
 //! | [`snapshot`] | which copy's snapshots are taken by schedule, when, and which go |
@@ -76,6 +77,7 @@ pub mod quorum;
 pub mod raising;
 pub mod recovery;
 pub mod reform;
+pub mod rehearsal;
 pub mod removal;
 pub mod report;
 mod request;

@@ -49,7 +49,7 @@ pub fn check_seed(
     let mut checks = alloc::vec![control_majority(reports), data_node(state, node)];
     checks.push(target_copy(state, database, node, kind));
     if kind == SeedKind::Seed {
-        checks.push(not_sound(reports, database, node));
+        checks.push(not_sound(state, reports, database, node));
     }
     checks.push(not_active(state, reports, database, node));
     checks.push(mounted(state, reports, database));
@@ -79,8 +79,12 @@ pub fn check_relocation(
         let others = sources(state, reports, database, node, None).len();
         let value = format!("{others} healthy copies elsewhere");
         checks.push(
-            Check::new("another-copy", others > 0, value, "at least 1 to take over")
-                .advice("repair another copy, or add one with `dagctl copy add DB@NODE`"),
+            Check::new("another-copy", others > 0, value, "at least 1 to take over").advice(
+                format!(
+                    "repair another copy, or add one with `dagctl copy add {}@NODE`",
+                    database.name
+                ),
+            ),
         );
         // Its vote may go with the database to the other site.
         let after = movement::handed_over(state, reports, database);
@@ -180,8 +184,13 @@ fn target_copy(
         database.replicas.iter().map(|copy| state.name_of(copy.node())).collect();
     let value = format!("copies on {}", places.join(", "));
     match kind {
-        SeedKind::Add => Check::new("copy-absent", !has, value, "no copy on that node yet")
-            .advice("use `dagctl copy reseed DB@NODE` to rebuild the existing copy"),
+        SeedKind::Add => {
+            Check::new("copy-absent", !has, value, "no copy on that node yet").advice(format!(
+                "use `dagctl copy reseed {}@{}` to rebuild the existing copy",
+                database.name,
+                state.name_of(node)
+            ))
+        }
         SeedKind::Seed | SeedKind::Reseed => {
             Check::new("copy-exists", has, value, "a copy on that node").advice(format!(
                 "use `dagctl copy add {}@{}` to create a copy there",
@@ -192,12 +201,18 @@ fn target_copy(
     }
 }
 
-fn not_sound(reports: &Reports, database: &DatabaseRecord, node: NodeId) -> Check {
+fn not_sound(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    node: NodeId,
+) -> Check {
+    let name = format!("{}@{}", database.name, state.name_of(node));
     let copy = reports.copy(database.id(), node);
     let value = copy.map_or_else(|| "no status received".into(), |copy| copy.status.to_string());
     let sound = copy.is_some_and(|copy| copy.is_sound());
     Check::new("copy-not-sound", !sound, value, "a copy that failed or is missing")
-        .advice("use `dagctl copy reseed DB@NODE` to rebuild a healthy copy")
+        .advice(format!("use `dagctl copy reseed {name}` to rebuild a healthy copy"))
 }
 
 fn mounted(state: &ControlState, reports: &Reports, database: &DatabaseRecord) -> Check {
@@ -219,7 +234,7 @@ fn not_active(
         None => "not active on any node".into(),
     };
     Check::new("not-active", active != Some(node), value, "another copy is the active one")
-        .advice("move the database first with `dagctl db move DB`")
+        .advice(format!("move the database first with `dagctl db move {}`", database.name))
 }
 
 /// Whether the voters go on without the copy on a node.
@@ -280,7 +295,7 @@ fn at_work(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Che
     let rests = state.copy_policy(database.id(), node).suspended;
     let value = if rests { "suspended" } else { "not suspended" };
     Check::new("copy-suspended", !rests, value.into(), "a copy that is replicating")
-        .advice("run `dagctl copy resume DB@NODE` first")
+        .advice(format!("run `dagctl copy resume {}@{}` first", database.name, state.name_of(node)))
 }
 
 fn idle(state: &ControlState, database: &DatabaseRecord, node: NodeId) -> Check {
@@ -312,7 +327,7 @@ fn source(
     let limit = format!("a copy on one of {}", places.join(", "));
     let mut checks = alloc::vec![
         Check::new("source-exists", copy.is_some(), state.name_of(from), limit)
-            .advice("omit `--from`; `dagctl copies DB` lists the copies")
+            .advice(format!("omit `--from`; `dagctl copies {}` lists the copies", database.name))
     ];
     let lineage = reports.node(from).map(|report| report.lineage).unwrap_or_default();
     let newest = state.last_lineage();

@@ -14,6 +14,7 @@
 //! | [`verdict`] | the conclusion from a status: how the DAG is, why, and what to do |
 //! | [`view`] | the status of nodes, databases, copies, gates and sites, and the events |
 //! | [`trace`] | what became of messages, and the state of a mailbox, also without a majority |
+//! | [`customer`], [`evidence`] | a customer's domain or mailbox, and the evidence report about it |
 //! | [`obstacles`] | what a command waits for |
 //! | [`names`] | the names of nodes and databases, and suggestions for mistyped ones |
 //! | [`failure`], [`exit`] | what went wrong, why, and what to do next |
@@ -25,8 +26,10 @@
 pub mod admin;
 pub mod change;
 pub mod check;
+pub mod customer;
 pub mod deadline;
 mod dial;
+pub mod evidence;
 pub mod exit;
 pub mod failure;
 pub mod identity;

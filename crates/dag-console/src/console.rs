@@ -18,6 +18,7 @@ use crate::layout::Fragments;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::sign_in::{Grants, Person, Sessions};
+use crate::status_page::StatusPage;
 use crate::watch::{self, Watch};
 
 /// The threads of handlers and of the tasks that call nodes.
@@ -43,8 +44,15 @@ pub struct Console {
     pub watch: Watch,
     pub fragments: Fragments,
     pub history: Arc<History>,
+    pub links: crate::lookup::LinksLock,
+    pub probes: crate::probes::Probes,
+    pub status_page: StatusPage,
+    pub signals: crate::signals::Signals,
+    pub baselines: crate::baselines::Baselines,
     pub operations: crate::operations::Ledger,
     pub plans: crate::changes::Shown,
+    pub searches: crate::pages::mailboxes::Searches,
+    pub errands: crate::web::Errands,
     pub metrics: Metrics,
     /// Its names begin with `holdfast_console`.
     pub registry: Mutex<Registry>,
@@ -65,6 +73,11 @@ impl Console {
         let mut registry = Registry::with_prefix("holdfast_console");
         Ok(Arc::new(Self {
             mode,
+            status_page: StatusPage::open(
+                &credentials.name(),
+                directory,
+                settings.status_page.as_ref(),
+            )?,
             name: match mode {
                 Mode::Service => credentials.name(),
                 Mode::Personal { .. } => "personal".into(),
@@ -78,9 +91,15 @@ impl Console {
                 way: Arc::new(move || renewed.way()),
                 file: directory.map(|it| it.join("status")),
             }),
+            probes: crate::probes::Probes::open(&settings)?,
             fragments: Fragments::default(),
+            links: Default::default(),
+            signals: Default::default(),
+            baselines: crate::baselines::Baselines::open(&settings)?,
             operations: Default::default(),
             plans: Default::default(),
+            searches: Default::default(),
+            errands: Default::default(),
             metrics: Metrics::register(&mut registry),
             registry: Mutex::new(registry),
             stopping: CancellationToken::new(),

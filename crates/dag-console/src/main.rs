@@ -8,20 +8,31 @@
 //! | [`watch`], [`layout`], [`pages`] | the shared view of the DAG; the frame of a page; the pages that only show |
 //! | [`changes`], [`operations`] | plan, confirm and apply; follow and cancel |
 //! | [`history`] | series, events and notes, with their pages |
+//! | [`probes`], [`groups`] | the service as users see it, and its availability; named groups of databases |
+//! | [`status_page`] | incidents, public notes, and the directory that customers read |
+//! | [`public`], [`lookup`], [`reports`] | the server of that directory; whether a customer is affected; evidence reports |
 #![forbid(unsafe_code)]
 
+mod baselines;
 mod changes;
 mod console;
 mod credentials;
+mod groups;
 mod history;
 mod layout;
+mod lookup;
 mod metrics;
 mod operations;
 mod pages;
+mod probes;
+mod public;
+mod reports;
 mod routes;
 mod run;
 mod settings;
 mod sign_in;
+mod signals;
+mod status_page;
 mod watch;
 mod web;
 
@@ -38,13 +49,13 @@ use host_port::HostPort;
 use crate::run::Misconfigured;
 use crate::settings::Gateway;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 const EXAMPLES: &str = "\
 Examples:
   # Validate /etc/holdfast/console.toml and its certificates
   holdfast-console --check
+
+  # Serve the public status page, as /etc/holdfast/public.toml says
+  holdfast-console --public
 
   # Open a personal console; `dagctl console` does this with its own nodes and certificate
   holdfast-console --personal --nodes 127.0.0.1:7403";
@@ -53,13 +64,17 @@ Examples:
 #[derive(Parser)]
 #[command(name = "holdfast-console", version, after_help = EXAMPLES)]
 struct Arguments {
-    /// The service's configuration file
+    /// The service's configuration file. With --public, the default is /etc/holdfast/public.toml
     #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/console.toml")]
+    #[arg(default_value_if("public", "true", public::CONFIG))]
     config: PathBuf,
+    /// Serve the public status page instead of the console. This needs none of the DAG's keys
+    #[arg(long, conflicts_with = "personal")]
+    public: bool,
     /// Validate the configuration, the certificates and the directory, and exit
     #[arg(long)]
     check: bool,
-    /// With --check as root, read the files as this user [default: holdfast-console, if it exists]
+    /// With --check as root, read the files as this user [default: the service's user, if it exists]
     #[arg(long, value_name = "NAME", requires = "check")]
     user: Option<String>,
     /// List every route with the API method whose roles it obeys, and exit
@@ -85,6 +100,9 @@ struct PersonalOptions {
     /// A gateway for the graphs, with its `listen.web`; may be repeated
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = gateway)]
     gateway: Vec<Gateway>,
+    /// Probe the gateway of `holdfast-front --local`, with the password in this file
+    #[arg(long, value_name = "FILE")]
+    probe_local: Option<PathBuf>,
     /// The DAG's CA certificate
     #[arg(long, value_name = "FILE")]
     tls_authority: Option<PathBuf>,
@@ -101,13 +119,24 @@ struct PersonalOptions {
 
 fn gateway(text: &str) -> Result<Gateway, String> {
     let (name, address) = text.split_once('=').ok_or("expected NAME=HOST:PORT")?;
-    Ok(Gateway { name: name.into(), site: None, metrics: address.parse()? })
+    Ok(Gateway {
+        name: name.into(),
+        site: None,
+        metrics: address.parse()?,
+        lmtp: None,
+        imap: None,
+        imaps: None,
+        reading_room: None,
+    })
 }
 
 /// A service manager does not restart the console after this exit code.
 const EXIT_CONFIGURATION: u8 = 2;
 
 fn main() -> ExitCode {
+    // Memory matters more than speed here, so the console uses the system's allocator, and no huge pages, which
+    // would stay mostly unused. An old kernel may not know the request.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     let arguments = Arguments::parse();
     let Err(error) = execute(&arguments) else { return ExitCode::SUCCESS };
     eprintln!("{}holdfast-console: {error:#}", service_manager::error_prefix());
@@ -129,6 +158,7 @@ fn execute(arguments: &Arguments) -> anyhow::Result<()> {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let result = match arguments.personal {
         true => runtime.block_on(run::personal(&arguments.options)),
+        false if arguments.public => runtime.block_on(public::serve(&arguments.config)),
         false => runtime.block_on(run::service(&arguments.config)),
     };
     // A call to a file system that hangs must not keep the process from ending.
@@ -137,8 +167,10 @@ fn execute(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 fn check(arguments: &Arguments) -> anyhow::Result<()> {
-    let user = service_manager::become_user(arguments.user.as_deref(), "holdfast-console")?;
-    let checked = run::check(&arguments.config);
+    let usual = if arguments.public { public::USER } else { "holdfast-console" };
+    let user = service_manager::become_user(arguments.user.as_deref(), usual)?;
+    let check = if arguments.public { public::check } else { run::check };
+    let checked = check(&arguments.config);
     match user {
         Some(user) => checked.with_context(|| format!("checked as the user {user}"))?,
         None => checked?,

@@ -8,4 +8,5 @@ pub mod mailboxes;
 pub mod nodes;
 pub mod overview;
 pub mod readiness;
+mod rehearsals;
 mod site_map;

@@ -4,8 +4,14 @@
 
 use axum::http::Method;
 
+use crate::lookup::desk;
+use crate::reports;
 use crate::sign_in;
+use crate::status_page::{self, NOTES_OBEY};
 use crate::web::Route;
+
+/// The method whose roles are `operator` and `support`.
+const SUPPORT: &str = "SearchMessageTrace";
 
 pub fn table() -> Vec<Route> {
     vec![
@@ -22,6 +28,9 @@ pub fn table() -> Vec<Route> {
         Route::get("/databases/{name}", "GetStatus", crate::pages::databases::one),
         Route::get("/nodes/{name}", "GetStatus", crate::pages::nodes::one),
         Route::get("/readiness", "LintDag", crate::pages::readiness::page),
+        // Probes and availability.
+        Route::get("/service", "GetStatus", crate::probes::page::page),
+        Route::get("/service.json", "GetStatus", crate::probes::page::json).for_programs(),
         // Graphs and the timeline.
         Route::get("/graphs", "GetCounters", crate::history::graphs::page),
         Route::get("/timeline", "ListEvents", crate::history::timeline::page),
@@ -32,6 +41,26 @@ pub fn table() -> Vec<Route> {
         )
         .without_nodes(),
         Route::peer(crate::history::exchange::PATH, crate::history::exchange::serve),
+        // Notes for the status page.
+        Route::get("/notices", "GetStatus", status_page::desk::page),
+        Route::post("/notices", NOTES_OBEY, status_page::desk::submit).without_nodes(),
+        Route::get("/api/notices", "GetStatus", status_page::api::list).for_programs(),
+        Route::post("/api/notices", NOTES_OBEY, status_page::api::publish)
+            .without_nodes()
+            .for_programs(),
+        Route::post("/api/notices/plan", NOTES_OBEY, status_page::api::plan)
+            .without_nodes()
+            .for_programs(),
+        Route::peer(status_page::exchange::PATH, status_page::exchange::serve),
+        // Baselines.
+        Route::get("/baselines", "GetCounters", crate::baselines::page::page),
+        Route::post(
+            "/baselines/reset",
+            crate::history::timeline::NOTES_OBEY,
+            crate::baselines::page::reset,
+        )
+        .without_nodes()
+        .for_programs(),
         // Changes and operations.
         Route::get("/plan/switchover", "PlanMove", crate::changes::plan),
         Route::post("/plan/switchover", "MoveDatabase", crate::changes::apply),
@@ -45,6 +74,21 @@ pub fn table() -> Vec<Route> {
         Route::get("/operations/{number}", "ListOperations", crate::operations::one),
         Route::post("/operations/{number}/cancel", "CancelOperation", crate::operations::cancel),
         Route::get("/operations/requests/{id}", "FindOperation", crate::operations::request),
+        // Evidence reports and links for customers.
+        Route::get("/reports", SUPPORT, reports::form),
+        Route::post("/reports", SUPPORT, reports::create),
+        Route::open(Method::GET, reports::STYLE_PATH, reports::style),
+        Route::post("/api/measurements", SUPPORT, reports::measurements)
+            .without_nodes()
+            .for_programs(),
+        Route::get("/links", SUPPORT, desk::page),
+        Route::post("/links", SUPPORT, desk::issue_by_form).without_nodes(),
+        Route::post("/links/revoke", SUPPORT, desk::revoke_by_form).without_nodes(),
+        Route::get("/api/links", SUPPORT, desk::list_for_programs).for_programs(),
+        Route::post("/api/links", SUPPORT, desk::issue_for_programs).without_nodes().for_programs(),
+        Route::post("/api/links/revoke", SUPPORT, desk::revoke_for_programs)
+            .without_nodes()
+            .for_programs(),
         // Mailboxes.
         Route::get("/mailboxes", "SearchMessageTrace", crate::pages::mailboxes::form),
         Route::post("/mailboxes", "SearchMessageTrace", crate::pages::mailboxes::search),

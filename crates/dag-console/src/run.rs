@@ -38,6 +38,8 @@ pub fn check(file: &Path) -> anyhow::Result<()> {
         bail!(why);
     }
     EnvFilter::try_new(&settings.log_level).context("log_level")?;
+    settings.status_page.as_ref().map_or(Ok(()), |it| it.check())?;
+    settings.lookup.check()?;
     // A directory that is missing may be left to the service manager.
     if let Some(directory) = settings.directory.filter(|directory| directory.exists()) {
         let shown = directory.display();
@@ -52,6 +54,7 @@ fn configuration(file: &Path) -> anyhow::Result<(Settings, Credentials)> {
     let read = || {
         let settings = Settings::load(file)?;
         let credentials = Credentials::open(Source::Service(Box::new(settings.clone())))?;
+        crate::probes::check(&settings)?;
         anyhow::Ok((settings, credentials))
     };
     read().with_context(|| file.display().to_string())
@@ -86,6 +89,8 @@ pub async fn personal(options: &PersonalOptions) -> anyhow::Result<()> {
     let listener = listener::bind(listen)?;
     let mut settings = Settings::personal(listener.local_addr()?, options.nodes.clone());
     settings.gateways.clone_from(&options.gateway);
+    settings.probes =
+        options.probe_local.as_deref().map(crate::probes::Settings::local).transpose()?;
     start_log(&settings.log_level)?;
     // All ports of a host share their cookies, so the cookie is limited to a path that others cannot guess.
     web::set_root(format!("/{}", &sign_in::random_token()[..16]));
@@ -103,7 +108,12 @@ async fn serve(console: Arc<Console>, listener: TcpListener) -> anyhow::Result<(
     let admitted = console.spawn(sign_in::follow_grants).await?;
     admitted.map_err(|why| anyhow!(why)).context(Misconfigured)?;
     history::start(console.clone());
+    crate::probes::start(&console);
     crate::operations::start(&console);
+    crate::lookup::start(&console);
+    crate::status_page::start(&console);
+    crate::signals::start(&console);
+    crate::baselines::start(&console);
     let serving = tokio::spawn(listener::serve(console.clone(), listener, routes::table()));
     if console.is_personal() {
         sign_in::print_link(&console).context("cannot print the link")?;
@@ -132,6 +142,8 @@ async fn serve(console: Arc<Console>, listener: TcpListener) -> anyhow::Result<(
     }
     service_manager::stopping();
     console.stopping.cancel();
+    let _ = tokio::time::timeout(RENEWAL, crate::baselines::save(&console)).await;
+    crate::probes::stop(&console).await;
     Ok(serving.await?)
 }
 
@@ -148,7 +160,7 @@ fn claim(directory: &Path) -> anyhow::Result<File> {
     }
 }
 
-fn start_log(level: &str) -> anyhow::Result<()> {
+pub fn start_log(level: &str) -> anyhow::Result<()> {
     let log = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::try_new(level).context("log_level")?)
         .with_writer(stderr)

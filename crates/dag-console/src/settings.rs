@@ -42,6 +42,14 @@ pub struct Settings {
     /// Towards browsers. A service must have it.
     pub https: Option<Https>,
     pub proxy: Option<Proxy>,
+    #[serde(default)]
+    pub lookup: crate::lookup::Settings,
+    #[serde(default)]
+    pub baselines: crate::baselines::settings::Settings,
+    pub probes: Option<crate::probes::Settings>,
+    #[serde(default)]
+    pub groups: crate::groups::Groups,
+    pub status_page: Option<crate::status_page::Settings>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -51,6 +59,11 @@ pub struct Gateway {
     pub site: Option<String>,
     /// The gateway's `listen.web`.
     pub metrics: HostPort,
+    /// The gateway's addresses that are probed.
+    pub lmtp: Option<HostPort>,
+    pub imap: Option<HostPort>,
+    pub imaps: Option<HostPort>,
+    pub reading_room: Option<HostPort>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -129,10 +142,18 @@ impl Settings {
             let is_new = settings.gateways[..at].iter().all(|other| other.name != *name);
             ensure!(is_new, "gateways: two gateways are named {name:?}");
         }
+        if let Some(probes) = &mut settings.probes {
+            probes.complete(base, &settings.gateways)?;
+        }
         if let Some(proxy) = &mut settings.proxy {
             proxy.name = Name::parse(&proxy.name).context("proxy.name")?.to_string();
             HeaderName::try_from(&proxy.header).context("proxy.header")?;
         }
+        if let Some(status_page) = &mut settings.status_page {
+            status_page.resolve(base, settings.directory.as_deref())?;
+        }
+        let public = settings.status_page.as_ref().map(|page| page.directory.as_path());
+        settings.lookup.resolve(base, public)?;
         // All consoles may have the same list.
         let own: Vec<Origin> = settings.urls().cloned().collect();
         settings.peers.retain(|peer| !own.contains(peer));
@@ -157,6 +178,11 @@ impl Settings {
             tls: None,
             https: None,
             proxy: None,
+            lookup: Default::default(),
+            baselines: Default::default(),
+            probes: None,
+            groups: Default::default(),
+            status_page: None,
         }
     }
 

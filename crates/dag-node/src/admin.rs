@@ -7,18 +7,20 @@ mod access;
 pub(crate) mod audit;
 pub mod backup;
 mod compression;
+pub mod consoles;
 mod counters;
 mod creation;
+mod domains;
 mod erasure;
+mod homes;
+mod lint;
 mod listing;
 pub mod restore;
 
 use std::sync::Arc;
 
 use active_manager::access::Requirement;
-use active_manager::control::ControlState;
 use active_manager::control::audit::NoteEvents;
-use active_manager::lint::{CODES, Finding, lint, lint_callers};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_server::{DagAdminService, DagAdminServiceServer};
 use dag_api::{BadMessage, Problem, Reason};
@@ -28,13 +30,11 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use self::access::check_own_operator;
-use crate::cluster::reports::STALE;
 use crate::leader::{Caller, Leader};
 use crate::mailboxes::dry_run;
 use crate::node::Node;
 use crate::request::admission::Kind;
 use crate::request::deadline;
-use crate::request::status;
 
 /// The service of one node.
 #[derive(Clone)]
@@ -75,23 +75,6 @@ impl AdminService {
         if named.is_empty() { self.node.member().map(drop) } else { self.node.check_own_dag(named) }
     }
 
-    /// What is wrong with layout and settings. The rules are `active_manager::lint`'s.
-    async fn lint(&self) -> Result<api::LintDagResponse, Problem> {
-        let state = self.node.control_state()?;
-        if self.node.is_starting() {
-            return Err(status::starting());
-        }
-        let mut findings = lint(&state, &self.node.cluster_reports(STALE));
-        let (callers, _) = self.node.caller_reports().await;
-        findings.extend(lint_callers(&self.node.access.policy().grants, &callers));
-        Ok(api::LintDagResponse {
-            findings: findings.into_iter().map(|finding| shown(&state, finding)).collect(),
-            age: Some(self.node.age()),
-            node_id: self.node.id().0,
-            codes: CODES.iter().map(|(_, name, _)| (*name).into()).collect(),
-        })
-    }
-
     fn deadline<T>(&self, request: &Request<T>) -> Instant {
         deadline::of_call(request.metadata(), self.node.settings.attempt)
     }
@@ -108,19 +91,6 @@ fn caller<T>(request: &Request<T>, reason: impl FnOnce(&T) -> &String) -> Caller
 /// The request that another one wraps.
 fn present<T>(request: Option<T>) -> Result<T, Problem> {
     request.ok_or_else(|| BadMessage { field: "request", wanted: "present" }.into())
-}
-
-fn shown(state: &ControlState, finding: Finding) -> api::LintFinding {
-    api::LintFinding {
-        informational: finding.is_informational(state),
-        code: finding.code.name().into(),
-        subject: finding.subject,
-        node_id: finding.node.map_or(0, |node| node.0),
-        database_id: finding.database.map_or(0, |database| database.0),
-        found: finding.found,
-        why: finding.code.why().into(),
-        advice: finding.advice,
-    }
 }
 
 #[tonic::async_trait]
@@ -215,7 +185,22 @@ impl DagAdminService for AdminService {
         &self,
         _: Request<api::LintDagRequest>,
     ) -> Result<Response<api::LintDagResponse>, Status> {
-        respond(self.lint().await)
+        respond(self.node.lint().await)
+    }
+
+    async fn change_drift(
+        &self,
+        request: Request<api::ChangeDriftRequest>,
+    ) -> Result<Response<api::ChangeDriftResponse>, Status> {
+        let (deadline, caller) = (self.deadline(&request), caller(&request, |r| &r.reason));
+        respond(self.leader.change_drift(request.into_inner(), caller, deadline).await)
+    }
+
+    async fn list_inventories(
+        &self,
+        request: Request<api::ListInventoriesRequest>,
+    ) -> Result<Response<api::ListInventoriesResponse>, Status> {
+        respond(self.node.list_inventories(request.into_inner()).await)
     }
 
     async fn verify_database(
@@ -475,6 +460,31 @@ impl DagAdminService for AdminService {
         Ok(Response::new(api::PlanSiteActivationResponse { plan: Some(plan) }))
     }
 
+    async fn rehearse_site(
+        &self,
+        request: Request<api::RehearseSiteRequest>,
+    ) -> Result<Response<api::RehearseSiteResponse>, Status> {
+        let _turn = self.node.turns.take(&request.get_ref().request_id).await;
+        let deadline = self.deadline(&request);
+        let caller = caller(&request, |request| &request.reason);
+        respond(self.leader.rehearse_site(request.into_inner(), caller, deadline).await)
+    }
+
+    async fn plan_rehearsal(
+        &self,
+        request: Request<api::PlanRehearsalRequest>,
+    ) -> Result<Response<api::PlanRehearsalResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.leader.plan_rehearsal(&present(request.into_inner().request)?, deadline).await)
+    }
+
+    async fn list_rehearsals(
+        &self,
+        request: Request<api::ListRehearsalsRequest>,
+    ) -> Result<Response<api::ListRehearsalsResponse>, Status> {
+        respond(self.node.rehearsals(request.get_ref()))
+    }
+
     async fn take_part(
         &self,
         request: Request<api::TakePartRequest>,
@@ -636,10 +646,20 @@ impl DagAdminService for AdminService {
         respond(self.node.find_operation(&request.get_ref().request_id))
     }
 
+    async fn list_domains(
+        &self,
+        request: Request<api::ListDomainsRequest>,
+    ) -> Result<Response<api::ListDomainsResponse>, Status> {
+        respond(self.domains(request.into_inner()).await)
+    }
+
     async fn list_mailboxes(
         &self,
         request: Request<api::ListMailboxesRequest>,
     ) -> Result<Response<api::ListMailboxesResponse>, Status> {
+        if self.is_from_delegate(&request) {
+            return respond(self.homes(request.into_inner()).await);
+        }
         let deadline = self.deadline(&request);
         respond(self.mailboxes(request.into_inner(), deadline).await)
     }

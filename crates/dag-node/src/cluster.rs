@@ -6,6 +6,8 @@
 //! | [`duplicates`] | keeps a clone from taking the place of a running node |
 //! | [`reports`] | collects what every node reports, and derives the DAG's health |
 //! | [`backups`] | keeps what backup agents have reported |
+//! | [`consoles`] | keeps what consoles have reported about the service |
+//! | [`drift`] | gathers and exchanges the inventories of nodes and gateways |
 //! | [`startup`] | knows whether this node can judge the DAG yet |
 //! | [`outages`] | logs when another node is lost, and when it returns |
 //! | [`gate`] | holds the lease without which no database serves |
@@ -14,6 +16,8 @@
 //! | [`notes`], [`failovers`] | sends events to the control leader |
 
 pub mod backups;
+pub mod consoles;
+pub mod drift;
 pub mod duplicates;
 pub mod failovers;
 pub mod gate;

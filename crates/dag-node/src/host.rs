@@ -3,10 +3,11 @@
 //! `holdfastd` gives it the machine, the simulation a world of its own. Everything else in this crate is the
 //! same in both.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dag_api::mailbox::v1::InventoryItem;
 use dag_types::Millis;
 use futures::future::BoxFuture;
 use replication::{EventSink, Options, Registry};
@@ -23,6 +24,9 @@ use crate::node::Node;
 
 /// Work that blocks its thread.
 pub type Work = Box<dyn FnOnce() + Send>;
+
+/// Takes the inventory of the machine, whose data is in these directories. It blocks.
+pub type Surveyor = Arc<dyn Fn(&[PathBuf]) -> Vec<InventoryItem> + Send + Sync>;
 
 /// The services behind one listener of a node.
 pub type Connection = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, CallFault>;
@@ -111,6 +115,11 @@ pub trait Host: Send + Sync {
 
     /// How this node's listeners are protected.
     fn protection(&self) -> Protection;
+
+    /// None if there is no machine to describe, as in the simulation.
+    fn surveyor(&self) -> Option<Surveyor> {
+        None
+    }
 
     /// Runs an executable to its end or its limit. Gives what it said, or why it failed.
     fn execute(

@@ -16,6 +16,7 @@ mod backups;
 mod balance;
 mod databases;
 mod drain;
+pub(crate) mod drift;
 mod hook;
 mod hook_events;
 mod hook_health;
@@ -30,6 +31,7 @@ mod plans;
 mod policies;
 mod raise_version;
 mod reform;
+mod rehearsal;
 mod remove_node;
 mod restore;
 mod seed;
@@ -132,6 +134,7 @@ struct Duties {
     lost: active_manager::reform::LostSince,
     whole: site_return::WholeSince,
     balance: balance::Waiting,
+    in_office: rehearsal::InOffice,
     hooks: hook_events::Cursor,
     under_way: UnderWay,
 }
@@ -169,6 +172,7 @@ impl Duties {
         access::look(&look);
         backups::look(&look);
         site_failover::look(&look);
+        rehearsal::look(&look, &mut self.in_office);
         site_return::look(&look, &mut self.whole);
         balance::look(&look, &mut self.balance).await;
         hook_events::look(&look, &mut self.hooks).await;

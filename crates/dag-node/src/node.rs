@@ -28,6 +28,8 @@ use tokio_util::sync::CancellationToken;
 use crate::access::Access;
 use crate::access::audit_outbox::Outbox;
 use crate::cluster::backups::OwnReports;
+use crate::cluster::consoles::Consoles;
+use crate::cluster::drift::Drift;
 use crate::cluster::failovers::Failover;
 use crate::cluster::gate::{self, NodeGate};
 use crate::cluster::notes::Notes;
@@ -81,6 +83,10 @@ pub struct Node {
     pub reports: PeerReports,
     /// What backup agents have reported to it.
     pub backups: OwnReports,
+    /// What consoles have reported about the service.
+    pub consoles: Consoles,
+    /// The inventories of all machines.
+    pub drift: Drift,
     /// How far this start has come.
     pub startup: Startup,
     /// What it knows of the time.
@@ -201,12 +207,14 @@ impl Node {
         Self {
             access: Arc::new(Access::open(&store)),
             outbox: Outbox::open(&store),
+            drift: Drift::open(&store),
             admission: Admission::new(settings.budget.clone()),
             calls: Arc::new(Calls::new(settings.slow_call)),
             settings,
             journal,
             reports: PeerReports::default(),
             backups: OwnReports::default(),
+            consoles: Consoles::default(),
             startup: Startup::default(),
             time: Timekeeper::open(&store, &*host),
             watchers: Arc::default(),

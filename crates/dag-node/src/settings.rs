@@ -2,6 +2,8 @@
 //!
 //! [`units`] parses sizes and durations. The file itself is read by `holdfastd`.
 
+mod drift;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,6 +12,8 @@ use dag_types::NodeId;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 pub use units::{Size, Span};
+
+pub use self::drift::DriftSettings;
 
 /// What a node is told.
 #[derive(Debug, Clone)]
@@ -26,6 +30,8 @@ pub struct NodeSettings {
     pub scrub: Scrubbing,
     /// How soon removed mail leaves its files.
     pub erasure: Erasure,
+    /// How it looks for differences between machines.
+    pub drift: DriftSettings,
     /// Whether it compresses the messages of the databases that are active here.
     pub compression: bool,
     /// The folder of executables that the DAG's hooks may name.

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
 use crate::cluster::failovers::Failover;
-use crate::cluster::{duplicates, gate, notes, time};
+use crate::cluster::{drift, duplicates, gate, notes, time};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::copies::{
     compare, driver, erasure, marks, presence, scrub, seeds, snapshots, space, tidy,
@@ -49,6 +49,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(notes::tell::<SnapshotEvent>(here()));
     node.spawn(notes::tell::<Failover>(here()));
     node.spawn(leader::notes::tell_events(here()));
+    node.spawn(drift::run(here()));
     node.spawn_blocking(merge::run(here()));
     node.spawn_blocking(seeds::old_copies::run(here()));
     node.spawn_blocking(scrub::run(here()));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dag_node::cluster::gate::NodeGate;
 use dag_node::cluster::peers::Peers;
-use dag_node::host::{CallFault, Connection, Host, Protection, Threads, Work};
+use dag_node::host::{CallFault, Connection, Host, Protection, Surveyor, Threads, Work};
 use dag_types::Millis;
 use futures::future::BoxFuture;
 use replication::link::grpc::{Endpoints, GrpcLink, GrpcOptions, PeerServer};
@@ -43,6 +43,8 @@ pub struct Machine {
     pub web: Option<Arc<WebTls>>,
     /// Who decides on calls; set before the node joins.
     pub guard: OnceLock<Arc<Guard>>,
+    /// Takes its inventory; set before the node's tasks start.
+    pub surveyor: OnceLock<Surveyor>,
     dial: Dial,
     /// Connections that are kept, by URL, each with the certificates' generation.
     channels: Mutex<HashMap<String, (u64, Channel)>>,
@@ -68,6 +70,7 @@ impl Machine {
             tls,
             web,
             guard: OnceLock::new(),
+            surveyor: OnceLock::new(),
             channels: Mutex::default(),
             runtime: Handle::current(),
             bulk,
@@ -194,6 +197,10 @@ impl Host for Machine {
 
     fn url(&self, address: &str) -> String {
         self.dial.url(address)
+    }
+
+    fn surveyor(&self) -> Option<Surveyor> {
+        self.surveyor.get().cloned()
     }
 
     fn protection(&self) -> Protection {

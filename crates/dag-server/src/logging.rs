@@ -38,6 +38,8 @@ const QUIET: &str = "openraft=error";
 
 /// What decides which lines are written, once the log is installed.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+/// The level that has replaced the one of the start.
+static CHANGED: std::sync::Mutex<Option<String>> = std::sync::Mutex::new(None);
 
 /// What keeps a filter from showing anything: a word that is no level is taken for the name of a part.
 pub fn problem(filter: &str) -> Option<String> {
@@ -91,7 +93,13 @@ pub fn change(level: &str) -> Result<bool, String> {
     let before = handle.with_current(ToString::to_string).unwrap_or_default();
     let changed = before != filter.to_string();
     handle.reload(filter).map_err(|error| error.to_string())?;
+    *CHANGED.lock().expect("no panic while it is held") = Some(level.to_owned());
     Ok(changed)
+}
+
+/// The level that [`change`] has last been given.
+pub fn changed_level() -> Option<String> {
+    CHANGED.lock().expect("no panic while it is held").clone()
 }
 
 /// A line of the usual kind with the node behind it.

@@ -16,9 +16,10 @@ use dag_api::access::v1::identity_service_server;
 use dag_api::admin::v1::{
     backup_service_server, dag_admin_service_server, snapshot_service_server,
 };
-use dag_api::mailbox::v1::mailbox_service_server;
+use dag_api::mailbox::v1::{front_end_service_server, mailbox_service_server};
 use dag_node::admin::AdminService;
 use dag_node::admin::backup::BackupServer;
+use dag_node::admin::consoles::ConsoleServer;
 use dag_node::admin::restore::RestoreServer;
 use dag_node::copies::leave;
 use dag_node::formation::{LoadError, Stage};
@@ -36,13 +37,14 @@ use tonic::transport::Server;
 use crate::guard::Guard;
 use crate::host::Machine;
 use crate::journal::FileJournal;
+use crate::service::front_end::FrontEndServer;
 use crate::service::health;
 use crate::service::identity::IdentityServer;
 use crate::service::mailbox::MailboxServer;
 use crate::service::snapshots::SnapshotServer;
 use crate::settings::Settings;
 use crate::tls::door::{self, Door};
-use crate::{bulk, renewal, store, web};
+use crate::{bulk, inventory, renewal, store, web};
 
 /// Why a node cannot run.
 #[derive(Debug, Error)]
@@ -176,12 +178,14 @@ fn bind(name: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
     bound.map_err(|source| Error::Listen { name, address, source })
 }
 
-const FOR_FRONT_ENDS: [&str; 3] = [
+const FOR_FRONT_ENDS: [&str; 4] = [
+    front_end_service_server::SERVICE_NAME,
     mailbox_service_server::SERVICE_NAME,
     identity_service_server::SERVICE_NAME,
     "grpc.health.v1.Health",
 ];
-const FOR_OPERATORS: [&str; 5] = [
+const FOR_OPERATORS: [&str; 6] = [
+    dag_api::admin::v1::console_service_server::SERVICE_NAME,
     backup_service_server::SERVICE_NAME,
     dag_admin_service_server::SERVICE_NAME,
     snapshot_service_server::SERVICE_NAME,
@@ -221,6 +225,7 @@ async fn serve(
     let (reporter, health_service) = tonic_health::server::health_reporter();
     let mail = Routes::new(MailboxServer::service(node.clone()))
         .add_service(IdentityServer::service(node.clone()))
+        .add_service(FrontEndServer::service(node.clone()))
         .add_service(health_service)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1alpha().map_err(unreadable)?);
@@ -229,6 +234,7 @@ async fn serve(
         .add_service(SnapshotServer::service(node.clone()))
         .add_service(RestoreServer::service(node.clone()))
         .add_service(BackupServer::service(node.clone()))
+        .add_service(ConsoleServer::service(node.clone()))
         .add_service(reflection(&FOR_OPERATORS).build_v1().map_err(unreadable)?)
         .add_service(reflection(&FOR_OPERATORS).build_v1alpha().map_err(unreadable)?);
     let stopping = || node.stopping.clone();
@@ -242,6 +248,9 @@ async fn serve(
         tokio::spawn(web::serve(node.clone(), listener(web)?, door));
     }
     let settings = Arc::new(settings);
+    let surveyor =
+        || inventory::surveyor(settings.clone(), machine.tls.clone(), node.settings.commit);
+    machine.surveyor.get_or_init(surveyor);
     let hangup = listen(SignalKind::hangup())?;
     tokio::spawn(renewal::run(node.clone(), machine.clone(), settings.clone(), hangup));
     tokio::spawn(health::run(node.clone(), reporter));

@@ -3,12 +3,14 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | [`mailbox`] | `holdfast.mailbox.v1`, for front ends |
+//! | [`front_end`] | `holdfast.mailbox.v1`: the inventories of gateways |
 //! | [`snapshots`] | `holdfast.admin.v1`: snapshots of this node's copies |
 //! | [`identity`] | `holdfast.access.v1`: who a caller is |
 //! | [`health`] | `grpc.health.v1`: where a database is mounted |
 //! | [`upload`] | messages that arrive in frames |
 
 mod cancellation;
+pub mod front_end;
 #[cfg(test)]
 #[path = "service/fuzz_test.rs"]
 mod fuzz;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::access::Name;
-use dag_node::settings::NodeSettings;
 pub use dag_node::settings::{Budget, Erasure, Listen, Scrubbing, Size, Span};
+use dag_node::settings::{DriftSettings, NodeSettings};
 use dag_types::NodeId;
 use serde::Deserialize;
 use thiserror::Error;
@@ -74,6 +74,9 @@ pub struct Settings {
     /// How soon removed mail leaves its files.
     #[serde(default)]
     pub erasure: Erasure,
+    /// How it looks for differences between machines.
+    #[serde(default)]
+    pub drift: DriftSettings,
     /// Whether it compresses the messages of the databases that are active here.
     #[serde(default = "default_compression")]
     pub compression: bool,
@@ -201,6 +204,7 @@ impl Settings {
             budget: self.budget.clone(),
             scrub: self.scrub.clone(),
             erasure: self.erasure.clone(),
+            drift: self.drift.clone(),
             compression: self.compression,
             hooks: self.hooks.clone(),
             attempt: self.attempt.0,
@@ -265,6 +269,8 @@ impl Settings {
             format!("scrub.compare: {} is below the minimum of 1s", self.scrub.compare)
         });
         problems.extend(self.tls.as_ref().and_then(|tls| tls.operator().err()));
+        let DriftSettings { interval, packages, system_root, .. } = &self.drift;
+        problems.extend(machine_inventory::problems(interval.0, packages, system_root));
         problems
     }
 }

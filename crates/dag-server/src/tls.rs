@@ -128,6 +128,12 @@ impl Tls {
         Ok(())
     }
 
+    /// The texts of `tls.authority` and `tls.clients_authority` that are in use. The second may be empty.
+    pub fn authorities(&self) -> (Vec<u8>, Vec<u8>) {
+        let current = self.current();
+        (current.files.texts.authority.clone(), current.files.texts.clients.clone())
+    }
+
     /// When this node's certificate ends; since 1970.
     pub fn ends(&self) -> Millis {
         self.current().files.ends

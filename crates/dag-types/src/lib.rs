@@ -32,6 +32,7 @@ mod ids;
 mod lineage;
 mod log_id;
 mod mutant;
+pub mod probe;
 mod registry;
 mod role;
 mod series;

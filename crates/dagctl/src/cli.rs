@@ -76,6 +76,22 @@ pub enum Command {
     ///
     /// Exchange equivalent: Exchange admin center.
     Console(console::ConsoleArgs),
+    /// Write notes on the public status page. Works without any node
+    ///
+    /// Speaks to a console service, which identifies you by your certificate. Writing needs the
+    /// role operator or support.
+    Notice(crate::command::notice::NoticeArgs),
+    /// Create an evidence report for a mailbox or domain
+    ///
+    /// Shows interruptions, messages stored and rejected, periods of possible loss, and what the
+    /// report cannot know. Needs the role operator or support, and is audited. Exits with 1 if
+    /// something could not be read; the report then says so.
+    Report(crate::command::report::ReportArgs),
+    /// Manage private links that tell a customer whether they are affected
+    ///
+    /// Speaks to the console service that publishes the status page. Needs the role operator or
+    /// support.
+    Link(crate::command::link::LinkArgs),
     /// List database copies with their state and replication lag
     ///
     /// Exchange equivalent: Get-MailboxDatabaseCopyStatus.
@@ -125,7 +141,7 @@ pub enum Command {
         #[command(subcommand)]
         what: Option<gate::Gate>,
     },
-    /// Check the topology and settings for risks, without changing anything
+    /// Check the topology and settings for risks, and the machines for differences
     Lint(lint::LintArgs),
     /// Create, move and delete mailboxes, and manage their addresses and quotas
     Mailbox {
@@ -147,6 +163,9 @@ pub enum Command {
     /// Set up, inspect and test the off-site backup
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Reset the usual traffic that a console has learned
+    #[command(subcommand)]
+    Baseline(crate::command::baseline::BaselineCommand),
     /// Import, export, list, restore and trace messages
     Mail {
         #[command(subcommand)]
@@ -251,7 +270,14 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         Command::Db(db) => db::run(db, &admin()?, form).await,
         Command::Status(args) => status::run(&args, &admin()?, form).await,
         Command::Console(args) => console::run(&args, &cli.target, deadline, form).await,
+        Command::Notice(args) => {
+            crate::command::notice::run(args, &cli.target, deadline, form).await
+        }
         Command::Copies { database, node } => copies::run(database, node, &admin()?, form).await,
+        Command::Report(args) => {
+            crate::command::report::run(args, admin()?, &cli.target, form).await
+        }
+        Command::Link(args) => crate::command::link::run(args, &cli.target, deadline, form).await,
         Command::Node(command) => nodes::run(command, &admin()?, form).await,
         Command::Witness(command) => members::witness(command, &admin()?, form).await,
         Command::Site(command) => site::run(command, &admin()?, form).await,
@@ -261,12 +287,15 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         Command::Gate { what } => {
             gate::run(what.unwrap_or(gate::Gate::Explain { node: None }), &admin()?, form).await
         }
-        Command::Lint(args) => lint::run(&args, &admin()?, form).await,
+        Command::Lint(args) => lint::run(args, &admin()?, form).await,
         Command::Mailbox { command, reason } => {
             mailbox::run(command, &admin()?.because(reason), form).await
         }
         Command::Snapshot(command) => snapshot::run(command, &admin()?, form).await,
         Command::Backup(command) => backup::run(command, known, &cli.target.tls, form).await,
+        Command::Baseline(command) => {
+            crate::command::baseline::run(command, &cli.target, deadline, form).await
+        }
         Command::Mail { command, reason } => {
             mail::run(command, &admin()?.because(reason), form).await
         }

@@ -341,6 +341,7 @@ fn summary(times: &Times, kept: Option<&Path>) -> String {
         None => "Nothing is left behind.".to_owned(),
         Some(folder) => format!(
             "The cluster is still running.\n\n\
+             To add a gateway, which a console then probes: holdfast-front --local {folder}\n\
              To see it in a browser: dagctl console --cluster {folder}\n\
              To stop it and delete its data: dagctl local down --wipe --cluster {folder}"
         ),

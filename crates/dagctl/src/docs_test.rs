@@ -41,7 +41,8 @@ fn the_command_reference_is_current() {
 #[test]
 fn the_configuration_reference_is_current() {
     let mut page = read("docs/configuration.md");
-    for file in ["holdfast.toml", "dag.toml", "front.toml", "backup.toml", "console.toml"] {
+    for name in ["holdfast", "dag", "front", "backup", "console", "public"] {
+        let file = &format!("{name}.toml");
         let marker = format!("<!-- Generated from packaging/{file}. Edit that file instead. -->\n");
         let start = page.find(&marker).expect(&marker) + marker.len();
         let length = page[start..].find("<!-- End of generated text. -->").expect("an end marker");

@@ -14,7 +14,7 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 26] = [
+const BULK: [&str; 27] = [
     "backup",
     "cert",
     "completion",
@@ -36,6 +36,7 @@ const BULK: [&str; 26] = [
     "mailbox list",
     "mailbox restore",
     "man",
+    "report",
     "snapshot fetch",
     "snapshot folders",
     "snapshot mailboxes",
@@ -47,7 +48,7 @@ const BULK: [&str; 26] = [
 const LISTS: [(&str, &str); 2] = [("mailbox create", "addresses"), ("mailbox delete", "mailboxes")];
 
 /// Commands that work through databases or follow an operation, unless they only plan.
-const FOLLOWING: [&str; 18] = [
+const FOLLOWING: [&str; 19] = [
     "dag recover",
     "db create",
     "db move",
@@ -64,6 +65,7 @@ const FOLLOWING: [&str; 18] = [
     "node undrain",
     "ops cancel",
     "site activate",
+    "site rehearse",
     "snapshot create",
     "witness replace",
 ];

@@ -18,7 +18,7 @@ use crate::invocation::Invocation;
 use crate::suggestion::{complete, complete_json};
 
 /// Commands that list what others wrote, which stays as it is even if it looks like a suggestion.
-const QUOTING: [&str; 4] = ["backup history", "events", "mail", "snapshot"];
+const QUOTING: [&str; 5] = ["backup history", "events", "mail", "report", "snapshot"];
 
 /// The form of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]

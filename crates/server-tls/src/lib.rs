@@ -65,6 +65,11 @@ impl ServerCertificate {
         self.state().expiry
     }
 
+    /// The certificate in use, without its intermediate certificates.
+    pub fn leaf(&self) -> CertificateDer<'static> {
+        self.state().chain[0].clone()
+    }
+
     /// Why the last reload failed, if it did.
     pub fn reload_failure(&self) -> Option<String> {
         self.state().reload_failure.clone()

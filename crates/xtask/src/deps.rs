@@ -13,8 +13,15 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use crate::layers;
 
 /// Crates whose decisions must be the same on every copy, for ever.
-const PURE: [&str; 6] =
-    ["dag-types", "mailbox", "active-manager", "dac", "imap-state", "backup-rules"];
+const PURE: [&str; 7] = [
+    "dag-types",
+    "mailbox",
+    "active-manager",
+    "dac",
+    "imap-state",
+    "backup-rules",
+    "service-health",
+];
 
 /// All that a pure crate may use from outside.
 const PURE_MAY_USE: [&str; 5] = ["blake3", "bytes", "prost", "thiserror", "xxhash-rust"];
@@ -48,7 +55,7 @@ const OWNERS: [(&str, &[&str]); 8] = [
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 30] = [
+const EDGES: [(&str, &[&str]); 32] = [
     ("backup-target", &[]),
     ("dag-types", &[]),
     ("compression", &[]),
@@ -58,12 +65,14 @@ const EDGES: [(&str, &[&str]); 30] = [
     ("dac", &["dag-types"]),
     ("dag-format", &["dag-types"]),
     ("dag-api", &["dag-types"]),
+    ("machine-inventory", &["dag-api", "server-tls"]),
     ("mail-files", &[]),
     ("mail-imap", &["mail-files"]),
     ("mail-mime", &["dag-api"]),
     ("host-port", &[]),
     ("imap-state", &[]),
     ("server-tls", &[]),
+    ("service-health", &[]),
     ("service-manager", &[]),
     ("units", &[]),
     (
@@ -71,7 +80,9 @@ const EDGES: [(&str, &[&str]); 30] = [
         &[
             "dag-api",
             "dag-client",
+            "dag-types",
             "imap-state",
+            "machine-inventory",
             "mail-files",
             "mail-mime",
             "server-tls",
@@ -83,7 +94,7 @@ const EDGES: [(&str, &[&str]); 30] = [
     ("seeding", &["dag-format", "dag-types", "storage"]),
     ("replication", &["dac", "dag-api", "dag-format", "dag-types", "seeding", "storage"]),
     ("dag-client", &["dag-api", "dag-types"]),
-    ("dag-admin", &["active-manager", "dag-api", "dag-client", "dag-types", "host-port"]),
+    ("dag-admin", &["active-manager", "dag-api", "dag-client", "dag-types", "host-port", "units"]),
     (
         "dag-console",
         &[
@@ -94,6 +105,7 @@ const EDGES: [(&str, &[&str]); 30] = [
             "dag-types",
             "host-port",
             "server-tls",
+            "service-health",
             "service-manager",
             "units",
         ],
@@ -140,6 +152,7 @@ const EDGES: [(&str, &[&str]); 30] = [
             "dag-api",
             "dag-node",
             "dag-types",
+            "machine-inventory",
             "mail-mime",
             "mailbox",
             "replication",

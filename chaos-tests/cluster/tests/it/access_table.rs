@@ -226,7 +226,10 @@ async fn compare(cluster: Secured, anonymous: &'static [&'static str]) -> anyhow
                     Outcome::NoConnection
                 } else if caller.name == "console" && !delegable.contains(method.name()) {
                     Outcome::Refused(Reason::NotDelegable)
-                } else if !roles.contains(caller.role) && !roles.contains("anyone") {
+                } else if !(roles.contains(caller.role)
+                    || roles.contains("anyone")
+                    || (caller.name == "console" && roles.contains("delegate")))
+                {
                     Outcome::Refused(caller.refusal)
                 } else if is_served(listener, method) {
                     Outcome::Admitted

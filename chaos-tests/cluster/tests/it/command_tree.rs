@@ -18,7 +18,7 @@ const AT_ONCE: usize = 8;
 const OFFLINE: [&str; 7] = ["backup", "cert", "completion", "console", "demo", "help", "local"];
 
 /// Arguments for the commands that need more than the placeholders of their usage line, or other values.
-const ARGUMENTS: [(&str, &str); 19] = [
+const ARGUMENTS: &[(&str, &str)] = &[
     ("access grant", "operator=operator"),
     ("access revoke", "vera"),
     ("access block", "vera"),
@@ -30,6 +30,9 @@ const ARGUMENTS: [(&str, &str); 19] = [
     ("db reform", "DB1"),
     ("db restore", "DB1 --from-snapshot <ID>"),
     ("db set", "DB1 --survive node"),
+    ("lint accept", "0123abcd --until 30d"),
+    ("lint forget", "retired"),
+    ("lint revoke", "0123abcd"),
     ("mail recover", "<ADDRESS> --all"),
     ("mail restore", "<ADDRESS> --from-snapshot <ID>"),
     ("mail trace", "--to <ADDRESS>"),
@@ -37,7 +40,9 @@ const ARGUMENTS: [(&str, &str); 19] = [
     ("mailbox set-quota", "<ADDRESS> --storage 1GB"),
     ("node join", "b3 --address <[NODE/]HOST:PORT> --site beta"),
     ("node limit", "<NODE> --maximum-active 9"),
+    ("report", "<ADDRESS> --without-console"),
     ("site activate", "beta"),
+    ("site rehearse", "beta"),
 ];
 
 /// The DAG, its databases, its snapshot and an operation exist in every state, and no command changes anything.
@@ -128,7 +133,11 @@ fn cases(stage: &Stage) -> anyhow::Result<Vec<Case>> {
     for section in reference.split("Usage: dagctl ").skip(1) {
         let usage = section.lines().next().unwrap_or_default();
         let (path, rest) = usage.split_once(" [OPTIONS]").context("a usage line")?;
-        if OFFLINE.iter().any(|name| path.split(' ').next() == Some(name)) {
+        if OFFLINE
+            .iter()
+            .chain(&["baseline", "link", "notice"])
+            .any(|name| path.split(' ').next() == Some(name))
+        {
             continue;
         }
         let arguments = ARGUMENTS.iter().find(|(it, _)| *it == path).map_or(rest, |(_, it)| it);

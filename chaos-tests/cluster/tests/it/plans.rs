@@ -60,6 +60,11 @@ const INDEPENDENT: &[&[Case]] = &[
     ],
     &[("mail recover ann@example.org --item 77", false)],
     &[("dag restore", false), ("mailbox restore ann@example.org --from-backup", false)],
+    &[
+        ("lint accept 0123abcd --until 30d", false),
+        ("lint revoke 0123abcd", false),
+        ("lint forget unknown", false),
+    ],
     &[("backup forget unknown", false), ("backup forget retired", true)],
     &[("mail restore ann@example.org --from-snapshot SNAPSHOT --to Restored", true)],
     &[
@@ -147,6 +152,9 @@ const IN_ORDER: &[Case] = &[
     ("db reform DB1", false),
     ("node reconnect", true),
     ("dag recover", true),
+    ("site rehearse alpha", false),
+    ("site rehearse beta --canary", false),
+    ("site rehearse beta --canary --skip probes,drift", true),
     ("site activate beta", true),
     ("site activate beta", true),
     ("db create DB5 --copies a1,a2", true),
@@ -335,10 +343,13 @@ fn every_changing_command_has_a_case() -> anyhow::Result<()> {
     };
     let all: Vec<&str> = all_cases().map(|(line, _)| *line).collect();
     let accepted = all_cases().filter(|(_, is_accepted)| *is_accepted).map(|(line, _)| *line);
-    let accepted = accepted.chain(crate::backup_restore::ACCEPTED);
+    let accepted = accepted.chain(crate::backup_restore::ACCEPTED).chain(crate::drift::ACCEPTED);
     let accepted: Vec<&str> = accepted.chain(prepared::ACCEPTED).collect();
-    // These ask no DAG. `backup_admin` tests their plans.
-    let is_offline = |path: &str| is_among(path, &["backup erase", "backup hold"]);
+    // These ask no DAG. `backup_admin`, `customers` and `status_page` test their plans.
+    let is_offline = |path: &str| {
+        path.starts_with("notice ")
+            || is_among(path, &["backup erase", "backup hold", "link issue", "link revoke"])
+    };
     let has_case =
         |path: &&str| is_offline(path) || (is_among(path, &all) && is_among(path, &accepted));
     let uncovered: Vec<&str> = changing.into_iter().filter(|path| !has_case(path)).collect();

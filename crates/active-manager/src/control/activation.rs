@@ -265,6 +265,9 @@ pub struct Settings {
     /// How long new mailboxes keep expunged messages; 0: they keep none.
     #[prost(uint64, tag = "10")]
     pub retention_ms: u64,
+    /// Between two scheduled rehearsal checks of a site; 0: none are made. None: a day. From DAG version 3.
+    #[prost(uint64, optional, tag = "20")]
+    pub rehearsal_check_ms: Option<u64>,
 }
 
 /// An executable that is run when something happens, on the control leader's node.
@@ -334,6 +337,7 @@ impl Settings {
         snapshots_kept: None,
         site_failover_ms: 0,
         retention_ms: 0,
+        rehearsal_check_ms: None,
     };
     /// The retention period that a new DAG begins with.
     pub const RETENTION_MS: u64 = 14 * 24 * 3_600_000;
@@ -350,6 +354,11 @@ impl Settings {
     /// How many of those that were taken by schedule are kept.
     pub fn snapshot_keep(&self) -> u32 {
         self.snapshots_kept.unwrap_or(Self::SNAPSHOTS_KEPT)
+    }
+
+    /// Milliseconds between two scheduled rehearsal checks of a site; 0: none are made.
+    pub fn rehearsal_check(&self) -> u64 {
+        self.rehearsal_check_ms.unwrap_or(24 * 3_600_000)
     }
 
     /// Everything that is wrong with these numbers.
@@ -370,6 +379,9 @@ impl Settings {
         }
         if self.site_failover_ms > 0 {
             within("site_failover_ms", self.site_failover_ms, 10_000, DAY);
+        }
+        if self.rehearsal_check() > 0 {
+            within("rehearsal_check_ms", self.rehearsal_check(), 10_000, 40 * DAY);
         }
         within("retention_ms", self.retention_ms, 0, 3650 * DAY);
         within("snapshots_kept", self.snapshot_keep().into(), 1, 100);

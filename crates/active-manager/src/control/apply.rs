@@ -80,8 +80,13 @@ pub fn apply<V: StateView>(
         Order::ChangeAccess(order) => access::apply(&mut change, at, command, order)?,
         Order::NoteEvents(order) => audit::note_events(&mut change, at, order)?,
         Order::SetAddresses(order) => apply_addresses::set(&mut change, order)?,
+        Order::AcceptDifference(order) => super::drift::accept(&mut change, command, order)?,
+        Order::RevokeAcceptance(order) => super::drift::revoke(&mut change, order)?,
+        Order::ForgetGateway(order) => super::drift::forget_gateway(&mut change, order)?,
         Order::NoteBackup(order) => backup::note(&mut change, order)?,
         Order::ForgetBackup(order) => backup::forget(&mut change, order)?,
+        Order::NoteRehearsal(record) => super::rehearsal::note(&mut change, record)?,
+        Order::BeginRehearsal(order) => super::rehearsal::begin(&mut change, command, order)?,
         Order::SetRestoring(order) => super::apply_restoring::set(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };
@@ -405,12 +410,15 @@ fn create_database<V: StateView>(
     let mut database =
         database_record(id, &order.name, command.at_ms, placed, &state.nodes, &mut counters);
     database.holding = order.holding;
+    database.canary = order.canary;
     if state.dag.version() >= DagVersion::WITNESS_VOTES {
         apply_witness::equip(&mut database, order.survive(), &state.nodes, &mut counters);
         if let Some(check) = refusal(&layout::checks(&state, &database), &order.name) {
             return Ok(Verdict::failed(check));
         }
-        apply_witness::raise_directory(change, &state, database.survive());
+        if !order.canary {
+            apply_witness::raise_directory(change, &state, database.survive());
+        }
     }
     put_database(change, &database);
     change.put(COUNTERS, &counters);

@@ -96,6 +96,7 @@ pub(super) fn append_link<V: StateView>(
     counters.operations = first.max(counters.operations + 1);
     change.put(COUNTERS, &counters);
 
+    super::rehearsal::supersede(change, state, command);
     end_moves(change, state, command, &order.site);
     let operation = Operation {
         operation: counters.operations,

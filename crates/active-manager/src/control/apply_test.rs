@@ -88,6 +88,7 @@ fn database(request: &str, name: &str) -> Order {
     let (request_id, name) = (request.into(), name.into());
     Order::CreateDatabase(CreateDatabase {
         holding: false,
+        canary: false,
         request_id,
         name,
         nodes: vec![],
@@ -258,6 +259,7 @@ fn a_placement_that_cannot_be_is_refused_with_reasons() {
     let mut group = Group::with("A1 A2 B3 B4 C5w");
     let order = CreateDatabase {
         holding: false,
+        canary: false,
         survive: 0,
         request_id: "r".into(),
         name: "DB1".into(),

@@ -230,10 +230,15 @@ fn audited(order: &Order) -> (&'static str, String) {
             (false, _) => ("end restore", "dag".into()),
         },
         Order::SetAddresses(order) => ("set addresses", format!("node {}", order.node)),
+        Order::AcceptDifference(order) => ("accept difference", format!("difference {}", order.id)),
+        Order::RevokeAcceptance(order) => ("revoke acceptance", format!("difference {}", order.id)),
+        Order::ForgetGateway(order) => ("forget gateway", format!("gateway {}", order.name)),
         Order::NoteBackup(order) => {
             ("note backup", format!("repository {}", order.record.repository))
         }
         Order::ForgetBackup(order) => ("forget backup", format!("repository {}", order.repository)),
+        Order::NoteRehearsal(record) => ("note rehearsal", format!("site {}", record.site)),
+        Order::BeginRehearsal(order) => ("begin operation", order.operation.object.clone()),
         Order::NoteSnapshot(order) => {
             let action = match order.what() {
                 SnapshotNote::Unspecified => "note snapshot",

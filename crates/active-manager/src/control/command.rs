@@ -11,9 +11,11 @@ use super::activation::{ActivationPolicy, MoveCause, Settings};
 use super::audit::NoteEvents;
 use super::backup::{ForgetBackup, NoteBackup};
 use super::definition::{Definition, NodeDefinition};
+use super::drift::{Acceptance, ForgottenGateway, Revocation};
 use super::merge::MergeResult;
 use super::operation::OperationKind;
 use super::record::{DatabaseRecord, Survive};
+use super::rehearsal::{BeginRehearsal, RehearsalRecord};
 
 /// One entry of the control log.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -40,7 +42,9 @@ pub struct Command {
     #[prost(
         oneof = "Order",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 42, \
-                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110"
+                43, 50, 51, 52, 53, 54, 55, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 74, 80, 81, 90, 91, 92, 100, 101, 110, \
+                120, 121, \
+                130, 131, 132"
     )]
     pub order: Option<Order>,
 }
@@ -186,12 +190,27 @@ pub enum Order {
     /// A restore from a backup starts, advances or ends. From DAG version 3.
     #[prost(message, tag = "110")]
     SetRestoring(SetRestoring),
+    /// One difference between machines is excused until a date. From DAG version 3.
+    #[prost(message, tag = "130")]
+    AcceptDifference(Acceptance),
+    /// It is no longer excused. From DAG version 3.
+    #[prost(message, tag = "131")]
+    RevokeAcceptance(Revocation),
+    /// A gateway is no longer used. From DAG version 3.
+    #[prost(message, tag = "132")]
+    ForgetGateway(ForgottenGateway),
     /// A backup agent or a drill has reported. From DAG version 3.
     #[prost(message, tag = "100")]
     NoteBackup(NoteBackup),
     /// A repository is no longer used. From DAG version 3.
     #[prost(message, tag = "101")]
     ForgetBackup(ForgetBackup),
+    /// The report of a check, or of a rehearsal that runs. From DAG version 3.
+    #[prost(message, tag = "120")]
+    NoteRehearsal(RehearsalRecord),
+    /// A canary or a full rehearsal starts. From DAG version 3.
+    #[prost(message, tag = "121")]
+    BeginRehearsal(BeginRehearsal),
 }
 
 /// See [`Order::SetRestoring`].
@@ -919,6 +938,9 @@ pub struct CreateDatabase {
     /// See [`DatabaseRecord::holding`]. From DAG version 3.
     #[prost(bool, tag = "6")]
     pub holding: bool,
+    /// See [`DatabaseRecord::canary`]. From DAG version 3.
+    #[prost(bool, tag = "7")]
+    pub canary: bool,
 }
 
 /// See [`Order::SetSurvive`].

@@ -79,6 +79,20 @@ pub fn describe(state: &ControlState, order: &Order) -> String {
             let before = copy.map(|copy| &*copy.path).filter(|path| !path.is_empty());
             found.add("path", before.unwrap_or("below the root"), &order.path);
         }
+        Order::AcceptDifference(order) => {
+            let what = format!("{} {}", order.code, order.description);
+            let before = state.drift.acceptance(&order.id).map_or("not accepted", |_| "accepted");
+            found.add(
+                &what,
+                before,
+                format_args!("accepted until Unix time {}", order.until_ms / 1_000),
+            );
+        }
+        Order::RevokeAcceptance(order) => {
+            if let Some(it) = state.drift.acceptance(&order.id) {
+                found.add(&format!("{} {}", it.code, it.description), "accepted", "not accepted");
+            }
+        }
         Order::RaiseVersion(order) => found.add("version", state.dag.version(), order.version),
         Order::ActivateSite(order) => found.add("site", &state.dag.primary_site, &order.site),
         Order::SetAddresses(order) => {
@@ -86,6 +100,9 @@ pub fn describe(state: &ControlState, order: &Order) -> String {
             if let Some((before, after)) = before.and_then(|it| Some((it, order.moved(it)?))) {
                 addresses(&mut found, before, &after);
             }
+        }
+        Order::BeginRehearsal(order) => {
+            return format!("{} of site {}", order.record.level().words(), order.record.site);
         }
         Order::BeginOperation(order) => return format!("{:?}", order.kind()),
         _ => {}
@@ -125,6 +142,7 @@ fn settings(found: &mut Differences, before: &Settings, after: &Settings) {
     found.add("snapshots_kept", before.snapshot_keep(), after.snapshot_keep());
     found.add("site_failover_ms", before.site_failover_ms, after.site_failover_ms);
     found.add("retention_ms", before.retention_ms, after.retention_ms);
+    found.add("rehearsal_check_ms", before.rehearsal_check(), after.rehearsal_check());
     found.add("hooks", hooks(before), hooks(after));
 }
 

@@ -9,7 +9,9 @@
 //! | [`access`] | grants and blocks |
 //! | [`audit`], [`describe`] | who did what; from what to what |
 //! | [`backup`] | what backup agents and drills have reported |
+//! | [`drift`] | accepted differences and forgotten gateways |
 //! | [`operation`] | long operations and their steps |
+//! | [`rehearsal`] | the reports of rehearsals |
 //! | [`seed`] | copies that are being built |
 //! | [`merge`] | what a site's loss left missing, and who may still hold it |
 //! | [`record`] | what is stored, and under which key |
@@ -38,10 +40,12 @@ pub mod backup;
 pub mod command;
 pub mod definition;
 pub mod describe;
+pub mod drift;
 pub mod foreign_jumps;
 pub mod merge;
 pub mod operation;
 pub mod record;
+pub mod rehearsal;
 pub mod response;
 pub mod seed;
 pub mod state;

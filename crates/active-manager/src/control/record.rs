@@ -24,6 +24,7 @@
 //! | 0x24 | name | [`GrantRecord`](super::access::GrantRecord) |
 //! | 0x25 | node | its last event that has a row in the audit |
 //! | 0x26 | repository | [`BackupRecord`](super::backup::BackupRecord) |
+//! | 0x27 | number, counting up | [`RehearsalRecord`](super::rehearsal::RehearsalRecord) |
 //! | 0xc0, 0xc1 | request id; time and request id | remembered requests |
 //!
 //! Numbers in keys are big endian, so that keys sort as numbers do.
@@ -427,6 +428,9 @@ pub struct DatabaseRecord {
     /// It only receives mail for mailboxes that are being restored from a backup. This never changes.
     #[prost(bool, tag = "31")]
     pub holding: bool,
+    /// A rehearsal created it, and removes it again. It holds only its probe mailbox.
+    #[prost(bool, tag = "32")]
+    pub canary: bool,
 }
 
 impl DatabaseRecord {
@@ -447,7 +451,7 @@ impl DatabaseRecord {
 
     /// Whether mailboxes may be created in it, or moved there.
     pub fn accepts_mailboxes(&self) -> bool {
-        self.is_mailbox_database() && !self.holding
+        self.is_mailbox_database() && !self.holding && !self.canary
     }
 
     /// The copy on a node.

@@ -16,12 +16,14 @@ use super::activation::{
     OPENINGS, OpeningRecord, SETTINGS, Settings,
 };
 use super::backup::{BACKUPS, BackupRecord};
+use super::drift::DriftDecisions;
 use super::merge::{LOSSES, LossRecord, MERGES, MergeRecord};
 use super::operation::{OPERATIONS, Operation};
 use super::record::{
     AUDIT, AuditRow, COUNTERS, Counters, DAG, DATABASES, DagRecord, DatabaseRecord, LINEAGE,
     LineageLink, NODES, NodeRecord, ReplicaRecord, SITES, SiteRecord, number_key,
 };
+use super::rehearsal::{REHEARSALS, RehearsalRecord};
 use super::seed::{SEEDS, SeedPhase, SeedRecord};
 use crate::change::{Fault, decode, read, read_table};
 use crate::placement::{Dag, Node};
@@ -59,8 +61,12 @@ pub struct ControlState {
     pub merges: Vec<MergeRecord>,
     /// The grants, in short.
     pub access: AccessRecord,
+    /// What operators have decided about drift.
+    pub drift: DriftDecisions,
     /// The backup repositories, in the order of their ids.
     pub backups: Vec<BackupRecord>,
+    /// The reports of rehearsals, the oldest first.
+    pub rehearsals: Vec<RehearsalRecord>,
     /// Replica ids below this one were given out.
     pub next_replica: u64,
     /// Mailbox databases below this one were made; one that is not there any more was removed.
@@ -90,7 +96,9 @@ impl ControlState {
             losses: read_table(view, LOSSES, "a loss")?,
             merges: read_table(view, MERGES, "a merge")?,
             access: read(view, ACCESS, "the grants")?.unwrap_or_default(),
+            drift: DriftDecisions::read(view)?,
             backups: read_table(view, BACKUPS, "a backup")?,
+            rehearsals: read_table(view, REHEARSALS, "a rehearsal")?,
             next_replica: counters.next_replica,
             next_database: counters.next_database,
         }))

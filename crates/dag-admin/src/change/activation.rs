@@ -177,9 +177,15 @@ impl Activated {
                  any client that can reach them: power them off.\nIf they keep running, the mail \
                  they accept is merged when they are reachable again."
             ),
-            None if lost.is_empty() && begin == 0 => {
-                format!("{} databases move to {site}, and nothing is lost.", count("moves"))
-            }
+            None if lost.is_empty() && begin == 0 => match (count("moves"), self.databases.len()) {
+                (moving, all) if moving == all => {
+                    format!("{all} databases move to {site}, and nothing is lost.")
+                }
+                (1, all) => format!("1 of {all} databases moves to {site}, and nothing is lost."),
+                (moving, all) => {
+                    format!("{moving} of {all} databases move to {site}, and nothing is lost.")
+                }
+            },
             None if lost.is_empty() => format!("{site} takes over: {databases}"),
             None => format!("{lost} is unreachable, and {site} continues without it: {databases}"),
         }

@@ -112,6 +112,7 @@ impl Tally {
             if !request.count_only {
                 self.lines.push(Line {
                     time: Time(seconds(event.time)),
+                    order: (event.time.map_or(0, |time| time.nanos), request.database_id),
                     outcome,
                     reason: Some(event.reason).filter(|reason| !reason.is_empty()),
                     recipient: event.recipient,
@@ -148,7 +149,7 @@ impl Tally {
                 *reasons.entry(reason).or_default() += events;
             }
         }
-        self.lines.sort_by_key(|line| line.time);
+        self.lines.sort_by_key(|line| (line.time, line.order));
         let rejection =
             |(code, count): (String, u64)| Rejection { text: explanation(&code), code, count };
         Messages {

@@ -136,6 +136,9 @@ pub(super) struct Day {
 #[derive(Debug, Serialize)]
 pub(super) struct Line {
     pub time: Time,
+    /// Orders the lines of one second: its nanoseconds, and then the database.
+    #[serde(skip)]
+    pub order: (i32, u64),
     pub outcome: Outcome,
     pub reason: Option<String>,
     pub recipient: String,

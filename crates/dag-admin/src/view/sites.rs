@@ -17,6 +17,8 @@ pub struct SiteLine {
     pub site: String,
     /// `serves`, `ready`, `not ready`, `silent`, `given up`, `coming back` or `FORKED`.
     pub state: &'static str,
+    /// Databases are active in this site by default.
+    pub primary: bool,
     pub active_databases: usize,
     pub copies: usize,
     pub whole_copies: usize,
@@ -116,6 +118,7 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
             (true, false) if is_ready => "ready",
             (true, false) => "not ready",
         },
+        primary: site.primary,
         active_databases,
         whole_copies: whole.len(),
         without_whole_copy,

@@ -15,6 +15,7 @@
 //! | `witness` | the witness's logs |
 //! | [`gates`] | each node's gate |
 //! | [`sites`] | each site, what is missing and what came back |
+//! | [`rehearsals`] | the reports of rehearsals |
 //! | [`show`] | a whole status |
 //! | `poll` | whether the status has changed |
 
@@ -27,6 +28,7 @@ mod duplicates;
 pub mod gates;
 mod poll;
 mod queues;
+pub mod rehearsals;
 pub mod seeds;
 pub mod show;
 pub mod sites;

@@ -122,6 +122,7 @@ async fn hear(
     let Some(word) = word.await else { return };
     node.hear_addresses(member, None, &word.answer.addresses);
     node.access.hear(&word.answer);
+    node.consoles.hear(&node.access.policy(), &word.answer);
     turned_back::hear(node, member, id, word.answer.acknowledged.clone());
     node.reports.heard(id, word);
 }

@@ -169,6 +169,10 @@ pub struct SetArgs {
     /// retention
     #[arg(long, value_name = "DAYS", value_parser = units::duration::days)]
     retention: Option<u64>,
+    /// Interval between scheduled rehearsal checks of each standby site, from 10s to 40d. A number
+    /// without a unit means seconds. 0 disables them
+    #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
+    rehearsal_check: Option<Duration>,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -187,6 +191,8 @@ struct SettingsLine {
     site_failover_s: u64,
     /// Of new mailboxes.
     retention_s: u64,
+    /// 0: no scheduled checks.
+    rehearsal_check_s: u64,
     /// Event, executable, and after how many seconds it is killed.
     hooks: Vec<(String, String, u64)>,
 }
@@ -211,6 +217,7 @@ pub async fn set(args: SetArgs, admin: &Admin, form: Form) -> Result {
         snapshots_kept: args.snapshots_kept,
         site_failover_ms: args.site_failover.map(millis),
         retention_ms: args.retention.map(|days| days.saturating_mul(86_400_000)),
+        rehearsal_check_ms: args.rehearsal_check.map(millis),
         ..ChangeSettingsRequest::default()
     };
     change_settings(request, args.how, admin, form).await
@@ -238,8 +245,15 @@ async fn change_settings(
     let settings = answer.settings.unwrap_or_default();
     form.print(&line(&settings), show_settings)?;
     // A node of an earlier release ignores the field.
-    if request.retention_ms > Some(0) && settings.retention_ms.is_none() {
-        return Err(Failure::new(Exit::Failed, "The retention period was not set.")
+    let ignored = [
+        ("retention period", request.retention_ms > Some(0) && settings.retention_ms.is_none()),
+        (
+            "interval of the rehearsal check",
+            request.rehearsal_check_ms.is_some() && settings.rehearsal_check_ms.is_none(),
+        ),
+    ];
+    if let Some((setting, _)) = ignored.iter().find(|(_, is_ignored)| *is_ignored) {
+        return Err(Failure::new(Exit::Failed, format!("The {setting} was not set."))
             .why("the control leader runs an earlier release; finish the upgrade first")
             .next("dagctl dag version"));
     }
@@ -257,6 +271,7 @@ fn line(settings: &DagSettings) -> SettingsLine {
         snapshots_kept: settings.snapshots_kept,
         site_failover_s: settings.site_failover_ms / 1000,
         retention_s: settings.retention_ms() / 1000,
+        rehearsal_check_s: settings.rehearsal_check_ms() / 1000,
         hooks: settings
             .hooks
             .iter()
@@ -285,6 +300,7 @@ fn show_settings(line: &SettingsLine) -> String {
             ["snapshots-kept".to_owned(), line.snapshots_kept.to_string()],
             ["site-failover".to_owned(), failover],
             ["retention".to_owned(), format!("{} d", line.retention_s / 86_400)],
+            ["rehearsal-check".to_owned(), format!("{} s", line.rehearsal_check_s)],
         ]
         .into_iter()
         .chain(hooks),

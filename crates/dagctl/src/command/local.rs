@@ -237,7 +237,7 @@ fn remove(folder: &Path) -> Result {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
         let ours = path.extension().is_some_and(|kind| kind == "toml" || kind == "log")
-            || path.file_name().is_some_and(|name| name == STOPPED);
+            || path.file_name().is_some_and(|name| name == STOPPED || name == "probe-password");
         if ours && path.is_file() {
             std::fs::remove_file(path)?;
         }

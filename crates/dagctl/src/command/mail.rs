@@ -56,7 +56,7 @@ pub enum MailCommand {
     /// Export one folder or all folders to files, with flags and dates
     Export(ExportArgs),
     /// List the expunged messages that can be recovered
-    Recoverable(recoverable::Selection),
+    Recoverable(recoverable::ListArgs),
     /// Return expunged messages to their folders
     ///
     /// Recovered messages get new UIDs. Messages that are still in a folder are left out, so
@@ -98,7 +98,7 @@ pub async fn run(command: MailCommand, admin: &Admin, form: Form) -> Result {
             fetch(&client, &address, uid, folder).await
         }
         MailCommand::Trace(args) => trace::run(&args, admin, form).await,
-        MailCommand::Recoverable(selection) => recoverable::list(&selection, admin, form).await,
+        MailCommand::Recoverable(args) => recoverable::list(&args, admin, form).await,
         MailCommand::Recover(args) => recoverable::recover(&args, admin, form).await,
         MailCommand::Restore(args) => restore::run(&args, admin, form).await,
         MailCommand::Export(args) => export::run(&args, admin, form).await,

@@ -399,7 +399,7 @@ pub async fn entries(database: &str, admin: &Admin) -> Result<Vec<MailboxEntry>>
     let mut request = ListMailboxesRequest {
         database_name: database.to_owned(),
         page_size: 1_000,
-        page_token: String::new(),
+        ..ListMailboxesRequest::default()
     };
     let mut entries = Vec::new();
     loop {

@@ -159,7 +159,7 @@ fn activation(verdict: &Verdict) -> Option<(Action, bool)> {
 }
 
 fn answers(dag: &Dag, outlook: &Outlook, proof: impl Fn(&str) -> Option<Answer>) -> [Reply; 4] {
-    let Outlook { site, other_site, gone, missing, duration, capacity, loss, unreachable } =
+    let Outlook { site, other_site, gone, missing, duration, capacity, loss, unreachable, .. } =
         outlook;
     let reply = |question: String, Answer { answer, why }: &Answer| Reply {
         question,
@@ -187,6 +187,10 @@ fn answers(dag: &Dag, outlook: &Outlook, proof: impl Fn(&str) -> Option<Answer>)
     };
     // What rules the site out counts for more than what it has carried before.
     let proven = proof(other_site).filter(|_| capacity.answer != "no");
+    let proven = proven.map(|usual| match capacity.answer.as_str() {
+        "rehearsed" => Answer { why: format!("{}; {}", usual.why, capacity.why), ..usual },
+        _ => usual,
+    });
     [
         reply(format!("Is {site} gone?"), gone),
         reply("What would be missing?".to_owned(), &missing),

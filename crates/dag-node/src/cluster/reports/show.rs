@@ -178,6 +178,7 @@ impl Node {
         api::Database {
             survive: record.survive,
             holding: record.holding,
+            canary: record.canary,
             database_id: record.database,
             name: record.name.clone(),
             generation: record.generation,
@@ -240,6 +241,7 @@ impl Node {
             access_revision: self.access.revision(),
             settings_operator: self.settings_operator(),
             certificate_warnings: self.own_certificate_warnings(),
+            consoles: self.consoles.heard(&self.access.policy()),
             backups: self.backups.all().iter().map(|it| it.encode_to_vec().into()).collect(),
         };
         let acknowledged = self.store.acknowledged.of(asking);
@@ -302,6 +304,8 @@ impl Node {
             response.dag_version = state.dag.version().0;
             response.backups = self.backup_status(&state);
             response.restoring = state.dag.restoring;
+            response.rehearsals = self.latest_rehearsals(&state);
+            response.probe_outage = self.probe_outage(&state);
             let databases = state.databases.iter().filter(|record| record.is_mailbox_database());
             response.databases = databases.map(|record| self.api_database(record)).collect();
             response.interruptions = self.interruptions(&state, &response.databases);
@@ -350,6 +354,7 @@ impl Node {
         warnings.extend(self.duplicate_warnings(member));
         let found = self.findings(member, copies, gates, &warnings);
         warnings.extend(found);
+        warnings.extend(self.console_warnings());
         warnings
     }
 

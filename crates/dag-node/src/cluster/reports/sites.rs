@@ -36,6 +36,11 @@ impl Node {
             status
                 .open_losses
                 .extend(show_losses(&database.name, &state.open_losses(database.id())));
+            if !state.awaits_merge() {
+                let own = state.losses.iter().filter(|loss| loss.database == database.id().0);
+                let own: Vec<LossRecord> = own.copied().collect();
+                status.closed_losses.extend(show_losses(&database.name, &own));
+            }
         }
         status.merges = state.merges.iter().map(|merge| self.show_merge(state, merge)).collect();
     }
@@ -49,9 +54,11 @@ impl Node {
             let address = record.map(|record| record.address).unwrap_or_default();
             api::MergeConflicts { mailbox_id: id.to_string(), address, changes: known.changes }
         };
+        let pending = state.pending_merge(NodeId(merge.node)).is_some();
         api::MergeStatus {
             node_id: merge.node,
-            pending: state.pending_merge(NodeId(merge.node)).is_some(),
+            pending,
+            abandoned: !pending && merge.result.is_none(),
             messages: result.messages,
             changes: result.changes,
             conflicts: result.conflicts.iter().map(conflicts).collect(),
