@@ -160,7 +160,10 @@ fn floods_and_slow_clients_keep_nobody_out() -> anyhow::Result<()> {
     };
     let mut idle = (0..300).map(|_| connect("GET / HT")).collect::<anyhow::Result<Vec<_>>>()?;
     ensure!(browser.get("/")?.is_ok());
-    ensure!(idle.iter_mut().map(is_closed).filter(|it| !it).count() <= 128);
+    // A displaced connection is closed by its own task, a moment after its successor was accepted.
+    ask::eventually("the oldest are displaced", CALM, || {
+        Ok(idle[..300 - 128].iter_mut().all(is_closed))
+    })?;
     let mut unread = connect(&browser.request("GET", "/large.txt", ""))?;
     ask::eventually("idle connections are closed", CALM, || Ok(idle.iter_mut().all(is_closed)))?;
     // Reading would let the response continue, whereas writing fails only once the server has closed.
