@@ -270,14 +270,15 @@ async fn only_the_proxys_certificate_may_name_a_person() -> anyhow::Result<()> {
     let proxy = console.browser().showing(&cluster.files("proxy"))?;
 
     let person = proxy.with_header(USER, "Jörg@Example.org");
-    ensure!(person.post("/mailboxes", &[("q", ANN)])?.is_ok());
+    ensure!(person.submit("/mailboxes", &[("q", ANN)])?.is_ok());
     ask::eventually("the audit names the person", CALM, || {
         Ok(ask::json(&cluster, "events")?.to_string().contains("jörg@example.org via console-beta"))
     })?;
     expect(&person.get("/timeline")?, 403, "ROLE_MISSING");
     let without_port = person.with_header("Host", &console.address().ip().to_string());
-    let search =
-        |origin: &str| without_port.with_header("Origin", origin).post("/mailboxes", &[("q", ANN)]);
+    let search = |origin: &str| {
+        without_port.with_header("Origin", origin).submit("/mailboxes", &[("q", ANN)])
+    };
     ensure!(search(&console.url())?.is_ok());
     expect(&search(&format!("https://{}:1", console.address().ip()))?, 403, "cross-site-request");
 
