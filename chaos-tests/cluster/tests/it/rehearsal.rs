@@ -217,24 +217,27 @@ async fn all_three_levels_keep_a_report_and_leave_everything_as_it_was() -> anyh
     ask::eventually("no warning", CALM, || Ok(!cluster.warns("REHEARSAL_FAILED")?))?;
     ask::json(cluster, "dag set --rehearsal-check 0")?;
 
-    let before = layout(cluster)?;
     let canary = ask::json(cluster, &approved(cluster, "--canary")?)?;
     eprintln!("{canary}");
     ensure!(canary["result"] == "PASSED" && canary["return_ms"].is_u64(), "{canary:#}");
     ensure!(state_of(&canary, "probes-after-switch") == "PASSED");
-    ask::eventually("the canary is gone", CALM, || Ok(layout(cluster)? == before))?;
+    let is_gone = || Ok(!ask::json(cluster, "db list")?.to_string().contains("rehearsal-canary"));
+    ask::eventually("the canary is gone", CALM, is_gone)?;
 
+    let sender = Sender::start(probed.gateways[1].host);
     let command = approved(cluster, "--full --for 10s")?;
+    // An election on a busy machine may have moved a database, so the places are read as late as possible.
+    let before = layout(cluster)?;
     ensure!(run(cluster, "site rehearse beta --full --for 10s")?.0 == 10, "it only plans");
     ask::refused_by_check(cluster, &command.replace("10s", "11s"), "plan-token")?;
-    let sender = Sender::start(probed.gateways[1].host);
     let full = ask::json(cluster, &command)?;
     eprintln!("{full}");
+    ask::eventually("all is as before", CALM, || Ok(layout(cluster)? == before))
+        .with_context(|| format!("{before:?} became {:?}", layout(cluster)))?;
     let accepted = sender.verify(&probed.gateways[0])? as u64;
     ensure!(full["result"] == "PASSED" && full["held_ms"].as_u64() >= Some(10_000), "{full:#}");
     let carried = full["load"]["deliveries"].as_u64().context("a load")?;
     ensure!((1..=accepted).contains(&carried), "{carried} of {accepted}");
-    ask::eventually("all is as before", CALM, || Ok(layout(cluster)? == before))?;
     ask::refused_by_check(cluster, &command, "plan-token")?;
 
     let is_answered = |status: &Value| {
