@@ -1,0 +1,71 @@
+//! Answers Postfix's questions, so that it needs neither Dovecot nor tables of its own.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`settings`], [`listener`], [`metrics`] | the `[postfix]` section; who may connect; what is counted |
+//! | [`wire`] | requests and responses of one connection, within limits of size and time |
+//! | [`sasl`], [`socketmap`], [`policy`] | the three protocols |
+//! | [`store`] | what they ask the nodes |
+//!
+//! Postfix turns a negative response into a permanent rejection, so only the directory's active copy can cause one.
+
+#[cfg(test)]
+#[path = "postfix/fuzz_test.rs"]
+mod fuzz;
+mod listener;
+mod metrics;
+mod policy;
+#[cfg(test)]
+mod protocol_test;
+mod sasl;
+mod settings;
+mod socketmap;
+mod store;
+mod wire;
+
+pub use listener::listen;
+pub use metrics::Metrics;
+pub use settings::Settings;
+
+/// One of the three listeners.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Sasl,
+    Socketmap,
+    Policy,
+}
+
+impl Protocol {
+    const ALL: [Self; 3] = [Self::Sasl, Self::Socketmap, Self::Policy];
+
+    /// The name of its socket, and of its key in `[postfix]`.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Sasl => "auth",
+            Self::Socketmap => "lookup",
+            Self::Policy => "policy",
+        }
+    }
+
+    /// The label `listener` of the metrics.
+    fn label(self) -> &'static str {
+        match self {
+            Self::Sasl => "postfix_auth",
+            Self::Socketmap => "postfix_lookup",
+            Self::Policy => "postfix_policy",
+        }
+    }
+
+    /// Serves one connection until it ends.
+    async fn serve(
+        self,
+        wire: &mut wire::Wire<impl crate::connection::Stream>,
+        store: &impl store::Store,
+    ) -> std::io::Result<()> {
+        match self {
+            Self::Sasl => sasl::serve(wire, store).await,
+            Self::Socketmap => socketmap::serve(wire, store).await,
+            Self::Policy => policy::serve(wire, store).await,
+        }
+    }
+}

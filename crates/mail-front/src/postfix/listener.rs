@@ -1,0 +1,141 @@
+//! Accepts Postfix's connections. The protocols have no authentication, so a socket's permissions or the client's
+//! address decide who may connect.
+
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::net::IpAddr;
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use super::Protocol;
+use super::wire::Wire;
+use crate::connection::Stream;
+use crate::gateway::Gateway;
+
+/// For the owner and the directory's group.
+const SOCKET_MODE: u32 = 0o660;
+/// Of so many connections that are dropped for one cause, the first is logged.
+const LOGGED_EVERY: u64 = 100;
+
+enum Listener {
+    Unix(UnixListener),
+    Tcp(TcpListener),
+}
+
+/// Starts the listeners that are configured. They run until the process exits.
+pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<()> {
+    let settings = &gateway.settings.postfix;
+    let mut directory = settings.directory.as_deref();
+    // Postfix may be installed later, and IMAP must not wait for that.
+    if let Some(missing) = directory.take_if(|it| matches!(it.try_exists(), Ok(false))) {
+        tracing::warn!(
+            directory = %missing.display(),
+            "postfix.directory does not exist, so Postfix cannot connect; run `dagctl postfix apply`"
+        );
+    }
+    for protocol in Protocol::ALL {
+        let name = protocol.name();
+        if let Some(path) = directory.map(|it| it.join(name)) {
+            let context = || format!("postfix.directory: {}", path.display());
+            let listener = Listener::Unix(bind(&path).await.with_context(context)?);
+            tokio::spawn(accept(gateway.clone(), listener, protocol));
+        }
+        if let Some(address) = settings.address(protocol) {
+            let listener = TcpListener::bind(address).await;
+            let listener = listener.with_context(|| format!("postfix.{name}: {address}"))?;
+            tokio::spawn(accept(gateway.clone(), Listener::Tcp(listener), protocol));
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the socket of an earlier run, but nothing else.
+async fn bind(path: &Path) -> anyhow::Result<UnixListener> {
+    if let Ok(metadata) = path.symlink_metadata() {
+        ensure!(metadata.file_type().is_socket(), "the file exists and is not a socket");
+        match UnixStream::connect(path).await {
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => fs::remove_file(path)?,
+            Err(error) => return Err(error.into()),
+            Ok(_) => anyhow::bail!("another process is listening on this socket"),
+        }
+    }
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, Permissions::from_mode(SOCKET_MODE))?;
+    Ok(listener)
+}
+
+impl Listener {
+    /// Returns no address for a Unix socket.
+    async fn accept(&self) -> io::Result<(Box<dyn Stream>, Option<IpAddr>)> {
+        match self {
+            Self::Unix(listener) => Ok((Box::new(listener.accept().await?.0), None)),
+            Self::Tcp(listener) => {
+                let (stream, peer) = listener.accept().await?;
+                // Fails only if the client is gone, which the first read shows.
+                drop(stream.set_nodelay(true));
+                Ok((Box::new(stream), Some(peer.ip().to_canonical())))
+            }
+        }
+    }
+}
+
+async fn accept(gateway: Arc<Gateway>, listener: Listener, protocol: Protocol) {
+    let settings = &gateway.settings.postfix;
+    let slots = Arc::new(Semaphore::new(settings.connections));
+    let open = gateway.metrics.connections.get_or_create(&[("listener", protocol.label())]).clone();
+    loop {
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                sleep(Duration::from_millis(500)).await;
+                continue;
+            }
+        };
+        if let Some(peer) = peer.filter(|it| !settings.from.contains(*it)) {
+            report(
+                &gateway,
+                protocol,
+                "unlisted",
+                &format!("{peer} is not listed in postfix.from"),
+            );
+            continue;
+        }
+        let Ok(slot) = slots.clone().try_acquire_owned() else {
+            report(&gateway, protocol, "limit", "the limit postfix.connections is reached");
+            continue;
+        };
+        let gateway = gateway.clone();
+        let open = open.clone();
+        tokio::spawn(async move {
+            open.inc();
+            converse(&gateway, stream, protocol).await;
+            open.dec();
+            drop(slot);
+        });
+    }
+}
+
+async fn converse(gateway: &Gateway, stream: Box<dyn Stream>, protocol: Protocol) {
+    let Err(error) = protocol.serve(&mut Wire::new(stream), gateway).await else { return };
+    match error.kind() {
+        ErrorKind::InvalidData => report(gateway, protocol, "malformed", &error.to_string()),
+        ErrorKind::TimedOut => report(gateway, protocol, "timeout", "the client is too slow"),
+        _ => tracing::debug!(%error, "a connection ended"),
+    }
+}
+
+fn report(gateway: &Gateway, protocol: Protocol, cause: &'static str, error: &str) {
+    let listener = protocol.label();
+    let earlier = gateway.metrics.postfix.count_dropped(listener, cause);
+    if earlier.is_multiple_of(LOGGED_EVERY) {
+        tracing::warn!(listener, error, earlier, "closed a connection");
+    }
+}

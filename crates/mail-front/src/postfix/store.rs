@@ -1,0 +1,177 @@
+//! What the protocols need to know, and how the gateway finds it out. Nothing is cached.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use dag_client::Reason;
+use dag_client::v1::{
+    GetQuotaRequest, QuotaResource, ResolveAddressRequest, ResolveAddressResponse,
+};
+use dag_types::MailboxId;
+use tokio::time::{Instant, timeout};
+
+use crate::auth::{self, Attempt, Denied, Listing, Service};
+use crate::gateway::{Gateway, reason};
+
+/// Bounds the wait for a failover. Postfix itself waits 100 seconds for a lookup.
+const LOOKUP_MAX: Duration = Duration::from_secs(20);
+
+/// The answer is not known at present. The cause has been logged.
+#[derive(Debug)]
+pub struct Unavailable;
+
+/// What is known about an address or a domain.
+#[derive(Debug, Default)]
+pub struct Entry {
+    pub is_hosted: bool,
+    /// Its mail reaches a mailbox or an outside address.
+    pub is_deliverable: bool,
+    pub mailbox: Option<Mailbox>,
+    /// Where the mail finally goes; empty unless a forward or a catch-all applies.
+    pub forwards: Vec<String>,
+    /// The users who may send from the address.
+    pub owners: Vec<String>,
+}
+
+#[derive(Debug)]
+pub struct Mailbox {
+    pub id: MailboxId,
+    pub address: String,
+}
+
+pub trait Store: Sync {
+    /// Checks a message of RFC 4616. Returns the user's address, or none for a wrong name or password.
+    fn log_in(
+        &self,
+        message: &[u8],
+        client: IpAddr,
+    ) -> impl Future<Output = Result<Option<String>, Unavailable>> + Send;
+
+    fn resolve(&self, key: &str) -> impl Future<Output = Result<Entry, Unavailable>> + Send;
+
+    /// Whether a message of so many bytes is within the quota. If not, the user is notified.
+    fn admit(
+        &self,
+        mailbox: &Mailbox,
+        bytes: u64,
+    ) -> impl Future<Output = Result<bool, Unavailable>> + Send;
+
+    fn count(&self, kind: &'static str, result: &'static str);
+}
+
+impl Store for Gateway {
+    async fn log_in(&self, message: &[u8], client: IpAddr) -> Result<Option<String>, Unavailable> {
+        let attempt = Attempt::new(Service::Smtp, client);
+        let heard = Instant::now();
+        let result = self.authenticator.plain(message, attempt).await;
+        auth::conclude(self, attempt, heard, &result).await;
+        match result {
+            Ok(identity) => Ok(Some(identity.user)),
+            Err(Denied::Wrong(_) | Denied::UnknownMechanism) => Ok(None),
+            Err(Denied::Unavailable(_) | Denied::Unproven(_)) => Err(Unavailable),
+        }
+    }
+
+    async fn resolve(&self, key: &str) -> Result<Entry, Unavailable> {
+        timeout(LOOKUP_MAX, Box::pin(entry(self, key))).await.map_err(unavailable)?
+    }
+
+    async fn admit(&self, mailbox: &Mailbox, bytes: u64) -> Result<bool, Unavailable> {
+        let room = timeout(LOOKUP_MAX, Box::pin(room(self, mailbox.id))).await;
+        let fits = room.map_err(unavailable)??.is_none_or(|room| bytes <= room);
+        if !fits {
+            self.quota_warnings.rejected(mailbox.id, &mailbox.address);
+        }
+        Ok(fits)
+    }
+
+    fn count(&self, kind: &'static str, result: &'static str) {
+        self.metrics.postfix.count_request(kind, result);
+    }
+}
+
+async fn entry(gateway: &Gateway, key: &str) -> Result<Entry, Unavailable> {
+    let settings = &gateway.settings;
+    let mut found = ask_directory(gateway, key).await?;
+    if found.mailbox.is_none() && create_for_listed_user(gateway, key).await? {
+        found = ask_directory(gateway, key).await?;
+    }
+    let domain = canonical(key.rsplit('@').next().unwrap_or(key));
+    let is_domain = |it: &String| canonical(it) == domain;
+    let creates_mailboxes = settings.lmtp.create_mailboxes_in.iter().any(is_domain);
+    let is_configured = settings.postfix.domains.iter().chain(&settings.auth.domain).any(is_domain);
+    let id = found.mailbox.map(|it| it.mailbox_id.parse()).transpose().map_err(unavailable)?;
+    let mailbox = id.map(|id| Mailbox { id, address: found.mailbox_address });
+    Ok(Entry {
+        is_hosted: found.domain_hosted || is_configured || creates_mailboxes,
+        is_deliverable: !found.targets.is_empty() || creates_mailboxes,
+        mailbox,
+        forwards: if found.forwarded { found.targets } else { Vec::new() },
+        owners: found.owners,
+    })
+}
+
+async fn ask_directory(
+    gateway: &Gateway,
+    key: &str,
+) -> Result<ResolveAddressResponse, Unavailable> {
+    let delimiters = gateway.settings.lmtp.delimiters.clone();
+    let request = ResolveAddressRequest { address: key.into(), delimiters };
+    let lookup = Box::pin(gateway.client.resolve_address(request));
+    // The start and the end of an outage are logged where they are noticed.
+    gateway.outages.look_up(lookup).await.map_err(|_| Unavailable)?.map_err(unavailable)
+}
+
+/// A user of the passwd file gets a mailbox as with a first message, so that no catch-all takes their mail.
+async fn create_for_listed_user(gateway: &Gateway, key: &str) -> Result<bool, Unavailable> {
+    let settings = &gateway.settings;
+    let Some((local, domain)) = key.rsplit_once('@').filter(|_| settings.imap.create_mailboxes)
+    else {
+        return Ok(false);
+    };
+    let user = local.split_once(|it| settings.lmtp.delimiters.contains(it)).map(|it| it.0);
+    for local in std::iter::once(local).chain(user) {
+        let address = format!("{local}@{domain}").to_lowercase();
+        match gateway.authenticator.listing(&address) {
+            Listing::Absent => {}
+            Listing::Unknown => {
+                return Err(unavailable("the password file or the user's line is unusable"));
+            }
+            Listing::Listed => {
+                let created = gateway.outages.create(Box::pin(gateway.create_mailbox(&address)));
+                return match created.await.map_err(|_| Unavailable)? {
+                    Ok(_) => Ok(true),
+                    Err(error) if reason(&error) == Some(Reason::MailboxDeleted) => Ok(false),
+                    Err(error) => Err(unavailable(error)),
+                };
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// How many more bytes a mailbox can take; none without a limit.
+async fn room(gateway: &Gateway, mailbox: MailboxId) -> Result<Option<u64>, Unavailable> {
+    let place = gateway.outages.look_up(Box::pin(gateway.client.locate_cached(mailbox))).await;
+    let place = place.map_err(|_| Unavailable)?.map_err(unavailable)?;
+    let read = Box::pin(gateway.client.quota(mailbox, GetQuotaRequest::default()));
+    let found = gateway.outages.read(place, read).await.map_err(|_| Unavailable)?;
+    let quotas = found.map_err(unavailable)?.quotas;
+    let rooms = quotas.iter().filter(|it| it.limit > 0).filter_map(|it| match it.resource() {
+        QuotaResource::Storage => Some(it.limit.saturating_sub(it.used)),
+        QuotaResource::Message if it.used >= it.limit => Some(0),
+        _ => None,
+    });
+    Ok(rooms.min())
+}
+
+/// The form that all spellings of a domain share.
+fn canonical(domain: &str) -> String {
+    idna::domain_to_ascii(domain).unwrap_or_else(|_| domain.to_lowercase())
+}
+
+fn unavailable(error: impl Display) -> Unavailable {
+    tracing::warn!(%error, "cannot answer a lookup of Postfix");
+    Unavailable
+}
