@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use active_manager::directory::MailboxRecord;
+use active_manager::directory::accounts::{ACCOUNTS, DOMAINS, FORWARDS};
 use anyhow::Context as _;
 use backup_rules::{Directory, Listing};
 use bytes::Bytes;
@@ -15,6 +16,8 @@ use crate::source::{self, Opened, Overview, Preference, Source};
 
 /// The directory's table of mailboxes.
 const MAILBOXES: u8 = 0x11;
+/// The tables that a restore of the DAG fills gradually.
+const RESTORED: [u8; 4] = [MAILBOXES, ACCOUNTS, DOMAINS, FORWARDS];
 
 /// The directory's rows as they were last read.
 #[derive(Default)]
@@ -62,11 +65,11 @@ impl Listings {
     }
 
     /// The rows for the next restore point. A DAG that is being restored has not listed every mailbox yet, so until it
-    /// has finished, the previous point's listings stay unless it replaces them.
+    /// has finished, the previous point's listings and accounts stay unless it replaces them.
     pub fn to_save(&self, previous: &DirectoryRows, is_restoring: bool) -> Arc<DirectoryRows> {
         let mut rows = self.rows.clone();
-        let kept =
-            previous.iter().filter(|(key, _)| is_restoring && key.first() == Some(&MAILBOXES));
+        let is_restored = |key: &Bytes| key.first().is_some_and(|table| RESTORED.contains(table));
+        let kept = previous.iter().filter(|(key, _)| is_restoring && is_restored(key));
         for (key, value) in kept.filter(|(key, _)| !self.rows.contains_key(*key)) {
             Arc::make_mut(&mut rows).insert(key.clone(), value.clone());
         }

@@ -1,5 +1,6 @@
 //! Whole mailboxes come back from a backup: `dag restore`, `db restore`, `mailbox restore` and `backup drill`.
 
+mod accounts;
 mod interrupted;
 mod load;
 mod parts;

@@ -198,7 +198,7 @@ pub async fn check_is_database(admin: &Admin) -> Result {
     expect_database(&admin.get_status().await?)
 }
 
-fn expect_database(status: &GetStatusResponse) -> Result {
+pub fn expect_database(status: &GetStatusResponse) -> Result {
     let mut ids = status.databases.iter().map(|database| DatabaseId(database.database_id));
     if ids.any(|id| id >= DatabaseId::FIRST_MAILBOX_DATABASE) {
         return Ok(());

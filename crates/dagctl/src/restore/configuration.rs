@@ -53,6 +53,14 @@ pub async fn restore_settings(saved: &DagSettings, admin: &Admin) -> Result<Vec<
             Err(failure) => return Err(failure),
         }
     }
+    if saved.expunge_junk_ms() > 0 || saved.expunge_trash_ms() > 0 {
+        warnings.push(format!(
+            "Junk and Trash are not emptied by age, so that restored messages stay. To resume, run \
+             `dagctl dag set --expunge-junk {}s --expunge-trash {}s`",
+            saved.expunge_junk_ms() / 1000,
+            saved.expunge_trash_ms() / 1000
+        ));
+    }
     Ok(warnings)
 }
 

@@ -11,12 +11,14 @@
 //! | [`service`] | calls to the node that can handle them |
 //! | [`running`] | a DAG that is in service during the restore |
 //! | [`configuration`] | databases, settings and grants |
+//! | [`accounts`] | accounts, domains and forwards |
 //! | [`holding`] | the database that receives mail in the meantime |
 //! | [`job`] | many mailboxes in parallel, in the order of [`queue`] |
 //! | [`transfer`] | one mailbox, in the requests that [`batches`] forms |
 //! | [`report`] | the plan and the result |
 //! | [`comparison`] | whether a restored mailbox equals the saved one |
 
+pub mod accounts;
 mod batches;
 pub mod comparison;
 pub mod configuration;

@@ -33,6 +33,8 @@ pub struct Report {
     pub resumed: bool,
     pub applied: bool,
     pub databases: Vec<DatabaseLine>,
+    /// The accounts that are restored with their mailboxes.
+    pub accounts: u64,
     /// The mailboxes that this run has made available.
     pub restored: u64,
     /// The messages that arrived during the restore and were added to them.
@@ -136,6 +138,12 @@ impl Report {
         }
     }
 
+    /// Whether this mailbox could not be restored.
+    pub fn has_failed(&self, mailbox: &Saved) -> bool {
+        let id = mailbox.id.to_string();
+        self.failed.iter().any(|note| note.mailbox_id == id)
+    }
+
     /// Returns only if the restore is to be performed. Otherwise it shows the plan, and fails with the plan's exit
     /// code.
     pub fn approve(&mut self, apply: bool, form: Form) -> Result {
@@ -237,6 +245,9 @@ impl Report {
         if !self.databases.is_empty() {
             let heads = ["DATABASE", "MAILBOXES", "MESSAGES", "SIZE", "COMPLETE UNTIL"];
             page += &format!("\n{}\n", table(heads, self.databases.iter().map(row)));
+        }
+        if self.accounts > 0 {
+            page += &format!("\nAccounts, with the passwords of that point: {}.\n", self.accounts);
         }
         let warnings = self.warnings.iter().map(|warning| text::line(warning)).collect();
         for (title, lines) in [

@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use mailbox::query;
 use prost::Message as _;
 
+use super::accounts::SavedAccounts;
 use super::holding;
 use super::report::exact;
 use crate::checks::CheckLine;
@@ -96,6 +97,7 @@ pub struct Source {
     pub number: u64,
     pub header: PointHeader,
     pub mailboxes: BTreeMap<MailboxId, Saved>,
+    pub accounts: SavedAccounts,
     /// The names of the mailbox databases, without holding databases.
     pub databases: BTreeSet<String>,
     /// The settings and grants, or why they cannot be read.
@@ -123,6 +125,7 @@ impl Source {
             number,
             header: point.header.clone(),
             mailboxes: BTreeMap::new(),
+            accounts: SavedAccounts::of(&point)?,
             databases: ordinary.map(|database| database.name.clone()).collect(),
             description: describe(repository, &point).await?,
             warnings: Vec::new(),
@@ -172,6 +175,7 @@ impl Source {
         for mailbox in origin.mailboxes.values() {
             self.mailboxes.entry(mailbox.id).or_insert_with(|| mailbox.clone());
         }
+        self.accounts.complete_with(&origin.accounts);
         self.databases.extend(origin.databases.iter().cloned());
         self.description = origin.description.clone();
         self.warnings.extend(origin.warnings.iter().cloned());

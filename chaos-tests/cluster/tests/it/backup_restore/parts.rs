@@ -11,6 +11,7 @@ async fn the_mailboxes_of_a_lost_database_are_restored_into_another() -> anyhow:
     ask::json(&cluster, &format!("mailbox create {ANN} {BOB} {CAT} --db DB1"))?;
     let mail = client(&cluster, CALM)?;
     fill(&mail, &[ANN, BOB, CAT]).await?;
+    ask::json(&cluster, &format!("user add {ANN} --generate"))?;
     let backup = Backup::init(&cluster)?;
     backup.once()?;
     let (ann, cat) = (Contents::read(&mail, ANN).await?, Contents::read(&mail, CAT).await?);
@@ -20,6 +21,7 @@ async fn the_mailboxes_of_a_lost_database_are_restored_into_another() -> anyhow:
     run(&backup, &cluster, "db restore DB1 --from-backup")?.expect(2, "--to")?;
 
     // The directory is newer than the backup, and has the last word.
+    crate::users::run(&cluster, &format!("user passwd {ANN}"), "after the point\n", 0, "")?;
     ask::json(&cluster, "mailbox create dan@example.org --db DB1")?;
     ask::json(&cluster, &format!("mailbox delete {CAT}"))?;
     ask::json(&cluster, &format!("mailbox move {BOB} --to DB2"))?;
@@ -46,6 +48,7 @@ async fn the_mailboxes_of_a_lost_database_are_restored_into_another() -> anyhow:
     ensure!(deliver(&mail, "new", ANN).await? > lost_uid);
     deliver(&mail, "new", "dan@example.org").await?;
     ann.expect(&mail, &["held", "new"]).await?;
+    ensure!(crate::users::admits(&mail, ANN, "after the point").await?);
     bob.expect(&mail, &[]).await?;
     ask::json(&cluster, &format!("mailbox undelete {CAT}"))?;
     cat.expect(&mail, &[]).await?;

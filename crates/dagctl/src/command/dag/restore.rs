@@ -4,7 +4,7 @@
 //!
 //! 1. The mark records the point and the new DAG's id.
 //! 2. The DAG is formed with the flag `restoring`, so no message bounces.
-//! 3. Every live mailbox receives mail in the holding database.
+//! 3. Every live mailbox receives mail in the holding database, and gets its account. Domains and forwards follow.
 //! 4. Grants, settings and databases follow, and then the mailboxes.
 //! 5. The holding database is removed, the last mark is written, and the flag is cleared.
 
@@ -34,6 +34,7 @@ use crate::invocation::Invocation;
 use crate::names;
 use crate::output::{Form, span};
 use crate::repository::PointArgs;
+use crate::restore::accounts::SavedAccounts;
 use crate::restore::configuration::{create_database, restore_grants, restore_settings};
 use crate::restore::job::{Job, Task};
 use crate::restore::record::Record;
@@ -98,7 +99,7 @@ pub async fn run(
     let pending: Vec<&Saved> =
         record.source.restorable().filter(|mailbox| !found.has(mailbox)).collect();
     let mut report = restore.plan(&dag.name, &found, &pending)?;
-    report.warnings.extend(later_addresses(&record).await);
+    report.warnings.extend(later_changes(&record).await);
     report.approve(args.apply, form)?;
     record.start().await?;
     let work = async {
@@ -115,8 +116,9 @@ pub async fn run(
     Ok(())
 }
 
-/// A warning for each address that the repository's latest point has and the restored one lacks.
-async fn later_addresses(Record { repository, source, .. }: &Record) -> Vec<String> {
+/// A warning for each address that the repository's latest point has and the restored one lacks, and for each account
+/// that differs.
+async fn later_changes(Record { repository, source, .. }: &Record) -> Vec<String> {
     let Some(latest) = repository.latest().filter(|it| it.number > source.number) else {
         return Vec::new();
     };
@@ -131,7 +133,12 @@ async fn later_addresses(Record { repository, source, .. }: &Record) -> Vec<Stri
     let warning = |address| {
         format!("{address} was added after this point; mail for it bounces until you add it again")
     };
-    later.filter(|address| !restored.contains(&address.to_lowercase())).map(warning).collect()
+    let added = later.filter(|address| !restored.contains(&address.to_lowercase())).map(warning);
+    let accounts = match SavedAccounts::of(&latest) {
+        Ok(later) => source.accounts.outdated(&later, source.restorable()),
+        Err(_) => vec!["the accounts that were changed since are unknown".to_owned()],
+    };
+    added.chain(accounts).collect()
 }
 
 fn known(node: &NodeEntry) -> Known {
@@ -261,6 +268,7 @@ impl Restore<'_> {
         let mut report = Report::new(format!("DAG {name}"), self.record, placed);
         report.resumed = self.record.is_resumed();
         report.checks.extend(found.checks(self.record));
+        report.accounts = source.accounts.count(pending.iter().copied());
         let skipped =
             source.mailboxes.values().filter_map(|it| Some(Note::new(it, it.exclusion()?)));
         report.skipped.extend(skipped);
@@ -298,7 +306,7 @@ impl Restore<'_> {
         if !status.restoring {
             service.announce(Phase::Started).await?;
         }
-        let holding = self.receive(&service, pending, report).await?;
+        let holding = self.receive(&service, pending, is_configured, report).await?;
         if let Ok(saved) = &source.description {
             if self.args.with_grants {
                 restore_grants(&saved.grants, admin).await.map_err(|failure| {
@@ -318,6 +326,9 @@ impl Restore<'_> {
         let tasks: Vec<Task> = pending.iter().copied().map(task).collect();
         let (jump, args, form) = (self.record.jump(), &self.args.job, self.form);
         Job { service: &service, repository, source, jump, args, form }.run(&tasks, report).await?;
+        let deleted = source.restorable().filter(|it| it.is_deleted && !report.has_failed(it));
+        let warnings = source.accounts.restore(deleted, admin).await?;
+        report.warnings.extend(warnings);
         if !report.failed.is_empty() {
             return Ok(());
         }
@@ -331,6 +342,7 @@ impl Restore<'_> {
         &self,
         service: &Service,
         pending: &[&Saved],
+        is_configured: bool,
         report: &mut Report,
     ) -> Result<Option<u64>> {
         let mut holding = None;
@@ -343,6 +355,12 @@ impl Restore<'_> {
             let id = holding::provide(service, &Scope::Dag, placement).await?;
             holding::hold(service, id, 0, pending.iter().copied()).await?;
             holding = Some(id);
+        }
+        if !is_configured {
+            let live = pending.iter().copied().filter(|mailbox| !mailbox.is_deleted);
+            report
+                .warnings
+                .extend(self.record.source.accounts.restore_all(live, self.admin).await?);
         }
         service.announce(Phase::Receiving).await?;
         let after = self.started.elapsed().as_millis() as u64;

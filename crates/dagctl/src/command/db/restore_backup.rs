@@ -61,6 +61,10 @@ impl Request<'_> {
         let mut report = Report::new(format!("database {}", self.database), &record, placed);
         (report.resumed, report.skipped) = (record.is_resumed(), skipped);
         report.checks.extend(dag.checks(source, [to].into_iter()));
+        // The directory has the accounts of the other mailboxes, and they are newer than the backup's.
+        let (purged, listed): (Vec<&Saved>, Vec<&Saved>) =
+            pending.iter().partition(|mailbox| !dag.directory.contains_key(&mailbox.id));
+        report.accounts = source.accounts.count(purged.iter().copied());
         match lost {
             Some(lost) if stranded > 0 => {
                 report
@@ -89,11 +93,22 @@ impl Request<'_> {
                 form.say("The mailboxes receive mail now.");
                 holding = Some(id);
             }
+            let live = purged.iter().copied().filter(|mailbox| !mailbox.is_deleted);
+            report.warnings.extend(source.accounts.restore(live, admin).await?);
+            if record.is_resumed() {
+                report
+                    .warnings
+                    .extend(source.accounts.absent(listed.iter().copied(), admin).await?);
+            }
             let task = |mailbox| Task { mailbox, to: to.database_id, holding, lost: lost_id };
             let tasks: Vec<Task> = pending.iter().map(task).collect();
             let job =
                 Job { service, repository, source, jump: record.jump(), args: self.job, form };
             job.run(&tasks, &mut report).await?;
+            let deleted =
+                purged.iter().copied().filter(|it| it.is_deleted && !report.has_failed(it));
+            let warnings = source.accounts.restore(deleted, admin).await?;
+            report.warnings.extend(warnings);
             if !report.failed.is_empty() {
                 return Ok(());
             }

@@ -59,9 +59,9 @@ pub async fn run(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
 
     let (mut pending, mut checks) = (Vec::new(), Vec::new());
     let is_repeated = record.earlier.as_ref().is_some_and(|mark| mark.point == source.number);
-    for id in ids {
+    for id in &ids {
         let mailbox = source.find(&id.to_string())?;
-        let home = dag.directory.get(&id).and_then(|entry| dag.database(entry.database_id));
+        let home = dag.directory.get(id).and_then(|entry| dag.database(entry.database_id));
         match home {
             Some(home) if home.holding => {
                 pending.push((mailbox, target(args, mailbox, &dag)?, Some(home.database_id)));
@@ -77,6 +77,8 @@ pub async fn run(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     let mut report = Report::new(object, &record, placed);
     report.resumed = record.is_resumed();
     report.checks.extend(checks);
+    let purged = pending.iter().filter(|(.., held)| held.is_none());
+    report.accounts = source.accounts.count(purged.map(|(mailbox, ..)| *mailbox));
     report.checks.extend(dag.checks(source, pending.iter().map(|(_, to, _)| *to)));
     let deleted = pending.iter().filter(|(mailbox, _, held)| mailbox.is_deleted && held.is_none());
     report.warnings.extend(deleted.map(|(mailbox, ..)| {
@@ -98,6 +100,14 @@ pub async fn run(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     let (service, jump) = (&dag.service, record.jump());
     let job = Job { service, repository, source, jump, args: &args.job, form };
     let mut outcome = job.run(&tasks, &mut report).await;
+    if outcome.is_ok() {
+        // A mailbox in a holding database has kept its account. An interrupted run may have restored the others.
+        let is_held = |id| tasks.iter().any(|task| task.mailbox.id == id && task.holding.is_some());
+        let mailboxes = ids.iter().filter_map(|id| source.mailboxes.get(id));
+        let purged = mailboxes.filter(|it| !is_held(it.id) && !report.has_failed(it));
+        let restored = source.accounts.restore(purged, admin).await;
+        outcome = restored.map(|warnings| report.warnings.extend(warnings));
+    }
     // After damage, the next attempt uses another point, and this one must be free to expire.
     if outcome.is_ok() && !report.was_rejected {
         outcome = record.finish().await;

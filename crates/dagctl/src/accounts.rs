@@ -1,0 +1,299 @@
+//! Calls for accounts, domains and forwards: whole lists, and changes with a result for each item.
+
+use dag_admin::plan::Plan;
+use dag_api::Problem;
+use dag_client::v1::{
+    Account, AccountChange, DomainChange, Effect, Forward, ForwardChange, ItemResult,
+    ListAccountsRequest, ListForwardsRequest, ListHostedDomainsRequest, ResolveAddressRequest,
+    ResolveAddressResponse, SetAccountsRequest, SetAccountsResponse, SetDomainsRequest,
+    SetForwardsRequest,
+};
+use dag_client::{Client, Error};
+use serde::Serialize;
+use tonic::Code;
+
+use crate::admin::Admin;
+use crate::change::show_plan;
+use crate::connect::{connect, failure};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::output::Form;
+
+/// The entries of a list that an error or a text report shows.
+const LISTED: usize = 20;
+
+/// The directory's accounts, domains and forwards.
+pub struct Accounts {
+    client: Client,
+}
+
+/// How a request is executed.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Mode {
+    pub dry_run: bool,
+    /// The domains of new addresses become hosted domains.
+    pub add_domains: bool,
+}
+
+impl Accounts {
+    pub async fn connect(admin: &Admin) -> Result<Self> {
+        Ok(Self { client: connect(admin).await? })
+    }
+
+    /// The accounts that the request selects, by address, without their hashes.
+    pub async fn list(&self, request: ListAccountsRequest) -> Result<Vec<Account>> {
+        self.pages(request, false).await
+    }
+
+    /// The same with their hashes.
+    pub async fn export(&self, request: ListAccountsRequest) -> Result<Vec<Account>> {
+        self.pages(request, true).await
+    }
+
+    async fn pages(
+        &self,
+        mut request: ListAccountsRequest,
+        with_hashes: bool,
+    ) -> Result<Vec<Account>> {
+        let mut accounts = Vec::new();
+        loop {
+            let page = if with_hashes {
+                self.client.export_accounts(request.clone()).await
+            } else {
+                self.client.list_accounts(request.clone()).await
+            };
+            let page = page.map_err(cannot("read the accounts"))?;
+            accounts.extend(page.accounts);
+            if page.next_page_token.is_empty() {
+                accounts.sort_by(|one, other| one.address.cmp(&other.address));
+                return Ok(accounts);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    /// The account with this address or mailbox id.
+    pub async fn get(&self, user: &str) -> Result<Account> {
+        let request = ListAccountsRequest { user: user.to_owned(), ..Default::default() };
+        self.list(request).await?.pop().ok_or_else(|| {
+            let what = format!("There is no account {user}.");
+            let failure = Failure::new(Exit::Failed, what).next("dagctl user list");
+            Failure { reason: Some("ACCOUNT_NOT_FOUND"), ..failure }
+        })
+    }
+
+    /// Sends one request. The response has a result for each change.
+    pub async fn set(
+        &self,
+        changes: Vec<AccountChange>,
+        mode: Mode,
+    ) -> Result<SetAccountsResponse> {
+        let count = changes.len();
+        let request =
+            SetAccountsRequest { changes, add_domains: mode.add_domains, dry_run: mode.dry_run };
+        let response = self.client.set_accounts(request).await;
+        let response = response.map_err(cannot("change the accounts"))?;
+        expect_results(&response.results, count)?;
+        Ok(response)
+    }
+
+    pub async fn domains(&self) -> Result<Vec<String>> {
+        let mut request = ListHostedDomainsRequest::default();
+        let mut domains = Vec::new();
+        loop {
+            let page = self.client.list_hosted_domains(request.clone()).await;
+            let page = page.map_err(cannot("list the domains"))?;
+            domains.extend(page.domains);
+            if page.next_page_token.is_empty() {
+                domains.sort();
+                return Ok(domains);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    pub async fn set_domains(
+        &self,
+        changes: Vec<DomainChange>,
+        dry_run: bool,
+    ) -> Result<Vec<ItemResult>> {
+        let count = changes.len();
+        let response = self.client.set_domains(SetDomainsRequest { changes, dry_run }).await;
+        let results = response.map_err(cannot("change the domains"))?.results;
+        expect_results(&results, count).map(|()| results)
+    }
+
+    pub async fn forwards(&self, mut request: ListForwardsRequest) -> Result<Vec<Forward>> {
+        let mut forwards = Vec::new();
+        loop {
+            let page = self.client.list_forwards(request.clone()).await;
+            let page = page.map_err(cannot("list the forwards"))?;
+            forwards.extend(page.forwards);
+            if page.next_page_token.is_empty() {
+                forwards.sort_by_cached_key(|it| {
+                    it.source.rsplit('@').map(str::to_owned).collect::<Vec<_>>()
+                });
+                return Ok(forwards);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    pub async fn set_forwards(
+        &self,
+        changes: Vec<ForwardChange>,
+        mode: Mode,
+    ) -> Result<Vec<ItemResult>> {
+        let count = changes.len();
+        let request =
+            SetForwardsRequest { changes, add_domains: mode.add_domains, dry_run: mode.dry_run };
+        let response = self.client.set_forwards(request).await;
+        let results = response.map_err(cannot("change the forwards"))?.results;
+        expect_results(&results, count).map(|()| results)
+    }
+
+    /// Where the mail for an address goes.
+    pub async fn resolve(&self, address: &str) -> Result<ResolveAddressResponse> {
+        let request = ResolveAddressRequest { address: address.to_owned(), delimiters: "+".into() };
+        self.client.resolve_address(request).await.map_err(cannot("resolve the address"))
+    }
+}
+
+fn cannot(what: &'static str) -> impl FnOnce(Error) -> Failure {
+    move |error| match &error {
+        Error::Foreign { status, .. } if status.code() == Code::Unimplemented => {
+            Failure::new(Exit::Refused, format!("Cannot {what}."))
+                .why("a node runs an earlier release; accounts need DAG version 3 on every node")
+                .next("dagctl dag version")
+        }
+        _ => failure(format!("Cannot {what}."), &error),
+    }
+}
+
+fn expect_results(results: &[ItemResult], count: usize) -> Result {
+    if results.len() == count {
+        return Ok(());
+    }
+    let why = format!("the node returned {} results for {count} changes", results.len());
+    Err(Failure::new(Exit::Unknown, "Cannot tell what was changed.").why(why))
+}
+
+/// Why an item failed, if it did. `what` is the first line of the error.
+pub fn rejection(result: &ItemResult, what: impl Into<String>) -> Option<Failure> {
+    Some(match Problem::from_failure(result.failure.as_ref()?) {
+        Ok(problem) => Failure::of_problem(what, &problem),
+        Err(status) => Failure::of_status(what, &status),
+    })
+}
+
+/// Whether an item that failed may succeed if it is sent again.
+pub fn is_retryable(result: &ItemResult) -> bool {
+    let problem = result.failure.as_ref().and_then(|it| Problem::from_failure(it).ok());
+    problem.is_some_and(|it| it.is_retryable())
+}
+
+/// The first entries of a list, and how many follow.
+pub fn first_few(mut lines: Vec<String>) -> Vec<String> {
+    if lines.len() > LISTED {
+        let more = lines.split_off(LISTED).len();
+        lines.push(format!("and {more} more"));
+    }
+    lines
+}
+
+/// What a command did to one account, domain or forward.
+#[derive(Debug, Serialize)]
+struct ItemLine<'a> {
+    name: &'a str,
+    /// False if it was in the requested state already, or was rejected.
+    changed: bool,
+    /// Why it was rejected.
+    error: Option<String>,
+}
+
+/// The results of a command that does the same to each of its arguments.
+pub struct Outcome<'a> {
+    pub names: &'a [String],
+    pub results: &'a [ItemResult],
+    /// Such as `disabled`.
+    pub participle: &'a str,
+}
+
+impl Outcome<'_> {
+    fn failure(&self) -> Option<Failure> {
+        let failures = self.names.iter().zip(self.results).filter_map(|(name, result)| {
+            Some((name, rejection(result, format!("{name} was not {}.", self.participle))?))
+        });
+        let failures: Vec<(&String, Failure)> = failures.collect();
+        let (_, first) = failures.first()?;
+        if failures.len() == 1 {
+            return Some(first.clone());
+        }
+        let why = failures.iter().map(|(name, it)| format!("{name}: {}", it.why.join("; ")));
+        let what =
+            format!("{} of {} were not {}.", failures.len(), self.names.len(), self.participle);
+        Some(Failure { what, why: first_few(why.collect()), ..first.clone() })
+    }
+
+    /// The plan that these results of a dry run amount to.
+    pub fn plan(&self) -> Result<Plan> {
+        let was_so = self.results.iter().all(|result| result.effect() == Effect::Unchanged);
+        let items = self.names.iter().zip(self.results);
+        let rejected = items.filter(|(_, it)| it.failure.is_some()).map(|(name, _)| name.clone());
+        let rejected: Vec<String> = rejected.collect();
+        let names = if rejected.is_empty() { self.names.to_vec() } else { rejected };
+        Plan::new(first_few(names).join(", "), format!("be {}", self.participle), Vec::new())
+            .judged(self.failure().map_or(Ok(was_so), Err))
+    }
+
+    /// Fails if any item has failed.
+    pub fn expect_success(&self) -> Result {
+        self.failure().map_or(Ok(()), Err)
+    }
+
+    /// Shows the plan or the result, and returns its exit code.
+    pub fn show(&self, is_plan: bool, form: Form) -> Result {
+        if is_plan {
+            return show_plan(&self.plan()?, form);
+        }
+        let lines = self.names.iter().zip(self.results).map(|(name, result)| ItemLine {
+            name,
+            changed: !matches!(result.effect(), Effect::Unchanged | Effect::Unspecified),
+            error: result.failure.as_ref().map(|it| it.message.clone()),
+        });
+        let lines: Vec<ItemLine> = lines.collect();
+        let text = |line: &ItemLine| {
+            if line.changed {
+                format!("{} was {}.", line.name, self.participle)
+            } else {
+                format!("{}: no change needed.", line.name)
+            }
+        };
+        if lines.iter().any(|line| line.error.is_none()) {
+            form.print(&lines, |lines| {
+                let done = lines.iter().filter(|line| line.error.is_none());
+                done.map(text).collect::<Vec<_>>().join("\n")
+            })?;
+        }
+        self.expect_success()
+    }
+}
+
+/// Parses an argument that names something, without the spaces that come with pasted text.
+pub fn name(text: &str) -> Result<String, String> {
+    let text = crate::command::sheet::address(text);
+    if text.is_empty() {
+        return Err("the value is empty".into());
+    }
+    Ok(text.to_owned())
+}
+
+/// The form that all spellings of an address or a domain share.
+pub fn key(address: &str) -> String {
+    let address = address.to_lowercase();
+    if address.is_ascii() {
+        return address;
+    }
+    let (local, domain) = address.split_at(address.rfind('@').map_or(0, |at| at + 1));
+    idna::domain_to_ascii(domain).map_or(address.clone(), |domain| format!("{local}{domain}"))
+}

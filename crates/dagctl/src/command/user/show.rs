@@ -1,0 +1,135 @@
+//! `dagctl user show` and `dagctl user list`.
+
+use dag_api::admin::v1::GetStatusResponse;
+use dag_client::v1::{Account, AppPassword, ListAccountsRequest};
+use dag_types::DatabaseId;
+use serde::Serialize;
+
+use crate::accounts::Accounts;
+use crate::admin::Admin;
+use crate::command::mailbox::name_in;
+use crate::failure::Result;
+use crate::output::{Form, table};
+use crate::time::time;
+
+/// An account without its hashes.
+#[derive(Serialize)]
+struct AccountLine {
+    address: String,
+    /// Further addresses of the mailbox, which are login names too.
+    other_addresses: Vec<String>,
+    mailbox_id: String,
+    database: String,
+    disabled: bool,
+    mailbox_deleted: bool,
+    has_password: bool,
+    /// Empty allows all.
+    services: Vec<String>,
+    /// Empty allows all.
+    networks: Vec<String>,
+    app_passwords: Vec<AppPasswordLine>,
+    changed: Option<String>,
+}
+
+#[derive(Serialize)]
+pub struct AppPasswordLine {
+    name: String,
+    created: Option<String>,
+}
+
+impl AppPasswordLine {
+    pub fn of(password: AppPassword) -> Self {
+        let created = password.create_time.and_then(|it| at(it.seconds));
+        Self { name: password.name, created }
+    }
+
+    pub fn table(lines: &[Self]) -> String {
+        let row = |line: &Self| [line.name.clone(), line.created.clone().unwrap_or_default()];
+        table(["APP PASSWORD", "CREATED"], lines.iter().map(row))
+    }
+}
+
+fn at(seconds: i64) -> Option<String> {
+    time(u64::try_from(seconds).ok()?.saturating_mul(1_000))
+}
+
+impl AccountLine {
+    fn of(account: Account, status: &GetStatusResponse) -> Self {
+        Self {
+            address: account.address,
+            other_addresses: account.other_addresses,
+            mailbox_id: account.mailbox_id,
+            database: name_in(status, DatabaseId(account.database_id)),
+            disabled: account.disabled,
+            mailbox_deleted: account.mailbox_deleted,
+            has_password: account.has_password,
+            services: account.services,
+            networks: account.networks,
+            app_passwords: account.app_passwords.into_iter().map(AppPasswordLine::of).collect(),
+            changed: account.change_time.and_then(|it| at(it.seconds)),
+        }
+    }
+
+    fn state(&self) -> &'static str {
+        if self.mailbox_deleted {
+            "mailbox deleted"
+        } else if self.disabled {
+            "disabled"
+        } else if self.has_password {
+            "enabled"
+        } else {
+            "no password"
+        }
+    }
+
+    fn page(&self) -> String {
+        let names = std::iter::once(&self.address).chain(&self.other_addresses);
+        let mut page = format!(
+            "Login names:  {}\nState:        {}\nServices:     {}\nNetworks:     {}\n\
+             Mailbox:      {} in {}\nLast change:  {}\n",
+            names.cloned().collect::<Vec<_>>().join(", "),
+            self.state(),
+            allowed(&self.services),
+            allowed(&self.networks),
+            self.mailbox_id,
+            self.database,
+            self.changed.as_deref().unwrap_or("unknown"),
+        );
+        if !self.app_passwords.is_empty() {
+            page += &format!("\n{}", AppPasswordLine::table(&self.app_passwords));
+        }
+        page
+    }
+
+    fn row(&self) -> [String; 6] {
+        [
+            self.address.clone(),
+            self.state().to_owned(),
+            self.database.clone(),
+            allowed(&self.services),
+            allowed(&self.networks),
+            self.app_passwords.len().to_string(),
+        ]
+    }
+}
+
+fn allowed(list: &[String]) -> String {
+    if list.is_empty() { "all".to_owned() } else { list.join(",") }
+}
+
+pub async fn one(address: &str, admin: &Admin, form: Form) -> Result {
+    let accounts = Accounts::connect(admin).await?;
+    let (account, status) = tokio::join!(accounts.get(address), admin.get_status());
+    form.print(&AccountLine::of(account?, &status?), AccountLine::page)
+}
+
+pub async fn list(domain: Option<String>, admin: &Admin, form: Form) -> Result {
+    let request = ListAccountsRequest { domain: domain.unwrap_or_default(), ..Default::default() };
+    let accounts = Accounts::connect(admin).await?;
+    let (listed, status) = tokio::join!(accounts.list(request), admin.get_status());
+    let listed = listed?;
+    let status = status?;
+    let lines: Vec<_> = listed.into_iter().map(|it| AccountLine::of(it, &status)).collect();
+    let heads = ["ADDRESS", "STATE", "DATABASE", "SERVICES", "NETWORKS", "APP PASSWORDS"];
+    form.print(&lines, |lines| table(heads, lines.iter().map(AccountLine::row)))
+}

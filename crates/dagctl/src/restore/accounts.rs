@@ -1,0 +1,242 @@
+//! The accounts, domains and forwards of a restore point.
+//!
+//! They are restored through the provisioner's calls, and nothing that exists is replaced.
+
+use std::collections::BTreeMap;
+
+use active_manager::directory::accounts::{
+    ACCOUNTS, AccountRecord, DOMAINS, DomainRecord, FORWARDS, ForwardRecord,
+};
+use backup::Point;
+use bytes::Bytes;
+use dag_client::ITEMS_MAX;
+use dag_client::v1::{
+    AccountChange, AppPassword, DomainChange, Effect, Expectation, ForwardChange, ItemResult,
+    TextList,
+};
+use prost::Message;
+
+use super::source::Saved;
+use crate::accounts::{Accounts, Mode, is_retryable, rejection};
+use crate::admin::Admin;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+
+/// The size after which a request takes no more items.
+const REQUEST_BYTES: usize = 1 << 20;
+const APPLY: Mode = Mode { dry_run: false, add_domains: true };
+
+/// The directory's records by their ids, with the markers of removed ones.
+#[derive(Debug, Default)]
+pub struct SavedAccounts {
+    accounts: BTreeMap<Bytes, AccountRecord>,
+    domains: BTreeMap<Bytes, DomainRecord>,
+    forwards: BTreeMap<Bytes, ForwardRecord>,
+}
+
+impl SavedAccounts {
+    /// A point from before DAG version 3 has none.
+    pub fn of(point: &Point) -> Result<Self> {
+        Ok(Self {
+            accounts: table(point, ACCOUNTS)?,
+            domains: table(point, DOMAINS)?,
+            forwards: table(point, FORWARDS)?,
+        })
+    }
+
+    /// Adds what an unfinished restore had not brought yet.
+    pub fn complete_with(&mut self, origin: &Self) {
+        fn complete<T: Clone>(own: &mut BTreeMap<Bytes, T>, origin: &BTreeMap<Bytes, T>) {
+            for (id, record) in origin {
+                own.entry(id.clone()).or_insert_with(|| record.clone());
+            }
+        }
+        complete(&mut self.accounts, &origin.accounts);
+        complete(&mut self.domains, &origin.domains);
+        complete(&mut self.forwards, &origin.forwards);
+    }
+
+    fn account(&self, mailbox: &Saved) -> Option<&AccountRecord> {
+        self.accounts.get(&mailbox.id.0[..]).filter(|account| account.is_present())
+    }
+
+    /// The number of these mailboxes that have an account.
+    pub fn count<'a>(&self, mailboxes: impl Iterator<Item = &'a Saved>) -> u64 {
+        mailboxes.filter(|mailbox| self.account(mailbox).is_some()).count() as u64
+    }
+
+    /// A warning for each of these mailboxes whose login was changed or withdrawn by the time of `later`.
+    pub fn outdated<'a>(
+        &self,
+        later: &Self,
+        mailboxes: impl Iterator<Item = &'a Saved>,
+    ) -> Vec<String> {
+        let is_outdated = |mailbox: &&Saved| {
+            let login = |account| AccountChange { source_hash: None, ..change(mailbox, account) };
+            self.account(mailbox)
+                .is_some_and(|it| Some(login(it)) != later.account(mailbox).map(login))
+        };
+        let warning = |mailbox: &Saved| {
+            format!(
+                "the account {} was changed or removed after this point; its earlier passwords and \
+                 rights apply again",
+                mailbox.name()
+            )
+        };
+        mailboxes.filter(is_outdated).map(warning).collect()
+    }
+
+    /// Restores the domains, the accounts of these mailboxes, and then the forwards. The directory must list the
+    /// mailboxes already. Returns a warning for each item that the DAG rejects.
+    pub async fn restore_all<'a>(
+        &self,
+        mailboxes: impl Iterator<Item = &'a Saved>,
+        admin: &Admin,
+    ) -> Result<Vec<String>> {
+        let client = Accounts::connect(admin).await?;
+        let mut warnings = Vec::new();
+        let domains = self.domains.values().filter(|domain| domain.is_present());
+        for batch in
+            batches(domains.map(|it| DomainChange { name: it.name.clone(), remove: false }))
+        {
+            let results = client.set_domains(batch.clone(), false).await?;
+            for (domain, result) in batch.iter().zip(&results) {
+                warnings.extend(warning(&format!("the domain {}", domain.name), result)?);
+            }
+        }
+        warnings.extend(self.restore(mailboxes, admin).await?);
+        warnings.extend(self.restore_forwards(&client).await?);
+        Ok(warnings)
+    }
+
+    /// Gives each of these mailboxes its saved account, unless it has one.
+    pub async fn restore<'a>(
+        &self,
+        mailboxes: impl Iterator<Item = &'a Saved>,
+        admin: &Admin,
+    ) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for (mailbox, result) in self.send(mailboxes, APPLY, admin).await? {
+            warnings.extend(warning(&format!("the account {}", mailbox.name()), &result)?);
+        }
+        Ok(warnings)
+    }
+
+    /// A warning for each of these mailboxes that had an account and has none now.
+    pub async fn absent<'a>(
+        &self,
+        mailboxes: impl Iterator<Item = &'a Saved>,
+        admin: &Admin,
+    ) -> Result<Vec<String>> {
+        let results = self.send(mailboxes, Mode { dry_run: true, ..APPLY }, admin).await?;
+        let absent = results.iter().filter(|(_, result)| result.effect() == Effect::Created);
+        let warning = |name| {
+            format!(
+                "{name} had an account at this point and has none now; `dagctl user add {name}` adds one"
+            )
+        };
+        Ok(absent.map(|(mailbox, _)| warning(mailbox.name())).collect())
+    }
+
+    async fn send<'a>(
+        &self,
+        mailboxes: impl Iterator<Item = &'a Saved>,
+        mode: Mode,
+        admin: &Admin,
+    ) -> Result<Vec<(&'a Saved, ItemResult)>> {
+        let owned: Vec<_> = mailboxes.filter_map(|it| Some((it, self.account(it)?))).collect();
+        if owned.is_empty() {
+            return Ok(Vec::new());
+        }
+        let client = Accounts::connect(admin).await?;
+        let mut results = Vec::new();
+        for batch in batches(owned.iter().map(|(mailbox, account)| change(mailbox, account))) {
+            results.extend(client.set(batch, mode).await?.results);
+        }
+        Ok(owned.into_iter().map(|(mailbox, _)| mailbox).zip(results).collect())
+    }
+
+    /// A catch-all is a loop until the forward to which it leads exists, so rejected ones get another turn.
+    async fn restore_forwards(&self, client: &Accounts) -> Result<Vec<String>> {
+        let change = |forward: &ForwardRecord| ForwardChange {
+            source: forward.source.clone(),
+            targets: forward.targets.iter().map(|target| target.address.clone()).collect(),
+            expect: Expectation::New.into(),
+        };
+        let mut left: Vec<_> =
+            self.forwards.values().filter(|it| it.is_present()).map(change).collect();
+        loop {
+            let count = left.len();
+            let mut warnings = Vec::new();
+            for batch in batches(std::mem::take(&mut left).into_iter()) {
+                let results = client.set_forwards(batch.clone(), APPLY).await?;
+                for (forward, result) in batch.into_iter().zip(&results) {
+                    if let Some(text) =
+                        warning(&format!("the forward of {}", forward.source), result)?
+                    {
+                        warnings.push(text);
+                        left.push(forward);
+                    }
+                }
+            }
+            if left.len() == count {
+                return Ok(warnings);
+            }
+        }
+    }
+}
+
+fn table<M: Message + Default>(point: &Point, table: u8) -> Result<BTreeMap<Bytes, M>> {
+    let rows = point.directory_rows.iter().filter(|(key, _)| key.first() == Some(&table));
+    let records = rows.map(|(key, value)| M::decode(value.clone()).map(|it| (key.slice(1..), it)));
+    records.collect::<Result<_, _>>().map_err(|error| {
+        let failure = Failure::new(Exit::Failed, "Cannot read the restore point's accounts.");
+        Failure { reason: Some("OBJECT_CORRUPT"), ..failure.why(error) }
+    })
+}
+
+fn change(mailbox: &Saved, account: &AccountRecord) -> AccountChange {
+    let app_passwords = account.app_passwords().map(|it| AppPassword {
+        name: it.name.clone(),
+        hash: it.hash.clone(),
+        create_time: None,
+    });
+    AccountChange {
+        user: mailbox.id.to_string(),
+        expect: Expectation::New.into(),
+        password_hash: Some(account.password_hash.clone()),
+        source_hash: Some(account.source_hash.clone()),
+        disabled: Some(account.disabled),
+        services: Some(TextList { items: account.services.clone() }),
+        networks: Some(TextList { items: account.networks.clone() }),
+        add_app_passwords: app_passwords.collect(),
+        ..AccountChange::default()
+    }
+}
+
+fn batches<M: Message>(items: impl Iterator<Item = M>) -> Vec<Vec<M>> {
+    let mut batches: Vec<Vec<M>> = Vec::new();
+    let mut bytes = 0;
+    for item in items {
+        bytes += item.encoded_len();
+        match batches.last_mut() {
+            Some(batch) if batch.len() < ITEMS_MAX && bytes <= REQUEST_BYTES => batch.push(item),
+            _ => {
+                bytes = item.encoded_len();
+                batches.push(vec![item]);
+            }
+        }
+    }
+    batches
+}
+
+/// An item that exists with other content has been changed since an earlier run, and stays.
+fn warning(item: &str, result: &ItemResult) -> Result<Option<String>> {
+    match rejection(result, format!("Cannot restore {item}.")) {
+        Some(failure) if is_retryable(result) => Err(failure),
+        Some(failure) if failure.check.as_deref() != Some("exists") => {
+            Ok(Some(format!("the DAG rejected {item}: {}", failure.why.join("; "))))
+        }
+        _ => Ok(None),
+    }
+}
