@@ -8,17 +8,22 @@
 //! | A4 | a message is missing that was acknowledged before the time that the plan stated |
 //! | A5 | a site was taken over without a majority though it was heard, or a fork closed a gate |
 //! | A6 | after a fork, a folder's UIDNEXT or HIGHESTMODSEQ is below what the other site has shown |
+//! | A7 | in the end an account has another password than the last one that was acknowledged |
 //! | S9 | the other site does not serve, or the lost one does not come back |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use active_manager::directory::accounts::{self, AccountChange, Effect, SetAccounts};
+use active_manager::directory::{Order, Outcome as DirectoryOutcome};
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
+use dag_node::store::machine::View;
 use dag_types::DatabaseId;
 use history::op::Seen;
 use mailbox::command::{Content, CreateMailbox, Deliver, Parsed, Recipient};
 use mailbox::{Operation, Outcome};
+use prost::Message as _;
 use tokio::sync::oneshot;
 
 use crate::calls::AdminClient;
@@ -37,6 +42,7 @@ use crate::world::World;
 /// Mailboxes that no schedule makes: one that both sites have, and one that only the lost site may have.
 const COMMON: u64 = 20;
 const LATE: u64 = 21;
+const ACCOUNTS: u8 = 4;
 /// How long the takeover, and how long the way back may take.
 const SERVES_MS: u64 = 120_000;
 const BACK_MS: u64 = 300_000;
@@ -54,24 +60,31 @@ pub struct Played {
 
 /// Plays the run of a seed.
 pub fn run(seed: u64) -> Played {
-    run_with(seed, false)
+    run_with(seed, false, false)
+}
+
+/// Plays a run in a DAG of the newest version, in which both sites also change passwords.
+pub fn with_accounts(seed: u64) -> Played {
+    run_with(seed, false, true)
 }
 
 /// Plays a run that always forks, in a DAG of the newest version. Odd seeds choose the site that did not jump.
 pub fn fork(seed: u64) -> Vec<String> {
-    run_with(seed, true).findings
+    run_with(seed, true, false).findings
 }
 
-fn run_with(seed: u64, forks: bool) -> Played {
+fn run_with(seed: u64, forks: bool, has_accounts: bool) -> Played {
     let mut schedule = calm(seed);
-    schedule.weather.raised = forks;
+    schedule.weather.raised = forks || has_accounts;
     // Every database has copies in both sites.
     schedule.weather.pair = false;
     let mut played = Played::default();
     played.findings = play(&schedule, |world| {
         let dice = world.dice("lost site");
         let choice = forks.then_some(usize::from(seed.is_multiple_of(2)));
-        Scene { world, dice, played: &mut played, choice, sent: 0, acknowledged: Vec::new() }.play()
+        let passwords = has_accounts.then(BTreeMap::new);
+        let played = &mut played;
+        Scene { world, dice, played, choice, sent: 0, acknowledged: Vec::new(), passwords }.play()
     });
     played
 }
@@ -128,6 +141,15 @@ struct Scene<'a> {
     choice: Option<usize>,
     sent: u64,
     acknowledged: Vec<Mail>,
+    /// In a run with accounts: the passwords that each may have in the end. They are the last one that was
+    /// acknowledged, and those with an unknown outcome.
+    passwords: Option<BTreeMap<u8, Passwords>>,
+}
+
+#[derive(Default)]
+struct Passwords {
+    acknowledged: Option<String>,
+    in_doubt: Vec<String>,
 }
 
 impl Scene<'_> {
@@ -146,6 +168,9 @@ impl Scene<'_> {
         let is_alive = self.lose(&lost, &left);
         let plan = self.activate(&left, &lost.nodes)?;
         self.check_statement(&left, &plan)?;
+        if !self.wrong_passwords(&left).is_empty() {
+            self.played.seen.insert("an old password");
+        }
         self.deliver(&left, COMMON);
         let is_forked = is_alive && with_majority && self.happens("fork", 600);
         if is_forked {
@@ -355,6 +380,7 @@ impl Scene<'_> {
 
     /// Some mails to each database that the side serves, and some of earlier again.
     fn deliver(&mut self, side: &Side, mailbox: u64) {
+        self.change_passwords(side);
         for database in mailbox_databases() {
             for _ in 0..self.dice.between(1, 5) {
                 let again = self.acknowledged.iter().rfind(|it| it.database == database).cloned();
@@ -444,7 +470,88 @@ impl Scene<'_> {
                 self.world.find(format!("A3: {key} of database {database} is there {count} times"));
             }
         }
+        for user in self.wrong_passwords(side) {
+            self.world.find(format!("A7: account {user} does not have its last password"));
+        }
         Ok(())
+    }
+
+    // --- Accounts -------------------------------------------------------------------------------
+
+    /// The first call creates the accounts, and each later one changes some of them.
+    fn change_passwords(&mut self, side: &Side) {
+        let Some(is_first) = self.passwords.as_ref().map(BTreeMap::is_empty) else { return };
+        for user in 1..=ACCOUNTS {
+            if !is_first && !self.dice.chance(400) {
+                continue;
+            }
+            // Two sites that cannot hear each other order their changes by clocks, which may differ a little.
+            self.world.advance(if is_first { 0 } else { 100 });
+            self.sent += 1;
+            let password = format!("password {}", self.sent);
+            let change = AccountChange {
+                address: format!("account{user}@example.org"),
+                mailbox: vec![user; 16].into(),
+                domain: "example.org".into(),
+                database: DatabaseId::FIRST_MAILBOX_DATABASE.0,
+                password_hash: Some(password.clone()),
+                ..AccountChange::default()
+            };
+            let mut effect = self.set_account(side, change.clone());
+            if effect == Some(Effect::Reserved) {
+                effect = self.set_account(side, AccountChange { is_mailbox_made: true, ..change });
+            }
+            let known = self.passwords.get_or_insert_default().entry(user).or_default();
+            match effect {
+                Some(Effect::Created | Effect::Changed) => known.acknowledged = Some(password),
+                _ => known.in_doubt.push(password),
+            }
+        }
+    }
+
+    fn set_account(&mut self, side: &Side, change: AccountChange) -> Option<Effect> {
+        let id = side.serving(self.world, DatabaseId::DIRECTORY)?;
+        let node = self.world.nodes[&id].running()?;
+        let order = SetAccounts {
+            stamp: node.account_stamp(),
+            add_domains: true,
+            candidates: vec![change.database],
+            changes: vec![change],
+            ..SetAccounts::default()
+        };
+        let order = Some(Order::SetAccounts(order));
+        let command = active_manager::directory::Command { at_ms: node.directory_stamp().0, order };
+        let database_id = DatabaseId::DIRECTORY.0;
+        let request =
+            api::ProposeCommandRequest { database_id, command: command.encode_to_vec().into() };
+        let mut client = AdminClient::new(self.world.calls.connection(CLIENTS, id));
+        let (done, mut asking) = oneshot::channel();
+        self.world.spawn_client(async move {
+            drop(done.send(client.propose_command(request).await.ok()));
+        });
+        self.world.until(5_000, |_| !asking.is_empty());
+        let reply = asking.try_recv().ok()??.into_inner().reply;
+        match active_manager::directory::Response::decode(reply).ok()?.outcome? {
+            DirectoryOutcome::Items(results) => Some(results.items[0].effect()),
+            _ => None,
+        }
+    }
+
+    fn wrong_passwords(&mut self, side: &Side) -> Vec<u8> {
+        let database = DatabaseId::DIRECTORY;
+        let Some(passwords) = &self.passwords else { return Vec::new() };
+        self.world.until(SERVES_MS, |world| side.serving(world, database).is_some());
+        let node = side.serving(self.world, database);
+        let view = node.and_then(|node| Some(self.world.nodes[&node].group(database)?.view()));
+        let is_right = |user: u8, known: &Passwords| {
+            let found = accounts::account(&View(&**view.as_ref()?), &[user; 16]).ok()?;
+            let found = found.map(|account| account.password_hash);
+            Some(
+                found == known.acknowledged || found.is_some_and(|it| known.in_doubt.contains(&it)),
+            )
+        };
+        let wrong = passwords.iter().filter(|(user, known)| is_right(**user, known) != Some(true));
+        wrong.map(|(user, _)| *user).collect()
     }
 }
 

@@ -77,6 +77,9 @@ enum Command {
     },
     /// Loses a site, activates the other one, and lets the lost one return, once for each seed.
     Sites {
+        /// Raises the DAG's version, and changes passwords in both sites.
+        #[arg(long)]
+        accounts: bool,
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -204,7 +207,10 @@ fn carry_out(command: Command) -> anyhow::Result<bool> {
             planted(plant.as_deref())?;
             replay(&file, trace, history)
         }
-        Command::Sites { seed, count } => Ok(sites(seed, count)),
+        Command::Sites { seed, count, accounts } => {
+            let play = if accounts { sim::lost_site::with_accounts } else { sim::lost_site::run };
+            Ok(sites(play, seed, count))
+        }
         Command::Same { seed, count } => same(seed, count),
         Command::Mutants { only, seeds, jobs, table } => {
             anyhow::ensure!(cfg!(debug_assertions), "faults can be planted only without --release");
@@ -238,13 +244,13 @@ fn planted(name: Option<&str>) -> anyhow::Result<Option<Mutant>> {
     Ok(mutant)
 }
 
-fn sites(first: u64, count: u64) -> bool {
+fn sites(play: fn(u64) -> sim::lost_site::Played, first: u64, count: u64) -> bool {
     if count == 1 {
         print_logs();
     }
     let (mut seen, mut missing, mut failed) = (BTreeMap::<_, u64>::new(), 0, 0);
     for seed in first..first + count {
-        let played = sim::lost_site::run(seed);
+        let played = play(seed);
         if !played.findings.is_empty() {
             println!("seed {seed}: {:?}: {}", played.seen, played.findings.join("; "));
             failed += 1;

@@ -323,6 +323,7 @@ impl Client {
             recipients,
             received_ms: 1,
             content,
+            ignores_quota: false,
         };
         let answer = |response: &Response| match &response.outcome {
             Some(mailbox::Outcome::Delivered(delivered)) => {

@@ -158,6 +158,24 @@ pub(crate) struct Change<'v, V> {
     writes: BTreeMap<Bytes, Option<Bytes>>,
 }
 
+/// The state as the command leaves it so far.
+impl<V: StateView> StateView for Change<'_, V> {
+    type Error = V::Error;
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, V::Error> {
+        self.writes.get(key).map_or_else(|| self.view.get(key), |written| Ok(written.clone()))
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Bytes, Bytes)>, V::Error> {
+        let written = self.writes.iter().filter(|(key, _)| (from..to).contains(&&key[..]));
+        let stored = self.view.scan(from, to, limit.saturating_add(written.clone().count()))?;
+        let mut rows: BTreeMap<_, _> =
+            stored.into_iter().map(|(key, it)| (key, Some(it))).collect();
+        rows.extend(written.map(|(key, value)| (key.clone(), value.clone())));
+        Ok(rows.into_iter().filter_map(|(key, value)| Some((key, value?))).take(limit).collect())
+    }
+}
+
 impl<'v, V: StateView> Change<'v, V> {
     pub(crate) fn new(view: &'v V) -> Self {
         Self { view, writes: BTreeMap::new() }

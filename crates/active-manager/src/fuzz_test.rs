@@ -216,8 +216,9 @@ fn an_entry_of_the_directory_that_can_be_read_never_stops_a_copy() {
     let addresses = vec!["ann@example.org".into(), "cat@example.org".into()];
     let placed = directory::PlacedMailbox { mailbox: sixteen(6), addresses, ..Default::default() };
     let place = Order::Place(directory::Place { database: 17, mailboxes: vec![placed] });
-    let orders =
-        [reserve("r1", "ann@example.org"), confirm, reserve("r2", "bob@example.org"), place];
+    let mut orders =
+        vec![reserve("r1", "ann@example.org"), confirm, reserve("r2", "bob@example.org"), place];
+    orders.extend(directory::accounts::scene::samples(sixteen(5)));
     let mut state = State::default();
     let mut samples = Vec::new();
     for order in orders {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
 use dag_api::mailbox::v1::LocateMailboxRequest;
+use dag_api::mailbox::v1::account_service_client::AccountServiceClient;
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{BodyChunk, CommitToken};
@@ -46,6 +47,7 @@ pub(crate) struct Shared {
 #[derive(Clone)]
 pub(crate) struct Attempt {
     pub(crate) service: MailboxServiceClient<PersonChannel>,
+    channel: PersonChannel,
     /// `None` for an upload that is limited by its progress.
     until: Option<Instant>,
     /// Why the call is made, for the audit.
@@ -55,7 +57,13 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     fn new(node: &Node, until: Instant, reason: Option<Arc<str>>) -> Self {
-        Self { service: service(node), until: Some(until), reason, progress: None }
+        let channel = node.channel.clone();
+        Self { service: service(node), channel, until: Some(until), reason, progress: None }
+    }
+
+    /// The node's service for accounts.
+    pub(crate) fn accounts(self) -> AccountServiceClient<PersonChannel> {
+        AccountServiceClient::new(self.channel)
     }
 
     /// The chunks of a message, each counted as progress when the transport takes it.

@@ -24,6 +24,7 @@
 //! | `client.rs` | the calls of a front end |
 //! | `requests.rs` | the rest of the API: requests as they are, with place and id filled in |
 //! | `lifecycle.rs` | mailboxes deleted, brought back, moved, readdressed |
+//! | `accounts.rs` | accounts, domains and forwards |
 //! | `watch.rs` | what changes, over failovers |
 //! | `notifications.rs` | which of many mailboxes changed, on one stream per database |
 //! | `spool.rs` | a large message on its way in, kept out of memory |
@@ -33,6 +34,7 @@
 //! | `tls.rs` | certificates, and why they were not taken |
 //! | `lineage.rs` | which answers come too late by a whole site |
 
+mod accounts;
 mod ask;
 mod chunks;
 mod client;
@@ -55,6 +57,7 @@ pub mod tls;
 mod trial;
 mod watch;
 
+pub use accounts::ITEMS_MAX;
 pub use client::{Client, InvalidEndpoint, NewMailbox};
 pub use dag_api::mailbox::v1;
 pub use dag_api::{ADDRESS_NOT_RESTORED, Problem, Reason};

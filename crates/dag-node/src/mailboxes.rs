@@ -8,11 +8,15 @@
 //! | [`restore`] | receives mailboxes from a backup, and holds their mail meanwhile |
 //! | `jump` | raises UIDs and MODSEQs above those of an abandoned branch |
 //! | `sweep` | removes what has expired |
+//! | `autoexpunge` | empties Junk and Trash by age |
+//! | `accounts` | merges the accounts of a site that was lost, and removes those of expired mailboxes |
 //! | `future_time` | corrects a database whose time is in the future |
 //! | [`anywhere`] | reaches a database on whichever node has its active copy |
 //! | [`dry_run`] | evaluates the commands of a plan without proposing them |
 
+pub(crate) mod accounts;
 pub mod anywhere;
+pub(crate) mod autoexpunge;
 pub mod directory;
 pub mod dry_run;
 pub(crate) mod future_time;

@@ -12,7 +12,9 @@ use crate::copies::{
     compare, driver, erasure, marks, presence, scrub, seeds, snapshots, space, tidy,
 };
 use crate::leader;
-use crate::mailboxes::{future_time, jump, merge, reconcile, relocation, sweep};
+use crate::mailboxes::{
+    accounts, autoexpunge, future_time, jump, merge, reconcile, relocation, sweep,
+};
 use crate::node::Node;
 
 /// Starts everything. The answer is closed when what holds copies and the gate has ended, after a stop.
@@ -41,6 +43,8 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(compare::run(here()));
     node.spawn(time::run(here()));
     node.spawn(sweep::run(here()));
+    node.spawn(autoexpunge::run(here()));
+    node.spawn(accounts::run(here()));
     node.spawn(future_time::run(here()));
     node.spawn(relocation::run(here()));
     node.spawn(reconcile::run(here()));

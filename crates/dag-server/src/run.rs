@@ -16,7 +16,9 @@ use dag_api::access::v1::identity_service_server;
 use dag_api::admin::v1::{
     backup_service_server, dag_admin_service_server, snapshot_service_server,
 };
-use dag_api::mailbox::v1::{front_end_service_server, mailbox_service_server};
+use dag_api::mailbox::v1::{
+    account_service_server, front_end_service_server, mailbox_service_server,
+};
 use dag_node::admin::AdminService;
 use dag_node::admin::backup::BackupServer;
 use dag_node::admin::consoles::ConsoleServer;
@@ -178,7 +180,8 @@ fn bind(name: &'static str, address: SocketAddr) -> Result<TcpListener, Error> {
     bound.map_err(|source| Error::Listen { name, address, source })
 }
 
-const FOR_FRONT_ENDS: [&str; 4] = [
+const FOR_FRONT_ENDS: [&str; 5] = [
+    account_service_server::SERVICE_NAME,
     front_end_service_server::SERVICE_NAME,
     mailbox_service_server::SERVICE_NAME,
     identity_service_server::SERVICE_NAME,
@@ -225,6 +228,7 @@ async fn serve(
     let (reporter, health_service) = tonic_health::server::health_reporter();
     let mail = Routes::new(MailboxServer::service(node.clone()))
         .add_service(IdentityServer::service(node.clone()))
+        .add_service(MailboxServer::account_service(node.clone()))
         .add_service(FrontEndServer::service(node.clone()))
         .add_service(health_service)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1().map_err(unreadable)?)

@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | 1 | the release 0.1 |
 //! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases; grants, and an audit with roles |
-//! | 3 | unreleased, so every new command, field, rule and format belongs here: single nodes are recorded as lost; a database goes on from an old copy; counters jump above those of abandoned branches, and the merge takes over permanent expunges; a database's time is corrected; probe mailboxes; the role `delegate` |
+//! | 3 | unreleased, so every new command, field, rule and format belongs here: single nodes are recorded as lost; a database goes on from an old copy; counters jump above those of abandoned branches, and the merge takes over permanent expunges; a database's time is corrected; probe mailboxes; the role `delegate`; accounts, domains and forwards |
 //!
 //! Versions 1 and 2 are released and frozen: `chaos-tests/recorded` fails when a command of theirs writes other
 //! rows, and the `upgrade` test when a node writes something before the raise that the last release cannot open.
@@ -60,6 +60,11 @@ impl DagVersion {
     pub const FORMER_HOMES: Self = Self(3);
     /// Sites can be rehearsed, and the control log keeps the reports.
     pub const REHEARSALS: Self = Self(3);
+    /// Junk and Trash can be emptied by age.
+    pub const AUTOEXPUNGE: Self = Self(3);
+
+    /// The directory has accounts, domains and forwards, and the role `login` can be granted.
+    pub const ACCOUNTS: Self = Self(3);
 
     /// As it is stored: 0 says nothing.
     pub fn of(stored: u32) -> Self {

@@ -25,11 +25,13 @@ pub enum Role {
     Backup = 8,
     /// Acts for people, as a console does, and can call only the methods that are delegable. From DAG version 3.
     Delegate = 9,
+    /// Reads password hashes to decide logins, and changes a user's own password. From DAG version 3.
+    Login = 10,
 }
 
 impl Role {
     /// Of several roles that allow a call, the first in this order is the one that it is made in.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Operator,
         Self::Support,
         Self::Mail,
@@ -40,6 +42,7 @@ impl Role {
         Self::Node,
         Self::Backup,
         Self::Delegate,
+        Self::Login,
     ];
 
     /// As people write it.
@@ -55,6 +58,7 @@ impl Role {
             Self::Node => "node",
             Self::Backup => "backup",
             Self::Delegate => "delegate",
+            Self::Login => "login",
         }
     }
 
@@ -74,7 +78,7 @@ impl Roles {
     /// All that can be granted.
     pub const GRANTABLE: Self = Self(Self::of(&Role::ALL).0 & !(1 << Role::Node as u32));
     /// Those of programs that handle mail.
-    pub const FRONT_END: Self = Self::of(&[Role::Mail, Role::Delivery, Role::Creator]);
+    pub const FRONT_END: Self = Self::of(&[Role::Mail, Role::Delivery, Role::Creator, Role::Login]);
     /// Those in which a delegate can act for a person. Whatever they do to a mailbox is audited.
     pub const PEOPLE: Self =
         Self::of(&[Role::Operator, Role::Support, Role::Provisioner, Role::Viewer]);

@@ -15,8 +15,17 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 use tonic::{Code, Status};
 
-const ROLES: [&str; 8] =
-    ["operator", "viewer", "support", "provisioner", "mail", "delivery", "creator", "backup"];
+const ROLES: [&str; 9] = [
+    "operator",
+    "viewer",
+    "support",
+    "provisioner",
+    "mail",
+    "delivery",
+    "creator",
+    "backup",
+    "login",
+];
 /// How long a call waits for its answer.
 const SILENCE: Duration = Duration::from_secs(60);
 

@@ -11,6 +11,7 @@ use dag_client::Delivery;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
+use crate::accounts::{app_password, forward, hash, password, set};
 use crate::monitoring::pager;
 use crate::sites::wipe;
 use crate::turned_back::{put_back, snapshot};
@@ -115,14 +116,24 @@ async fn the_witness_passes_on_mail_of_which_its_disk_shows_no_word() -> anyhow:
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     deliver(&cluster, "small", 100).await?;
     deliver(&cluster, "large", 3 << 20).await?;
+    let provisioner = client(&cluster, CALM)?;
+    set(&provisioner, [password(ADDRESS, "nougat"), password("yolanda@okapi.example", "praline")])
+        .await?;
+    set(&provisioner, [app_password(ADDRESS, "typewriter", "liquorice")]).await?;
+    forward(&provisioner, "@narwhal.example", &["xerxes@pangolin.example"]).await?;
     wait_held_for(&cluster, "n1")?;
+    ask::eventually("the witness has the audit's rows", CALM, || {
+        Ok(in_log(&cluster.node("w")?.folder, b"set forwards")?.is_some())
+    })?;
     cluster.kill_all(&["n2".into(), "w".into()])?;
-    for word in [SECRET, "zebulon", "quagga", "Subject"] {
+    let of_accounts = "nougat yolanda okapi praline typewriter liquorice narwhal xerxes pangolin";
+    for word in [SECRET, "zebulon", "quagga", "Subject"].into_iter().chain(of_accounts.split(' ')) {
         let found = |node| in_log(&cluster.node(node)?.folder, word.as_bytes());
         ensure!(found("n2")?.is_some(), "the search does not work");
         ensure!(found("w")?.is_none(), "{word}: {:?}", found("w")?);
     }
     cluster.restart(&["n1".into(), "w".into()]).await?;
+    ensure!(hash(&provisioner, ADDRESS).await? == "nougat");
     expect_mails(&cluster, 2).await
 }
 

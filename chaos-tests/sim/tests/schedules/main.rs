@@ -277,6 +277,14 @@ fn a_site_that_was_activated_over_comes_back_and_nothing_is_missing() {
 }
 
 #[test]
+fn the_last_password_outlasts_a_lost_site() {
+    panics::keep();
+    let played: Vec<_> = (1..=4).map(sim::lost_site::with_accounts).collect();
+    assert!(played.iter().all(|run| run.findings.is_empty()), "{played:#?}");
+    assert!(played.iter().any(|run| run.seen.contains("an old password")), "nothing was lost");
+}
+
+#[test]
 fn numbers_do_not_go_back_whichever_side_of_a_fork_is_chosen() {
     panics::keep();
     for seed in 1..=4 {

@@ -105,7 +105,8 @@ impl Name {
     /// The roles that it can have. An operator who cannot reach the operators' listener would lock all others out.
     pub fn possible_roles(&self) -> Roles {
         match (self.0 == ANONYMOUS, self.is_of_clients()) {
-            (true, _) => Roles::FRONT_END,
+            // Password hashes are never given to a caller without a certificate.
+            (true, _) => Roles::FRONT_END.without(Role::Login.into()),
             (false, true) => {
                 let admin = [Role::Operator, Role::Viewer, Role::Backup, Role::Delegate];
                 Roles::GRANTABLE.without(Roles::of(&admin))

@@ -154,6 +154,7 @@ pub fn first_version(role: Role) -> DagVersion {
     match role {
         Role::Backup => DagVersion::BACKUP,
         Role::Delegate => DagVersion::DELEGATES,
+        Role::Login => DagVersion::ACCOUNTS,
         _ => DagVersion::FIRST,
     }
 }

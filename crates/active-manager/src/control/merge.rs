@@ -11,8 +11,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use dag_types::{DatabaseId, Generation, NodeId, StateView};
+use dag_types::{DagVersion, DatabaseId, Generation, NodeId, StateView};
 
+use super::LinkKind;
 use super::apply::Verdict;
 use super::command::EndMerge;
 use super::record::number_key;
@@ -114,9 +115,18 @@ impl ControlState {
 
     /// Whether a node's copy of a generation is an old one that has to be merged.
     pub fn awaits_copy(&self, node: NodeId, database: DatabaseId, generation: Generation) -> bool {
-        database >= DatabaseId::FIRST_MAILBOX_DATABASE
+        let has_accounts =
+            database == DatabaseId::DIRECTORY && self.dag.version() >= DagVersion::ACCOUNTS;
+        (has_accounts || database >= DatabaseId::FIRST_MAILBOX_DATABASE)
             && self.pending_merge(node).is_some()
             && self.database(database).is_none_or(|record| record.generation() != generation)
+    }
+
+    /// The epoch of the last activation before which the other site had provably stopped. Every change after it is
+    /// later than every change that a merge brings from before it.
+    pub fn era(&self) -> u64 {
+        let fenced = self.lineage.iter().filter(|link| link.kind() == LinkKind::ActivateFenced);
+        fenced.map(|link| link.lineage().epoch).max().unwrap_or(0)
     }
 
     /// What is still missing of a database.

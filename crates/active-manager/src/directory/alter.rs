@@ -14,7 +14,7 @@ use super::record::{MailboxCount, MailboxKey, MailboxRecord, address_key, count_
 use super::response::{
     AddressTaken, Altered, InvalidAddress, LastAddress, NoMailbox, Outcome, Rejection,
 };
-use super::{moves, query};
+use super::{accounts, moves, query};
 use crate::address::Address;
 use crate::change::{Change, Fault, read};
 
@@ -34,6 +34,7 @@ pub(super) fn retire<V: StateView>(
         return Ok(Err(Rejection::Moving((&moving).into())));
     }
     if record.deleted_until_ms != order.kept_until_ms {
+        accounts::retire(change, &order.mailbox, order.kept_until_ms != 0)?;
         record.deleted_until_ms = order.kept_until_ms;
         change.put(key, &record);
     }
@@ -60,6 +61,7 @@ pub(super) fn forget_record<V: StateView>(
     for address in addresses(record) {
         change.delete(address_key(&address));
     }
+    accounts::forget(change, &record.mailbox)?;
     change.delete(mailbox_key(&record.mailbox));
     add_to_count(change, record.database, -1)
 }
@@ -101,6 +103,9 @@ pub(super) fn change_addresses<V: StateView>(
     }
     if texts.is_empty() || texts.len() > ADDRESSES_MAX {
         return Ok(Err(Rejection::LastAddress(LastAddress { addresses: texts.len() as u64 })));
+    }
+    if !record.texts().eq(texts.iter().map(String::as_str)) {
+        accounts::feed::note(change, &order.mailbox)?;
     }
     record.address = texts.remove(0);
     record.other_addresses = texts;

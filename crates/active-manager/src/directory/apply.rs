@@ -12,7 +12,7 @@ use super::response::{
     AddressTaken, BeingMade, InvalidAddress, NoDatabase, NoMailbox, Outcome, Rejection,
     RequestIdReused, Reservation, Response, TakenOver,
 };
-use super::{moves, placing, query};
+use super::{accounts, moves, placing, query};
 use crate::address::Address;
 use crate::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
 use crate::request::{self, Seen};
@@ -38,6 +38,10 @@ pub fn apply<V: StateView>(
         Order::Relocate(order) => moves::relocate(&mut change, order)?,
         Order::EndMove(order) => moves::end(&mut change, order)?,
         Order::Place(order) => placing::place(&mut change, command.at_ms, order)?,
+        Order::SetAccounts(order) => accounts::set_accounts(&mut change, command.at_ms, order)?,
+        Order::SetDomains(order) => accounts::set_domains(&mut change, order)?,
+        Order::SetForwards(order) => accounts::set_forwards(&mut change, order)?,
+        Order::MergeAccounts(order) => accounts::merge::merge(&mut change, order)?,
     };
     match verdict {
         Ok(outcome) => change.finish(outcome.into()),

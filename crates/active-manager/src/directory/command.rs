@@ -5,6 +5,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::accounts::{MergeAccounts, SetAccounts, SetDomains, SetForwards};
+
 /// One entry of the directory's log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Command {
@@ -12,7 +14,7 @@ pub struct Command {
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
     /// What.
-    #[prost(oneof = "Order", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19")]
+    #[prost(oneof = "Order", tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23")]
     pub order: Option<Order>,
 }
 
@@ -49,6 +51,18 @@ pub enum Order {
     /// Mailboxes from a backup are in a database. From DAG version 3.
     #[prost(message, tag = "19")]
     Place(Place),
+    /// Accounts change. From DAG version 3, like the orders below.
+    #[prost(message, tag = "20")]
+    SetAccounts(SetAccounts),
+    /// Hosted domains change.
+    #[prost(message, tag = "21")]
+    SetDomains(SetDomains),
+    /// Forwards change.
+    #[prost(message, tag = "22")]
+    SetForwards(SetForwards),
+    /// An old copy's accounts, domains and forwards are merged.
+    #[prost(message, tag = "23")]
+    MergeAccounts(MergeAccounts),
 }
 
 /// Enters mailboxes from a backup, or points their entries at another database. See [`super::placing`].

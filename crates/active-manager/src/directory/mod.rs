@@ -7,7 +7,7 @@
 //! two mailboxes of one address.
 //!
 //! What changes about a mailbox later is one order each; see `alter` and [`moves`]. Mailboxes from a backup are
-//! entered by [`placing`].
+//! entered by [`placing`]. Accounts, domains and forwards are in [`accounts`].
 //!
 //! What the directory says may be out of date where it is read from a passive copy. It may then
 //! send a caller to the wrong place, which refuses; a message is never delivered by the directory's
@@ -19,9 +19,14 @@
 //! | 0x11 | mailbox | [`MailboxRecord`] |
 //! | 0x12 | database | [`MailboxCount`] |
 //! | 0x13 | mailbox | [`MoveRecord`] |
+//! | 0x14 | mailbox | [`accounts::AccountRecord`] |
+//! | 0x15 | hash of the name | [`accounts::DomainRecord`] |
+//! | 0x16 | hash of the source | [`accounts::ForwardRecord`] |
+//! | 0x17 | (one), and a slot | [`accounts::feed`] |
 //! | 0x1f | (one) | the content digest |
 //! | 0xc0, 0xc1 | request id; time and request id | remembered requests |
 
+pub mod accounts;
 mod alter;
 mod apply;
 pub mod command;

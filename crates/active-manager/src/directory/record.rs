@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{DatabaseId, MailboxId};
 
+use super::accounts::{ACCOUNTS, DOMAINS, FORWARDS};
 use crate::address::Address;
 
 pub(crate) const ADDRESSES: u8 = 0x10;
@@ -14,7 +15,7 @@ const COUNTS: u8 = 0x12;
 pub(crate) const MOVES: u8 = 0x13;
 
 /// The tables that a backup saves, in ascending order. The addresses and counts follow from them.
-pub const BACKED_UP: [u8; 2] = [MAILBOXES, MOVES];
+pub const BACKED_UP: [u8; 5] = [MAILBOXES, MOVES, ACCOUNTS, DOMAINS, FORWARDS];
 
 pub(crate) fn address_key(address: &Address) -> Vec<u8> {
     [&[ADDRESSES], address.as_str().as_bytes()].concat()

@@ -6,13 +6,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use thiserror::Error;
 
+use super::accounts::{ItemResults, Merged};
 use super::record::MoveRecord;
 
 /// The answer to a [`super::Command`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Response {
     /// What became of it.
-    #[prost(oneof = "Outcome", tags = "1, 2, 3, 4, 5, 15")]
+    #[prost(oneof = "Outcome", tags = "1, 2, 3, 4, 5, 6, 7, 15")]
     pub outcome: Option<Outcome>,
 }
 
@@ -34,6 +35,12 @@ pub enum Outcome {
     /// Where the mailboxes of a [`super::Place`] are listed now.
     #[prost(message, tag = "5")]
     Placed(Placed),
+    /// What became of each account, domain or forward.
+    #[prost(message, tag = "6")]
+    Items(ItemResults),
+    /// What was taken from an old copy.
+    #[prost(message, tag = "7")]
+    Merged(Merged),
     /// Nothing was changed.
     #[prost(message, tag = "15")]
     Rejected(Rejected),

@@ -116,7 +116,8 @@ impl<'a> Upload<'a> {
 
     fn prepare(&self, node: &Node, until: Option<Instant>, progress: &Progress) -> Attempt {
         let reason = self.question.reason.clone();
-        Attempt { service: service(node), until, reason, progress: Some(progress.clone()) }
+        let channel = node.channel.clone();
+        Attempt { service: service(node), channel, until, reason, progress: Some(progress.clone()) }
     }
 }
 

@@ -200,7 +200,8 @@ impl BackupService for BackupServer {
             let wanted = "some for a mailbox database, and none for the directory";
             return Err(Problem::from(BadMessage { field: "mailbox_ids", wanted }).into());
         }
-        if !page_token.is_empty() && mailbox::backup::mailbox_of(&page_token).is_none() {
+        let is_key = is_directory || mailbox::backup::mailbox_of(&page_token).is_some();
+        if !page_token.is_empty() && !is_key {
             return Err(invalid_page_token().into());
         }
         self.read(view, move |view| match is_directory {

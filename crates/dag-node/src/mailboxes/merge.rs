@@ -7,6 +7,8 @@
 //!  the result, in this node's answers ──► the control leader notes it
 //! ```
 //! A mailbox that was moving to another database is merged last, because its target has the newer rows.
+//! The directory is merged first, so that changed passwords apply soon, and again at the end if it has accounts of
+//! mailboxes that only the merge creates.
 //!
 //! Nothing is written down on the way: after a start it begins again, and what was merged is known to the database.
 
@@ -25,6 +27,7 @@ use mailbox::response::{History, Presence};
 use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
+use crate::mailboxes::accounts;
 use crate::mailboxes::anywhere::Anywhere;
 use crate::mailboxes::register::Place;
 use crate::node::Node;
@@ -83,6 +86,8 @@ struct Progress {
     done: BTreeSet<CopyFolder>,
     result: MergeResult,
     conflicts: BTreeMap<MailboxId, u64>,
+    /// Each counts as one more conflict of its mailbox.
+    account_conflicts: BTreeSet<MailboxId>,
     unreadable: BTreeMap<CopyFolder, String>,
 }
 
@@ -102,9 +107,11 @@ impl Progress {
         };
         let unreadable =
             |(copy, why): (&CopyFolder, _)| format!("database {}: {why}", copy.database);
+        let mut conflicts = self.conflicts.clone();
+        self.account_conflicts.iter().for_each(|id| *conflicts.entry(*id).or_default() += 1);
         MergeResult {
-            conflicts: self.conflicts.iter().take(MergeResult::LISTED).map(listed).collect(),
-            unlisted: self.conflicts.len().saturating_sub(MergeResult::LISTED) as u64,
+            conflicts: conflicts.iter().take(MergeResult::LISTED).map(listed).collect(),
+            unlisted: conflicts.len().saturating_sub(MergeResult::LISTED) as u64,
             unreadable: self.unreadable.iter().map(unreadable).collect(),
             ..self.result.clone()
         }
@@ -151,11 +158,23 @@ fn is_due(node: &Node, state: &ControlState) -> bool {
 async fn merge_all(node: &Arc<Node>, state: &ControlState, progress: &mut Progress) -> bool {
     let Ok(mut copies) = old_copies(node, state) else { return false };
     copies.retain(|copy| !progress.done.contains(copy));
+    copies.sort_by_key(|copy| copy.database != DatabaseId::DIRECTORY);
     let mut rounds: VecDeque<_> = copies.iter().map(|copy| (copy, Pass::Settled)).collect();
     while let Some((copy, pass)) = rounds.pop_front() {
         let db = copy.database;
         if state.database(db).is_some_and(|record| record.reforming != 0) {
             continue;
+        }
+        if pass == Pass::Unlisted {
+            let is_open = |it: &CopyFolder| {
+                it.database != DatabaseId::DIRECTORY && !progress.done.contains(it)
+            };
+            if copies.iter().any(is_open) {
+                if rounds.iter().any(|(it, _)| is_open(it)) {
+                    rounds.push_back((copy, pass));
+                }
+                continue;
+            }
         }
         let merged = merge_copy(node, state, (copy, pass), progress).await;
         if let Err(error) = node.store.disk.remove_dir_all(&copy.within.join(FOLDER)) {
@@ -203,6 +222,8 @@ enum Pass {
     Settled,
     /// Those that were sealed for a move. They cannot be skipped, because the move may not have finished.
     Sealed,
+    /// In the directory: the accounts of mailboxes that it did not list in the first pass.
+    Unlisted,
 }
 
 /// Gives the pass that the copy still needs.
@@ -218,6 +239,9 @@ async fn merge_copy(
         false => MergeError::Unreadable(fault.to_string()),
     })?;
     let anywhere = Anywhere::new(node.clone());
+    if copy.database == DatabaseId::DIRECTORY {
+        return merge_directory(&anywhere, state, (View(&*rows), pass), progress).await;
+    }
     let old = OldCopy { view: View(&*rows), database: copy.database, node, state, anywhere };
     let mailboxes = old.compare().await?;
     let parted_ms = old.parted_ms(&mailboxes);
@@ -249,6 +273,28 @@ async fn merge_copy(
         }
         result => result.map(|()| next),
     }
+}
+
+async fn merge_directory(
+    anywhere: &Anywhere,
+    state: &ControlState,
+    (old, pass): (View<'_>, Pass),
+    progress: &mut Progress,
+) -> Result<Option<Pass>, MergeError> {
+    let losses = state.open_losses(DatabaseId::DIRECTORY);
+    let parted_ms = losses.iter().map(|loss| loss.after_ms).min().filter(|ms| *ms > 0);
+    let merged = accounts::merge(anywhere, old, parted_ms.unwrap_or(u64::MAX)).await?;
+    let merged = merged.map_err(|fault| MergeError::Unreadable(fault.to_string()))?;
+    for mailbox in merged.conflicts.iter().filter_map(|id| MailboxId::from_slice(id)) {
+        progress.account_conflicts.insert(mailbox);
+    }
+    tracing::info!(
+        taken = merged.taken,
+        superseded = merged.conflicts.len(),
+        without_mailbox = merged.unlisted.len(),
+        "merged the accounts, domains and forwards of an old copy"
+    );
+    Ok((pass == Pass::Settled && !merged.unlisted.is_empty()).then_some(Pass::Unlisted))
 }
 
 /// A mailbox in the old copy, and in the database that serves.

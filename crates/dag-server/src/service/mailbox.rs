@@ -3,6 +3,7 @@
 //! A write: admission, deadline, one command, `Node::propose`, its answer. A read: admission, a
 //! read barrier, a snapshot, and the snapshot is read on a thread that may wait for the disk.
 
+mod accounts;
 mod append_parts;
 mod audit;
 mod changes;

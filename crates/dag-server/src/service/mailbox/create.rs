@@ -127,7 +127,7 @@ impl MailboxServer {
     }
 
     /// The settings of a mailbox whose creator names none.
-    fn default_settings(&self) -> Option<api::MailboxSettings> {
+    pub(super) fn default_settings(&self) -> Option<api::MailboxSettings> {
         let retention_ms = self.node.control()?.settings.retention_ms;
         (retention_ms > 0).then(|| api::MailboxSettings { retention_ms, ..Default::default() })
     }

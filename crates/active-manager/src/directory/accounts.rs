@@ -1,0 +1,44 @@
+//! Accounts, hosted domains and forwards. All of this needs DAG version 3.
+//!
+//! An order is a batch of items, each of which describes a desired state and succeeds or fails on its own. An item
+//! that is already in that state writes nothing, so every order can be repeated.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | `record` | the rows |
+//! | `order` | the orders and their results |
+//! | `change` | creates, changes and removes accounts |
+//! | `reservation` | finds or reserves the mailbox of an account |
+//! | `names` | changes domains and forwards |
+//! | [`routing`] | follows forwards, to resolve an address or to find a loop |
+//! | [`feed`] | tells gateways which accounts have changed |
+//! | [`merge`] | takes over the later changes of a site that was lost |
+
+mod change;
+pub mod feed;
+pub mod merge;
+mod names;
+mod order;
+mod record;
+mod reservation;
+pub mod routing;
+
+pub use change::expired;
+pub(super) use change::{forget, retire, set_accounts};
+pub(super) use names::{set_domains, set_forwards};
+pub use order::{
+    APP_PASSWORDS_MAX, AccountChange, DomainChange, Effect, Expectation, ForwardChange, ItemResult,
+    ItemResults, MergeAccounts, Merged, NewAppPassword, Refusal, SetAccounts, SetDomains,
+    SetForwards, TextList,
+};
+pub use record::{
+    ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
+    Target, account, forward, is_hosted, page,
+};
+
+#[cfg(test)]
+mod merge_test;
+#[cfg(test)]
+pub(crate) mod scene;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,208 @@
+//! Takes over the later changes from the directory of a site that was lost.
+//!
+//! Every field of an account, every app password, domain and forward keeps the value with the greater [`Stamp`].
+//! Merging is idempotent and commutative, so each node sends all rows of its old copy, in any order and as often as
+//! it is restarted. Where a rule has to choose, it denies access:
+//!
+//! - A removed account stays removed unless it was created again later.
+//! - An account whose mailbox is not listed is skipped, so that nothing returns after a purge.
+//! - An account whose mailbox only the lost site has deleted is disabled, because the mailbox stays live.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use dag_types::{MailboxId, StateView};
+
+use super::feed;
+use super::order::{APP_PASSWORDS_MAX, MergeAccounts, Merged};
+use super::record::{
+    ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
+    key, page, row,
+};
+use crate::change::{Change, Fault};
+use crate::directory::apply::Verdict;
+use crate::directory::query;
+use crate::directory::response::Outcome;
+
+const ROWS_PER_ORDER: usize = 500;
+
+/// Reads an old copy, one order at a time.
+#[derive(Debug, Clone)]
+pub struct Reader {
+    /// The tables that are left. The last one is being read.
+    tables: Vec<u8>,
+    after: Bytes,
+}
+
+impl Default for Reader {
+    fn default() -> Self {
+        Self { tables: [ACCOUNTS, FORWARDS, DOMAINS].into(), after: Bytes::new() }
+    }
+}
+
+impl Reader {
+    /// The next order, which is never empty.
+    pub fn next_order<V: StateView>(
+        &mut self,
+        old: &V,
+    ) -> Result<Option<MergeAccounts>, Fault<V::Error>> {
+        while let Some(&table) = self.tables.last() {
+            let mut order = MergeAccounts::default();
+            let next;
+            match table {
+                ACCOUNTS => (order.accounts, next) = page(old, table, &self.after, ROWS_PER_ORDER)?,
+                DOMAINS => (order.domains, next) = page(old, table, &self.after, ROWS_PER_ORDER)?,
+                _ => (order.forwards, next) = page(old, table, &self.after, ROWS_PER_ORDER)?,
+            }
+            if next.is_none() {
+                self.tables.pop();
+            }
+            self.after = next.unwrap_or_default();
+            if order != MergeAccounts::default() {
+                return Ok(Some(order));
+            }
+        }
+        Ok(None)
+    }
+}
+
+pub(in crate::directory) fn merge<V: StateView>(
+    change: &mut Change<'_, V>,
+    order: &MergeAccounts,
+) -> Verdict<V::Error> {
+    let mut merged = Merged::default();
+    for old in &order.domains {
+        let at = |record: &DomainRecord| record.at;
+        merged.taken += u64::from(take_later(change, (DOMAINS, &old.id), old, at)?);
+    }
+    for old in &order.forwards {
+        let at = |record: &ForwardRecord| record.at;
+        merged.taken += u64::from(take_later(change, (FORWARDS, &old.id), old, at)?);
+    }
+    for old in &order.accounts {
+        merge_account(change, old, order.parted_ms, &mut merged)?;
+    }
+    Ok(Ok(Outcome::Merged(merged)))
+}
+
+/// Returns whether the old row was taken.
+fn take_later<V: StateView, M: prost::Message + Default>(
+    change: &mut Change<'_, V>,
+    (table, id): (u8, &[u8]),
+    old: &M,
+    at: impl Fn(&M) -> Stamp,
+) -> Result<bool, Fault<V::Error>> {
+    let rank = |record: &M| (at(record), record.encode_to_vec());
+    let current: Option<M> = row(&*change, table, id)?;
+    let is_later = current.is_none_or(|current| rank(old) > rank(&current));
+    if is_later {
+        change.put(key(table, id), old);
+    }
+    Ok(is_later)
+}
+
+fn merge_account<V: StateView>(
+    change: &mut Change<'_, V>,
+    old: &AccountRecord,
+    parted_ms: u64,
+    merged: &mut Merged,
+) -> Result<(), Fault<V::Error>> {
+    let Some(id) = MailboxId::from_slice(&old.mailbox) else { return Ok(()) };
+    let Some(mailbox) = query::by_id(&*change, id)?.filter(|mailbox| mailbox.confirmed) else {
+        merged.unlisted.extend(old.is_present().then(|| old.mailbox.clone()));
+        return Ok(());
+    };
+    let current: Option<AccountRecord> = row(&*change, ACCOUNTS, &old.mailbox)?;
+    let mut new = current.as_ref().map_or_else(|| old.clone(), |current| join(current, old));
+    if has_given_way(old, &new, parted_ms) {
+        merged.conflicts.push(old.mailbox.clone());
+    }
+    let is_deleted_there = !new.deletions.is_multiple_of(2)
+        && new.deletions > current.as_ref().map_or(0, |current| current.deletions);
+    if is_deleted_there && mailbox.is_live() {
+        new.disabled = true;
+        new.disabled_at = Stamp::default().after(new.disabled_at);
+    }
+    if current.as_ref() != Some(&new) {
+        if new.is_present() {
+            let known = current.map_or(0, |current| current.version);
+            new.version = known.max(old.version).saturating_add(1);
+        }
+        feed::note(change, &old.mailbox)?;
+        change.put(key(ACCOUNTS, &old.mailbox), &new);
+        merged.taken += 1;
+    }
+    Ok(())
+}
+
+/// The later value of each field. If both are present, the result has the version of `current`.
+fn join(current: &AccountRecord, old: &AccountRecord) -> AccountRecord {
+    if !current.is_present() || !old.is_present() {
+        let rank = |record: &AccountRecord| (record.existence_at, !record.is_present());
+        return if rank(old) > rank(current) { old.clone() } else { current.clone() };
+    }
+    let mut new = current.clone();
+    new.existence_at = current.existence_at.max(old.existence_at);
+    take((&mut new.password_at, &mut new.password_hash), (old.password_at, &old.password_hash));
+    take((&mut new.source_at, &mut new.source_hash), (old.source_at, &old.source_hash));
+    take((&mut new.disabled_at, &mut new.disabled), (old.disabled_at, &old.disabled));
+    take((&mut new.services_at, &mut new.services), (old.services_at, &old.services));
+    take((&mut new.networks_at, &mut new.networks), (old.networks_at, &old.networks));
+    new.deletions = current.deletions.max(old.deletions);
+    new.apps_forgotten_at = current.apps_forgotten_at.max(old.apps_forgotten_at);
+    new.app_entries = join_app_entries(current, old);
+    new.tidy_app_entries();
+    new
+}
+
+fn take<T: Clone + Ord>((at, value): (&mut Stamp, &mut T), old: (Stamp, &T)) {
+    if old > (*at, &*value) {
+        *at = old.0;
+        value.clone_from(old.1);
+    }
+}
+
+fn join_app_entries(current: &AccountRecord, old: &AccountRecord) -> Vec<AppPassword> {
+    let mut entries = Vec::new();
+    for (own, other) in [(current, old), (old, current)] {
+        let is_known_there = |entry: &&AppPassword| {
+            entry.at >= other.apps_forgotten_at
+                || other.app_entries.iter().any(|known| known.name == entry.name)
+        };
+        entries.extend(own.app_entries.iter().filter(is_known_there).cloned());
+    }
+    // The latest first, and a marker before a password with the same stamp.
+    entries.sort_by(|left, right| {
+        (right.at, &left.hash, &left.name).cmp(&(left.at, &right.hash, &right.name))
+    });
+    let mut kept: Vec<AppPassword> = Vec::new();
+    for mut entry in entries {
+        if kept.iter().all(|known| known.name != entry.name) {
+            if kept.iter().filter(|known| known.is_present()).count() >= APP_PASSWORDS_MAX {
+                entry.hash.clear();
+            }
+            kept.push(entry);
+        }
+    }
+    kept
+}
+
+/// Whether `old` has a change from after the sites parted that `new` does not have.
+fn has_given_way(old: &AccountRecord, new: &AccountRecord, parted_ms: u64) -> bool {
+    let is_recent = |at: Stamp| at.ms >= parted_ms;
+    if !old.is_present() || !new.is_present() {
+        return old.is_present() != new.is_present() && is_recent(old.changed_at());
+    }
+    let is_replaced = |entry: &AppPassword| {
+        let now = new.app_entries.iter().find(|known| known.name == entry.name);
+        now.map_or("", |known| known.hash.as_str()) != entry.hash
+    };
+    let fields = [
+        (old.password_at, old.password_hash != new.password_hash),
+        (old.disabled_at, old.disabled != new.disabled),
+        (old.services_at, old.services != new.services),
+        (old.networks_at, old.networks != new.networks),
+    ];
+    let apps = old.app_entries.iter().map(|entry| (entry.at, is_replaced(entry)));
+    fields.into_iter().chain(apps).any(|(at, differs)| differs && is_recent(at))
+}

@@ -1,0 +1,115 @@
+//! Changes hosted domains and forwards.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use dag_types::StateView;
+
+use super::order::{
+    Effect, Expectation, ForwardChange, ItemResult, ItemResults, Refusal, SetDomains, SetForwards,
+};
+use super::record::{
+    DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp, is_hosted, key, name_id, row,
+};
+use super::routing;
+use crate::change::{Change, Fault};
+use crate::directory::apply::Verdict;
+use crate::directory::response::Outcome;
+
+/// After one order has looked at this many addresses in search of loops, it postpones its other items. Logins wait
+/// while an order is applied.
+const ADDRESSES_PER_ORDER: usize = 20_000;
+
+pub(in crate::directory) fn set_domains<V: StateView>(
+    change: &mut Change<'_, V>,
+    order: &SetDomains,
+) -> Verdict<V::Error> {
+    let mut results = ItemResults::default();
+    for item in &order.changes {
+        results.items.push(if item.name.is_empty() {
+            Refusal::Invalid.into()
+        } else {
+            set_domain(change, &item.name, !item.remove, order.stamp)?.into()
+        });
+    }
+    Ok(Ok(Outcome::Items(results)))
+}
+
+pub(super) fn set_domain<V: StateView>(
+    change: &mut Change<'_, V>,
+    name: &str,
+    is_wanted: bool,
+    stamp: Stamp,
+) -> Result<Effect, Fault<V::Error>> {
+    let id = name_id(name);
+    let old: DomainRecord = row(&*change, DOMAINS, &id)?.unwrap_or_default();
+    if old.is_present() == is_wanted {
+        return Ok(Effect::Unchanged);
+    }
+    let name = if is_wanted { name.into() } else { String::new() };
+    change.put(key(DOMAINS, &id), &DomainRecord { id, name, at: stamp.after(old.at) });
+    Ok(if is_wanted { Effect::Created } else { Effect::Removed })
+}
+
+pub(in crate::directory) fn set_forwards<V: StateView>(
+    change: &mut Change<'_, V>,
+    order: &SetForwards,
+) -> Verdict<V::Error> {
+    let mut results = ItemResults::default();
+    let mut visited = 0;
+    for item in &order.changes {
+        let result = set_forward(change, order, item, &mut visited, &mut results.added_domains)?;
+        results.items.push(result);
+    }
+    Ok(Ok(Outcome::Items(results)))
+}
+
+fn set_forward<V: StateView>(
+    change: &mut Change<'_, V>,
+    order: &SetForwards,
+    item: &ForwardChange,
+    visited: &mut usize,
+    added_domains: &mut Vec<String>,
+) -> Result<ItemResult, Fault<V::Error>> {
+    let Some((_, domain)) = item.source.rsplit_once('@').filter(|(_, domain)| !domain.is_empty())
+    else {
+        return Ok(Refusal::Invalid.into());
+    };
+    let id = name_id(&item.source);
+    let stored: Option<ForwardRecord> = row(&*change, FORWARDS, &id)?;
+    let was_known = stored.is_some();
+    let old = stored.unwrap_or_default();
+    let is_retry = was_known && item.targets.is_empty();
+    if item.expect() == Expectation::Existing && !old.is_present() && !is_retry {
+        return Ok(Refusal::NotFound.into());
+    }
+    if old.targets == item.targets {
+        return Ok(Effect::Unchanged.into());
+    }
+    if item.expect() == Expectation::New && old.is_present() {
+        return Ok(Refusal::Exists.into());
+    }
+    let mut new = ForwardRecord { id, at: order.stamp.after(old.at), ..ForwardRecord::default() };
+    if item.targets.is_empty() {
+        change.put(key(FORWARDS, &new.id), &new);
+        return Ok(Effect::Removed.into());
+    }
+    new.source.clone_from(&item.source);
+    new.targets.clone_from(&item.targets);
+    let lacks_domain = !is_hosted(&*change, domain)?;
+    if lacks_domain && !order.add_domains {
+        return Ok(Refusal::DomainNotHosted.into());
+    }
+    if *visited >= ADDRESSES_PER_ORDER {
+        return Ok(Refusal::Postponed.into());
+    }
+    if let Some(refused) = routing::check(&*change, &new, visited)? {
+        return Ok(refused);
+    }
+    if lacks_domain {
+        set_domain(change, domain, true, order.stamp)?;
+        added_domains.push(domain.into());
+    }
+    change.put(key(FORWARDS, &new.id), &new);
+    Ok(if old.is_present() { Effect::Changed } else { Effect::Created }.into())
+}

@@ -1,0 +1,279 @@
+//! The rows of accounts, domains and forwards.
+//!
+//! A removal leaves a marker with its stamp, so that a merge cannot bring the old value back. Domains and forwards are
+//! stored under a hash of their name, which lets a marker stay without the name.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use dag_types::StateView;
+
+use crate::change::{Fault, decode, read};
+
+/// The table of [`AccountRecord`], by mailbox id.
+pub const ACCOUNTS: u8 = 0x14;
+/// The table of [`DomainRecord`], by the hash of the name.
+pub const DOMAINS: u8 = 0x15;
+/// The table of [`ForwardRecord`], by the hash of the source.
+pub const FORWARDS: u8 = 0x16;
+
+/// When a value was set. A merge keeps the value with the greater stamp.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Stamp {
+    /// The epoch of the last site activation before which the other site had provably stopped. A change in a later
+    /// era is later, whatever the clocks said.
+    #[prost(uint64, tag = "1")]
+    pub era: u64,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub ms: u64,
+}
+
+impl Stamp {
+    /// The stamp of a value that replaces one stamped `previous`. It is greater even if the clock went back.
+    pub(super) fn after(self, previous: Self) -> Self {
+        self.max(Self { ms: previous.ms.saturating_add(1), ..previous })
+    }
+}
+
+/// The account of a mailbox, or the marker of a removed one. Each field has its own stamp, so that a later change of
+/// one does not undo the change of another.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct AccountRecord {
+    /// Sixteen bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub mailbox: Bytes,
+    /// Grows with each change. It is 0 in a marker, which has only `mailbox` and `existence_at`.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// When the account was created or removed.
+    #[prost(message, required, tag = "3")]
+    pub existence_at: Stamp,
+    /// Empty if there is no password.
+    #[prost(string, tag = "4")]
+    pub password_hash: String,
+    /// When `password_hash` was set.
+    #[prost(message, required, tag = "5")]
+    pub password_at: Stamp,
+    /// The hash that a synchronisation last found in its source.
+    #[prost(string, tag = "6")]
+    pub source_hash: String,
+    /// When `source_hash` was set.
+    #[prost(message, required, tag = "7")]
+    pub source_at: Stamp,
+    /// Nobody can log in.
+    #[prost(bool, tag = "8")]
+    pub disabled: bool,
+    /// When `disabled` was set.
+    #[prost(message, required, tag = "9")]
+    pub disabled_at: Stamp,
+    /// Empty allows all.
+    #[prost(string, repeated, tag = "10")]
+    pub services: Vec<String>,
+    /// When `services` was set.
+    #[prost(message, required, tag = "11")]
+    pub services_at: Stamp,
+    /// Empty allows all.
+    #[prost(string, repeated, tag = "12")]
+    pub networks: Vec<String>,
+    /// When `networks` was set.
+    #[prost(message, required, tag = "13")]
+    pub networks_at: Stamp,
+    /// In the order of their names, with the markers of the last removed ones. See [`Self::app_passwords`].
+    #[prost(message, repeated, tag = "14")]
+    pub app_entries: Vec<AppPassword>,
+    /// An app password that is older than this and has no entry counts as removed.
+    #[prost(message, required, tag = "15")]
+    pub apps_forgotten_at: Stamp,
+    /// Counts how often the mailbox was deleted or undeleted, so it is odd after a deletion.
+    #[prost(uint64, tag = "16")]
+    pub deletions: u64,
+}
+
+impl AccountRecord {
+    /// How many markers of removed app passwords an account keeps.
+    const APP_MARKERS_MAX: usize = 32;
+
+    /// Whether this is an account, and not a marker.
+    pub fn is_present(&self) -> bool {
+        self.version != 0
+    }
+
+    /// The app passwords that are valid.
+    pub fn app_passwords(&self) -> impl Iterator<Item = &AppPassword> {
+        self.app_entries.iter().filter(|entry| entry.is_present())
+    }
+
+    /// The stamp of the last change.
+    pub fn changed_at(&self) -> Stamp {
+        let fields = [
+            self.password_at,
+            self.source_at,
+            self.disabled_at,
+            self.services_at,
+            self.networks_at,
+        ];
+        let apps = self.app_entries.iter().map(|entry| entry.at);
+        fields.into_iter().chain(apps).fold(self.existence_at, Stamp::max)
+    }
+
+    /// Orders the app passwords, and replaces the oldest markers with `apps_forgotten_at`.
+    pub(super) fn tidy_app_entries(&mut self) {
+        self.app_entries.sort_by(|left, right| left.name.cmp(&right.name));
+        let markers = self.app_entries.iter().filter(|entry| !entry.is_present());
+        let mut stamps: Vec<Stamp> = markers.map(|entry| entry.at).collect();
+        stamps.sort_unstable();
+        if let Some(&last_dropped) = stamps.iter().rev().nth(Self::APP_MARKERS_MAX) {
+            self.apps_forgotten_at = self.apps_forgotten_at.max(last_dropped);
+            self.app_entries.retain(|entry| entry.is_present() || entry.at > last_dropped);
+        }
+    }
+}
+
+/// An app password, or the marker of a removed one.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AppPassword {
+    /// Unique within the account.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Empty in a marker.
+    #[prost(string, tag = "2")]
+    pub hash: String,
+    /// When it was added or removed.
+    #[prost(message, required, tag = "3")]
+    pub at: Stamp,
+}
+
+impl AppPassword {
+    pub(super) fn is_present(&self) -> bool {
+        !self.hash.is_empty()
+    }
+}
+
+/// A hosted domain, or the marker of a removed one.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct DomainRecord {
+    /// The hash of the name.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: Bytes,
+    /// In lower case and in Unicode form. Empty in a marker.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// When it was added or removed.
+    #[prost(message, required, tag = "3")]
+    pub at: Stamp,
+}
+
+impl DomainRecord {
+    /// Whether this is a domain, and not a marker.
+    pub fn is_present(&self) -> bool {
+        !self.name.is_empty()
+    }
+}
+
+/// A forward, or the marker of a removed one.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ForwardRecord {
+    /// The hash of the source.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: Bytes,
+    /// An address or `@domain`, folded like [`Target::folded`]. Empty in a marker.
+    #[prost(string, tag = "2")]
+    pub source: String,
+    /// Empty in a marker.
+    #[prost(message, repeated, tag = "3")]
+    pub targets: Vec<Target>,
+    /// When it was set or removed.
+    #[prost(message, required, tag = "4")]
+    pub at: Stamp,
+}
+
+impl ForwardRecord {
+    /// Whether this is a forward, and not a marker.
+    pub fn is_present(&self) -> bool {
+        !self.targets.is_empty()
+    }
+}
+
+/// An address that mail is sent to.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Target {
+    /// As it was written, because another server may distinguish what this one folds.
+    #[prost(string, tag = "1")]
+    pub address: String,
+    /// In lower case and in Unicode form. The proposer folds it, because Unicode's tables change between releases.
+    #[prost(string, tag = "2")]
+    pub folded: String,
+}
+
+pub(super) fn key(table: u8, id: &[u8]) -> Vec<u8> {
+    [&[table], id].concat()
+}
+
+pub(super) fn name_id(name: &str) -> Bytes {
+    Bytes::copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..16])
+}
+
+/// A row, which may be a marker.
+pub(super) fn row<V: StateView, M: prost::Message + Default>(
+    view: &V,
+    table: u8,
+    id: &[u8],
+) -> Result<Option<M>, Fault<V::Error>> {
+    read(view, &key(table, id), WHAT)
+}
+
+const WHAT: &str = "an account, domain or forward";
+
+/// The account of a mailbox.
+pub fn account<V: StateView>(
+    view: &V,
+    mailbox: &[u8],
+) -> Result<Option<AccountRecord>, Fault<V::Error>> {
+    Ok(row(view, ACCOUNTS, mailbox)?.filter(AccountRecord::is_present))
+}
+
+/// Whether a folded domain is hosted.
+pub fn is_hosted<V: StateView>(view: &V, domain: &str) -> Result<bool, Fault<V::Error>> {
+    Ok(row(view, DOMAINS, &name_id(domain))?.filter(DomainRecord::is_present).is_some())
+}
+
+/// The forward of a folded address or of `@domain`.
+pub fn forward<V: StateView>(
+    view: &V,
+    source: &str,
+) -> Result<Option<ForwardRecord>, Fault<V::Error>> {
+    Ok(row(view, FORWARDS, &name_id(source))?.filter(ForwardRecord::is_present))
+}
+
+/// The rows of a table after the id `after`, markers included, and the id after which the next page starts. A page ends
+/// after `limit` rows or one MiB.
+pub fn page<V: StateView, M: prost::Message + Default>(
+    view: &V,
+    table: u8,
+    after: &[u8],
+    limit: usize,
+) -> Result<(Vec<M>, Option<Bytes>), Fault<V::Error>> {
+    const PAGE_BYTES: usize = 1 << 20;
+    const ROWS_PER_SCAN: usize = 128;
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    let mut last = Bytes::from(key(table, after));
+    loop {
+        let from = [&last[..], &[0]].concat();
+        let rows = view.scan(&from, &[table + 1], ROWS_PER_SCAN).map_err(Fault::Store)?;
+        let is_last_scan = rows.len() < ROWS_PER_SCAN;
+        for (key, value) in rows {
+            if records.len() >= limit.max(1) || bytes >= PAGE_BYTES {
+                return Ok((records, Some(last.slice(1..))));
+            }
+            bytes += value.len();
+            records.push(decode(WHAT, value)?);
+            last = key;
+        }
+        if is_last_scan {
+            return Ok((records, None));
+        }
+    }
+}

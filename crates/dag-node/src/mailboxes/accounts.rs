@@ -1,0 +1,88 @@
+//! A node's own work on accounts: it stamps their changes, merges an old copy's, and erases those of expired mailboxes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use active_manager::directory::accounts::merge::Reader;
+use active_manager::directory::accounts::{MergeAccounts, Merged, SetAccounts, Stamp, expired};
+use active_manager::directory::{Order, Outcome};
+use dag_api::{Problem, Reason};
+use dag_types::{DagVersion, DatabaseId};
+use storage::state::StateError;
+use tokio::time::Instant;
+
+use crate::mailboxes::anywhere::Anywhere;
+use crate::node::Node;
+use crate::store::machine::View;
+
+/// How long one order may take.
+const STEP: Duration = Duration::from_secs(10);
+/// The longest time between two searches for the accounts of expired mailboxes.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
+const PAGE: usize = 1_000;
+
+type Fault = active_manager::Fault<StateError>;
+
+impl Node {
+    /// The stamp of a change to an account, a domain or a forward.
+    pub fn account_stamp(&self) -> Stamp {
+        Stamp { era: self.control().map_or(0, |state| state.era()), ms: self.wall().0 }
+    }
+}
+
+/// Sends all accounts, domains and forwards of an old copy to the serving directory. The outer error may pass; the
+/// inner one says that the old copy cannot be read.
+pub(crate) async fn merge(
+    anywhere: &Anywhere,
+    old: View<'_>,
+    parted_ms: u64,
+) -> Result<Result<Merged, Fault>, Problem> {
+    let mut total = Merged::default();
+    let mut reader = Reader::default();
+    loop {
+        let order = match reader.next_order(&old) {
+            Ok(Some(order)) => Order::MergeAccounts(MergeAccounts { parted_ms, ..order }),
+            Ok(None) => return Ok(Ok(total)),
+            Err(fault) => return Ok(Err(fault)),
+        };
+        let Outcome::Merged(merged) = anywhere.directory(order, Instant::now() + STEP).await?
+        else {
+            return Err(Problem::new(Reason::Internal, "the merge of accounts has no result"));
+        };
+        total.taken += merged.taken;
+        total.conflicts.extend(merged.conflicts);
+        total.unlisted.extend(merged.unlisted);
+    }
+}
+
+/// Removes the accounts of deleted mailboxes that can no longer be undeleted, while the directory is active here.
+pub async fn run(node: Arc<Node>) {
+    let anywhere = Anywhere::new(node.clone());
+    let interval = (node.settings.erasure.deadline.0 / 4).min(EXPIRY_INTERVAL);
+    while node.pause(interval).await {
+        let is_due = node.control().is_some_and(|state| {
+            state.dag.version() >= DagVersion::ACCOUNTS && !state.awaits_merge()
+        });
+        let group = node.group(DatabaseId::DIRECTORY).ok();
+        let Some(group) = group.filter(|group| is_due && group.serving().is_ok()) else { continue };
+        let view = group.view();
+        let horizon_ms = node.expiry_horizon().0;
+        let Some(found) = node.blocking(move || expired(&View(&*view), horizon_ms)).await else {
+            return;
+        };
+        let Ok(changes) = found else {
+            tracing::warn!("cannot read the accounts to find those of expired mailboxes");
+            continue;
+        };
+        for chunk in changes.chunks(PAGE) {
+            let changes = chunk.to_vec();
+            let order = SetAccounts { stamp: node.account_stamp(), changes, ..Default::default() };
+            let by = Instant::now() + STEP;
+            if let Err(problem) = anywhere.directory(Order::SetAccounts(order), by).await {
+                let why = problem.reason.as_str();
+                tracing::warn!(why, "the accounts of expired mailboxes have not been removed yet");
+                break;
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! `holdfast.mailbox.v1.AccountService`: accounts, domains and forwards in the directory.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | `input` | checks and folds the items of a request |
+//! | `batch` | evaluates a batch, and proposes the items that change something |
+//! | `change` | the changes, and the creation of an account's mailbox |
+//! | `read` | lists, logins and lookups |
+//!
+//! The witness holds the audit log, so its rows have mailbox ids, field names and counts, and nothing else. Nothing
+//! here writes an address, a domain or a hash to the node's log.
+
+mod batch;
+mod change;
+mod input;
+mod read;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dag_api::Problem;
+use dag_api::mailbox::v1 as api;
+use dag_api::mailbox::v1::account_service_server::{AccountService, AccountServiceServer};
+use dag_node::access::Caller;
+use dag_node::mailboxes::anywhere::Anywhere;
+use dag_node::node::Node;
+use dag_node::request::deadline;
+use dag_node::store::machine::View;
+use dag_types::{DatabaseId, Role};
+use storage::state::StateError;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+
+use super::locate::directory_fault;
+use super::{MailboxServer, Seen, respond};
+
+const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
+/// The longest time for a call that has several steps. Each step is still limited like a whole ordinary call.
+const STEPS: Duration = Duration::from_secs(9);
+
+type Fault = active_manager::Fault<StateError>;
+
+impl MailboxServer {
+    /// The service for accounts, to add to a server.
+    pub fn account_service(node: Arc<Node>) -> AccountServiceServer<Self> {
+        let anywhere = Anywhere::new(node.clone());
+        AccountServiceServer::new(Self { node, anywhere })
+            .max_decoding_message_size(dag_api::limits::WIRE_BYTES_MAX)
+    }
+
+    /// The deadline of one step of a call that ends at `end`.
+    fn step_deadline(&self, end: Instant) -> Instant {
+        end.min(Instant::now() + self.node.settings.attempt)
+    }
+
+    /// Reads the directory linearizably, so only its mounted active copy responds.
+    async fn read_directory<T: Send + 'static>(
+        &self,
+        end: Instant,
+        read: impl FnOnce(&View<'_>) -> Result<T, Fault> + Send + 'static,
+    ) -> Result<Seen<T>, Problem> {
+        self.read(DIRECTORY, None, self.step_deadline(end), move |view| match read(&view) {
+            Err(Fault::Store(error)) => Err(error.into()),
+            found => Ok(found.map_err(|fault| directory_fault(&fault))),
+        })
+        .await
+    }
+}
+
+/// The request's message, its caller, and the end of the call.
+fn parts<T>(request: Request<T>) -> (T, Caller, Instant) {
+    let caller = Caller::of(&request);
+    let end = deadline::of_call(request.metadata(), STEPS);
+    (request.into_inner(), caller, end)
+}
+
+#[tonic::async_trait]
+impl AccountService for MailboxServer {
+    async fn set_accounts(
+        &self,
+        request: Request<api::SetAccountsRequest>,
+    ) -> Result<Response<api::SetAccountsResponse>, Status> {
+        let (request, caller, end) = parts(request);
+        respond(self.change_accounts(request, &caller, end).await)
+    }
+
+    async fn list_accounts(
+        &self,
+        request: Request<api::ListAccountsRequest>,
+    ) -> Result<Response<api::ListAccountsResponse>, Status> {
+        let (request, caller, end) = parts(request);
+        let page = self.account_page(request, read::Hashes::None, end).await?;
+        if caller.role == Some(Role::Support) {
+            self.node.audit_look(&caller, "view accounts", &[looked_at(&page)]).await?;
+        }
+        Ok(Response::new(page))
+    }
+
+    async fn export_accounts(
+        &self,
+        request: Request<api::ListAccountsRequest>,
+    ) -> Result<Response<api::ListAccountsResponse>, Status> {
+        let (request, caller, end) = parts(request);
+        let page = self.account_page(request, read::Hashes::All, end).await?;
+        self.node.audit_look(&caller, "export accounts", &[looked_at(&page)]).await?;
+        Ok(Response::new(page))
+    }
+
+    async fn set_domains(
+        &self,
+        request: Request<api::SetDomainsRequest>,
+    ) -> Result<Response<api::SetDomainsResponse>, Status> {
+        let (request, caller, end) = parts(request);
+        respond(self.change_domains(request, &caller, end).await)
+    }
+
+    async fn list_hosted_domains(
+        &self,
+        request: Request<api::ListHostedDomainsRequest>,
+    ) -> Result<Response<api::ListHostedDomainsResponse>, Status> {
+        let (request, _, end) = parts(request);
+        respond(self.domain_page(request, end).await)
+    }
+
+    async fn set_forwards(
+        &self,
+        request: Request<api::SetForwardsRequest>,
+    ) -> Result<Response<api::SetForwardsResponse>, Status> {
+        let (request, caller, end) = parts(request);
+        respond(self.change_forwards(request, &caller, end).await)
+    }
+
+    async fn list_forwards(
+        &self,
+        request: Request<api::ListForwardsRequest>,
+    ) -> Result<Response<api::ListForwardsResponse>, Status> {
+        let (request, _, end) = parts(request);
+        respond(self.forward_page(request, end).await)
+    }
+
+    async fn get_logins(
+        &self,
+        request: Request<api::GetLoginsRequest>,
+    ) -> Result<Response<api::GetLoginsResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.logins(request.into_inner(), deadline).await)
+    }
+
+    async fn change_password(
+        &self,
+        request: Request<api::ChangePasswordRequest>,
+    ) -> Result<Response<api::ChangePasswordResponse>, Status> {
+        let (request, caller, end) = parts(request);
+        respond(self.change_own_password(request, &caller, end).await)
+    }
+
+    async fn watch_logins(
+        &self,
+        request: Request<api::WatchLoginsRequest>,
+    ) -> Result<Response<api::WatchLoginsResponse>, Status> {
+        let (request, _, end) = parts(request);
+        respond(self.changed_logins(&request.position, end).await)
+    }
+
+    async fn resolve_address(
+        &self,
+        request: Request<api::ResolveAddressRequest>,
+    ) -> Result<Response<api::ResolveAddressResponse>, Status> {
+        let deadline = self.deadline(&request);
+        respond(self.resolve(request.into_inner(), deadline).await)
+    }
+}
+
+/// What the audit log calls a page of accounts.
+fn looked_at(page: &api::ListAccountsResponse) -> String {
+    match &page.accounts[..] {
+        [only] => format!("mailbox {}", only.mailbox_id),
+        _ => "accounts".into(),
+    }
+}

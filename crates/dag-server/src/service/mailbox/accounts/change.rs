@@ -1,0 +1,422 @@
+//! Changes of accounts, domains and forwards, and the creation of an account's mailbox.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use active_manager::directory::accounts::{
+    self, ACCOUNTS, AccountChange, AccountRecord, DomainChange, Effect, Expectation, FORWARDS,
+    ForwardRecord, ItemResult, Refusal, SetAccounts, SetDomains, SetForwards, Stamp,
+};
+use active_manager::directory::{Order, placing};
+use bytes::Bytes;
+use dag_api::mailbox::v1 as api;
+use dag_api::{Problem, Reason};
+use dag_node::access::Caller;
+use dag_node::request::{deadline, status};
+use dag_node::store::machine::View;
+use dag_types::{DagVersion, DatabaseId, MailboxId, Role};
+use futures::{StreamExt as _, stream};
+use mailbox::Outcome;
+use mailbox::command::CreateMailbox;
+use tokio::time::Instant;
+
+use super::super::settings::core_settings;
+use super::super::{MailboxServer, Seen, probe, restoring, unexpected};
+use super::batch::{Batch, is_change};
+use super::input::{self, User};
+use super::{DIRECTORY, Fault};
+use crate::service::names;
+
+/// How many mailboxes are created at a time. Their databases commit them together.
+const CREATIONS_AT_A_TIME: usize = 200;
+const ROWS_PER_PAGE: usize = 1_000;
+
+impl MailboxServer {
+    pub(super) async fn change_accounts(
+        &self,
+        request: api::SetAccountsRequest,
+        caller: &Caller,
+        end: Instant,
+    ) -> Result<api::SetAccountsResponse, Problem> {
+        self.check_batch(request.changes.len())?;
+        let parse = |change: &api::AccountChange| -> Result<_, Problem> {
+            probe::check_not_reserved(&change.user)?;
+            Ok((User::parse(&change.user)?, input::account(change)?))
+        };
+        let items = request.changes.iter().map(parse).collect();
+        let order = self.accounts_order(request.add_domains);
+        let Seen { value: mut batch, mut token, .. } =
+            self.evaluate_accounts(items, order.clone(), end).await?;
+        self.explain_missing_databases(&mut batch, end).await;
+        if !request.dry_run && !batch.select(is_change).is_empty() {
+            let (object, change) = describe(&batch);
+            let begun = self.node.audit_change(caller, "set accounts", object, change).await;
+            let done = self.apply_accounts(&mut batch, &request.changes, order, end).await;
+            // A mailbox that could not be created leaves the row's counts in doubt.
+            let failure =
+                batch.slots.iter().find_map(|it| it.as_ref().err().filter(|it| it.is_retryable()));
+            let outcome = done.clone().and_then(|_| failure.cloned().map_or(Ok(()), Err));
+            begun.in_steps().end(&outcome, end).await;
+            token = done?.or(token);
+        }
+        let mut results = batch.api_results("account");
+        for (shown, slot) in results.iter_mut().zip(&batch.slots) {
+            shown.mailbox_created = slot.as_ref().is_ok_and(|(item, result)| {
+                is_reserved(result) || (item.is_mailbox_made && result.effect() == Effect::Created)
+            });
+        }
+        let added_domains = batch.added_domains.into_iter().collect();
+        Ok(api::SetAccountsResponse { results, added_domains, token })
+    }
+
+    pub(super) async fn change_own_password(
+        &self,
+        request: api::ChangePasswordRequest,
+        caller: &Caller,
+        end: Instant,
+    ) -> Result<api::ChangePasswordResponse, Problem> {
+        self.check_batch(1)?;
+        if request.old_password_hash.is_empty() || request.new_password_hash.is_empty() {
+            return Err(input::invalid("hash", "both the old and the new hash are needed"));
+        }
+        let user = User::Id(dag_api::convert::mailbox_id(&request.mailbox_id)?);
+        let item = AccountChange {
+            expect: Expectation::Existing.into(),
+            expected_password_hash: Some(input::hash(&request.old_password_hash)?),
+            password_hash: Some(input::hash(&request.new_password_hash)?),
+            ..AccountChange::default()
+        };
+        let order = self.accounts_order(false);
+        let Seen { value: mut batch, token, .. } =
+            self.evaluate_accounts(vec![Ok((user, item))], order.clone(), end).await?;
+        // Users must not be able to push what operators did out of the audit log.
+        let written = if caller.role == Some(Role::Operator) {
+            let (object, _) = describe(&batch);
+            self.apply_audited(&mut batch, order, (caller, "change password", &object), end).await?
+        } else {
+            self.propose_items(&mut batch, is_change, order, end).await?
+        };
+        let version = batch.results("account").remove(0)?.version;
+        Ok(api::ChangePasswordResponse { version, token: written.or(token) })
+    }
+
+    pub(super) async fn change_domains(
+        &self,
+        request: api::SetDomainsRequest,
+        caller: &Caller,
+        end: Instant,
+    ) -> Result<api::SetDomainsResponse, Problem> {
+        self.check_batch(request.changes.len())?;
+        let parse = |change: &api::DomainChange| -> Result<_, Problem> {
+            Ok(DomainChange { name: input::domain(&change.name)?, remove: change.remove })
+        };
+        let items: Vec<_> = request.changes.iter().map(parse).collect();
+        let stamp = self.node.account_stamp();
+        let order = move |changes| Order::SetDomains(SetDomains { stamp, changes });
+        let now_ms = self.node.directory_stamp().0;
+        let evaluate = move |view: &View<'_>| {
+            let removes = items.iter().flatten().any(|item| item.remove);
+            let uses = if removes { domain_uses(view, now_ms)? } else { BTreeMap::new() };
+            let checked = items.into_iter().map(|item| check_unused(item?, &uses)).collect();
+            Batch::evaluate(view, now_ms, checked, order)
+        };
+        let Seen { value: mut batch, mut token, .. } = self.read_directory(end, evaluate).await?;
+        if !request.dry_run {
+            let audit = (caller, "set domains", "domains");
+            token = self.apply_audited(&mut batch, order, audit, end).await?.or(token);
+        }
+        Ok(api::SetDomainsResponse { results: batch.api_results("domain"), token })
+    }
+
+    pub(super) async fn change_forwards(
+        &self,
+        request: api::SetForwardsRequest,
+        caller: &Caller,
+        end: Instant,
+    ) -> Result<api::SetForwardsResponse, Problem> {
+        self.check_batch(request.changes.len())?;
+        let api::SetForwardsRequest { changes, add_domains, dry_run } = request;
+        let stamp = self.node.account_stamp();
+        let order = move |changes| Order::SetForwards(SetForwards { stamp, changes, add_domains });
+        let now_ms = self.node.directory_stamp().0;
+        let evaluate = move |view: &View<'_>| {
+            Batch::evaluate(view, now_ms, changes.iter().map(input::forward).collect(), order)
+        };
+        let Seen { value: mut batch, mut token, .. } = self.read_directory(end, evaluate).await?;
+        if !dry_run {
+            let audit = (caller, "set forwards", "forwards");
+            token = self.apply_audited(&mut batch, order, audit, end).await?.or(token);
+        }
+        let results = batch.api_results("forward");
+        let added_domains = batch.added_domains.into_iter().collect();
+        Ok(api::SetForwardsResponse { results, added_domains, token })
+    }
+
+    fn check_batch(&self, items: usize) -> Result<(), Problem> {
+        self.node.check_dag_version(DagVersion::ACCOUNTS)?;
+        input::check_count(items)
+    }
+
+    /// Proposes the items that change something, with a row in the audit log.
+    async fn apply_audited<T: Clone>(
+        &self,
+        batch: &mut Batch<T>,
+        order: impl Fn(Vec<T>) -> Order,
+        (caller, action, object): (&Caller, &str, &str),
+        end: Instant,
+    ) -> Result<Option<api::CommitToken>, Problem> {
+        let summary = batch.summary();
+        if summary.is_empty() {
+            return Ok(None);
+        }
+        let begun = self.node.audit_change(caller, action, object.into(), summary).await;
+        batch.added_domains.clear();
+        let done = self.propose_items(batch, is_change, order, end).await;
+        begun.end(&done, end).await;
+        done
+    }
+
+    /// Makes the orders of one call. They reserve no mailbox while a restore may still bring its address.
+    fn accounts_order(
+        &self,
+        add_domains: bool,
+    ) -> impl Fn(Vec<AccountChange>) -> Order + Clone + Send + Sync + use<> {
+        let control = self.node.control().filter(|state| !state.dag.restoring);
+        let databases = control.iter().flat_map(|state| &state.databases);
+        let accepting = databases.filter(|record| record.accepts_mailboxes());
+        let candidates: Vec<u64> = accepting.map(|record| record.database).collect();
+        let mut preferred = candidates.clone();
+        preferred.retain(|database| !self.node.is_interrupted(DatabaseId(*database)));
+        if preferred.is_empty() {
+            preferred.clone_from(&candidates);
+        }
+        let stamp = self.node.account_stamp();
+        let losses = self.node.control().map(|state| state.open_losses(DIRECTORY));
+        let went_on = losses.iter().flatten().map(|loss| Stamp { ms: loss.until_ms, ..stamp });
+        let unmerged_before = went_on.max().unwrap_or_default();
+        let changes = Vec::new();
+        let empty =
+            SetAccounts { stamp, changes, add_domains, candidates, preferred, unmerged_before };
+        move |changes| Order::SetAccounts(SetAccounts { changes, ..empty.clone() })
+    }
+
+    async fn evaluate_accounts(
+        &self,
+        items: Vec<Result<(User, AccountChange), Problem>>,
+        order: impl Fn(Vec<AccountChange>) -> Order + Send + 'static,
+        end: Instant,
+    ) -> Result<Seen<Batch<AccountChange>>, Problem> {
+        let now_ms = self.node.directory_stamp().0;
+        self.read_directory(end, move |view| {
+            let mut named = BTreeSet::new();
+            let mut located = Vec::new();
+            for item in items {
+                located.push(match item {
+                    Ok((user, item)) => locate(view, &user, item, &mut named)?,
+                    Err(problem) => Err(problem),
+                });
+            }
+            let mut batch = Batch::evaluate(view, now_ms, located, order)?;
+            // Their domains are added only when their mailboxes exist.
+            for item in batch.select(is_reserved) {
+                if !accounts::is_hosted(view, &item.domain)? {
+                    batch.added_domains.insert(item.domain);
+                }
+            }
+            Ok(batch)
+        })
+        .await
+    }
+
+    /// Replaces "no database" with its cause, which may be that this node has not heard of a new one yet.
+    async fn explain_missing_databases(&self, batch: &mut Batch<AccountChange>, end: Instant) {
+        let mut causes: BTreeMap<u64, Problem> = BTreeMap::new();
+        let deadline = self.step_deadline(end);
+        for slot in &mut batch.slots {
+            let wanted = match slot {
+                Ok((item, result)) if *result == ItemResult::from(Refusal::NoDatabase) => {
+                    item.database
+                }
+                _ => continue,
+            };
+            let cause = match causes.get(&wanted) {
+                Some(cause) => cause.clone(),
+                None => self.why_no_database(DatabaseId(wanted), deadline).await,
+            };
+            causes.insert(wanted, cause.clone());
+            *slot = Err(cause);
+        }
+    }
+
+    async fn why_no_database(&self, wanted: DatabaseId, deadline: Instant) -> Problem {
+        let probe = if wanted.0 == 0 { DatabaseId::FIRST_MAILBOX_DATABASE } else { wanted };
+        let checked = restoring::check_not_restoring(&self.node)
+            .and_then(|()| restoring::check_not_holding(&self.node, wanted))
+            .and_then(|()| super::super::check_is_mailbox_database(probe));
+        match checked {
+            Ok(()) => {
+                self.node.without_copy(probe, status::not_active(probe, None), deadline).await
+            }
+            Err(problem) => problem,
+        }
+    }
+
+    /// Applies the changes and reserves the new mailboxes, creates those, and confirms them with their accounts.
+    async fn apply_accounts(
+        &self,
+        batch: &mut Batch<AccountChange>,
+        requested: &[api::AccountChange],
+        order: impl Fn(Vec<AccountChange>) -> Order,
+        end: Instant,
+    ) -> Result<Option<api::CommitToken>, Problem> {
+        batch.added_domains.clear();
+        let first = self.propose_items(batch, is_change, &order, end).await?;
+        // A third of the time is kept for the confirmation, so that even a slow call makes progress.
+        let creations_end = end - end.saturating_duration_since(Instant::now()) / 3;
+        let mut creations = Vec::new();
+        for (slot, requested) in batch.slots.iter_mut().zip(requested) {
+            creations.push(async move {
+                let Ok((item, result)) = slot else { return };
+                if !is_reserved(result) {
+                    return;
+                }
+                item.mailbox = result.mailbox.clone();
+                item.database = result.database;
+                item.is_mailbox_made = true;
+                let settings = requested.settings.clone();
+                let made = self.make_reserved(item, settings, creations_end).await;
+                if let Err(problem) = made {
+                    *slot = Err(problem);
+                }
+            });
+        }
+        stream::iter(creations).buffer_unordered(CREATIONS_AT_A_TIME).collect::<()>().await;
+        Ok(self.propose_items(batch, is_reserved, &order, end).await?.or(first))
+    }
+
+    async fn make_reserved(
+        &self,
+        item: &AccountChange,
+        settings: Option<api::MailboxSettings>,
+        end: Instant,
+    ) -> Result<(), Problem> {
+        deadline::check(end)?;
+        let database = DatabaseId(item.database);
+        let id = MailboxId::from_slice(&item.mailbox).ok_or_else(|| unexpected(database))?;
+        let settings = settings.or_else(|| self.default_settings()).as_ref().map(core_settings);
+        let create =
+            CreateMailbox { settings, ..CreateMailbox::new(id, vec![item.address.clone()]) };
+        match self.anywhere.mailbox(database, create.into(), self.step_deadline(end)).await?.0 {
+            Outcome::Rejected(rejection)
+                if rejection.reason() != mailbox::Reason::MailboxExists =>
+            {
+                Err(status::mailbox(&rejection, database))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_reserved(result: &ItemResult) -> bool {
+    result.effect() == Effect::Reserved
+}
+
+/// Fills in the item's mailbox as the directory stores it. `named` has the mailboxes of the items before it.
+fn locate(
+    view: &View<'_>,
+    user: &User,
+    mut item: AccountChange,
+    named: &mut BTreeSet<Vec<u8>>,
+) -> Result<Result<AccountChange, Problem>, Fault> {
+    let found = user.find(view)?;
+    let name = match user {
+        User::Id(id) => {
+            item.mailbox = Bytes::copy_from_slice(&id.0);
+            id.0.to_vec()
+        }
+        User::Address(address) => {
+            item.mailbox = Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());
+            let stored = found.as_ref().map(|(_, form)| form.clone());
+            item.address = stored.unwrap_or_else(|| names::address(&address.address));
+            address.folded.clone().into_bytes()
+        }
+    };
+    if !named.insert(found.as_ref().map_or(name, |(record, _)| record.mailbox.to_vec())) {
+        let text = "an earlier item of this request changes the same mailbox";
+        return Ok(Err(input::invalid("duplicate", text)));
+    }
+    let primary = found.as_ref().map_or(&item.address, |(record, _)| &record.address);
+    item.domain = input::domain_of(primary);
+    if found.is_none() && !item.address.is_empty() && !item.remove {
+        return Ok(input::domain(&item.domain).map(|_| item));
+    }
+    Ok(Ok(item))
+}
+
+/// The object and the change of an audit row. A single account is named by its mailbox id, with its fields' names.
+fn describe(batch: &Batch<AccountChange>) -> (String, String) {
+    let changes: Vec<_> = batch.slots.iter().flatten().filter(|(_, it)| is_change(it)).collect();
+    let [(item, result)] = changes[..] else { return ("accounts".into(), batch.summary()) };
+    let changes_apps = !item.add_app_passwords.is_empty()
+        || !item.remove_app_passwords.is_empty()
+        || item.replace_app_passwords;
+    let parts = [
+        (matches!(result.effect(), Effect::Created | Effect::Reserved), "created"),
+        (item.remove, "removed"),
+        (item.password_hash.is_some(), "password"),
+        (item.disabled == Some(true), "disabled"),
+        (item.disabled == Some(false), "enabled"),
+        (item.services.is_some(), "services"),
+        (item.networks.is_some(), "networks"),
+        (changes_apps, "app passwords"),
+    ];
+    let parts: Vec<_> = parts.iter().filter(|(applies, _)| *applies).map(|(_, it)| *it).collect();
+    let mailbox = MailboxId::from_slice(&result.mailbox).unwrap_or_default();
+    (format!("mailbox {mailbox}"), parts.join(", "))
+}
+
+/// What has an address in a domain.
+#[derive(Default)]
+struct DomainUses {
+    accounts: u64,
+    forwards: u64,
+}
+
+fn domain_uses(view: &View<'_>, now_ms: u64) -> Result<BTreeMap<String, DomainUses>, Fault> {
+    let mut uses: BTreeMap<String, DomainUses> = BTreeMap::new();
+    let mut next = Some(Bytes::new());
+    while let Some(after) = next {
+        let rows: Vec<AccountRecord>;
+        (rows, next) = accounts::page(view, ACCOUNTS, &after, ROWS_PER_PAGE)?;
+        for account in rows.iter().filter(|account| account.is_present()) {
+            let id = MailboxId::from_slice(&account.mailbox).unwrap_or_default();
+            let Some(mailbox) = placing::listed(view, id, now_ms)? else { continue };
+            for domain in mailbox.texts().map(input::domain_of).collect::<BTreeSet<_>>() {
+                uses.entry(domain).or_default().accounts += 1;
+            }
+        }
+    }
+    let mut next = Some(Bytes::new());
+    while let Some(after) = next {
+        let rows: Vec<ForwardRecord>;
+        (rows, next) = accounts::page(view, FORWARDS, &after, ROWS_PER_PAGE)?;
+        for (_, domain) in rows.iter().filter_map(|forward| forward.source.rsplit_once('@')) {
+            uses.entry(domain.to_owned()).or_default().forwards += 1;
+        }
+    }
+    Ok(uses)
+}
+
+fn check_unused(
+    item: DomainChange,
+    uses: &BTreeMap<String, DomainUses>,
+) -> Result<DomainChange, Problem> {
+    let Some(DomainUses { accounts, forwards }) = uses.get(&item.name).filter(|_| item.remove)
+    else {
+        return Ok(item);
+    };
+    let text = format!(
+        "the domain is still in use (accounts: {accounts}, forwards: {forwards}), and their mail \
+         would be rejected; remove them first"
+    );
+    Err(Problem::new(Reason::CheckFailed, text).check("domain-in-use"))
+}
