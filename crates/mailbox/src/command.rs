@@ -74,6 +74,8 @@ pub const SMALL_BODIES_ARE_STAGED: u32 = 11;
 pub const BODIES_ARE_COMPRESSED: u32 = 11;
 /// From this version on each database has a probe mailbox; see [`dag_types::probe`].
 pub const PROBES: u32 = 11;
+/// From this version on a delivery can exceed the quota, so that a warning reaches a full mailbox.
+pub const QUOTA_WARNINGS: u32 = 11;
 
 /// The newest version of commands that every node of such a DAG can read.
 pub fn version_in(dag: DagVersion) -> u32 {
@@ -266,6 +268,9 @@ impl Operation {
             || self.chunks().iter().any(|chunk| chunk.compressed)
         {
             return BODIES_ARE_COMPRESSED;
+        }
+        if matches!(self, Self::Deliver(it) if it.ignores_quota) {
+            return QUOTA_WARNINGS;
         }
         if matches!(self, Self::CorrectTime(_)) {
             return TIME_IS_CORRECTED;
@@ -479,6 +484,9 @@ pub struct Deliver {
     /// Bits of [`crate::flags`].
     #[prost(uint32, tag = "6")]
     pub system_flags: u32,
+    /// It is stored even in a full mailbox; see [`QUOTA_WARNINGS`].
+    #[prost(bool, tag = "7")]
+    pub ignores_quota: bool,
     /// What is stored.
     #[prost(message, required, tag = "15")]
     pub content: Content,

@@ -4,6 +4,7 @@
 //! snapshot of the store, and each does a bounded amount of work: what is longer comes in pages,
 //! and a page says where the next one begins.
 
+mod aged;
 mod batches;
 mod bodies;
 mod changes;
@@ -23,6 +24,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use dag_types::{MailboxId, Millis, probe};
 
+pub use aged::{AgeLimits, aged_messages};
 pub use batches::{Batch, next_batch};
 pub use bodies::{Body, BodyRow, body_rows, list_bodies};
 pub use changes::{Change, ChangeKind, Changes, ChangesSince, FeedPosition, changes_since};

@@ -139,6 +139,15 @@ impl MailboxRecord {
     pub fn settings(&self) -> MailboxSettings {
         self.settings.clone().unwrap_or_default()
     }
+
+    /// The use of the storage quota or of the message quota, whichever is higher, rounded down; 0 without a quota.
+    pub(crate) fn quota_used_percent(&self) -> u32 {
+        let Some(settings) = &self.settings else { return 0 };
+        let percent = |used: u64, quota| used.saturating_mul(100).checked_div(quota).unwrap_or(0);
+        let storage = percent(self.size_bytes, settings.quota_bytes);
+        let messages = percent(self.messages, settings.quota_messages);
+        u32::try_from(storage.max(messages)).unwrap_or(u32::MAX)
+    }
 }
 
 /// What the operator of a mailbox decides. Zero is "no bound" everywhere.

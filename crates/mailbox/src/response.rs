@@ -244,6 +244,9 @@ pub struct RecipientResult {
     /// Why not, for the other codes.
     #[prost(message, optional, tag = "4")]
     pub rejection: Option<Rejection>,
+    /// How full the mailbox is, for `Stored` and `Duplicate`; 0 without a quota.
+    #[prost(uint32, tag = "5")]
+    pub quota_used_percent: u32,
 }
 
 /// What came of a change of flags.
@@ -502,15 +505,15 @@ impl Response {
 
 impl RecipientResult {
     pub(crate) fn stored(address: &str, code: DeliverCode, stored: StoredAt) -> Self {
-        Self { address: address.into(), code: code as i32, stored: Some(stored), rejection: None }
+        Self { address: address.into(), code: code as i32, stored: Some(stored), ..Self::default() }
     }
 
     pub(crate) fn refused(address: &str, code: DeliverCode, rejection: Rejection) -> Self {
         Self {
             address: address.into(),
             code: code as i32,
-            stored: None,
             rejection: Some(rejection),
+            ..Self::default()
         }
     }
 }

@@ -173,6 +173,14 @@ pub struct SetArgs {
     /// without a unit means seconds. 0 disables them
     #[arg(long, value_name = "TIME", value_parser = units::duration::seconds)]
     rehearsal_check: Option<Duration>,
+    /// Expunge messages that have been in any mailbox's Junk folder for this long, for example 30d.
+    /// Retention and holds apply. 0 disables this
+    #[arg(long, value_name = "TIME")]
+    expunge_junk: Option<units::Span>,
+    /// Expunge messages that have been in any mailbox's Trash folder for this long, for example
+    /// 30d. Retention and holds apply. 0 disables this
+    #[arg(long, value_name = "TIME")]
+    expunge_trash: Option<units::Span>,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -193,6 +201,10 @@ struct SettingsLine {
     retention_s: u64,
     /// 0: no scheduled checks.
     rehearsal_check_s: u64,
+    /// 0: messages stay.
+    expunge_junk_s: u64,
+    /// 0: messages stay.
+    expunge_trash_s: u64,
     /// Event, executable, and after how many seconds it is killed.
     hooks: Vec<(String, String, u64)>,
 }
@@ -218,6 +230,8 @@ pub async fn set(args: SetArgs, admin: &Admin, form: Form) -> Result {
         site_failover_ms: args.site_failover.map(millis),
         retention_ms: args.retention.map(|days| days.saturating_mul(86_400_000)),
         rehearsal_check_ms: args.rehearsal_check.map(millis),
+        expunge_junk_ms: args.expunge_junk.map(|age| millis(age.0)),
+        expunge_trash_ms: args.expunge_trash.map(|age| millis(age.0)),
         ..ChangeSettingsRequest::default()
     };
     change_settings(request, args.how, admin, form).await
@@ -251,6 +265,11 @@ async fn change_settings(
             "interval of the rehearsal check",
             request.rehearsal_check_ms.is_some() && settings.rehearsal_check_ms.is_none(),
         ),
+        (
+            "age limit of Junk and Trash",
+            request.expunge_junk_ms.max(request.expunge_trash_ms) > Some(0)
+                && settings.expunge_junk_ms.is_none(),
+        ),
     ];
     if let Some((setting, _)) = ignored.iter().find(|(_, is_ignored)| *is_ignored) {
         return Err(Failure::new(Exit::Failed, format!("The {setting} was not set."))
@@ -272,6 +291,8 @@ fn line(settings: &DagSettings) -> SettingsLine {
         site_failover_s: settings.site_failover_ms / 1000,
         retention_s: settings.retention_ms() / 1000,
         rehearsal_check_s: settings.rehearsal_check_ms() / 1000,
+        expunge_junk_s: settings.expunge_junk_ms() / 1000,
+        expunge_trash_s: settings.expunge_trash_ms() / 1000,
         hooks: settings
             .hooks
             .iter()
@@ -284,6 +305,11 @@ fn show_settings(line: &SettingsLine) -> String {
     let failover = match line.site_failover_s {
         0 => "manual".to_owned(),
         seconds => format!("{seconds} s"),
+    };
+    let age = |seconds: u64| match seconds {
+        0 => "never".to_owned(),
+        _ if seconds.is_multiple_of(86_400) => format!("after {} d", seconds / 86_400),
+        _ => format!("after {seconds} s"),
     };
     let hooks = line.hooks.iter().map(|(event, program, limit)| {
         [format!("hook on {event}"), format!("{program}, killed after {limit} s")]
@@ -301,6 +327,8 @@ fn show_settings(line: &SettingsLine) -> String {
             ["site-failover".to_owned(), failover],
             ["retention".to_owned(), format!("{} d", line.retention_s / 86_400)],
             ["rehearsal-check".to_owned(), format!("{} s", line.rehearsal_check_s)],
+            ["expunge-junk".to_owned(), age(line.expunge_junk_s)],
+            ["expunge-trash".to_owned(), age(line.expunge_trash_s)],
         ]
         .into_iter()
         .chain(hooks),

@@ -168,5 +168,7 @@ pub async fn append(
     let filing = Filing { prefix_bytes: Some(prefix as u32), ..filing };
     let delivery = Delivery { receive_time, content, ..Delivery::default() };
     let copies = Copies { gateway, id: &id, delivery: &delivery, filing };
-    copies.store(vec![address.to_owned()]).await.remove(0).map(|receipt| receipt.stored)
+    let stored = copies.store(vec![address.to_owned()]).await.remove(0)?.stored;
+    gateway.quota_warnings.stored(address, &stored);
+    Ok(stored)
 }

@@ -10,8 +10,8 @@ use dag_client::{Delivery, Place};
 use futures::{StreamExt as _, stream};
 use mail_mime::fields;
 
-use super::copies::Copies;
-use super::error::{Error, Result};
+use super::copies::{Copies, Receipt};
+use super::error::{Error, Refusal, Result};
 use super::id::DeliveryId;
 use super::message::{Envelope, Message};
 use super::recipient::Recipient;
@@ -56,8 +56,8 @@ pub async fn deliver(
     for share in &shares {
         let filing = Filing {
             folder_id: share.destination.folder_id.clone(),
-            system_flags: 0,
             prefix_bytes: Some(varying_bytes as u32),
+            ..Filing::default()
         };
         let copies = Copies { gateway, id: &id, delivery: &delivery, filing };
         // The client's futures are large, and each `Vec`, queue or `async fn` that takes one by value copies it.
@@ -147,12 +147,24 @@ async fn send(
         (results, has_response)
     });
     let bytes = copies.delivery.content.len();
-    let results = match copies.gateway.outages.deliver(share.destination.place, bytes, work).await {
-        Ok(results) => results
-            .into_iter()
-            .map(|it| it.map(|receipt| receipt.id).map_err(Error::of_delivery))
-            .collect(),
+    let gateway = copies.gateway;
+    let results = match gateway.outages.deliver(share.destination.place, bytes, work).await {
+        Ok(results) => results.into_iter().map(|it| it.map_err(Error::of_delivery)).collect(),
         Err(outage) => vec![Err(outage.into()); share.members.len()],
     };
-    share.members.iter().copied().zip(results).collect()
+    let conclude = |(at, result): (&usize, Result<Receipt>)| {
+        warn(gateway, &recipients[*at], &result);
+        (*at, result.map(|receipt| receipt.id))
+    };
+    share.members.iter().zip(results).map(conclude).collect()
+}
+
+fn warn(gateway: &Gateway, recipient: &Recipient, result: &Result<Receipt>) {
+    match result {
+        Ok(receipt) => gateway.quota_warnings.stored(&recipient.address, &receipt.stored),
+        Err(Error::Refused(Refusal::OverQuota)) => {
+            gateway.quota_warnings.rejected(recipient.place.mailbox, &recipient.address);
+        }
+        Err(_) => {}
+    }
 }

@@ -111,6 +111,7 @@ fn put<V: MailboxView>(
         keywords,
         sender: "",
         delivery_id: "",
+        ignores_quota: false,
     };
     numbers::wish(transaction, target, item.uid)?;
     let at = message::store(transaction, target, &new, modseq)?;

@@ -29,9 +29,10 @@ pub(super) fn deliver<V: MailboxView>(
     let mut stored = 0;
     for recipient in &command.recipients {
         let result = match deliver_to(transaction, command, recipient, &digest, id) {
-            Ok((code, at)) => {
+            Ok((code, at, quota_used_percent)) => {
                 stored += u64::from(code == DeliverCode::Stored);
-                RecipientResult::stored(&recipient.address, code, at)
+                let result = RecipientResult::stored(&recipient.address, code, at);
+                RecipientResult { quota_used_percent, ..result }
             }
             Err(Stop::Rejected(rejection)) => {
                 let code = code_of(rejection.reason());
@@ -79,6 +80,8 @@ fn code_of(reason: Reason) -> DeliverCode {
     }
 }
 
+/// Also returns how full the mailbox is afterwards.
+///
 /// Everything that can refuse comes before the first write: a recipient who is refused leaves no
 /// trace, apart from a probe mailbox that now exists, and the others are not concerned.
 ///
@@ -90,7 +93,7 @@ fn deliver_to<V: MailboxView>(
     recipient: &Recipient,
     digest: &BodyDigest,
     id: IdHash,
-) -> Result<(DeliverCode, StoredAt), Stop<V::Error>> {
+) -> Result<(DeliverCode, StoredAt, u32), Stop<V::Error>> {
     let mailbox_id = parse_mailbox_id(&recipient.mailbox_id)?;
     limits::ADDRESS_BYTES.check(recipient.address.len())?;
     if probe::applies(transaction, &mailbox_id.0) {
@@ -105,7 +108,7 @@ fn deliver_to<V: MailboxView>(
                 .about(&command.delivery_id)
                 .into());
         }
-        return Ok((DeliverCode::Duplicate, stored_at(&seen)));
+        return Ok((DeliverCode::Duplicate, stored_at(&seen), mailbox.quota_used_percent()));
     }
     refuse_deleted(mailbox_id, &mailbox)?;
     let wished = if command.folder == 0 { INBOX } else { command.folder };
@@ -121,12 +124,13 @@ fn deliver_to<V: MailboxView>(
         keywords: 0,
         sender: &command.sender,
         delivery_id: &command.delivery_id,
+        ignores_quota: command.ignores_quota,
     };
     let modseq = target.next_modseq()?;
     let at = message::store(transaction, &mut target, &new, modseq)?;
     target.save(transaction);
     transaction.insert(delivery_key, &delivery_record(&at, digest));
-    Ok((DeliverCode::Stored, at))
+    Ok((DeliverCode::Stored, at, target.mailbox.quota_used_percent()))
 }
 
 /// The directory may be behind: an address that now belongs to another mailbox must not bring this

@@ -389,6 +389,7 @@ impl<'t, 'v, V: MailboxView> Merge<'t, 'v, V> {
             keywords: 0,
             sender: &old.sender,
             delivery_id: if has_id { &old.delivery_id } else { "" },
+            ignores_quota: false,
         };
         let mut target = Target::load(self.transaction, self.mailbox, folder, 0)?;
         let (modseq, quota) = (target.next_modseq()?, target.mailbox.settings.take());

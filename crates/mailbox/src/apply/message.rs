@@ -91,6 +91,7 @@ pub(super) struct NewMessage<'c> {
     pub(super) keywords: u128,
     pub(super) sender: &'c str,
     pub(super) delivery_id: &'c str,
+    pub(super) ignores_quota: bool,
 }
 
 /// Refuses a content that cannot be what its header says, before anything is read.
@@ -253,7 +254,9 @@ pub(super) fn store<V: MailboxView>(
 ) -> Result<StoredAt, Stop<V::Error>> {
     let size = new.content.size;
     check_append_limit(&target.mailbox, size)?;
-    check_quota(&target.mailbox, size, 1)?;
+    if !new.ignores_quota {
+        check_quota(&target.mailbox, size, 1)?;
+    }
     let email_id = email::next_id(&mut target.mailbox)?;
     let message =
         MessageRecord { email: email_id, size, flags: new.flags, ..MessageRecord::default() };

@@ -1,5 +1,6 @@
 //! The mailbox core from outside: scripts, the rules of the RFCs, a naive model.
 
+mod aged;
 mod backup;
 mod codec;
 mod commands;

@@ -586,6 +586,7 @@ pub fn assert_same(real: &Outcome, model: &Outcome) {
             for result in &mut delivered.results {
                 let reason = result.rejection.as_ref().map(|rejection| rejection.reason());
                 result.rejection = reason.map(Rejection::new);
+                result.quota_used_percent = 0;
             }
             Outcome::Delivered(delivered)
         }

@@ -59,6 +59,7 @@ pub fn deliver(delivery_id: &str, to: &[&str], body: &str) -> Deliver {
     Deliver {
         folder: 0,
         system_flags: 0,
+        ignores_quota: false,
         delivery_id: delivery_id.into(),
         sender: "sender@example.net".into(),
         recipients: to

@@ -1,0 +1,104 @@
+//! The message that a warning consists of.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dag_types::MailboxId;
+use jiff::Timestamp;
+
+use super::{Cause, Settings};
+
+/// Of text in one encoded word, so that its line has at most 76 characters (RFC 2047 2).
+const WORD_BYTES: usize = 39;
+/// RFC 5322 2.1.1.
+const LINE_BYTES_MAX: usize = 998;
+/// Of text in one line of base64 (RFC 2045 6.8).
+const BASE64_LINE_BYTES: usize = 57;
+
+pub(super) struct Notice<'a> {
+    pub id: &'a str,
+    pub mailbox: MailboxId,
+    pub address: &'a str,
+    pub cause: Cause,
+    pub percent: u32,
+    pub now: Timestamp,
+}
+
+impl Notice<'_> {
+    pub fn compose(&self, settings: &Settings) -> String {
+        let Self { id, mailbox, address, .. } = self;
+        let (subject, text) = match self.cause {
+            Cause::Threshold(_) => (&settings.subject, &settings.text),
+            Cause::Rejection => (&settings.rejected_subject, &settings.rejected_text),
+        };
+        let fill = |text: &str| text.replace("{percent}", &self.percent.min(100).to_string());
+        let subject = encoded_words(&fill(subject));
+        let (encoding, body) = encoded_body(&fill(text));
+        let domain = address.rsplit_once('@').map_or("localhost", |(_, domain)| domain);
+        let domain = idna::domain_to_ascii(domain).unwrap_or_else(|_| domain.to_owned());
+        let from = settings.from.clone().unwrap_or_else(|| format!("postmaster@{domain}"));
+        // A catch-all address is not one that its owner would recognise.
+        let to = if address.starts_with("*@") { "undisclosed-recipients:;" } else { address };
+        let date = self.now.strftime("%a, %d %b %Y %H:%M:%S +0000");
+        format!(
+            "Return-Path: <>\r\nDate: {date}\r\nFrom: {from}\r\nTo: {to}\r\nSubject: {subject}\r\n\
+             Message-ID: <{id}.{mailbox}@{domain}>\r\nAuto-Submitted: auto-generated\r\n\
+             MIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\n\
+             Content-Transfer-Encoding: {encoding}\r\n\r\n{body}"
+        )
+    }
+}
+
+fn encoded_words(mut text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_owned();
+    }
+    let mut words = Vec::new();
+    while !text.is_empty() {
+        let (word, rest) = text.split_at(text.floor_char_boundary(WORD_BYTES));
+        words.push(format!("=?utf-8?B?{}?=", STANDARD.encode(word)));
+        text = rest;
+    }
+    words.join("\r\n ")
+}
+
+fn encoded_body(text: &str) -> (&'static str, String) {
+    let body: String = text.lines().flat_map(|line| [line, "\r\n"]).collect();
+    let is_plain =
+        |line: &str| line.len() <= LINE_BYTES_MAX && line.bytes().all(|it| (32..127).contains(&it));
+    if text.lines().all(is_plain) {
+        return ("7bit", body);
+    }
+    let lines = body.as_bytes().chunks(BASE64_LINE_BYTES);
+    ("base64", lines.map(|line| STANDARD.encode(line) + "\r\n").collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_text_in_any_script_is_encoded_and_fits() {
+        let settings = Settings {
+            subject: "Ящик заполнен на {percent}% ".repeat(10),
+            text: "\n".repeat(8_000) + "ü",
+            ..Settings::default()
+        };
+        settings.check().unwrap();
+        let notice = Notice {
+            id: "id",
+            mailbox: MailboxId([1; 16]),
+            address: "*@bücher.example",
+            cause: Cause::Threshold(95),
+            percent: 140,
+            now: Timestamp::UNIX_EPOCH,
+        };
+        let message = notice.compose(&settings);
+        assert!(message.is_ascii() && message.lines().all(|line| line.len() <= 78), "{message}");
+        assert!(message.len() <= dag_api::limits::BEYOND_QUOTA_BYTES_MAX);
+        assert!(message.contains("From: postmaster@xn--bcher-kva.example\r\n"));
+        let words = message.split("=?utf-8?B?").skip(1).map(|it| it.split("?=").next().unwrap());
+        let subject: String =
+            words.map(|it| String::from_utf8(STANDARD.decode(it).unwrap()).unwrap()).collect();
+        assert_eq!(subject, "Ящик заполнен на 100% ".repeat(10));
+    }
+}
