@@ -40,7 +40,7 @@ dist: prepare ## The programs as they are shipped, optimised as a whole: target/
 		{ echo "built with planted faults: do not ship"; exit 1; }
 
 .PHONY: deb
-deb: dist ## A Debian package of them: target/debian/holdfast_VERSION_amd64.deb
+deb: dist ## Debian packages of them in target/debian: holdfast, and holdfast-client with dagctl alone
 	tools/deb target/dist
 
 .PHONY: image
@@ -48,8 +48,16 @@ image: deb ## A container image made from that package and Debian's: target/imag
 	tools/image
 
 .PHONY: deb-test
-deb-test: deb ## The package installed, used, upgraded and removed in a fresh Debian 12 (as root)
-	tools/deb-test
+deb-test: deb ## The packages installed, used, upgraded and removed in a fresh Debian 12; as root (RELEASED=an older .deb)
+	tools/deb-test $(RELEASED)
+
+.PHONY: machines-test
+machines-test: deb ## docs/getting-started.md on three machines under systemd, then each powered off and one replaced (as root)
+	tools/machines-test
+
+.PHONY: install-test
+install-test: prepare ## The documented `cargo install --git` of the last commit delivers every program
+	CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 tools/install-test --debug
 
 .PHONY: demo
 demo: PROGRAMS := --bin holdfastd --bin dagctl --bin holdfast-front --bin holdfast-console
@@ -64,7 +72,7 @@ test: build ## Every test of one machine's code; no root, no network, no fixed p
 .PHONY: fuzz
 fuzz: prepare ## Inputs that nobody wrote, for every parser and frame: N=1000000 each
 	HOLDFAST_FUZZ_INPUTS=$(if $(filter file,$(origin N)),1000000,$(N)) \
-		$(BUILD) test --locked --workspace --exclude cluster --tests 9>&2 -- fuzz:: --nocapture
+		$(BUILD) test --locked --workspace --exclude cluster --tests 9>&2 -- fuzz:: fuzz_test:: --nocapture
 
 .PHONY: examples
 examples: build ## The example front ends against a local cluster; the Python one where grpcio is
