@@ -1,7 +1,8 @@
 //! Which nodes a command speaks to.
 //!
-//! Named on the command line or in the environment, or those of the local cluster in a folder, or the one
-//! that is installed on this machine. One reachable node is enough for everything that only shows.
+//! Named on the command line or in the environment, or those of the local cluster in a folder, or those of the
+//! saved profile, or the one that is installed on this machine. One reachable node is enough for everything that
+//! only shows.
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,7 @@ use testkit::record::FILE;
 use crate::cli::GLOBAL;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::profile::Profile;
 use crate::way::{self, TlsArgs, Way};
 
 /// Where `dagctl local` keeps its cluster unless `--cluster` says otherwise.
@@ -28,7 +30,8 @@ pub struct TargetArgs {
     /// Admin addresses (`listen.admin`) of the nodes to contact, as comma-separated HOST:PORT
     #[arg(long, global = true, help_heading = GLOBAL, value_delimiter = ',', env = "HOLDFAST_NODES")]
     pub nodes: Vec<HostPort>,
-    /// Directory of the local cluster to contact [default: data/local]
+    /// Directory of the local cluster to contact, or the --root of `dagctl init` or `dagctl join`
+    /// [default: data/local]
     #[arg(long, global = true, help_heading = GLOBAL, env = "HOLDFAST_CLUSTER")]
     pub cluster: Option<PathBuf>,
     #[command(flatten)]
@@ -40,19 +43,40 @@ impl TargetArgs {
     pub fn resolve(&self) -> Result<Target> {
         if !self.nodes.is_empty() {
             let nodes = self.nodes.iter().map(Known::at).collect();
-            let way = way::find(&self.tls, None)?;
+            let way = way::find(&self.tls_files()?, None)?;
             return Ok(Target { nodes, folder: None, way });
+        }
+        if let Some(profile) = self.profile()? {
+            return profile.target(&self.tls);
         }
         let folder = self.folder();
         if !folder.join(FILE).exists() {
-            let installed = Path::new(INSTALLED);
-            return match self.cluster.is_none() && installed.exists() {
-                true => self.installed(installed),
+            let root = self.cluster.as_deref().unwrap_or(Path::new("/"));
+            let installed = root.join(INSTALLED.trim_start_matches('/'));
+            return match installed.exists() {
+                true => self.installed(&installed),
                 false => Err(nothing_known(&folder)),
             };
         }
         let way = way::find(&self.tls, Some(&folder))?;
         Ok(Target { way, ..of(&LocalCluster::open(&folder)?)? })
+    }
+
+    /// The saved profile, unless a local cluster is meant.
+    fn profile(&self) -> Result<Option<Profile>> {
+        if self.nodes.is_empty() && self.folder().join(FILE).exists() {
+            return Ok(None);
+        }
+        // Whoever names the nodes or the CA does not depend on a profile that belongs to root.
+        let is_optional = !self.nodes.is_empty() || self.tls.tls_authority.is_some();
+        Profile::find(self.cluster.as_deref())
+            .or_else(|failure| if is_optional { Ok(None) } else { Err(failure) })
+    }
+
+    /// The TLS files of the command line, completed from the saved profile.
+    pub fn tls_files(&self) -> Result<TlsArgs> {
+        let profile = self.profile()?.filter(|profile| profile.may_cover(&self.nodes));
+        Ok(profile.map_or_else(|| self.tls.clone(), |profile| profile.complete(&self.tls)))
     }
 
     /// The node with these settings, reached with its own certificate where no other is named; who may not
@@ -90,10 +114,12 @@ impl TargetArgs {
         // `dag.toml` alone lies in the folder where the command is typed.
         let folder = definition.parent().filter(|folder| *folder != Path::new(""));
         let installed = Path::new(INSTALLED);
-        match folder == installed.parent() && installed.exists() {
-            true => Ok(self.installed(installed)?.way),
-            false => way::find(&self.tls, Some(folder.unwrap_or(Path::new(".")))),
+        let beside = folder.unwrap_or(Path::new("."));
+        let tls = if beside.join(FILE).exists() { self.tls.clone() } else { self.tls_files()? };
+        if folder == installed.parent() && installed.exists() && tls.tls_authority.is_none() {
+            return Ok(self.installed(installed)?.way);
         }
+        way::find(&tls, Some(beside))
     }
 
     /// The local cluster's folder.
@@ -144,7 +170,8 @@ pub fn of(cluster: &LocalCluster) -> Result<Target> {
 fn nothing_known(folder: &Path) -> Failure {
     Failure::new(Exit::Unreachable, "There is no cluster to connect to.")
         .why(format!(
-            "no --nodes and no HOLDFAST_NODES, no local cluster in {}, and no {INSTALLED}",
+            "no --nodes and no HOLDFAST_NODES, no local cluster in {}, no saved profile, and no \
+             {INSTALLED}",
             folder.display()
         ))
         .next("dagctl local up three-node    (or: dagctl --nodes HOST:PORT ...)")

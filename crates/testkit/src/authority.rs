@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm, date_time_ymd,
 };
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 use x509_cert::der::Decode as _;
@@ -45,6 +45,33 @@ pub struct Issued {
     pub certificate: String,
     /// Its private key.
     pub key: String,
+}
+
+/// Creates a key. Returns its private part as PEM, and its public part as an uncompressed P-256 point.
+pub fn generate_key() -> anyhow::Result<(String, Vec<u8>)> {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    Ok((key.serialize_pem(), key.public_key_raw().to_vec()))
+}
+
+/// The public part of a key from [`generate_key`], whose private part is on another machine.
+pub struct PublicKey<'a>(pub &'a [u8]);
+
+impl PublicKeyData for PublicKey<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &rcgen::PKCS_ECDSA_P256_SHA256
+    }
+}
+
+/// Whether the first certificate of a chain names this authority as its issuer. No signature is checked.
+pub fn names_issuer(chain: &str, authority: &str) -> bool {
+    let both = parse(chain).ok().zip(parse(authority).ok());
+    both.is_some_and(|(signed, own)| {
+        signed.tbs_certificate().issuer() == own.tbs_certificate().subject()
+    })
 }
 
 impl Authority {
@@ -118,6 +145,11 @@ impl Authority {
         &self.own.certificate
     }
 
+    /// Its private key.
+    pub fn key(&self) -> &str {
+        &self.own.key
+    }
+
     /// Writes `NAME.pem` and `NAME.key`.
     pub fn write(&self, folder: &Path, name: &str) -> anyhow::Result<()> {
         self.own.write(folder, name)
@@ -165,29 +197,63 @@ impl Authority {
         self.sign(params)
     }
 
+    /// Like [`Self::issue_for_hosts`], for the key of another machine.
+    pub fn certify(
+        &self,
+        key: &PublicKey,
+        name: &str,
+        hosts: Vec<String>,
+        end: SystemTime,
+    ) -> anyhow::Result<String> {
+        let params = params(name, hosts, end)?;
+        let purposes = usual_purposes(&params);
+        self.sign_key(key, params, purposes)
+    }
+
+    /// Like [`Self::issue_for_server`], for the key of another machine.
+    pub fn certify_server(
+        &self,
+        key: &PublicKey,
+        name: &str,
+        hosts: Vec<String>,
+        end: SystemTime,
+    ) -> anyhow::Result<String> {
+        self.sign_key(key, params(name, hosts, end)?, vec![ExtendedKeyUsagePurpose::ServerAuth])
+    }
+
     fn sign(&self, params: CertificateParams) -> anyhow::Result<Issued> {
-        // Only a node serves; all call.
-        let serves =
-            (!params.subject_alt_names.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth);
-        self.sign_for(
-            params,
-            serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect(),
-        )
+        let purposes = usual_purposes(&params);
+        self.sign_for(params, purposes)
     }
 
     fn sign_for(
         &self,
-        mut params: CertificateParams,
+        params: CertificateParams,
         purposes: Vec<ExtendedKeyUsagePurpose>,
     ) -> anyhow::Result<Issued> {
+        let key = KeyPair::generate()?;
+        Ok(Issued { certificate: self.sign_key(&key, params, purposes)?, key: key.serialize_pem() })
+    }
+
+    fn sign_key(
+        &self,
+        key: &impl PublicKeyData,
+        mut params: CertificateParams,
+        purposes: Vec<ExtendedKeyUsagePurpose>,
+    ) -> anyhow::Result<String> {
         params.extended_key_usages = purposes;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
-        let certificate = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued { certificate, key: key.serialize_pem() })
+        Ok(params.signed_by(key, &self.issuer)?.pem())
     }
+}
+
+/// Only a node serves; all call.
+fn usual_purposes(params: &CertificateParams) -> Vec<ExtendedKeyUsagePurpose> {
+    let serves =
+        (!params.subject_alt_names.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth);
+    serves.into_iter().chain([ExtendedKeyUsagePurpose::ClientAuth]).collect()
 }
 
 fn parse(text: &str) -> anyhow::Result<x509_cert::Certificate> {
@@ -224,7 +290,7 @@ fn replace(folder: &Path, path: &Path, text: &str, mode: u32) -> std::io::Result
     file.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
     file.as_file().sync_all()?;
     file.persist(path)?;
-    Ok(())
+    fs::File::open(folder)?.sync_all()
 }
 
 /// The files that a program shows and trusts.

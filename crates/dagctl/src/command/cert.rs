@@ -167,7 +167,8 @@ pub fn run(command: Cert, target: &TargetArgs, form: Form) -> Result {
             let line =
                 issue(signer, name.strip_prefix("clients/").unwrap_or(&name), Vec::new(), &how)?;
             let next = format!(
-                "dagctl access grant {}=mail    (a gateway that creates mailboxes needs mail,creator)",
+                "dagctl access grant {}=mail    (a gateway that creates mailboxes needs mail,creator; \
+                 one with `auth.directory` needs mail,login)",
                 quoted(&line.name)
             );
             (vec![line], next)
@@ -288,7 +289,7 @@ fn after(days: u64) -> SystemTime {
 }
 
 /// Parses for how many days a certificate is valid.
-fn validity_days(text: &str) -> std::result::Result<u64, String> {
+pub fn validity_days(text: &str) -> std::result::Result<u64, String> {
     match units::duration::days(text).map_err(|error| error.to_string())? {
         days @ 1..=36_500 => Ok(days),
         _ => Err("a certificate must be valid for 1 to 36500 days".to_owned()),

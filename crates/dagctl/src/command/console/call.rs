@@ -97,7 +97,11 @@ impl<'a> Caller<'a> {
     }
 
     pub fn to(service: Service, target: &TargetArgs, deadline: &'a Deadline) -> Result<Self> {
-        Ok(Self { service, way: way::find(&target.tls, Some(&target.folder()))?, deadline })
+        Ok(Self {
+            service,
+            way: way::find(&target.tls_files()?, Some(&target.folder()))?,
+            deadline,
+        })
     }
 
     /// Reads JSON. `what` says what could not be done if it fails.

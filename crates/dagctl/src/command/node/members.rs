@@ -182,7 +182,8 @@ pub async fn witness(command: Witness, admin: &Admin, form: Form) -> Result {
     carry(request, how, (node, "become the witness", ends), admin, form).await
 }
 
-async fn carry(
+/// Sends the request and follows its operation. `verb` and `ends` describe the attempt and its result.
+pub async fn carry(
     request: JoinNodeRequest,
     how: ChangeArgs,
     (node, verb, ends): (&str, &'static str, &'static str),

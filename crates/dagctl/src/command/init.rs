@@ -1,0 +1,394 @@
+//! `dagctl init`: creates a cluster from this machine and those that join it.
+//!
+//! This machine joins last, through the same exchange as the others. Until then it has only the CAs and the ledger,
+//! so a mistake in the arguments costs nothing.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use dag_admin::deadline::Deadline;
+use enrolment::layout::{Kind, Layout, Machine, PORT_OFFSET_MAX, Purpose, Terms, is_name};
+use enrolment::ledger::{Ledger, Phase};
+use enrolment::refusal::Refusal;
+use serde::Serialize;
+use testkit::authority::make_authorities;
+use testkit::shape::Timeouts;
+
+use crate::admin::Admin;
+use crate::change::typed_command;
+use crate::command::{dag, postfix};
+use crate::enrol::inspection::{check_system, is_local};
+use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
+use crate::enrol::place::{self, Access, Place};
+use crate::enrol::signer::{MailCertificateArgs, Signer};
+use crate::enrol::{self, cluster, newcomer, refused};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::names::suggestion;
+use crate::output::Form;
+use crate::profile::Profile;
+use crate::way::TlsArgs;
+
+const LEDGER: &str = "init.state";
+/// Holds the CAs until this machine has joined and the cluster is complete.
+const AUTHORITIES: &str = "ca";
+const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3650 * 86_400);
+const NODE: &str = "NAME=IP[@SITE]";
+
+/// The arguments of `dagctl init`.
+#[derive(Debug, clap::Args)]
+pub struct InitArgs {
+    /// The first mail domain, such as example.org
+    #[arg(value_parser = host_name)]
+    domain: String,
+    /// A server, which holds mail and runs a gateway. Repeat it for every server, including this
+    /// machine. The first server's site is the primary site [default: n1=127.0.0.1]
+    #[arg(long, value_name = NODE, value_parser = node, value_delimiter = ',')]
+    server: Vec<Machine>,
+    /// The witness, a small machine that votes but holds no database copies
+    #[arg(long, value_name = NODE, value_parser = node)]
+    witness: Option<Machine>,
+    #[command(flatten)]
+    mail: MailCertificateArgs,
+    /// Name in the provisional certificate that the servers use without --mail-cert [default:
+    /// mail.DOMAIN]
+    #[arg(long, value_name = "NAME", value_parser = host_name)]
+    hostname: Option<String>,
+    /// Configure the Postfix of every server, as `dagctl postfix apply` does
+    #[arg(long, conflicts_with = "root")]
+    postfix: bool,
+    /// Keep the CA keys on every server, so that any of them can replace a lost machine [default:
+    /// only on this machine]
+    #[arg(long)]
+    with_ca: bool,
+    /// Run no node on this machine, which has this address. It keeps the CA keys and the profile
+    #[arg(long, value_name = "IP", value_parser = enrol::address, requires = "server")]
+    workstation: Option<IpAddr>,
+    /// Name of the DAG
+    #[arg(long, default_value = "mail", value_parser = dag_name)]
+    name: String,
+    /// Timeout profile, which cannot be changed later [default: wan for several sites or a distant
+    /// witness, otherwise default]
+    #[arg(long, value_name = "PROFILE", value_parser = ["fast", "default", "wan"])]
+    timeouts: Option<String>,
+    #[command(flatten)]
+    tokens: TokenArgs,
+    /// When resuming, replace this machine's token even if it has been used. Can be repeated
+    #[arg(long, value_name = "NAME")]
+    reissue: Vec<String>,
+    /// Put all files below this directory, and start the daemons without systemd
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// Add this number to every port, for a test cluster that runs without root
+    #[arg(long, value_name = "NUMBER", default_value_t = 0, conflicts_with = "postfix", value_parser = clap::value_parser!(u16).range(..=i64::from(PORT_OFFSET_MAX)))]
+    port_offset: u16,
+}
+
+/// Parses `NAME=IP[@SITE]`.
+fn node(text: &str) -> Result<Machine, String> {
+    let (name, rest) = text.split_once('=').ok_or("use NAME=IP, for example n1=192.0.2.1")?;
+    let (address, site) = rest.split_once('@').unwrap_or((rest, ""));
+    let address = enrol::address(address)?.to_string();
+    Ok(Machine {
+        name: name.trim().into(),
+        address,
+        site: site.trim().into(),
+        ..Machine::default()
+    })
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    let name = idna::domain_to_ascii_strict(text.trim().trim_end_matches('.')).ok();
+    let is_domain = |name: &String| name.contains('.') && name.parse::<IpAddr>().is_err();
+    name.filter(is_domain).ok_or_else(|| "specify a domain name, such as example.org".into())
+}
+
+fn dag_name(text: &str) -> Result<String, String> {
+    is_name(text).then(|| text.into()).ok_or_else(|| "use letters, digits, '-', '_' and '.'".into())
+}
+
+impl InitArgs {
+    /// The cluster, and this machine.
+    fn layout(&self) -> Result<(Layout, Machine)> {
+        let mut servers = self.server.clone();
+        if servers.is_empty() {
+            let address = Ipv4Addr::LOCALHOST.to_string();
+            servers.push(Machine { name: "n1".into(), address, ..Machine::default() });
+        }
+        let sited = servers.iter().filter(|server| !server.site.is_empty()).count();
+        let is_mixed = sited > 0 && sited < servers.len();
+        let servers = servers.into_iter().map(|server| (server, Kind::Server, "main"));
+        let witness = self.witness.clone().map(|witness| (witness, Kind::Witness, "elsewhere"));
+        let complete = |((node, kind, site), id): ((Machine, Kind, &str), u64)| Machine {
+            id,
+            kind: kind.into(),
+            site: if node.site.is_empty() { site.into() } else { node.site },
+            ..node
+        };
+        let layout = Layout {
+            nodes: servers.chain(witness).zip(1..).map(complete).collect(),
+            domain: self.domain.clone(),
+            hostname: self.hostname.clone().unwrap_or_else(|| format!("mail.{}", self.domain)),
+            port_offset: self.port_offset.into(),
+            with_postfix: self.postfix,
+            with_ca: self.with_ca,
+            has_mail_certificate: self.mail.mail_cert.is_some(),
+        };
+        let workstation = self.workstation.map(|address| Machine {
+            name: "admin".into(),
+            kind: Kind::Operator.into(),
+            address: address.to_string(),
+            ..Machine::default()
+        });
+        let mut why = layout.problems(workstation.as_ref());
+        why.extend(is_mixed.then(|| "give either every server a site, or none".to_owned()));
+        let names: Vec<&str> = layout.nodes.iter().map(|node| node.name.as_str()).collect();
+        for name in self.reissue.iter().filter(|name| layout.node(name).is_none()) {
+            why.push(format!("--reissue {name}: {}", suggestion(name, &names, "machines")));
+        }
+        if !why.is_empty() {
+            let failure = Failure::new(Exit::Usage, "These machines cannot form a cluster.");
+            return Err(Failure { why, ..failure.next("dagctl help init") });
+        }
+        let own = workstation.or_else(|| layout.servers().find(|it| is_local(it.ip())).cloned());
+        let own = own.filter(|own| is_local(own.ip())).ok_or_else(|| {
+            refused(Refusal::WrongMachine, "This machine has none of the given addresses.")
+                .why("the command runs on a server or on a workstation, but not on the witness")
+                .next("list this machine too, with --server NAME=IP or --workstation IP")
+        })?;
+        Ok((layout, own))
+    }
+
+    /// The invitations of all machines, this one first.
+    fn terms(layout: &Layout, own: &Machine) -> Vec<Terms> {
+        let others = layout.nodes.iter().filter(|node| *node != own);
+        let machines = [own].into_iter().chain(others);
+        machines.map(|it| layout.terms(it, Purpose::Founding, it == own)).collect()
+    }
+}
+
+#[derive(Serialize)]
+struct Created {
+    domain: String,
+    database: &'static str,
+    servers: Vec<String>,
+    witness: Option<String>,
+    profile: PathBuf,
+    ca_keys: PathBuf,
+    /// False if an earlier run had finished.
+    changed: bool,
+    postfix_commands: Vec<String>,
+}
+
+/// Executes the command.
+pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
+    let (layout, own) = args.layout()?;
+    let wanted = InitArgs::terms(&layout, &own);
+    let place = Place::choose(args.root.as_deref(), own.is_node())?;
+    let mail = args.mail.read()?;
+    check_system(&place, own.kind(), wanted[0].with_postfix())?;
+    let file = place.state(LEDGER);
+    if !file.exists() {
+        check_new_machine(&place, &wanted[0])?;
+    }
+    let _lock = place.lock("inviter", "`init` or `invite`")?;
+    let ledger: Ledger = place::load(&file)?.unwrap_or_default();
+    if ledger.phase() == Phase::Finished {
+        return repeat(&place, &ledger, &wanted, form);
+    }
+
+    let authorities = place.state(AUTHORITIES);
+    make_authorities(&authorities, SystemTime::now() + AUTHORITY_VALIDITY)?;
+    let mut signer = Signer::read(&authorities, args.tokens.days)?;
+    signer.mail = mail;
+    let validity = args.tokens.valid_for;
+    let setup = Setup { address: own.ip(), wanted, validity, file, signer, admin: None, form };
+    let inviter = Inviter::open(setup, ledger, &args.reissue).await?;
+    if let Some(token) = inviter.open_token(&own.name).await? {
+        newcomer::check(&place, &token)?;
+    }
+    if layout.servers().count() == 2 && layout.witness().is_none() {
+        form.say("Warning: two servers cannot fail over automatically without a --witness.");
+    }
+    let work = async {
+        inviter.await_others(Some(&own.name)).await?;
+        let postfix = match inviter.open_token(&own.name).await? {
+            Some(token) => newcomer::join(&place, &token).await?.postfix,
+            None => newcomer::resume(&place).await?,
+        };
+        inviter.enter(Phase::Creating).await?;
+        let created = create(args, &place, &layout, &own, deadline, form).await;
+        created.map_err(|failure| {
+            failure.next(format!("correct the cause, then run: {}", typed_command()))
+        })?;
+        inviter.enter(Phase::Finished).await?;
+        Ok(postfix)
+    };
+    let postfix = inviter.serve(work).await?;
+    report(&place, &layout, true, form)?;
+    postfix.map_err(|failure| failure.why("the cluster was created nevertheless"))
+}
+
+/// Examines this machine with a token of a cluster that no machine can belong to.
+fn check_new_machine(place: &Place, own: &Terms) -> Result {
+    let mut ledger = Ledger::default();
+    let invited = ledger.invite(std::slice::from_ref(own), &[], 0, 0, || [0; 32]);
+    invited.expect("an empty ledger accepts any terms");
+    newcomer::check(place, &ledger.invitations()[0].token(own.machine.ip(), [0; 32])).map(drop)
+}
+
+async fn create(
+    args: &InitArgs,
+    place: &Place,
+    layout: &Layout,
+    own: &Machine,
+    deadline: &Deadline,
+    form: Form,
+) -> Result {
+    form.say("Creating the cluster.");
+    // The timeouts are measured once, because a second run must define the same DAG.
+    let file = place.state("dag.toml");
+    if !file.exists() {
+        let timeouts = match args.timeouts.as_deref() {
+            Some("fast") => Timeouts::Fast,
+            Some("wan") => Timeouts::Wan,
+            Some(_) => Timeouts::Default,
+            None => cluster::suitable_timeouts(layout).await,
+        };
+        let text = toml::to_string(&cluster::definition(&args.name, layout, timeouts));
+        place::write(&file, text.map_err(anyhow::Error::from)?.as_bytes(), Access::mode(0o600))?;
+    }
+    let profile = Profile::read(place.clone())?;
+    let profile =
+        profile.ok_or_else(|| Failure::new(Exit::Failed, "The saved profile is missing."))?;
+    let admin = Admin::within(profile.target(&TlsArgs::default())?, deadline.clone());
+    let admin = admin.because("dagctl init".into()).at_least(Duration::from_secs(60));
+    dag::create(&file, admin.way(), false, admin.patience(), Form::Quiet).await?;
+    let workstation = Some(own).filter(|own| !own.is_node());
+    cluster::grant(layout.nodes.iter().chain(workstation), &admin).await?;
+    cluster::furnish(layout, &admin).await
+}
+
+/// Responds to a run after the one that finished.
+fn repeat(place: &Place, ledger: &Ledger, wanted: &[Terms], form: Form) -> Result {
+    let own = &wanted[0].machine;
+    let is_intact =
+        !own.is_node() || fs::read_dir(place.data()).is_ok_and(|mut it| it.next().is_some());
+    if ledger.has_terms(wanted) && is_intact {
+        return report(place, &wanted[0].layout, false, form);
+    }
+    Err(refused(
+        Refusal::LayoutFixed,
+        "This machine has already created a cluster; nothing was changed.",
+    )
+    .why("`dagctl invite` adds a machine, or replaces one that has lost its data")
+    .next("to give the cluster up instead, see \"Start again\" in docs/enrolment.md"))
+}
+
+fn report(place: &Place, layout: &Layout, changed: bool, form: Form) -> Result {
+    // The profile has its own copy of the CAs by now.
+    let authorities = place.state(AUTHORITIES);
+    if authorities.exists() {
+        fs::remove_dir_all(authorities)?;
+    }
+    let created = Created {
+        domain: layout.domain.clone(),
+        database: cluster::DATABASE,
+        servers: layout.servers().map(|server| server.name.clone()).collect(),
+        witness: layout.witness().map(|witness| witness.name.clone()),
+        profile: place.profile(),
+        ca_keys: place.authorities(),
+        changed,
+        postfix_commands: postfix::commands().lines().map(str::to_owned).collect(),
+    };
+    if form == Form::Json {
+        return form.print_line(&created, |_| String::new()).map(drop);
+    }
+    form.print(&created, |created| describe(created, place, layout))
+}
+
+fn describe(created: &Created, place: &Place, layout: &Layout) -> String {
+    let Created { domain, database, .. } = created;
+    let state = if created.changed { "is ready" } else { "already exists; nothing was changed" };
+    let witness =
+        created.witness.as_ref().map(|name| format!(" Witness: {name}.")).unwrap_or_default();
+    let servers = created.servers.join(", ");
+    let keys = created.ca_keys.display();
+    let postfix = if layout.with_postfix {
+        "Each server applies these Postfix settings when it joins:"
+    } else {
+        "To connect Postfix, run `dagctl postfix apply` on each server, or these commands:"
+    };
+    let mut parts = vec![
+        format!("\n{postfix}\n\n{}", created.postfix_commands.join("\n")),
+        format!(
+            "The cluster for {domain} {state}.\nServers: {servers}.{witness} Database: {database}."
+        ),
+    ];
+    parts.push(if layout.with_ca && created.servers.len() > 1 {
+        format!("Every server has the CA keys, in {keys}.")
+    } else {
+        format!(
+            "Only this machine has the CA keys. Back up {keys}:\nwithout them, no machine can be \
+             added, replaced or renewed. See docs/enrolment.md."
+        )
+    });
+    if !layout.has_mail_certificate {
+        parts.push(format!(
+            "Mail clients will warn about the provisional certificate for {}. To install yours:\n  {}",
+            layout.hostname,
+            place.command("invite SERVER --renew --mail-cert FILE --mail-key FILE")
+        ));
+    }
+    parts.push(format!("Next: {}", place.command(&format!("user add ann@{domain}"))));
+    parts.join("\n\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::cli::{Cli, Command};
+
+    fn layout(line: &str) -> Result<(Layout, Machine), String> {
+        let cli = Cli::try_parse_from(format!("dagctl init {line}").split(' '));
+        let Command::Init(args) = cli.map_err(|it| it.to_string())?.command else {
+            panic!("{line}")
+        };
+        args.layout().map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn the_layouts_are_read_as_people_type_them() {
+        let (single, own) = layout("Bücher.Example.").unwrap();
+        assert_eq!((&*single.hostname, &*own.address), ("mail.xn--bcher-kva.example", "127.0.0.1"));
+        let line =
+            "example.org --server b1=127.0.0.2@beta,a1=127.0.0.3@alpha --witness w=127.0.0.4";
+        let (sites, own) = layout(line).unwrap();
+        let dag = cluster::definition("mail", &sites, Timeouts::Wan);
+        assert_eq!(
+            (sites.sites(), &*own.name, dag.problems()),
+            (vec!["beta", "alpha"], "b1", vec![])
+        );
+    }
+
+    #[test]
+    fn a_mistake_in_the_arguments_is_named() {
+        for (line, expected) in [
+            ("ann@example.org", "specify a domain name"),
+            ("192.0.2.1", "specify a domain name"),
+            ("example.org --server 192.0.2.1", "use NAME=IP"),
+            ("example.org --server n1=n1.example.org", "not an IP address"),
+            ("example.org --server n1=127.0.0.1@a --server n2=127.0.0.2", "every server a site"),
+            ("example.org --witness w=192.0.2.3", "loopback"),
+            ("example.org --server n1=203.0.113.77", "WRONG_MACHINE"),
+            ("example.org --reissue n7", "--reissue n7"),
+        ] {
+            let error = layout(line).unwrap_err();
+            assert!(error.contains(expected), "{line}: {error}");
+        }
+    }
+}

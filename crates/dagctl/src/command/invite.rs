@@ -1,0 +1,391 @@
+//! `dagctl invite`: adds, replaces or renews one machine of a cluster that `dagctl init` has created.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use dag_admin::deadline::Deadline;
+use dag_api::admin::v1::GetStatusResponse;
+use enrolment::layout::{Kind, Layout, Machine, Purpose, Terms, is_name};
+use enrolment::ledger::Ledger;
+use enrolment::refusal::Refusal;
+use serde::{Deserialize, Serialize};
+use testkit::authority::{Issued, names_issuer};
+
+use crate::admin::Admin;
+use crate::change::typed_command;
+use crate::command::join::kind_name;
+use crate::enrol::inspection::is_local;
+use crate::enrol::installation::TERMS;
+use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
+use crate::enrol::place::{self, Access, Place};
+use crate::enrol::services::Service;
+use crate::enrol::signer::{MailCertificateArgs, Signer, read_mail_certificate};
+use crate::enrol::wire::pin_of;
+use crate::enrol::{self, cluster, newcomer, refused};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::names::{Names, suggestion};
+use crate::output::Form;
+use crate::profile::{self, Profile};
+use crate::target::TargetArgs;
+
+/// How long a node that was just switched off may still count as reachable.
+const NOTICE: Duration = Duration::from_secs(10);
+
+/// The arguments of `dagctl invite`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("purpose").required(true))]
+pub struct InviteArgs {
+    /// Name of the node, or of the operator
+    #[arg(value_parser = name)]
+    name: String,
+    /// Add a server
+    #[arg(long, group = "purpose", requires = "address")]
+    server: bool,
+    /// Add a witness to a cluster that has none
+    #[arg(long, group = "purpose", requires = "address")]
+    witness: bool,
+    /// Give a person's own machine a profile with the role operator, or renew that profile
+    #[arg(long, group = "purpose", requires = "address")]
+    operator: bool,
+    /// Put an empty machine in the place of a lost node. The old disk can never rejoin
+    #[arg(long, group = "purpose")]
+    replace: bool,
+    /// Give a machine new certificates and keys, even if the old ones have expired
+    #[arg(long, group = "purpose")]
+    renew: bool,
+    /// IP address of the invited machine [default with --replace: the lost node's address]
+    #[arg(long, value_name = "IP", value_parser = enrol::address, conflicts_with = "renew")]
+    address: Option<IpAddr>,
+    /// Site of the new node [default: the only site, or `elsewhere` for a witness]
+    #[arg(long, conflicts_with_all = ["operator", "replace", "renew"])]
+    site: Option<String>,
+    /// Also send the CA keys, so that the machine can invite others. Not for a witness
+    #[arg(long)]
+    with_ca: bool,
+    #[command(flatten)]
+    mail: MailCertificateArgs,
+    /// IP address at which the invited machine reaches this one [default: the address with which
+    /// this machine joined]
+    #[arg(long, value_name = "IP", value_parser = enrol::address)]
+    listen: Option<IpAddr>,
+    #[command(flatten)]
+    tokens: TokenArgs,
+    /// When resuming, replace the token even if it has been used
+    #[arg(long)]
+    reissue: bool,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    let name = Some(text.trim()).filter(|name| is_name(name)).map(str::to_owned);
+    name.ok_or_else(|| "use at most 48 letters, digits, '-', '_' and '.'".into())
+}
+
+#[derive(Serialize)]
+struct Invited {
+    name: String,
+    kind: &'static str,
+    address: String,
+}
+
+impl InviteArgs {
+    fn purpose(&self) -> Purpose {
+        if self.renew {
+            Purpose::Renewal
+        } else if self.replace {
+            Purpose::Replacement
+        } else {
+            Purpose::Addition
+        }
+    }
+
+    /// Whether the cluster has to admit a node afterwards.
+    fn changes_members(&self) -> bool {
+        !self.renew && !self.operator
+    }
+
+    fn invalid(&self) -> Failure {
+        Failure::new(Exit::Usage, format!("Cannot invite {}; nothing was changed.", self.name))
+    }
+
+    /// The machine that is meant. A new node is added to the layout, and a replaced one gets its new address.
+    fn machine(
+        &self,
+        layout: &mut Layout,
+        own: &Machine,
+        status: &GetStatusResponse,
+    ) -> Result<Machine> {
+        if self.renew && own.name.eq_ignore_ascii_case(&self.name) && !own.is_node() {
+            return Ok(own.clone());
+        }
+        if self.renew || self.replace {
+            let names: Vec<&str> = layout.nodes.iter().map(|node| node.name.as_str()).collect();
+            let unknown = self.invalid().why(suggestion(&self.name, &names, "nodes"));
+            let found = layout.nodes.iter_mut().find(|it| it.name.eq_ignore_ascii_case(&self.name));
+            let node = found.ok_or_else(|| unknown.next("dagctl node list"))?;
+            if let Some(address) = self.address {
+                node.address = address.to_string();
+            }
+            return Ok(node.clone());
+        }
+        if Names::of(status).has_name(&self.name) {
+            let next = format!("dagctl invite {} --replace    (or --renew)", self.name);
+            return Err(self.invalid().why("the cluster has a node of this name").next(next));
+        }
+        let address = self.address.map(|address| address.to_string()).unwrap_or_default();
+        let machine = Machine { name: self.name.clone(), address, ..Machine::default() };
+        if self.operator {
+            return Ok(Machine { kind: Kind::Operator.into(), ..machine });
+        }
+        let ids = status.nodes.iter().filter_map(|node| Some(node.node.as_ref()?.node_id));
+        let kind = if self.witness { Kind::Witness } else { Kind::Server };
+        let id = ids.max().unwrap_or(0) + 1;
+        let node = Machine { id, kind: kind.into(), site: self.site(layout)?, ..machine };
+        layout.nodes.push(node.clone());
+        Ok(node)
+    }
+
+    fn site(&self, layout: &Layout) -> Result<String> {
+        let sites = layout.sites();
+        match (self.site.as_deref().map(str::trim), &sites[..]) {
+            (site, _) if self.witness => Ok(site.unwrap_or("elsewhere").into()),
+            (None, [only]) => Ok((*only).into()),
+            (Some(site), _) if sites.contains(&site) => Ok(site.into()),
+            _ => Err(self.invalid().why(format!("--site must be one of: {}", sites.join(", ")))),
+        }
+    }
+
+    /// What the invitation promises, given the present state of the cluster.
+    async fn terms(&self, saved: &Terms, admin: &Admin, form: Form) -> Result<Terms> {
+        let mut layout = saved.layout.clone();
+        let status = match admin.get_status().await {
+            Ok(status) => {
+                layout.nodes = cluster::nodes(&status, layout.offset());
+                status
+            }
+            Err(_) if self.renew => {
+                form.say("The cluster does not respond, so the addresses in the profile are used.");
+                GetStatusResponse::default()
+            }
+            Err(failure) => return Err(failure),
+        };
+        let machine = self.machine(&mut layout, &saved.machine, &status)?;
+        let mut why = layout.problems(Some(&machine).filter(|it| !it.is_node()));
+        if self.with_ca && machine.kind() == Kind::Witness {
+            why.push("a witness never gets the CA keys, with which it could read all mail".into());
+        }
+        if self.mail.mail_cert.is_some() && machine.kind() != Kind::Server {
+            why.push("only a server gets the certificate for mail clients".into());
+        }
+        if !why.is_empty() {
+            return Err(Failure { why, ..self.invalid() });
+        }
+        if self.replace {
+            check_lost(&machine, status, admin).await?;
+        }
+        Ok(layout.terms(&machine, self.purpose(), self.with_ca))
+    }
+}
+
+/// Executes the command.
+pub async fn run(
+    args: &InviteArgs,
+    target: &TargetArgs,
+    deadline: &Deadline,
+    form: Form,
+) -> Result {
+    let (place, mut saved) = find_profile(target)?;
+    let mut signer = read_signer(&place, args.tokens.days)?;
+    let admin = Admin::within(target.resolve()?, deadline.clone()).because("dagctl invite".into());
+    let _lock = place.lock("inviter", "`init` or `invite`")?;
+    let address = args.listen.unwrap_or_else(|| saved.machine.ip());
+    if !is_local(address) || address.is_unspecified() {
+        let failure =
+            args.invalid().why(format!("this machine does not have the address {address}"));
+        return Err(failure.next("specify its present address with --listen IP"));
+    }
+    if !saved.machine.is_node() {
+        saved.machine.address = address.to_string();
+    }
+
+    // A node that is set up may be half a member, so its terms are not derived again.
+    let file = place.state(&format!("invite-{}.state", args.name.to_ascii_lowercase()));
+    let ledger: Ledger = place::load(&file)?.unwrap_or_default();
+    let confirmed = ledger.invitations().first().filter(|it| it.is_confirmed());
+    let resumed = confirmed.map(|it| it.terms.clone()).filter(|terms| {
+        let is_same = args.address.is_none_or(|address| address == terms.machine.ip());
+        args.changes_members()
+            && terms.machine.is_node()
+            && terms.purpose() == args.purpose()
+            && is_same
+    });
+    let is_reissued = args.reissue || (confirmed.is_some() && resumed.is_none());
+    let terms = match resumed {
+        Some(terms) => terms,
+        None => args.terms(&saved, &admin, form).await?,
+    };
+    let machine = &terms.machine;
+    if address.is_loopback() && !machine.ip().is_loopback() {
+        return Err(args.invalid().why(format!("{} cannot reach {address}", machine.address)));
+    }
+    signer.mail = match args.mail.read()? {
+        None if machine.kind() == Kind::Server && !args.renew => own_mail(&place, &saved, &signer)?,
+        given => given,
+    };
+    if signer.mail.is_none() && machine.kind() == Kind::Server && !args.renew {
+        form.say(
+            "Without --mail-cert, the server gets a provisional certificate for mail clients.",
+        );
+    }
+
+    let setup = Setup {
+        address,
+        wanted: vec![terms.clone()],
+        validity: args.tokens.valid_for,
+        file: file.clone(),
+        signer,
+        admin: (!args.renew).then(|| admin.clone()),
+        form,
+    };
+    let reissue = Vec::from_iter(is_reissued.then(|| machine.name.clone()));
+    let inviter = Inviter::open(setup, ledger, &reissue).await?;
+    let is_own = machine.name == saved.machine.name && machine.ip() == saved.machine.ip();
+    let work = async {
+        let mut postfix = Ok(());
+        if !is_own {
+            inviter.await_others(None).await?;
+        } else if let Some(token) = inviter.open_token(&machine.name).await? {
+            postfix = newcomer::join(&place, &token).await?.postfix;
+        } else {
+            postfix = newcomer::resume(&place).await?;
+        }
+        if args.changes_members() {
+            let quiet = if form == Form::Json { Form::Quiet } else { form };
+            let added =
+                cluster::add_node(&terms, &admin.at_least(Duration::from_secs(120)), quiet).await;
+            added.map_err(|it| {
+                it.next(format!("correct the cause, then run: {}", typed_command()))
+            })?;
+            remember_nodes(&place, saved.clone(), &admin).await?;
+        }
+        Ok(postfix)
+    };
+    let postfix = inviter.serve(work).await?;
+    place::forget(&file)?;
+    let invited = Invited {
+        name: machine.name.clone(),
+        kind: kind_name(machine.kind()),
+        address: machine.address.clone(),
+    };
+    form.print_line(&invited, |invited| headline(invited, terms.purpose()))?;
+    if args.server {
+        form.say(format!("Next: dagctl copy add {}@{}", cluster::DATABASE, machine.name));
+    }
+    postfix
+}
+
+fn headline(invited: &Invited, purpose: Purpose) -> String {
+    let Invited { name, kind, address } = invited;
+    match purpose {
+        Purpose::Renewal => format!("{name} has new certificates."),
+        Purpose::Replacement => format!("The machine at {address} has replaced {name}."),
+        Purpose::Founding | Purpose::Addition => format!("{name} has joined as {kind}."),
+    }
+}
+
+/// The place of the saved profile, and what this machine was told when it joined.
+fn find_profile(target: &TargetArgs) -> Result<(Place, Terms)> {
+    let missing = || {
+        refused(Refusal::AuthorityMissing, "This machine has no profile from `init` or `join`.")
+            .next("use the machine that created the cluster; for a cluster that was set up by hand, see docs/tls.md")
+    };
+    let place = Profile::find(target.cluster.as_deref())?.ok_or_else(missing)?.place;
+    let saved = place::load(&place.profile().join(TERMS))?.ok_or_else(missing)?;
+    Ok((place, saved))
+}
+
+fn read_signer(place: &Place, days: u64) -> Result<Signer> {
+    let directory = place.authorities();
+    let missing = |why: &str| {
+        refused(Refusal::AuthorityMissing, "This machine does not have the CA keys of its cluster.")
+            .why(format!("{} {why}", directory.display()))
+            .next("use the machine that created the cluster, or restore that directory from its backup")
+    };
+    if !directory.join("authority.key").exists() {
+        return Err(missing("has no authority.key"));
+    }
+    let signer = Signer::read(&directory, days)?;
+    let trusted = place::read(&place.profile().join("authority.pem"))?.unwrap_or_default();
+    let own = pin_of(signer.authority.pem())?;
+    let trusted = server_tls::pem::chain(&trusted).unwrap_or_default();
+    if !trusted.iter().any(|certificate| enrolment::token::pin(certificate) == own) {
+        return Err(missing("belongs to another cluster"));
+    }
+    Ok(signer)
+}
+
+/// Refuses to replace a node that still responds.
+async fn check_lost(node: &Machine, mut status: GetStatusResponse, admin: &Admin) -> Result {
+    let end = Instant::now() + NOTICE;
+    let is_reachable = |status: &GetStatusResponse| {
+        let mut reachable = status.nodes.iter().filter(|it| it.reachable);
+        reachable.any(|it| it.node.as_ref().is_some_and(|identity| identity.node_id == node.id))
+    };
+    while is_reachable(&status) {
+        if Instant::now() >= end {
+            let name = &node.name;
+            return Err(Failure::new(
+                Exit::Refused,
+                format!("{name} is running, so it cannot be replaced."),
+            )
+            .next(format!(
+                "switch it off first; for new certificates, use `dagctl invite {name} --renew`"
+            )));
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        status = admin.get_status().await?;
+    }
+    Ok(())
+}
+
+/// The certificate that this machine's gateway presents now, unless that is provisional.
+fn own_mail(place: &Place, saved: &Terms, signer: &Signer) -> Result<Option<Issued>> {
+    #[derive(Deserialize)]
+    struct Gateway {
+        tls: Files,
+    }
+    #[derive(Deserialize)]
+    struct Files {
+        certificate: PathBuf,
+        key: PathBuf,
+    }
+    let text = place::read(&Service::Gateway.settings(place))?;
+    let Some(Gateway { tls }) = text.and_then(|text| toml::from_slice(&text).ok()) else {
+        if !saved.layout.has_mail_certificate {
+            return Ok(None);
+        }
+        return Err(Failure::new(
+            Exit::Usage,
+            "The server needs the certificate for mail clients.",
+        )
+        .why("this machine has no gateway from which to take it")
+        .next("add --mail-cert FILE --mail-key FILE"));
+    };
+    let chain = place::read(&tls.certificate)?.unwrap_or_default();
+    if names_issuer(&String::from_utf8_lossy(&chain), signer.clients_authority.pem()) {
+        return Ok(None);
+    }
+    read_mail_certificate(&tls.certificate, &tls.key).map(Some)
+}
+
+/// Updates the nodes in this machine's profile, unless its owner has edited the file.
+async fn remember_nodes(place: &Place, mut saved: Terms, admin: &Admin) -> Result {
+    let file = place.profile().join(profile::FILE);
+    let is_unedited = place::read(&file)? == Some(Profile::text(&saved.layout).into_bytes());
+    saved.layout.nodes = cluster::nodes(&admin.get_status().await?, saved.layout.offset());
+    if is_unedited {
+        place::write(&file, Profile::text(&saved.layout).as_bytes(), Access::mode(0o600))?;
+    }
+    place::store(&place.profile().join(TERMS), &saved)
+}

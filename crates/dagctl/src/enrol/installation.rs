@@ -1,0 +1,185 @@
+//! Writes what a welcome contains, and starts the services. Every step can be repeated.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use enrolment::layout::{Kind, Port, Purpose, Terms};
+use enrolment::message::Welcome;
+use testkit::authority::names_issuer;
+
+use super::configuration::{self, POSTFIX_SOCKETS};
+use super::place::{self, Access, Place, create_directory};
+use super::services::Service;
+use crate::failure::Result;
+use crate::profile::{self, Profile};
+
+/// The file in the profile's directory that describes the cluster to `dagctl invite`.
+pub const TERMS: &str = "cluster.state";
+
+const PUBLIC: Access = Access::mode(0o644);
+const PRIVATE: Access = Access::mode(0o600);
+
+/// The keys that a newcomer has created, in PEM. They never leave the machine.
+#[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
+pub struct PrivateKeys {
+    #[prost(string, tag = "1")]
+    pub node: String,
+    #[prost(string, tag = "2")]
+    pub gateway: String,
+    #[prost(string, tag = "3")]
+    pub operator: String,
+    #[prost(string, tag = "4")]
+    pub mail: String,
+}
+
+/// One welcome on one machine.
+pub struct Installation<'a> {
+    pub place: &'a Place,
+    pub welcome: &'a Welcome,
+    pub keys: &'a PrivateKeys,
+}
+
+impl Installation<'_> {
+    /// Writes all files. A renewal writes only certificates and keys.
+    pub fn write(&self) -> Result {
+        let kind = self.terms().machine.kind();
+        if kind != Kind::Operator {
+            self.write_node()?;
+        }
+        if kind == Kind::Server {
+            self.write_gateway()?;
+        }
+        if kind != Kind::Witness {
+            self.write_profile()?;
+        }
+        Ok(())
+    }
+
+    /// Makes the services use the files. If they already do, only those that have stopped are started.
+    pub async fn activate(&self, is_in_use: bool) -> Result {
+        let Terms { machine, layout, .. } = self.terms();
+        let [(_, health), ..] =
+            configuration::gateway_listeners(self.place, machine.ip(), layout.offset());
+        let node = machine.is_node().then(|| (Service::Node, layout.address(machine, Port::Admin)));
+        let gateway = (machine.kind() == Kind::Server).then_some((Service::Gateway, health));
+        for (service, address) in node.into_iter().chain(gateway) {
+            if self.is_renewal() {
+                service.reload(self.place, address).await?;
+            } else if is_in_use {
+                service.start(self.place, address).await?;
+            } else {
+                service.restart(self.place, address).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn terms(&self) -> &Terms {
+        &self.welcome.terms
+    }
+
+    fn is_renewal(&self) -> bool {
+        self.terms().purpose() == Purpose::Renewal
+    }
+
+    /// Below `--root`, the daemons run as the user who runs this command.
+    fn account(&self, service: Service) -> (Option<u32>, Option<u32>) {
+        service.account().filter(|_| !self.place.has_root()).unzip()
+    }
+
+    fn write_node(&self) -> Result {
+        let (user, group) = self.account(Service::Node);
+        let directory = self.place.config("tls");
+        create_directory(&directory, Access { mode: 0o750, user: None, group })?;
+        self.put(directory.join("node.key"), &self.keys.node, Access { mode: 0o600, user, group })?;
+        self.put(directory.join("node.pem"), &self.welcome.node, PUBLIC)?;
+        if self.is_renewal() {
+            return Ok(());
+        }
+        self.put(directory.join("authority.pem"), &self.welcome.authority, PUBLIC)?;
+        self.put(directory.join("clients-authority.pem"), &self.welcome.clients_authority, PUBLIC)?;
+        create_directory(&self.place.data(), Access { mode: 0o750, user, group })?;
+        let settings = configuration::node(self.place, self.terms());
+        self.put(Service::Node.settings(self.place), &settings, PUBLIC)
+    }
+
+    fn write_gateway(&self) -> Result {
+        let Welcome { mail, mail_key, clients_authority, .. } = self.welcome;
+        let shared = Access { mode: 0o640, user: None, group: self.account(Service::Gateway).1 };
+        let directory = self.place.config("front-tls");
+        create_directory(&directory, Access { mode: 0o750, ..shared })?;
+        self.put(directory.join("gateway.key"), &self.keys.gateway, shared)?;
+        self.put(directory.join("gateway.pem"), &self.welcome.gateway, PUBLIC)?;
+        let present = place::read(&directory.join("mail.pem"))?;
+        let is_real =
+            |text: Vec<u8>| !names_issuer(&String::from_utf8_lossy(&text), clients_authority);
+        if !mail_key.is_empty() {
+            self.put(directory.join("mail.key"), mail_key, shared)?;
+            // A combined file contains the key too.
+            self.put(directory.join("mail.pem"), mail, shared)?;
+        } else if !(self.is_renewal() && present.is_some_and(is_real)) {
+            self.put(directory.join("mail.key"), &self.keys.mail, shared)?;
+            self.put(directory.join("mail.pem"), mail, shared)?;
+            self.put(directory.join("mail-authority.pem"), clients_authority, PUBLIC)?;
+        }
+        if self.is_renewal() {
+            return Ok(());
+        }
+        self.put(directory.join("authority.pem"), &self.welcome.authority, PUBLIC)?;
+        if self.place.has_root() {
+            create_directory(&self.place.path(POSTFIX_SOCKETS), Access::mode(0o750))?;
+        }
+        let settings = configuration::gateway(self.place, self.terms());
+        self.put(Service::Gateway.settings(self.place), &settings, PUBLIC)
+    }
+
+    fn write_profile(&self) -> Result {
+        let welcome = self.welcome;
+        let directory = self.place.profile();
+        create_directory(&directory, Access::mode(0o700))?;
+        self.put(directory.join("operator.key"), &self.keys.operator, PRIVATE)?;
+        self.put(directory.join("operator.pem"), &welcome.operator, PUBLIC)?;
+        if self.terms().with_ca {
+            let authorities = self.place.authorities();
+            create_directory(&authorities, Access::mode(0o700))?;
+            for (name, text) in [
+                ("authority.key", &welcome.authority_key),
+                ("authority.pem", &welcome.authority),
+                ("clients-authority.key", &welcome.clients_authority_key),
+                ("clients-authority.pem", &welcome.clients_authority),
+            ] {
+                keep_copy(&authorities.join(name), text)?;
+                place::write(&authorities.join(name), text.as_bytes(), PRIVATE)?;
+            }
+        }
+        if self.is_renewal() {
+            return Ok(());
+        }
+        self.put(directory.join("authority.pem"), &welcome.authority, PUBLIC)?;
+        place::store(&directory.join(TERMS), self.terms())?;
+        self.put(directory.join(profile::FILE), &Profile::text(&self.terms().layout), PRIVATE)
+    }
+
+    fn put(&self, path: PathBuf, text: &str, access: Access) -> Result {
+        if !self.is_renewal() {
+            keep_copy(&path, text)?;
+        }
+        place::write(&path, text.as_bytes(), access)
+    }
+}
+
+/// Keeps a file that is about to get another text as `NAME.before-join`, or `NAME.before-join-2` and so on.
+fn keep_copy(path: &Path, text: &str) -> Result {
+    let Some(old) = place::read(path)?.filter(|old| old != text.as_bytes()) else { return Ok(()) };
+    let mut copy = path.with_added_extension("before-join");
+    for number in 2_u64.. {
+        match place::read(&copy)? {
+            Some(kept) if kept == old => return Ok(()),
+            Some(_) => copy = path.with_added_extension(format!("before-join-{number}")),
+            None => break,
+        }
+    }
+    Ok(fs::hard_link(path, &copy).with_context(|| format!("Cannot create {}.", copy.display()))?)
+}

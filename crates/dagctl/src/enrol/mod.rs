@@ -1,0 +1,68 @@
+//! What `dagctl init`, `invite` and `join` do to machines and clusters. The crate [`enrolment`] decides.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`inviter`] | listens for newcomers, and stores the ledger |
+//! | [`signer`] | certifies their keys |
+//! | [`cluster`] | creates the cluster, grants roles and adds nodes |
+//! | [`newcomer`] | presents a token, and resumes an interrupted attempt |
+//! | [`inspection`] | examines a machine before its token is used |
+//! | [`installation`] | writes certificates, keys and the profile |
+//! | [`configuration`] | the texts of `holdfast.toml` and `front.toml` |
+//! | [`services`] | starts the daemons, with or without systemd |
+//! | [`place`] | paths, locks and durable files |
+//! | [`wire`] | TLS with a pinned CA, and frames |
+
+pub mod cluster;
+pub mod configuration;
+pub mod inspection;
+pub mod installation;
+pub mod inviter;
+pub mod newcomer;
+pub mod place;
+pub mod services;
+pub mod signer;
+pub mod wire;
+
+use std::net::IpAddr;
+use std::time::SystemTime;
+
+use enrolment::refusal::Refusal;
+use tokio_rustls::rustls::crypto::ring::default_provider;
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+/// A failure with the code of a refusal, which people see too.
+pub fn refused(refusal: Refusal, what: impl AsRef<str>) -> Failure {
+    let exit = match refusal {
+        Refusal::TokenInvalid => Exit::Usage,
+        Refusal::InviterUnavailable => Exit::Unreachable,
+        _ => Exit::Failed,
+    };
+    let failure = Failure::new(exit, format!("{} ({})", what.as_ref(), refusal.code()));
+    Failure { reason: Some(refusal.code()), ..failure }
+}
+
+/// Parses an IP address from the command line.
+pub fn address(text: &str) -> Result<IpAddr, String> {
+    let parsed = text.trim().trim_matches(['[', ']']).parse::<IpAddr>();
+    parsed.map(|it| it.to_canonical()).map_err(|_| {
+        format!("{text:.80?} is not an IP address; host names and ports are not accepted here")
+    })
+}
+
+/// Seconds since 1970.
+fn now() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs())
+}
+
+fn date(seconds: u64) -> String {
+    crate::time::time(seconds.saturating_mul(1000)).unwrap_or_default()
+}
+
+fn random() -> [u8; 32] {
+    let mut bytes = [0; 32];
+    default_provider().secure_random.fill(&mut bytes).expect("the kernel provides random bytes");
+    bytes
+}

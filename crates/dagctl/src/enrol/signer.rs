@@ -1,0 +1,138 @@
+//! Turns the terms of an invitation into certificates.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use enrolment::layout::{Kind, Terms};
+use enrolment::message::{PublicKeys, RESPONSE_MAX, Welcome};
+use server_tls::{ServerCertificate, Source, pem};
+use testkit::authority::{AUTHORITY, Authority, CLIENTS_AUTHORITY, Issued, PublicKey};
+
+use super::{date, now};
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+
+/// The options that supply the certificate for mail clients.
+#[derive(Debug, clap::Args)]
+pub struct MailCertificateArgs {
+    /// Certificate chain (PEM) that the servers present to mail clients
+    #[arg(long, value_name = "FILE", requires = "mail_key")]
+    pub mail_cert: Option<PathBuf>,
+    /// Private key (PEM) of that certificate. It is sent only to servers
+    #[arg(long, value_name = "FILE", requires = "mail_cert")]
+    mail_key: Option<PathBuf>,
+}
+
+impl MailCertificateArgs {
+    /// Reads the files, if they were given.
+    pub fn read(&self) -> Result<Option<Issued>> {
+        let files = self.mail_cert.as_ref().zip(self.mail_key.as_ref());
+        files.map(|(certificate, key)| read_mail_certificate(certificate, key)).transpose()
+    }
+}
+
+/// Reads a certificate and its key, and checks them as the gateway will.
+pub fn read_mail_certificate(certificate: &Path, key: &Path) -> Result<Issued> {
+    let failure = Failure::new(Exit::Usage, "Cannot use the certificate for mail clients.")
+        .next("specify a valid certificate chain with --mail-cert, and its key with --mail-key");
+    let is_large =
+        |file: &&Path| file.metadata().is_ok_and(|it| it.len() > RESPONSE_MAX as u64 / 8);
+    if let Some(file) = [certificate, key].into_iter().find(is_large) {
+        return Err(failure.why(format!("{} is larger than 128 KiB", file.display())));
+    }
+    let source = Source {
+        section: "mail",
+        certificate: certificate.into(),
+        key: key.into(),
+        protocols: &[],
+    };
+    let opened = ServerCertificate::open(source);
+    let expiry = opened.map_err(|why| Failure { why, ..failure.clone() })?.expiry().as_secs();
+    if expiry <= now() {
+        return Err(failure.why(format!("{} expired at {}", certificate.display(), date(expiry))));
+    }
+    let text = |file: &Path| {
+        let (bytes, ()) =
+            pem::load("mail", file, |_| Ok(())).map_err(|it| failure.clone().why(it))?;
+        Ok::<_, Failure>(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    Ok(Issued { certificate: text(certificate)?, key: text(key)? })
+}
+
+/// The CAs of a cluster, and what they sign with.
+pub struct Signer {
+    /// Signs for nodes and operators.
+    pub authority: Authority,
+    /// Signs for gateways.
+    pub clients_authority: Authority,
+    /// The certificate for mail clients. Without one, each server gets a provisional certificate.
+    pub mail: Option<Issued>,
+    validity: Duration,
+}
+
+impl Signer {
+    /// Reads the CAs in a directory. Certificates will be valid for this many days.
+    pub fn read(directory: &Path, days: u64) -> Result<Self> {
+        let signer = Self {
+            authority: Authority::read(directory, AUTHORITY)?,
+            clients_authority: Authority::read(directory, CLIENTS_AUTHORITY)?,
+            mail: None,
+            validity: Duration::from_secs(days * 86_400),
+        };
+        if signer.end()? <= SystemTime::now() {
+            let what = format!("The CA in {} has expired.", directory.display());
+            return Err(
+                Failure::new(Exit::Failed, what).next("see \"Another authority\" in docs/tls.md")
+            );
+        }
+        Ok(signer)
+    }
+
+    /// When the first of the CAs expires.
+    pub fn end(&self) -> anyhow::Result<SystemTime> {
+        Ok(self.authority.end()?.min(self.clients_authority.end()?))
+    }
+
+    /// Everything that the machine needs, and nothing else.
+    pub fn welcome(&self, terms: Terms, keys: &PublicKeys) -> anyhow::Result<Welcome> {
+        let Self { authority, clients_authority, .. } = self;
+        let machine = terms.machine.clone();
+        let end = self.end()?.min(SystemTime::now() + self.validity);
+        let mut welcome = Welcome {
+            authority: authority.pem().into(),
+            clients_authority: clients_authority.pem().into(),
+            ..Welcome::default()
+        };
+        if machine.is_node() {
+            let hosts = vec![machine.address.clone()];
+            welcome.node = authority.certify(&PublicKey(&keys.node), &machine.name, hosts, end)?;
+        }
+        if let Some(name) = machine.operator() {
+            welcome.operator = authority.certify(&PublicKey(&keys.operator), &name, vec![], end)?;
+        }
+        if let Some(name) = machine.gateway() {
+            let key = PublicKey(&keys.gateway);
+            welcome.gateway = clients_authority.certify(&key, &name, vec![], end)?;
+        }
+        match &self.mail {
+            _ if machine.kind() != Kind::Server => {}
+            Some(mail) => {
+                welcome.mail.clone_from(&mail.certificate);
+                welcome.mail_key.clone_from(&mail.key);
+            }
+            // The cluster's CA must not sign it: the gateway could then pose as the node on its address.
+            None => {
+                let name = &terms.layout.hostname;
+                let hosts = vec![name.clone(), machine.address.clone()];
+                let key = PublicKey(&keys.mail);
+                let subject = format!("{name:.64}");
+                welcome.mail = clients_authority.certify_server(&key, &subject, hosts, end)?;
+            }
+        }
+        if terms.with_ca {
+            welcome.authority_key = authority.key().into();
+            welcome.clients_authority_key = clients_authority.key().into();
+        }
+        Ok(Welcome { terms, ..welcome })
+    }
+}
