@@ -11,6 +11,7 @@ use dag_client::v1::{
 use dag_client::{Client, Error};
 use serde::Serialize;
 use tonic::Code;
+use unicode_normalization::UnicodeNormalization as _;
 
 use crate::admin::Admin;
 use crate::change::show_plan;
@@ -288,12 +289,17 @@ pub fn name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+/// In lower case and with composed accents, as the nodes fold a local part.
+pub fn folded(text: &str) -> String {
+    text.nfc().flat_map(char::to_lowercase).nfc().collect()
+}
+
 /// The form that all spellings of an address or a domain share.
 pub fn key(address: &str) -> String {
-    let address = address.to_lowercase();
     if address.is_ascii() {
-        return address;
+        return address.to_ascii_lowercase();
     }
+    let address = folded(address);
     let (local, domain) = address.split_at(address.rfind('@').map_or(0, |at| at + 1));
     idna::domain_to_ascii(domain).map_or(address.clone(), |domain| format!("{local}{domain}"))
 }

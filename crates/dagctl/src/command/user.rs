@@ -30,6 +30,7 @@ pub enum UserCommand {
     ///
     /// On a terminal, the command prompts for the password. Otherwise it reads the first line of
     /// standard input.
+    #[command(alias = "create")]
     Add(AddArgs),
     /// Show an account's state, restrictions and app passwords
     Show {
@@ -73,6 +74,7 @@ pub enum UserCommand {
     /// Remove accounts with their passwords. The mailboxes stay, and still receive mail
     ///
     /// To delete a mailbox as well, use `dagctl mailbox delete`.
+    #[command(alias = "delete")]
     Remove(ManyArgs),
     /// Manage app passwords, which are additional passwords for single devices or programs
     #[command(subcommand)]
@@ -155,6 +157,10 @@ impl UserCommand {
                     let what = format!("{address} is not an email address.");
                     Failure::new(Exit::Usage, what).why(error)
                 })?;
+                if let Some(domain) = address.strip_prefix('*').filter(|it| it.starts_with('@')) {
+                    return Err(Failure::new(Exit::Usage, "A catch-all cannot log in.")
+                        .next(format!("dagctl forward add {} ADDRESS", quoted(domain))));
+                }
                 password.read(address, how.plan)
             }
             Self::Passwd { address, password, how } => password.read(address, how.plan),
@@ -242,7 +248,7 @@ async fn add(args: AddArgs, admin: &Admin, form: Form) -> Result {
         user: address.clone(),
         expect: Expectation::New.into(),
         password_hash: Some(password.hash),
-        disabled: Some(args.disabled),
+        disabled: args.disabled.then_some(true),
         services: restrictions.services,
         networks: restrictions.networks,
         database_id: database.map_or(0, |id| id.0),

@@ -1,6 +1,6 @@
 //! `dagctl user app-password`: generated passwords that can be revoked one at a time.
 
-use dag_client::v1::{AccountChange, AppPassword};
+use dag_client::v1::{AccountChange, AppPassword, ItemResult};
 use serde::Serialize;
 
 use super::show::AppPasswordLine;
@@ -75,17 +75,22 @@ impl AppPasswordArgs {
         change: AccountChange,
         must_exist: bool,
         admin: &Admin,
-    ) -> Result<Vec<dag_client::v1::ItemResult>> {
+    ) -> Result<Vec<ItemResult>> {
         let accounts = Accounts::connect(&admin.clone().because(self.how.reason.clone())).await?;
         let account = accounts.get(&self.address).await?;
+        let mode = Mode { dry_run: self.how.plan, add_domains: false };
+        let changes = vec![existing(&account.mailbox_id, change)];
         if account.app_passwords.iter().any(|it| it.name == self.name()) != must_exist {
+            if must_exist {
+                // A lost site may have it, and the merge then needs to know of the later revocation.
+                accounts.set(changes, mode).await?;
+            }
             let state = if must_exist { "does not exist" } else { "exists already" };
             let failure = Failure::new(Exit::Refused, format!("{} {state}.", self.title()[0]))
                 .next(format!("dagctl user app-password list {}", quoted(&self.address)));
             return Err(Failure { reason: Some("CHECK_FAILED"), ..failure });
         }
-        let mode = Mode { dry_run: self.how.plan, add_domains: false };
-        Ok(accounts.set(vec![existing(&account.mailbox_id, change)], mode).await?.results)
+        Ok(accounts.set(changes, mode).await?.results)
     }
 }
 

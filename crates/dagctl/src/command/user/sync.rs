@@ -171,14 +171,15 @@ impl SyncArgs {
             advice: format!("{advice}, or add --skip {}", check.name),
             ..check
         };
-        let users = source.entries.len();
+        let users = source.entries.iter().filter(|it| self.policy.covers(&it.address)).count();
+        let scope = if self.policy.domain.is_empty() { "" } else { " in the domains of --domain" };
         let end = source.truncation.as_deref();
         vec![
             CheckLine {
                 advice: "check the query or the program that wrote the file".into(),
                 ..CheckLine::new(
                     "not-empty",
-                    format!("{users} valid users"),
+                    format!("{users} valid users{scope}"),
                     "at least 1",
                     users > 0,
                 )

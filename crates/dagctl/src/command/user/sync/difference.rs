@@ -40,7 +40,8 @@ pub struct Policy {
 }
 
 impl Policy {
-    fn covers(&self, address: &str) -> bool {
+    /// Whether the sync is responsible for this address.
+    pub fn covers(&self, address: &str) -> bool {
         let domain = address.rsplit('@').next().unwrap_or_default();
         self.domain.is_empty() || self.domain.iter().any(|it| key(it) == key(domain))
     }

@@ -9,7 +9,7 @@ use active_manager::address::Address;
 use credentials::{Password, passwd};
 
 use super::table::Table;
-use crate::accounts::key;
+use crate::accounts::{folded, key};
 
 /// How the lines are interpreted.
 #[derive(Debug, Default, clap::Args)]
@@ -206,6 +206,7 @@ impl Entry {
         let address = address(&fields.name, args)?;
         let stored = label(&fields.password, args);
         let secret = if passwd::is_locked(&stored) {
+            check_lock(&stored, args)?;
             Secret::Locked
         } else {
             match Password::parse(&stored, &fields.name)? {
@@ -244,10 +245,13 @@ fn address(name: &str, args: &ReadArgs) -> Result<String, String> {
         return Err("the address is empty, or contains a space or an invisible character".into());
     }
     let address = match &args.default_domain {
-        _ if name.contains('@') => name.to_lowercase(),
-        Some(domain) => format!("{name}@{domain}").to_lowercase(),
+        _ if name.contains('@') => folded(name),
+        Some(domain) => folded(&format!("{name}@{domain}")),
         None => return Err("the login name has no domain; add one, or use --default-domain".into()),
     };
+    if address.starts_with("*@") {
+        return Err("a catch-all cannot log in; use `dagctl forward add`".into());
+    }
     Address::parse(&address).map_err(|error| format!("the address is invalid: {error}"))?;
     Ok(address)
 }
@@ -260,6 +264,22 @@ fn label(password: &str, args: &ReadArgs) -> String {
         }
         _ => password.to_owned(),
     }
+}
+
+/// Rejects what only looks like a locked hash.
+fn check_lock(stored: &str, args: &ReadArgs) -> Result<(), String> {
+    let is_hex =
+        |digits: &str| digits.len() == 40 && digits.bytes().all(|it| it.is_ascii_hexdigit());
+    if stored.strip_prefix('*').is_some_and(is_hex) {
+        return Err("the hashes of MySQL's PASSWORD() are not supported".into());
+    }
+    let is_default_clear = matches!(Password::parse(&label("x", args), ""), Ok(Password::Plain(_)));
+    if is_default_clear && !stored.starts_with('{') {
+        return Err(
+            "clear text that starts with ! or * could be a lock; put {PLAIN} before it".into()
+        );
+    }
+    Ok(())
 }
 
 /// The rules that SQL clients draw, and the empty rows of spreadsheets.

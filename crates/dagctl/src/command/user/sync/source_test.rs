@@ -5,7 +5,8 @@ use super::source::{ReadArgs, Secret, Source};
 /// It contains commas, as every Argon2 hash does.
 const HASH: &str = "{ARGON2ID}$argon2id$v=19$m=65536,t=3,p=1$6xBTrc+Bwon6Ebp9W6c0yw$7nchavHLl5IxUY4NmTN2bHckJf/1u7C60I9oiRaWlNI";
 /// Each lists Ann, who is enabled, and Ben, who is disabled. `H` stands for the hash.
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
+    "user|password|active|\nann|H|1|\nben|H|0|\n",
     "ann@example.org:H\nben@example.org:H::::::nologin\n",
     "\u{feff}# users\r\n\r\n Ann@Example.ORG:H:1000:1000:Ann, A|B:/home/ann:: \r\nben:H::::::fail\r\n",
     "ann@example.org:H\rben@example.org:H::::::allow_nets=local\r",
@@ -46,8 +47,10 @@ fn every_format_gives_the_same_users() {
 #[test]
 fn restrictions_locks_and_the_default_scheme_are_read() {
     let args = ReadArgs { default_scheme: Some("plain".into()), ..args() };
-    let file = b"user|password|services|networks\nann|a:b|SMTP,imap|::1, 192.0.2.7/24\nben|!x||\n";
-    let [ann, ben] = &Source::parse(file, &args).unwrap().entries[..] else { panic!() };
+    let file = b"user|password|services|networks\nann|a:b|SMTP,imap|::1, 192.0.2.7/24\nben|{CRYPT}!x||\ncat|!x||\n";
+    let source = Source::parse(file, &args).unwrap();
+    let [ann, ben] = &source.entries[..] else { panic!() };
+    assert!(source.problems[0].text.contains("could be a lock"));
     assert_eq!(ann.secret, Secret::Clear(b"a:b".to_vec()));
     assert_eq!(ann.services, ["imap", "smtp"]);
     assert_eq!(ann.networks, ["192.0.2.0/24", "::1/128"]);
@@ -67,6 +70,7 @@ fn an_invalid_line_is_explained_without_its_password_and_keeps_its_address() {
         ("ben|H|1", "ann|{PLAIN}secret", "2 columns"),
         ("ben|H|1", "ann|{PLAIN}secret|", "must be 1, 0"),
         ("ben|H|1", "ann|{PLAIN}secret|2", "must be 1, 0"),
+        ("ben|H", "ann|*14E65567ABDB5135D0CFD9A70B3032C179A49EE7", "MySQL"),
         ("ben\tH", "ann\tNULL", "empty"),
         ("ben\tH", "ann\t{PLAIN}secret\\\\", "backslash"),
         ("ben,\"H\"", "ann,\"{PLAIN}secret", "quotation mark"),
@@ -88,6 +92,12 @@ fn a_later_line_never_replaces_a_users_first() {
         parse("ann:broken\nANN:H\nben@bücher.example:H\nben@xn--bcher-kva.example:H\n").unwrap();
     assert_eq!(Vec::from_iter(source.entries.iter().map(|it| it.line)), [3]);
     assert_eq!(Vec::from_iter(source.problems.iter().map(|it| it.line)), [1, 2, 4]);
+}
+
+#[test]
+fn decomposed_accents_name_the_same_user() {
+    let source = parse("j\u{f6}rg:H\nJO\u{308}RG:H\n").unwrap();
+    assert!(source.problems[0].text.contains("already appears in line 1"));
 }
 
 #[test]

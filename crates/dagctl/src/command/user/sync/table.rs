@@ -17,6 +17,8 @@ enum Column {
     Services,
     Networks,
     Ignored,
+    /// A separator at the end of each line leaves one.
+    Untitled,
 }
 
 impl Column {
@@ -67,6 +69,7 @@ impl Table {
             let name = cell.escape_debug().to_string();
             let column = match column {
                 _ if ignored.iter().any(|it| it.eq_ignore_ascii_case(cell)) => Column::Ignored,
+                _ if cell.is_empty() => Column::Untitled,
                 Some(column) if !table.columns.contains(&column) => column,
                 Some(_) => {
                     return Err(format!(
@@ -149,7 +152,10 @@ impl Table {
                 Column::Disabled => fields.is_disabled |= !is_null(&cell) && boolean(&cell)?,
                 Column::Services => fields.services = list(&cell),
                 Column::Networks => fields.networks = list(&cell),
-                Column::Address | Column::Domain | Column::Ignored => {}
+                Column::Untitled if !cell.is_empty() => {
+                    return Err("a value is in a column without a title".into());
+                }
+                Column::Address | Column::Domain | Column::Ignored | Column::Untitled => {}
             }
         }
         Ok(fields)
