@@ -156,9 +156,12 @@ fn measure(console: &Console, question: &Question) -> Measurements {
     let millis = |seconds: u64| seconds.saturating_mul(1_000);
     let incidents = console.status_page.incidents(millis(question.from), millis(question.until));
     let incidents = incidents.iter().map(|incident| {
-        let notes = incident.notes.iter().filter(|note| note.corrects.is_none()).map(|note| Note {
+        let notes = incident.notes.iter().map(|note| Note {
             time: time(note.time_ms),
-            stage: note.stage.name().replace(['_', '-'], " "),
+            stage: note
+                .corrects
+                .map_or(note.stage.name(), |_| "correction")
+                .replace(['_', '-'], " "),
             text: incident.text_of(note).to_owned(),
         });
         Incident {

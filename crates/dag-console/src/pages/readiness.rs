@@ -133,10 +133,7 @@ impl Weakness {
             subject: printable(&first.subject),
             found: words::prose(&first.found),
             why: sentence(&first.why),
-            advice: match first.advice.starts_with("`dagctl ") {
-                true => sentence(&format!("Run {}", first.advice)),
-                false => sentence(&first.advice),
-            },
+            advice: sentence(&with_verb(&first.advice)),
             difference: printable(&first.difference_id),
             others: alike[1..].iter().take(LISTED).map(other).collect(),
             other_count: alike.len() - 1,
@@ -187,6 +184,14 @@ impl Drift {
     }
 }
 
+/// Puts "Run" before advice that starts with a bare command. A command that words follow is the sentence's subject.
+fn with_verb(advice: &str) -> String {
+    match advice.strip_prefix("`dagctl ").and_then(|it| it.split_once('`')) {
+        Some((_, rest)) if !rest.starts_with(' ') => format!("Run {advice}"),
+        _ => advice.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Instant;
@@ -197,6 +202,15 @@ mod tests {
 
     use super::*;
     use crate::watch::sample::{self, text};
+
+    #[test]
+    fn advice_has_exactly_one_verb() {
+        assert_eq!(with_verb("`dagctl lint`"), "Run `dagctl lint`");
+        assert_eq!(with_verb("`dagctl lint`, and wait"), "Run `dagctl lint`, and wait");
+        for complete in ["`dagctl status` shows since when", "start it with `dagctl local up`"] {
+            assert_eq!(with_verb(complete), complete);
+        }
+    }
 
     #[test]
     fn a_dag_that_was_not_checked_is_not_called_ready() {
