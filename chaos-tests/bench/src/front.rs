@@ -1,5 +1,7 @@
 //! The gateway before three copies, in turn with other servers.
 
+mod logins;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -54,6 +56,8 @@ enum Part {
     Idle,
     Large,
     Failover,
+    /// Starts its own Dovecot, and ignores `--peer`
+    Logins,
 }
 
 #[derive(Debug, Clone)]
@@ -96,6 +100,15 @@ pub struct Gateway {
 impl Gateway {
     /// Starts it on the address of `n1`, and waits until it listens.
     pub async fn start(arena: &Arena, authority: &Authority) -> anyhow::Result<Self> {
+        Self::with_users(arena, authority, "auth.passwd_file = 'users'").await
+    }
+
+    /// The same with this setting for the source of its users.
+    async fn with_users(
+        arena: &Arena,
+        authority: &Authority,
+        source: &str,
+    ) -> anyhow::Result<Self> {
         let host = arena.cluster.node("n1")?.peers.ip();
         let [lmtp, imap, imaps] = free_addresses(host)?;
         let (issued, folder) = (authority.issue("front", &[host])?, arena.cluster.folder());
@@ -110,7 +123,7 @@ impl Gateway {
         fs::write(
             folder.join("front.toml"),
             format!(
-                "nodes = {nodes:?}\ninsecure = true\nlog_level = 'warn'\nauth.passwd_file = 'users'\nimap.create_mailboxes = true\n\
+                "nodes = {nodes:?}\ninsecure = true\nlog_level = 'warn'\n{source}\nimap.create_mailboxes = true\n\
          lmtp.create_mailboxes_in = ['example.org']\ntls = {{ certificate = 'front.pem', key = 'front.pem' }}\n\
          listen = {{ lmtp = '{lmtp}', imap = '{imap}', imaps = '{imaps}' }}"
             ),
@@ -159,6 +172,9 @@ pub async fn run(
             Part::Idle => bench.idle(&authority, &gateway).await?,
             Part::Large => bench.large().await?,
             Part::Failover => bench.failover().await?,
+            Part::Logins => {
+                bench.results = logins::measure(&bench.arena, &authority, folder, seconds).await?;
+            }
         }
         bench.results.drain(..).try_for_each(|series| report.add(Line::Series(series)))?;
     }

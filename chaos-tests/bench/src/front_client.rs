@@ -56,6 +56,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         wire.ask(b"LHLO bench.example.org\r\n", "250 ").await.map(|_| wire)
     }
 
+    /// Behind the greeting of IMAP.
+    pub async fn greeted(stream: S) -> anyhow::Result<Self> {
+        let mut wire = Self(BufReader::new(stream));
+        wire.ask(b"", "* OK").await.map(|_| wire)
+    }
+
     /// With a user's INBOX selected.
     pub async fn imap(stream: S, number: usize) -> anyhow::Result<Self> {
         let mut wire = Self(BufReader::with_capacity(64 << 10, stream));

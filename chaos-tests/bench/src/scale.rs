@@ -8,7 +8,7 @@ mod bytes;
 mod corpus;
 mod deliveries;
 mod distance;
-mod dovecot;
+pub mod dovecot;
 mod fill;
 mod idle;
 mod proxy;

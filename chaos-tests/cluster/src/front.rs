@@ -1,17 +1,16 @@
 //! A `holdfast-front` before a cluster, and plain clients of IMAP and LMTP.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{IpAddr, Shutdown, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use testkit::process::{Lifetime, start};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::ask;
+use crate::gateway::GatewayProcess;
 
 /// The port of IMAP.
 pub const IMAP: u16 = 1143;
@@ -44,13 +43,14 @@ const UNKNOWN_TO_ORACLE: [&str; 16] = [
 
 /// Two servers, and a gateway for ann, bob and cat at example.org, whose password is "secret".
 pub struct Front {
+    /// It is first, so that it is killed before the nodes' directory is removed.
+    process: GatewayProcess,
     /// The nodes.
     pub cluster: ScratchCluster,
     /// Where it listens.
     pub host: IpAddr,
     /// What it has said.
     pub log: PathBuf,
-    process: Option<Child>,
 }
 
 impl Front {
@@ -74,48 +74,22 @@ impl Front {
              probe_password_file = 'probe-password'\n\
              [listen]\nlmtp = '{host}:{LMTP}'\nimap = '{host}:{IMAP}'\nreading_room = '{host}:{READING_ROOM}'\nweb = '{host}:{WEB}'"
         );
-        fs::write(folder.join("front.toml"), settings)?;
-        fs::write(
-            folder.join("users"),
-            "ann:{PLAIN}secret\nbob:{PLAIN}secret\ncat:{PLAIN}secret\n",
-        )?;
-        fs::write(folder.join("probe-password"), PROBE_PASSWORD)?;
+        let process = GatewayProcess::prepare(cluster.bins(), folder, host, &settings)?;
         fs::write(folder.join("masters"), "lda:{PLAIN}secret::::::delivers\n")?;
-        let mut front = Self { log: folder.join("front.log"), cluster, host, process: None };
+        let mut front = Self { log: folder.join("front.log"), cluster, host, process };
         front.restart().map(|()| front)
     }
 
     /// Kills the gateway where it runs, and starts it.
     pub fn restart(&mut self) -> anyhow::Result<()> {
-        self.kill();
-        let mut command = Command::new(self.cluster.bins().join("holdfast-front"));
-        command
-            .args(["--config", "front.toml"])
-            .current_dir(self.cluster.folder())
-            .stderr(File::create(&self.log)?);
-        self.process = Some(start(command, Lifetime::WithParent)?);
-        let listens = (0..3_000).any(|_| {
-            std::thread::sleep(Duration::from_millis(10));
-            TcpStream::connect((self.host, WEB)).is_ok()
-        });
-        ensure!(listens, "{}", fs::read_to_string(&self.log)?);
-        Ok(())
+        self.process.kill();
+        fs::write(&self.log, "")?;
+        self.process.start()
     }
 
     /// A session that has logged in.
     pub fn login(&self, user: &str) -> anyhow::Result<Wire> {
-        let mut wire = Wire::connect(self.host, IMAP)?;
-        wire.ok(&format!("LOGIN {user} secret")).map(|_| wire)
-    }
-
-    fn kill(&mut self) {
-        drop(self.process.take().map(|mut process| process.kill().and(process.wait())));
-    }
-}
-
-impl Drop for Front {
-    fn drop(&mut self) {
-        self.kill();
+        self.process.login(user)
     }
 }
 

@@ -1,17 +1,16 @@
-//! Who logs in: by a passwd file, by Dovecot's auth socket, or as a master user for anybody.
+//! Who logs in: by the directory's accounts, a passwd file or Dovecot's auth socket, or as a master user for anybody.
 //!
 //! Whatever is not understood denies access.
 
+mod attempt;
 mod census;
-mod crypt;
+mod directory;
 mod dovecot;
 mod dovecot_reply;
+mod hashing;
 #[cfg(test)]
 mod login_test;
 mod passwd;
-mod password;
-#[cfg(test)]
-mod password_test;
 mod penalty;
 mod probe;
 mod review;
@@ -27,12 +26,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dag_client::Client;
 use subtle::ConstantTimeEq as _;
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 
 use crate::settings::Settings;
+pub use attempt::{Attempt, Service, conclude};
 pub use census::Census;
+pub use directory::ChangeError;
+use directory::{Directory, Owner};
 use dovecot::AuthSocket;
 use passwd::PasswdFile;
 pub use penalty::Origin;
@@ -60,6 +63,7 @@ pub struct Authenticator {
 }
 
 enum Source {
+    Directory(Directory),
     File(Arc<PasswdFile>),
     Dovecot(AuthSocket),
     /// Anybody who knows this password, where there is one.
@@ -68,18 +72,21 @@ enum Source {
 
 /// One attempt to log in.
 pub enum Exchange<'a> {
-    Plain(&'a Authenticator, IpAddr),
+    Plain(&'a Authenticator, Attempt),
     /// With the user name, once it has been sent.
-    Login(&'a Authenticator, IpAddr, Option<Vec<u8>>),
+    Login(&'a Authenticator, Attempt, Option<Vec<u8>>),
     Scram(scram::Exchange),
     Dovecot(dovecot::Exchange<'a>),
 }
 
 impl Authenticator {
-    pub fn new(settings: &Settings) -> anyhow::Result<Self> {
+    pub fn new(settings: &Settings, client: &Client) -> anyhow::Result<Self> {
         let auth = &settings.auth;
         let rules = Rules::new(auth)?;
         let source = match (&auth.passwd_file, &auth.dovecot_socket) {
+            _ if auth.directory => {
+                Source::Directory(Directory::new(client.clone(), settings.patience_seconds))
+            }
             (Some(file), _) => Source::File(PasswdFile::open(file, rules.clone())?),
             (_, Some(socket)) => Source::Dovecot(AuthSocket::new(socket, rules.clone())),
             _ => Source::Common(auth.common_password.clone()),
@@ -103,7 +110,7 @@ impl Authenticator {
         let mut problems = match &self.source {
             Source::File(file) => file.problems(),
             Source::Dovecot(socket) => socket.problem().await.into_iter().collect(),
-            Source::Common(_) => Vec::new(),
+            Source::Directory(_) | Source::Common(_) => Vec::new(),
         };
         problems.extend(self.masters.iter().flat_map(|file| file.problems()));
         problems
@@ -118,7 +125,17 @@ impl Authenticator {
                 "cannot use Dovecot's authentication socket; all logins will fail"
             );
         }
+        if let Some(directory) = self.directory() {
+            directory.forget_old();
+        }
         self.penalties.forget_old();
+    }
+
+    pub fn directory(&self) -> Option<&Directory> {
+        match &self.source {
+            Source::Directory(directory) => Some(directory),
+            _ => None,
+        }
     }
 
     fn passwd_file(&self) -> Option<&PasswdFile> {
@@ -144,6 +161,9 @@ impl Authenticator {
             }
             None => {}
         }
+        if let (Some(directory), Some(admission)) = (self.directory(), identity.admission) {
+            directory.note_session(admission);
+        }
     }
 
     /// The SASL mechanisms that every user can log in by.
@@ -160,25 +180,42 @@ impl Authenticator {
         mechanisms
     }
 
-    pub async fn begin(&self, mechanism: &str, peer: IpAddr) -> Result<Exchange<'_>, Denied> {
+    pub async fn begin(&self, mechanism: &str, attempt: Attempt) -> Result<Exchange<'_>, Denied> {
         let offers = |name: &str| self.mechanisms().iter().any(|it| it == name);
         match (&self.source, mechanism) {
-            (_, PLAIN) => Ok(Exchange::Plain(self, peer)),
-            (_, LOGIN) if offers(PLAIN) => Ok(Exchange::Login(self, peer, None)),
+            (_, PLAIN) => Ok(Exchange::Plain(self, attempt)),
+            (_, LOGIN) if offers(PLAIN) => Ok(Exchange::Login(self, attempt, None)),
             (Source::File(file), scram::NAME) => {
                 let users = block_in_place(|| file.users())?;
                 let rules = self.rules.clone();
-                Ok(Exchange::Scram(scram::Exchange::new(users, rules, self.salt_key, peer)))
+                Ok(Exchange::Scram(scram::Exchange::new(users, rules, self.salt_key, attempt.peer)))
             }
             (Source::Dovecot(socket), _) if offers(mechanism) => {
-                socket.begin(mechanism, peer).await.map(Exchange::Dovecot)
+                socket.begin(mechanism, attempt).await.map(Exchange::Dovecot)
             }
             _ => Err(Denied::UnknownMechanism),
         }
     }
 
-    /// RFC 4616.
-    async fn plain(&self, message: &[u8], peer: IpAddr) -> Result<Step, Denied> {
+    /// Verifies the old password of a user who wants a new one, and returns where to change it.
+    pub async fn verify_owner(
+        &self,
+        user: &str,
+        password: &[u8],
+        attempt: Attempt,
+    ) -> Result<(&Directory, Owner), Denied> {
+        let Some(directory) = self.directory() else {
+            return Err(Denied::Unavailable(
+                "passwords can be changed only in the directory".into(),
+            ));
+        };
+        let owner = directory.verify_owner(&self.rules.qualified(user), password, attempt).await?;
+        Ok((directory, owner))
+    }
+
+    /// Decides a login with a PLAIN message (RFC 4616), for every source of users.
+    pub async fn plain(&self, message: &[u8], attempt: Attempt) -> Result<Identity, Denied> {
+        let peer = attempt.peer;
         let [wanted, user, password] = message.split(|byte| *byte == 0).collect::<Vec<_>>()[..]
         else {
             return Err(Denied::Wrong(String::new()));
@@ -186,14 +223,19 @@ impl Authenticator {
         let (Ok(wanted), Ok(user)) = (str::from_utf8(wanted), str::from_utf8(user)) else {
             return Err(Denied::Wrong(String::new()));
         };
+        let typed = user;
         let (wanted, user) = (wanted.to_lowercase(), user.to_lowercase());
         let is_own = wanted.is_empty() || self.rules.key(&wanted) == self.rules.key(&user);
+        // Probes and master users read mail, and never send it.
+        if attempt.service != Service::Imap && (!is_own || crate::probe::is_address(&user)) {
+            return Err(Denied::Wrong(user));
+        }
         // Before any other source, because Dovecot would count a failure against the client's address.
         if crate::probe::is_address(&user) {
             if !is_own || !self.probe_password.accepts(password) {
                 return Err(Denied::Wrong(user));
             }
-            return Ok(Step::Done(Identity { is_probe: true, ..Identity::of(user) }, Vec::new()));
+            return Ok(Identity { is_probe: true, ..Identity::of(user) });
         }
         let line = |file: &PasswdFile, fingerprint| {
             Some(Credential::Line { is_master: !is_own, key: file.rules.key(&user), fingerprint })
@@ -202,14 +244,18 @@ impl Authenticator {
             (_, Some(masters)) if !is_own => {
                 let entry = masters.verify(&user, password, peer).await?;
                 Identity {
-                    user: self.rules.qualified(&wanted),
                     master: Some(user.clone()),
                     delivers: entry.delivers,
-                    is_probe: false,
                     credential: line(masters, entry.fingerprint),
+                    ..Identity::of(self.rules.qualified(&wanted))
                 }
             }
-            (Source::Dovecot(socket), _) => return socket.plain(message, peer).await,
+            (Source::Directory(directory), _) if is_own => {
+                // The directory decides which spellings are the same address.
+                let name = self.rules.qualified(typed);
+                directory.log_in(&name, password, attempt, &self.penalties).await?
+            }
+            (Source::Dovecot(socket), _) => socket.plain(message, attempt).await?,
             (Source::File(file), _) if is_own => {
                 let entry = file.verify(&user, password, peer).await?;
                 Identity {
@@ -224,13 +270,14 @@ impl Authenticator {
             }
             _ => return Err(Denied::Wrong(user)),
         };
-        Ok(Step::Done(identity, Vec::new()))
+        Ok(identity)
     }
 }
 
 impl Exchange<'_> {
     /// Takes the client's response; none where it sent no initial one.
     pub async fn step(&mut self, response: Option<&[u8]>) -> Result<Step, Denied> {
+        let done = |identity| Step::Done(identity, Vec::new());
         match (self, response) {
             (Self::Dovecot(exchange), _) => exchange.step(response).await,
             // The prompts are those of draft-murchison-sasl-login, which some clients compare.
@@ -239,12 +286,12 @@ impl Exchange<'_> {
                 *user = Some(name.to_vec());
                 Ok(Step::Challenge("Password:".into()))
             }
-            (Self::Login(authenticator, peer, Some(user)), Some(password)) => {
-                authenticator.plain(&[&[][..], user, password].join(&0), *peer).await
+            (Self::Login(authenticator, attempt, Some(user)), Some(password)) => {
+                authenticator.plain(&[&[][..], user, password].join(&0), *attempt).await.map(done)
             }
             (_, None) => Ok(Step::Challenge(Vec::new())),
-            (Self::Plain(authenticator, peer), Some(message)) => {
-                authenticator.plain(message, *peer).await
+            (Self::Plain(authenticator, attempt), Some(message)) => {
+                authenticator.plain(message, *attempt).await.map(done)
             }
             (Self::Scram(exchange), Some(message)) => block_in_place(|| exchange.step(message)),
         }

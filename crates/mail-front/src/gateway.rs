@@ -8,7 +8,9 @@ use server_tls::ServerCertificate;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::account::RecentMailboxes;
 use crate::auth::{Authenticator, Origin};
+use crate::delivery::warning::QuotaWarnings;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::settings::{KeyPair, Settings};
@@ -25,6 +27,8 @@ pub struct Gateway {
     pub notifications: Notifications,
     pub certificate: Option<ServerCertificate>,
     pub authenticator: Authenticator,
+    pub recent_mailboxes: RecentMailboxes,
+    pub quota_warnings: QuotaWarnings,
     pub metrics: Metrics,
     /// Connections that have not logged in; this bounds how fast an address can guess.
     pub guests: Slots<Origin>,
@@ -56,9 +60,11 @@ impl Gateway {
             outages: Outages::new(client.clone(), metrics.unavailable_databases.clone()),
             deliveries: client.session(),
             notifications: Notifications::new(client.clone()),
-            client,
             certificate: settings.tls.as_ref().map(KeyPair::open).transpose()?,
-            authenticator: Authenticator::new(&settings)?,
+            authenticator: Authenticator::new(&settings, &client)?,
+            quota_warnings: QuotaWarnings::new(settings.quota_warnings.clone(), client.clone()),
+            client,
+            recent_mailboxes: RecentMailboxes::default(),
             metrics,
             guests: Slots::new(100),
             users: Slots::new(settings.imap.connections_per_user),

@@ -131,13 +131,16 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
         log_level,
         patience_seconds,
         insecure,
-        listen: Listen { lmtp: lmtp_address, imap: imap_address, imaps, reading_room, web },
+        listen:
+            Listen { lmtp: lmtp_address, imap: imap_address, imaps, reading_room, password, web },
         tls,
         nodes_tls,
         proxy_protocol: ProxyProtocol { from, listeners },
         auth,
         imap: Imap { create_mailboxes, connections_per_user, proxies },
         lmtp: Lmtp { senders, create_mailboxes_in, delimiters, spam_fields },
+        quota_warnings,
+        postfix,
         drift: Drift { interval, name: _, group: _, packages: _, system_root: _ },
     } = settings;
     for (key, is_set) in [
@@ -145,6 +148,7 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
         ("listen.imap", imap_address.is_some()),
         ("listen.imaps", imaps.is_some()),
         ("listen.reading_room", reading_room.is_some()),
+        ("listen.password", password.is_some()),
         ("listen.web", web.is_some()),
         ("tls", tls.is_some()),
         ("nodes_tls", nodes_tls.is_some()),
@@ -166,11 +170,29 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
         .set("lmtp.create_mailboxes_in", create_mailboxes_in.iter().map(|it| it.to_lowercase()));
     inventory.set("lmtp.delimiters", delimiters.chars());
     inventory.set("lmtp.spam_fields", spam_fields.iter().map(|it| it.to_lowercase()));
+    inventory.presence("quota_warnings", quota_warnings.is_some());
+    if let Some(warnings) = quota_warnings {
+        warnings.describe(inventory);
+    }
     add_auth(inventory, auth);
+    add_postfix(inventory, postfix);
+}
+
+fn add_postfix(inventory: &mut Inventory, settings: &crate::postfix::Settings) {
+    let crate::postfix::Settings { directory, auth, lookup, policy, from, domains, connections } =
+        settings;
+    inventory.presence("postfix.directory", directory.is_some());
+    inventory.presence("postfix.auth", auth.is_some());
+    inventory.presence("postfix.lookup", lookup.is_some());
+    inventory.presence("postfix.policy", policy.is_some());
+    inventory.presence("postfix.from", !from.is_empty());
+    inventory.set("postfix.domains", domains.iter().map(|it| it.to_lowercase()));
+    inventory.setting("postfix.connections", connections);
 }
 
 fn add_auth(inventory: &mut Inventory, auth: &Auth) {
     let Auth {
+        directory,
         passwd_file,
         dovecot_socket,
         dovecot_recheck_seconds,
@@ -180,6 +202,7 @@ fn add_auth(inventory: &mut Inventory, auth: &Auth) {
         ignored_fields,
         common_password: _,
     } = auth;
+    inventory.setting("auth.directory", directory);
     inventory.presence("auth.passwd_file", passwd_file.is_some());
     inventory.presence("auth.dovecot_socket", dovecot_socket.is_some());
     inventory.presence("auth.master_file", master_file.is_some());

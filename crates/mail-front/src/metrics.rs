@@ -23,6 +23,7 @@ pub struct Metrics {
     pub command_durations: Durations,
     pub certificate_ends: Gauge,
     pub client_certificate_ends: Gauge,
+    pub postfix: crate::postfix::Metrics,
 }
 
 #[derive(Default)]
@@ -97,6 +98,7 @@ impl Metrics {
              epoch; 0 without TLS",
             all.client_certificate_ends.clone(),
         );
+        all.postfix.register(&mut all.registry);
         all
     }
 }

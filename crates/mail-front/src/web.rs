@@ -31,15 +31,23 @@ pub async fn serve(gateway: Arc<Gateway>, listener: TcpListener) {
 }
 
 async fn ready(State(gateway): State<Arc<Gateway>>) -> (StatusCode, &'static str) {
-    match tokio::time::timeout(READY_WITHIN, gateway.client.locate(NOBODY)).await {
+    match tokio::time::timeout(READY_WITHIN, directory_responds(&gateway)).await {
         _ if gateway.stopping.is_cancelled() => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n"),
-        Ok(Err(error)) if reason(&error) == Some(Reason::MailboxNotFound) => {
-            (StatusCode::OK, "ready\n")
-        }
+        Ok(true) => (StatusCode::OK, "ready\n"),
         _ => (
             StatusCode::SERVICE_UNAVAILABLE,
             "the mailbox directory is not responding; see `dagctl status`\n",
         ),
+    }
+}
+
+/// A gateway that may locate mailboxes may still lack the role for logins.
+async fn directory_responds(gateway: &Gateway) -> bool {
+    let located = gateway.client.locate(NOBODY).await;
+    let locates = located.is_err_and(|error| reason(&error) == Some(Reason::MailboxNotFound));
+    match gateway.authenticator.directory() {
+        Some(directory) => locates && directory.responds().await,
+        None => locates,
     }
 }
 

@@ -36,10 +36,21 @@ pub fn find() -> Option<PathBuf> {
 impl Dovecot {
     /// Starts it on a loopback address that belongs to the caller. It accepts any user.
     pub async fn start(program: &Path, parent: &Path, host: IpAddr) -> anyhow::Result<Self> {
+        let logins = format!("passdb {{\n  driver = static\n  args = password={PASSWORD}\n}}\n");
+        Self::with_logins(program, parent, host, |_| Ok(logins)).await
+    }
+
+    /// The same with other settings for logins. `logins` returns them, and may create files in the server's directory.
+    pub async fn with_logins(
+        program: &Path,
+        parent: &Path,
+        host: IpAddr,
+        logins: impl FnOnce(&Path) -> anyhow::Result<String>,
+    ) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("dovecot-").tempdir_in(parent)?;
         let [lmtp, imap] = free_addresses(host)?;
         let file = folder.path().join("conf");
-        fs::write(&file, settings(folder.path(), lmtp, imap)?)?;
+        fs::write(&file, settings(folder.path(), lmtp, imap)? + &logins(folder.path())?)?;
         let (uid, gid) = (id("-u")?.parse()?, id("-g")?.parse()?);
         std::os::unix::fs::chown(folder.path(), Some(uid), Some(gid))?;
         let log = File::options().create(true).append(true).open(folder.path().join("log"))?;
@@ -57,6 +68,16 @@ impl Dovecot {
     pub fn stored_bytes(&self) -> anyhow::Result<u64> {
         disk::settle(self.folder.path())?;
         Ok(disk::allocated(&self.folder.path().join("home"), &[])?)
+    }
+
+    /// Empties its auth cache, and returns the number of entries that it had.
+    pub fn flush_auth_cache(&self) -> anyhow::Result<usize> {
+        let mut command = Command::new("doveadm");
+        command.arg("-c").arg(self.folder.path().join("conf")).args(["auth", "cache", "flush"]);
+        let output = command.output().context("doveadm")?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let count = text.split(' ').next().and_then(|count| count.parse().ok());
+        count.with_context(|| format!("doveadm: {output:?}"))
     }
 
     /// Its warnings and errors, to explain a failure.
@@ -100,10 +121,6 @@ mail_fsync = never
 mail_plugins = zlib
 plugin {{
   zlib_save = zstd
-}}
-passdb {{
-  driver = static
-  args = password={PASSWORD}
 }}
 userdb {{
   driver = static

@@ -3,7 +3,7 @@
 use dag_client::{Reason, v1 as api};
 use tokio::time::timeout;
 
-use super::{Account, Error, Refusal, Result};
+use super::{Account, Error, RecentMailboxes, Refusal, Result};
 use crate::auth::Identity;
 use crate::gateway::{Gateway, reason};
 use crate::{folders, probe};
@@ -36,9 +36,10 @@ impl<'a> Account<'a> {
             .take(address.clone())
             .ok_or_else(|| Error::refused(Refusal::Limit, "too many connections for this user"))?;
         // Never from a cache: the address may be somebody else's by now. Any node knows where a probe mailbox is.
-        let found = match is_reading_room || identity.is_probe {
-            true => client.locate_anywhere(&address).await,
-            false => match client.locate(&address).await {
+        let found = match identity.admission {
+            Some(admission) => Ok(admission.place),
+            None if is_reading_room || identity.is_probe => client.locate_anywhere(&address).await,
+            None => match client.locate(&address).await {
                 Err(error)
                     if reason(&error) == Some(Reason::MailboxNotFound)
                         && settings.imap.create_mailboxes =>
@@ -76,10 +77,21 @@ impl<'a> Account<'a> {
             let request = api::GetMailboxRequest { mailbox: None, read: account.read.clone() };
             client.get_mailbox(place.mailbox, request).await.map_err(Error::of_read)?;
         } else if !is_reading_room {
-            account.ensure_usual_folders().await?;
-            account.read_size_limit().await;
+            account.prepare(identity.admission.map(|_| &gateway.recent_mailboxes)).await?;
         }
         Ok(account)
+    }
+
+    async fn prepare(&mut self, recent: Option<&RecentMailboxes>) -> Result<()> {
+        self.known_size_limit = recent.and_then(|recent| recent.size_limit(self.place.mailbox));
+        if self.known_size_limit.is_none() {
+            self.ensure_usual_folders().await?;
+            self.read_size_limit().await;
+            if let (Some(recent), Some(limit)) = (recent, self.known_size_limit) {
+                recent.add(self.place.mailbox, limit);
+            }
+        }
+        Ok(())
     }
 
     async fn ensure_usual_folders(&self) -> Result<()> {

@@ -33,6 +33,10 @@ impl Census {
     /// Adds the users and the master users. It blocks.
     pub fn take(&mut self, authenticator: &Authenticator, inventory: &mut Inventory) {
         match &authenticator.source {
+            // Equal on all such gateways, and different from any gateway that still has a file.
+            Source::Directory(_) => {
+                inventory.add(Topic::Users, "users", Reading::Known, "the directory's accounts");
+            }
             Source::File(file) => self.users.add("users", file, inventory),
             Source::Dovecot(_) => {
                 inventory.add(Topic::Users, "users", Reading::External, "Dovecot has them");

@@ -3,7 +3,6 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -13,9 +12,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
+use super::attempt::Attempt;
 use super::dovecot_reply;
 use super::rules::Rules;
-use super::sasl::{Credential, Denied, Step};
+use super::sasl::{Credential, Denied, Identity, Step};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const REPORTED_FIELDS_MAX: usize = 100;
@@ -56,22 +56,24 @@ impl AuthSocket {
         ))
     }
 
-    pub async fn begin(&self, mechanism: &str, peer: IpAddr) -> Result<Exchange<'_>, Denied> {
+    pub async fn begin(&self, mechanism: &str, attempt: Attempt) -> Result<Exchange<'_>, Denied> {
+        let service = attempt.service.name();
+        let peer = attempt.peer;
         in_time(self.connect(Some(format!(
-            "AUTH\t1\t{mechanism}\tservice=imap\tsecured\tnologin\tno-penalty\trip={peer}"
+            "AUTH\t1\t{mechanism}\tservice={service}\tsecured\tnologin\tno-penalty\trip={peer}"
         ))))
         .await
     }
 
     /// Verifies a PLAIN message (RFC 4616), which the identity keeps so that it can be verified again.
-    pub async fn plain(&self, message: &[u8], peer: IpAddr) -> Result<Step, Denied> {
-        let mut step = self.begin("PLAIN", peer).await?.step(Some(message)).await?;
-        let Step::Done(identity, _) = &mut step else {
+    pub async fn plain(&self, message: &[u8], attempt: Attempt) -> Result<Identity, Denied> {
+        let step = self.begin("PLAIN", attempt).await?.step(Some(message)).await?;
+        let Step::Done(mut identity, _) = step else {
             return Err(Denied::Unproven("Dovecot responded to PLAIN with a challenge".into()));
         };
         let user = identity.user.clone();
         identity.credential = Some(Credential::Dovecot { message: message.to_vec(), user });
-        Ok(step)
+        Ok(identity)
     }
 
     async fn connect(&self, request: Option<String>) -> io::Result<Exchange<'_>> {

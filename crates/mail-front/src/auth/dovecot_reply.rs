@@ -1,8 +1,9 @@
 //! Dovecot's response to an `AUTH` or `CONT` request. Only an `OK` that is completely understood lets a user in.
 
 use base64::prelude::*;
+use credentials::is_name;
 
-use super::rules::{Rules, is_name};
+use super::rules::Rules;
 use super::sasl::{Denied, Identity, Step};
 
 /// Dovecot has enforced these itself before it responds.

@@ -6,14 +6,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use base64::prelude::*;
+use dag_client::{Client, Options};
 use ring::{digest, hmac, pbkdf2};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 
-use super::{Authenticator, Denied, Identity, Listing, Step};
+use super::{Attempt, Authenticator, Denied, Identity, Listing, Service, Step};
 
 const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
+const IMAP: Attempt = Attempt { service: Service::Imap, peer: PEER, is_reading_room: false };
 const ANN: &str = "ann@example.org";
 
 struct Stage {
@@ -33,7 +35,10 @@ impl Stage {
         let settings = format!(
             "[auth]\n{source} = '{path}/users'\nmaster_file = '{path}/masters'\ndomain = 'example.org'"
         );
-        let authenticator = Authenticator::new(&toml::from_str(&settings).unwrap()).unwrap();
+        // These sources never use the client, so it never connects.
+        let client = Client::connect(["http://node.invalid"], Options::default()).unwrap();
+        let authenticator =
+            Authenticator::new(&toml::from_str(&settings).unwrap(), &client).unwrap();
         Self { folder, authenticator }
     }
 
@@ -46,7 +51,7 @@ impl Stage {
     }
 
     async fn plain(&self, message: &str) -> Result<Identity, Denied> {
-        let mut exchange = self.authenticator.begin("PLAIN", PEER).await?;
+        let mut exchange = self.authenticator.begin("PLAIN", IMAP).await?;
         exchange.step(Some(message.as_bytes())).await.map(done)
     }
 
@@ -63,7 +68,7 @@ impl Stage {
         user: &str,
         password: &str,
     ) -> ((Vec<u8>, u32), Result<Identity, Denied>) {
-        let mut exchange = self.authenticator.begin("SCRAM-SHA-256", PEER).await.unwrap();
+        let mut exchange = self.authenticator.begin("SCRAM-SHA-256", IMAP).await.unwrap();
         let first = format!("n={user},r=abcdefgh");
         let challenge = text(exchange.step(Some(format!("n,,{first}").as_bytes())).await);
         let fields: Vec<&str> = challenge.split(',').map(|field| &field[2..]).collect();
@@ -124,6 +129,15 @@ async fn plain_adds_the_domain_before_the_lookup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_master_user_cannot_send_mail() {
+    let stage = Stage::with_users("ann:{PLAIN}pw");
+    let smtp = Attempt::new(Service::Smtp, PEER);
+    assert!(stage.authenticator.plain(b"\0ann\0pw", smtp).await.is_ok());
+    let master = stage.authenticator.plain(b"ann\0boss\0pw", smtp).await;
+    assert_eq!(master.err(), Some(Denied::Wrong("boss".into())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn login_asks_for_the_name_and_then_the_password() {
     let stage = Stage::with_users("ann:{PLAIN}pw");
     assert!(stage.authenticator.mechanisms().contains(&"LOGIN".to_owned()));
@@ -133,7 +147,7 @@ async fn login_asks_for_the_name_and_then_the_password() {
         (false, "ann", "wrong", None),
         (false, "ann\0boss", "pw", None),
     ] {
-        let mut exchange = stage.authenticator.begin("LOGIN", PEER).await.unwrap();
+        let mut exchange = stage.authenticator.begin("LOGIN", IMAP).await.unwrap();
         if !has_initial_response {
             assert_eq!(text(exchange.step(None).await), "Username:");
         }

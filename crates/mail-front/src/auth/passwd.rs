@@ -8,16 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
-use tokio::sync::Semaphore;
+use credentials::PASSWORD_BYTES_MAX;
 
+use super::hashing;
 use super::rules::Rules;
 use super::sasl::Denied;
 use super::users::{Entry, Users};
 
-/// Argon2 takes 64 MiB for each.
-static HASHING: Semaphore = Semaphore::const_new(4);
-/// SHA-crypt takes the square of a password's length.
-const PASSWORD_BYTES_MAX: usize = 1_024;
 /// Two writes within one tick of the file system's clock can leave the same timestamps.
 const SETTLING: Duration = Duration::from_secs(1);
 const LOGGED_PROBLEMS_MAX: usize = 100;
@@ -117,7 +114,6 @@ impl PasswdFile {
         let file = self.clone();
         let user = user.to_owned();
         let password = password.to_vec();
-        let _turn = HASHING.acquire().await;
         let check = move || {
             let users = file.users()?;
             let entry = users.entry(&file.rules.key(&user), peer);
@@ -126,8 +122,7 @@ impl PasswdFile {
             };
             entry.filter(is_right).cloned().ok_or(Denied::Wrong(user))
         };
-        let checked = tokio::task::spawn_blocking(check).await;
-        checked.unwrap_or_else(|error| Err(Denied::Unavailable(error.to_string())))
+        hashing::run(check).await?
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Loaded> {

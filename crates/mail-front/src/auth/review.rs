@@ -6,8 +6,9 @@ use futures::{StreamExt as _, stream};
 use tokio::task::block_in_place;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
+use super::attempt::{Attempt, Service};
 use super::passwd::PasswdFile;
-use super::sasl::{Credential, Denied, Step};
+use super::sasl::{Credential, Denied};
 use super::sessions::Login;
 use super::{Authenticator, Source};
 
@@ -34,11 +35,17 @@ impl Authenticator {
                 self.review_dovecot().await;
             }
         };
-        tokio::join!(files, dovecot);
+        let accounts = async {
+            if let Some(directory) = self.directory() {
+                directory.review_sessions(&self.sessions).await;
+            }
+        };
+        tokio::join!(files, dovecot, accounts);
     }
 
     pub(super) async fn review_files(&self) {
-        let suspects = self.without_line(self.sessions.logins());
+        let is_line = |login: &Login| matches!(login.credential, Credential::Line { .. });
+        let suspects = self.without_line(self.sessions.logins_where(is_line));
         if !suspects.is_empty() {
             sleep(SECOND_LOOK).await;
             self.without_line(suspects).iter().for_each(|login| self.sessions.end(login));
@@ -69,8 +76,8 @@ impl Authenticator {
         let Source::Dovecot(socket) = &self.source else { return };
         let review = |login: Login| async move {
             let Credential::Dovecot { message, user } = &login.credential else { return };
-            match socket.plain(message, login.peer).await {
-                Ok(Step::Done(identity, _)) if identity.user == *user => {}
+            match socket.plain(message, Attempt::new(Service::Imap, login.peer)).await {
+                Ok(identity) if identity.user == *user => {}
                 Err(Denied::Unavailable(_)) => {}
                 _ => self.sessions.end(&login),
             }

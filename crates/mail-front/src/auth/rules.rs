@@ -1,25 +1,8 @@
 //! What the configuration says about user names and extra fields, for every source of users.
 
-use crate::settings;
+use credentials::passwd;
 
-/// Fields that neither grant nor restrict access.
-const HARMLESS: [&str; 11] = [
-    "reason",
-    "nodelay",
-    "home",
-    "mail",
-    "uid",
-    "gid",
-    "quota",
-    "quota_rule",
-    "original_user",
-    "auth_mech",
-    "k5principals",
-];
-const HARMLESS_PREFIXES: [&str; 3] = ["userdb_", "event_", "forward_"];
-/// With one of these, a successful check does not prove that this user may log in here.
-const UNSAFE: [&str; 7] =
-    ["proxy", "proxy_maybe", "proxy_always", "host", "anonymous", "nologin", "fail"];
+use crate::settings;
 
 #[derive(Clone, Default)]
 pub struct Rules {
@@ -30,7 +13,7 @@ pub struct Rules {
 impl Rules {
     pub fn new(settings: &settings::Auth) -> anyhow::Result<Self> {
         let ignored_fields = settings.ignored_fields.clone();
-        if let Some(field) = ignored_fields.iter().find(|it| UNSAFE.contains(&it.as_str())) {
+        if let Some(field) = ignored_fields.iter().find(|it| passwd::is_unsafe(it)) {
             anyhow::bail!("auth.ignored_fields: `{field}` restricts logins and cannot be ignored");
         }
         Ok(Self { domain: settings.domain.clone(), ignored_fields })
@@ -62,15 +45,6 @@ impl Rules {
 
     /// Any field that is neither implemented nor harmless denies access.
     pub fn is_harmless(&self, field: &str) -> bool {
-        HARMLESS.contains(&field)
-            || HARMLESS_PREFIXES.iter().any(|prefix| field.starts_with(prefix))
-            || self.ignored_fields.iter().any(|ignored| ignored == field)
+        passwd::is_harmless(field) || self.ignored_fields.iter().any(|ignored| ignored == field)
     }
-}
-
-/// Whether the text can be a login name: one word, without invisible characters.
-pub fn is_name(text: &str) -> bool {
-    let is_invisible = |it: char| matches!(it, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
-    !text.is_empty()
-        && !text.contains(|it: char| it.is_control() || it.is_whitespace() || is_invisible(it))
 }

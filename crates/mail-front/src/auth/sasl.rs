@@ -1,5 +1,7 @@
 //! What a step of any mechanism comes to (RFC 4422).
 
+use super::directory::{Admission, Grant};
+
 pub enum Step {
     Challenge(Vec<u8>),
     /// With the server's last message, where the mechanism has one.
@@ -17,10 +19,14 @@ pub struct Identity {
     pub is_probe: bool,
     /// What the session depends on; `None` if that cannot be checked again.
     pub credential: Option<Credential>,
+    /// Present if the directory has decided the login.
+    pub admission: Option<Admission>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Credential {
+    /// An account in the directory.
+    Account(Grant),
     /// A line of the users' or the masters' passwd file.
     Line { is_master: bool, key: String, fingerprint: blake3::Hash },
     /// A PLAIN message that Dovecot accepted, and the user whom it named.
@@ -40,6 +46,13 @@ pub enum Denied {
 
 impl Identity {
     pub fn of(user: String) -> Self {
-        Self { user, master: None, delivers: false, is_probe: false, credential: None }
+        Self {
+            user,
+            master: None,
+            delivers: false,
+            is_probe: false,
+            credential: None,
+            admission: None,
+        }
     }
 }

@@ -7,13 +7,13 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::{Arc, OnceLock};
 
+use credentials::{Password, ScramHash, ScramKeys, normalised};
 use rsasl::callback::{Context, Request, SessionCallback, SessionData};
 use rsasl::mechanisms::scram::properties::ScramStoredPassword;
 use rsasl::prelude::{Mechname, SASLConfig, SASLServer, Session, SessionError, State};
 use rsasl::property::{AuthId, AuthzId};
 use rsasl::validate::{Validate, Validation, ValidationError};
 
-use super::password::{Password, ScramHash, ScramKeys, normalised};
 use super::rules::Rules;
 use super::sasl::{Credential, Denied, Identity, Step};
 use super::users::{Entry, Users};

@@ -26,12 +26,16 @@ impl Sessions {
 
     /// Forgets the sessions that have ended, and returns the logins of the others.
     pub fn logins(&self) -> Vec<Login> {
+        self.logins_where(|_| true)
+    }
+
+    pub fn logins_where(&self, is_wanted: impl Fn(&Login) -> bool) -> Vec<Login> {
         let mut all = self.lock();
         all.retain(|_, sessions| {
             sessions.retain(|end| !end.is_cancelled());
             !sessions.is_empty()
         });
-        all.keys().cloned().collect()
+        all.keys().filter(|login| is_wanted(login)).cloned().collect()
     }
 
     pub fn end(&self, login: &Login) {

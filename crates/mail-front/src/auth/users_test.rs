@@ -134,8 +134,9 @@ mod fuzz {
 
     #[test]
     fn no_line_affects_the_user_before_it() {
-        let hashes = super::super::password_test::HASHES.iter();
-        let lines = hashes.map(|hash| format!("ann:{hash}::::::allow_nets=::1,local user=x"));
+        let hashes = ["{PLAIN}pw", "$1$$ufV4aL5a3IqHNL8A2yK180", "{SSHA.HEX}00", "!"];
+        let lines =
+            hashes.iter().map(|hash| format!("ann:{hash}::::::allow_nets=::1,local user=x"));
         let target = fuzzing::Target {
             name: "passwd",
             samples: lines.map(Vec::from).collect(),

@@ -104,7 +104,7 @@ impl Session<'_> {
         content: Bytes,
     ) -> Result {
         let filing =
-            Filing { folder_id: folder.folder_id, system_flags: flags.system, prefix_bytes: None };
+            Filing { folder_id: folder.folder_id, system_flags: flags.system, ..Filing::default() };
         let (client, address) = (self.account.client, &self.account.address);
         let stored = delivery::append(self.gateway, address, filing, receive_time, content).await?;
         let (at, keywords) = (stored.result, flags.keywords);

@@ -4,17 +4,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use base64::prelude::*;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::code::Code;
 use super::command::Command;
 use super::failure::{self, Failure, Result};
 use super::reader;
 use crate::account::Account;
-use crate::auth::{Denied, Identity, Step};
-use crate::connection::{Connection, printable};
+use crate::auth::{self, Attempt, Denied, Identity, Service, Step};
+use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::probe;
 
 /// APPENDLIMIT is last, so that its value can follow.
 const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE CONDSTORE QRESYNC MOVE UIDPLUS \
@@ -23,7 +22,6 @@ const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE 
     ESORT SORT=DISPLAY THREAD=REFERENCES THREAD=ORDEREDSUBJECT WITHIN MULTIAPPEND CATENATE COMPRESS=DEFLATE APPENDLIMIT";
 pub const ID: &str = r#"* ID ("name" "Holdfast")"#;
 const LOGIN_WITHIN: Duration = Duration::from_secs(180);
-const PROBE_PENALTY: Duration = Duration::from_secs(1);
 
 /// None where the client logs out.
 pub async fn run<'a>(
@@ -67,7 +65,10 @@ pub async fn run<'a>(
             }
             (Command::Authenticate { mechanism, response }, _) => {
                 let opened = async {
-                    let identity = authenticate(gateway, connection, &mechanism, response).await?;
+                    let attempt =
+                        Attempt { service: Service::Imap, peer: connection.peer, is_reading_room };
+                    let identity =
+                        authenticate(gateway, connection, attempt, &mechanism, response).await?;
                     Ok(Account::open(gateway, identity, is_reading_room).await?)
                 };
                 result = opened
@@ -110,6 +111,7 @@ fn capabilities(gateway: &Gateway, connection: &Connection) -> String {
 async fn authenticate(
     gateway: &Gateway,
     connection: &mut Connection,
+    attempt: Attempt,
     mechanism: &str,
     response: Option<Vec<u8>>,
 ) -> Result<Identity> {
@@ -119,37 +121,21 @@ async fn authenticate(
             "authentication requires TLS: use STARTTLS",
         ));
     }
-    let (peer, mut heard, logins) = (connection.peer, Instant::now(), &gateway.metrics.logins);
-    match exchange(gateway, connection, mechanism, response, &mut heard).await? {
-        Ok(identity) if identity.is_probe => Ok(identity),
-        // No penalty, and no line for tools that ban addresses: users may share the console's address.
-        Err(Denied::Wrong(user)) if probe::is_address(&user) => {
-            sleep_until(heard + PROBE_PENALTY).await;
-            Err(Failure::no(Code::AuthenticationFailed, "invalid user name or password"))
-        }
+    let mut heard = Instant::now();
+    let result = exchange(gateway, connection, attempt, mechanism, response, &mut heard).await?;
+    auth::conclude(gateway, attempt, heard, &result).await;
+    match result {
         Ok(identity) => {
-            gateway.authenticator.watch(&identity, peer, &connection.end);
-            logins.count("ok");
-            tracing::info!(%peer, master = identity.master, "logged in");
-            tracing::debug!(target: "logins", %peer, user = printable(&identity.user), "accepted");
+            gateway.authenticator.watch(&identity, attempt.peer, &connection.end);
             Ok(identity)
         }
-        Err(Denied::Wrong(user)) => {
-            logins.count("failed");
-            tracing::warn!(%peer, "login failed");
-            tracing::debug!(target: "logins", %peer, user = printable(user), "refused");
-            // From before the check, whose length would tell whether there is such a user.
-            sleep_until(heard + gateway.authenticator.penalties.next(peer)).await;
+        Err(Denied::Wrong(_)) => {
             Err(Failure::no(Code::AuthenticationFailed, "invalid user name or password"))
         }
-        Err(Denied::Unavailable(error) | Denied::Unproven(error)) => {
-            logins.count("unavailable");
-            tracing::error!(%peer, error, "cannot verify a login");
-            Err(Failure::no(
-                Code::Unavailable,
-                "authentication is temporarily unavailable; try again later",
-            ))
-        }
+        Err(Denied::Unavailable(_) | Denied::Unproven(_)) => Err(Failure::no(
+            Code::Unavailable,
+            "authentication is temporarily unavailable; try again later",
+        )),
         Err(Denied::UnknownMechanism) => {
             Err(Failure::no(Code::Cannot, "unsupported authentication mechanism"))
         }
@@ -159,11 +145,12 @@ async fn authenticate(
 async fn exchange(
     gateway: &Gateway,
     connection: &mut Connection,
+    attempt: Attempt,
     mechanism: &str,
     mut response: Option<Vec<u8>>,
     heard: &mut Instant,
 ) -> Result<std::result::Result<Identity, Denied>> {
-    let mut exchange = match gateway.authenticator.begin(mechanism, connection.peer).await {
+    let mut exchange = match gateway.authenticator.begin(mechanism, attempt).await {
         Ok(exchange) => exchange,
         Err(denied) => return Ok(Err(denied)),
     };
