@@ -5,10 +5,11 @@
 //! | [`settings`], [`listener`], [`metrics`] | the `[postfix]` section; who may connect; what is counted |
 //! | [`wire`] | requests and responses of one connection, within limits of size and time |
 //! | [`sasl`], [`socketmap`], [`policy`] | the three protocols |
-//! | [`store`] | what they ask the nodes |
+//! | [`store`], [`domains`] | what they ask the nodes; what is remembered |
 //!
 //! Postfix turns a negative response into a permanent rejection, so only the directory's active copy can cause one.
 
+mod domains;
 #[cfg(test)]
 #[path = "postfix/fuzz_test.rs"]
 mod fuzz;

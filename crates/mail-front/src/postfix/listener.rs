@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::Protocol;
+use super::store::Backend;
 use super::wire::Wire;
 use crate::connection::Stream;
 use crate::gateway::Gateway;
@@ -32,6 +33,7 @@ enum Listener {
 /// Starts the listeners that are configured. They run until the process exits.
 pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<()> {
     let settings = &gateway.settings.postfix;
+    let backend = Arc::new(Backend { gateway: gateway.clone(), domains: Default::default() });
     let mut directory = settings.directory.as_deref();
     // Postfix may be installed later, and IMAP must not wait for that.
     if let Some(missing) = directory.take_if(|it| matches!(it.try_exists(), Ok(false))) {
@@ -45,12 +47,12 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<()> {
         if let Some(path) = directory.map(|it| it.join(name)) {
             let context = || format!("postfix.directory: {}", path.display());
             let listener = Listener::Unix(bind(&path).await.with_context(context)?);
-            tokio::spawn(accept(gateway.clone(), listener, protocol));
+            tokio::spawn(accept(backend.clone(), listener, protocol));
         }
         if let Some(address) = settings.address(protocol) {
             let listener = TcpListener::bind(address).await;
             let listener = listener.with_context(|| format!("postfix.{name}: {address}"))?;
-            tokio::spawn(accept(gateway.clone(), Listener::Tcp(listener), protocol));
+            tokio::spawn(accept(backend.clone(), Listener::Tcp(listener), protocol));
         }
     }
     Ok(())
@@ -86,7 +88,8 @@ impl Listener {
     }
 }
 
-async fn accept(gateway: Arc<Gateway>, listener: Listener, protocol: Protocol) {
+async fn accept(backend: Arc<Backend>, listener: Listener, protocol: Protocol) {
+    let gateway = &*backend.gateway;
     let settings = &gateway.settings.postfix;
     let slots = Arc::new(Semaphore::new(settings.connections));
     let open = gateway.metrics.connections.get_or_create(&[("listener", protocol.label())]).clone();
@@ -100,31 +103,27 @@ async fn accept(gateway: Arc<Gateway>, listener: Listener, protocol: Protocol) {
             }
         };
         if let Some(peer) = peer.filter(|it| !settings.from.contains(*it)) {
-            report(
-                &gateway,
-                protocol,
-                "unlisted",
-                &format!("{peer} is not listed in postfix.from"),
-            );
+            report(gateway, protocol, "unlisted", &format!("{peer} is not listed in postfix.from"));
             continue;
         }
         let Ok(slot) = slots.clone().try_acquire_owned() else {
-            report(&gateway, protocol, "limit", "the limit postfix.connections is reached");
+            report(gateway, protocol, "limit", "the limit postfix.connections is reached");
             continue;
         };
-        let gateway = gateway.clone();
+        let backend = backend.clone();
         let open = open.clone();
         tokio::spawn(async move {
             open.inc();
-            converse(&gateway, stream, protocol).await;
+            converse(&backend, stream, protocol).await;
             open.dec();
             drop(slot);
         });
     }
 }
 
-async fn converse(gateway: &Gateway, stream: Box<dyn Stream>, protocol: Protocol) {
-    let Err(error) = protocol.serve(&mut Wire::new(stream), gateway).await else { return };
+async fn converse(backend: &Backend, stream: Box<dyn Stream>, protocol: Protocol) {
+    let gateway = &backend.gateway;
+    let Err(error) = protocol.serve(&mut Wire::new(stream), backend).await else { return };
     match error.kind() {
         ErrorKind::InvalidData => report(gateway, protocol, "malformed", &error.to_string()),
         ErrorKind::TimedOut => report(gateway, protocol, "timeout", "the client is too slow"),

@@ -52,7 +52,9 @@ async fn respond(request: &[u8], store: &impl Store) -> String {
             ("unavailable", "TEMP the list of addresses is too long for Postfix".into())
         }
         Ok(value) => ("found", format!("OK {value}")),
-        Err(Unavailable) => ("unavailable", "TEMP Holdfast's directory is unavailable".into()),
+        Err(Unavailable) => {
+            ("unavailable", "TEMP not known at present; see the gateway's log".into())
+        }
     };
     store.count(name, result);
     response

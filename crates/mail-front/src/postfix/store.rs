@@ -1,7 +1,8 @@
-//! What the protocols need to know, and how the gateway finds it out. Nothing is cached.
+//! What the protocols need to know, and how the gateway finds it out.
 
 use std::fmt::Display;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dag_client::Reason;
@@ -11,6 +12,7 @@ use dag_client::v1::{
 use dag_types::MailboxId;
 use tokio::time::{Instant, timeout};
 
+use super::domains::{Domains, canonical};
 use crate::auth::{self, Attempt, Denied, Listing, Service};
 use crate::gateway::{Gateway, reason};
 
@@ -60,12 +62,18 @@ pub trait Store: Sync {
     fn count(&self, kind: &'static str, result: &'static str);
 }
 
-impl Store for Gateway {
+/// The store of a running gateway.
+pub struct Backend {
+    pub gateway: Arc<Gateway>,
+    pub domains: Domains,
+}
+
+impl Store for Backend {
     async fn log_in(&self, message: &[u8], client: IpAddr) -> Result<Option<String>, Unavailable> {
         let attempt = Attempt::new(Service::Smtp, client);
         let heard = Instant::now();
-        let result = self.authenticator.plain(message, attempt).await;
-        auth::conclude(self, attempt, heard, &result).await;
+        let result = self.gateway.authenticator.plain(message, attempt).await;
+        auth::conclude(&self.gateway, attempt, heard, &result).await;
         match result {
             Ok(identity) => Ok(Some(identity.user)),
             Err(Denied::Wrong(_) | Denied::UnknownMechanism) => Ok(None),
@@ -74,28 +82,44 @@ impl Store for Gateway {
     }
 
     async fn resolve(&self, key: &str) -> Result<Entry, Unavailable> {
-        timeout(LOOKUP_MAX, Box::pin(entry(self, key))).await.map_err(unavailable)?
+        let lookup = async {
+            timeout(LOOKUP_MAX, Box::pin(entry(&self.gateway, key))).await.map_err(unavailable)?
+        };
+        if key.contains('@') {
+            return lookup.await;
+        }
+        let is_hosted = self.domains.is_hosted(key, async { Ok(lookup.await?.is_hosted) }).await?;
+        Ok(Entry { is_hosted, ..Entry::default() })
     }
 
     async fn admit(&self, mailbox: &Mailbox, bytes: u64) -> Result<bool, Unavailable> {
-        let room = timeout(LOOKUP_MAX, Box::pin(room(self, mailbox.id))).await;
+        let room = timeout(LOOKUP_MAX, Box::pin(room(&self.gateway, mailbox.id))).await;
         let fits = room.map_err(unavailable)??.is_none_or(|room| bytes <= room);
         if !fits {
-            self.quota_warnings.rejected(mailbox.id, &mailbox.address);
+            self.gateway.quota_warnings.rejected(mailbox.id, &mailbox.address);
         }
         Ok(fits)
     }
 
     fn count(&self, kind: &'static str, result: &'static str) {
-        self.metrics.postfix.count_request(kind, result);
+        self.gateway.metrics.postfix.count_request(kind, result);
     }
 }
 
 async fn entry(gateway: &Gateway, key: &str) -> Result<Entry, Unavailable> {
     let settings = &gateway.settings;
+    let base = without_detail(key, &settings.lmtp.delimiters);
+    let names: Vec<&str> = std::iter::once(key).chain(base.as_deref()).collect();
     let mut found = ask_directory(gateway, key).await?;
-    if found.mailbox.is_none() && create_for_listed_user(gateway, key).await? {
+    if found.mailbox.is_none()
+        && settings.imap.create_mailboxes
+        && create_for_listed_user(gateway, &names).await?
+    {
         found = ask_directory(gateway, key).await?;
+    }
+    // LMTP also accepts a detail that no stored address could have, such as a folder's name with a space.
+    if let Some(base) = base.filter(|_| found.mailbox.is_none() && !found.forwarded) {
+        found = ask_directory(gateway, &base).await?;
     }
     let domain = canonical(key.rsplit('@').next().unwrap_or(key));
     let is_domain = |it: &String| canonical(it) == domain;
@@ -123,16 +147,15 @@ async fn ask_directory(
     gateway.outages.look_up(lookup).await.map_err(|_| Unavailable)?.map_err(unavailable)
 }
 
+fn without_detail(address: &str, delimiters: &str) -> Option<String> {
+    let (local, domain) = address.rsplit_once('@')?;
+    let (user, _) = local.trim_matches('"').split_once(|it| delimiters.contains(it))?;
+    Some(format!("{user}@{domain}"))
+}
+
 /// A user of the passwd file gets a mailbox as with a first message, so that no catch-all takes their mail.
-async fn create_for_listed_user(gateway: &Gateway, key: &str) -> Result<bool, Unavailable> {
-    let settings = &gateway.settings;
-    let Some((local, domain)) = key.rsplit_once('@').filter(|_| settings.imap.create_mailboxes)
-    else {
-        return Ok(false);
-    };
-    let user = local.split_once(|it| settings.lmtp.delimiters.contains(it)).map(|it| it.0);
-    for local in std::iter::once(local).chain(user) {
-        let address = format!("{local}@{domain}").to_lowercase();
+async fn create_for_listed_user(gateway: &Gateway, names: &[&str]) -> Result<bool, Unavailable> {
+    for address in names.iter().filter(|it| it.contains('@')).map(|it| it.to_lowercase()) {
         match gateway.authenticator.listing(&address) {
             Listing::Absent => {}
             Listing::Unknown => {
@@ -164,11 +187,6 @@ async fn room(gateway: &Gateway, mailbox: MailboxId) -> Result<Option<u64>, Unav
         _ => None,
     });
     Ok(rooms.min())
-}
-
-/// The form that all spellings of a domain share.
-fn canonical(domain: &str) -> String {
-    idna::domain_to_ascii(domain).unwrap_or_else(|_| domain.to_lowercase())
 }
 
 fn unavailable(error: impl Display) -> Unavailable {
