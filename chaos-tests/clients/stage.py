@@ -19,10 +19,10 @@ ANN = "ann@example.org"
 os.environ["PATH"] = f"{Path(os.environ['HOLDFAST_BIN']).resolve()}:{os.environ['PATH']}"
 
 
-def documented(kind: str) -> str:
+def documented(kind: str, page: str = "imap-lmtp.md") -> str:
     """A block of settings from the manual."""
-    page = (Path(__file__).parents[2] / "docs/imap-lmtp.md").read_text()
-    return textwrap.dedent(re.findall(f"```{kind}\n(.*?) *```", page, re.S)[0])
+    text = (Path(__file__).parents[2] / "docs" / page).read_text()
+    return textwrap.dedent(re.findall(f"```{kind}\n(.*?) *```", text, re.S)[0])
 
 
 def needs(program: str) -> Callable:
@@ -35,14 +35,19 @@ def listens(port: int) -> bool:
 
 
 class Stage(unittest.TestCase):
+    shape = "two-servers"
+
     def setUp(self) -> None:
         self.folder = Path(tempfile.mkdtemp(prefix="clients-"))
         self.folder.chmod(0o1777)
         if "HOLDFAST_KEEP" not in os.environ:
             self.addCleanup(shutil.rmtree, self.folder)
         self.assertEqual(self.sh("ip route"), "", "run it by `make clients`")
-        self.sh("ip link set lo up && dagctl local up two-servers")
+        self.sh(f"ip link set lo up && dagctl local up {self.shape}")
         self.addCleanup(self.sh, "dagctl local down --wipe")
+        self.populate()
+
+    def populate(self) -> None:
         self.sh(f"dagctl dag create && dagctl db create DB1 && dagctl mailbox create {ANN}")
         self.certify()
         self.write("users", f"{ANN}:{{PLAIN}}secret\n")
