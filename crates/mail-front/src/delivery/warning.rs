@@ -91,11 +91,11 @@ impl Sender {
         tokio::spawn(async move {
             match sender.send(delivery).await {
                 Ok(DeliverCode::Stored) => {
-                    tracing::info!(%mailbox, ?cause, "delivered a quota warning");
+                    tracing::info!(mailbox_id = %mailbox, ?cause, "delivered a quota warning");
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(%mailbox, ?cause, %error, "cannot deliver a quota warning");
+                    tracing::warn!(mailbox_id = %mailbox, ?cause, %error, "cannot deliver a quota warning");
                     if error.is_retryable() {
                         // The mailbox's next delivery tries again.
                         sender.sent().warnings.remove(&(mailbox, cause));
