@@ -66,16 +66,17 @@ async fn change(gateway: &Gateway, peer: IpAddr, form: Form) -> Reply {
             return reply;
         }
     };
+    let mailbox = owner.mailbox_id.clone();
     match directory.change_password(owner, form.new.into_bytes()).await {
         Ok(()) => {
-            tracing::info!(%peer, "a user changed their password");
+            tracing::info!(%peer, mailbox, "a user changed their password");
             tracing::debug!(target: "logins", %peer, user = printable(&form.user), "changed");
             Reply::Changed
         }
         Err(ChangeError::Unsuitable(rule)) => Reply::Unsuitable(rule),
         Err(ChangeError::Overtaken) => Reply::Overtaken,
         Err(ChangeError::Unconfirmed(error)) => {
-            tracing::error!(%peer, error, "cannot confirm the change of a password");
+            tracing::error!(%peer, mailbox, error, "cannot confirm the change of a password");
             Reply::Unconfirmed
         }
     }

@@ -46,7 +46,7 @@ pub struct Admission {
 
 /// A user who has proved to know the account's own password, and may therefore replace it.
 pub struct Owner {
-    mailbox_id: String,
+    pub mailbox_id: String,
     hash: String,
 }
 
