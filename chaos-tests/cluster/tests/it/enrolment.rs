@@ -300,7 +300,7 @@ async fn one_machine_is_set_up_despite_kills_and_grows() -> Result<()> {
     fs::create_dir_all(fleet.root("n1").join("etc/holdfast"))?;
     fs::write(&settings, "# Notes\n")?;
     let (code, output) = fleet.run_despite_kills("n1", init)?;
-    ensure!(code == 0 && output.contains("postconf"), "{output}");
+    ensure!(code == 0 && output.contains("The cluster for example.org"), "{output}");
     ensure!(fs::read(settings.with_added_extension("before-join"))? == b"# Notes\n");
     ensure!(fleet.run("n1", init)?.contains("nothing was changed"));
     fleet.refuses("n1", "init example.net --server n1={n1}", "LAYOUT_FIXED")?;

@@ -144,6 +144,9 @@ impl InitArgs {
         });
         let mut why = layout.problems(workstation.as_ref());
         why.extend(is_mixed.then(|| "give either every server a site, or none".to_owned()));
+        if layout.witness().is_some() && layout.servers().count() == 1 {
+            why.push("a witness needs at least two servers; omit it, or add a server".into());
+        }
         let names: Vec<&str> = layout.nodes.iter().map(|node| node.name.as_str()).collect();
         for name in self.reissue.iter().filter(|name| layout.node(name).is_none()) {
             why.push(format!("--reissue {name}: {}", suggestion(name, &names, "machines")));
@@ -293,6 +296,7 @@ fn report(place: &Place, layout: &Layout, changed: bool, form: Form) -> Result {
     if authorities.exists() {
         fs::remove_dir_all(authorities)?;
     }
+    let commands = if place.has_root() { String::new() } else { postfix::commands() };
     let created = Created {
         domain: layout.domain.clone(),
         database: cluster::DATABASE,
@@ -301,7 +305,7 @@ fn report(place: &Place, layout: &Layout, changed: bool, form: Form) -> Result {
         profile: place.profile(),
         ca_keys: place.authorities(),
         changed,
-        postfix_commands: postfix::commands().lines().map(str::to_owned).collect(),
+        postfix_commands: commands.lines().map(str::to_owned).collect(),
     };
     if form == Form::Json {
         return form.print_line(&created, |_| String::new()).map(drop);
@@ -316,13 +320,15 @@ fn describe(created: &Created, place: &Place, layout: &Layout) -> String {
         created.witness.as_ref().map(|name| format!(" Witness: {name}.")).unwrap_or_default();
     let servers = created.servers.join(", ");
     let keys = created.ca_keys.display();
-    let postfix = if layout.with_postfix {
+    let postfix = if place.has_root() {
+        "Postfix cannot reach sockets below --root. docs/postfix.md shows how to use TCP instead."
+    } else if layout.with_postfix {
         "Each server applies these Postfix settings when it joins:"
     } else {
         "To connect Postfix, run `dagctl postfix apply` on each server, or these commands:"
     };
     let mut parts = vec![
-        format!("\n{postfix}\n\n{}", created.postfix_commands.join("\n")),
+        format!("\n{postfix}\n\n{}", created.postfix_commands.join("\n")).trim_end().to_owned(),
         format!(
             "The cluster for {domain} {state}.\nServers: {servers}.{witness} Database: {database}."
         ),
@@ -385,6 +391,7 @@ mod tests {
             ("example.org --server n1=127.0.0.1@a --server n2=127.0.0.2", "every server a site"),
             ("example.org --witness w=192.0.2.3", "loopback"),
             ("example.org --server n1=203.0.113.77", "WRONG_MACHINE"),
+            ("example.org --witness w=127.0.0.3", "at least two servers"),
             ("example.org --reissue n7", "--reissue n7"),
         ] {
             let error = layout(line).unwrap_err();

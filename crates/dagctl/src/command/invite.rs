@@ -130,7 +130,11 @@ impl InviteArgs {
             return Ok(node.clone());
         }
         if Names::of(status).has_name(&self.name) {
-            let next = format!("dagctl invite {} --replace    (or --renew)", self.name);
+            let next = if self.operator {
+                "give the operator another name".to_owned()
+            } else {
+                format!("dagctl invite {} --replace    (or --renew)", self.name)
+            };
             return Err(self.invalid().why("the cluster has a node of this name").next(next));
         }
         let address = self.address.map(|address| address.to_string()).unwrap_or_default();
@@ -182,7 +186,7 @@ impl InviteArgs {
             return Err(Failure { why, ..self.invalid() });
         }
         if self.replace {
-            check_lost(&machine, status, admin).await?;
+            check_lost(&machine, status, admin, form).await?;
         }
         Ok(layout.terms(&machine, self.purpose(), self.with_ca))
     }
@@ -326,12 +330,20 @@ fn read_signer(place: &Place, days: u64) -> Result<Signer> {
 }
 
 /// Refuses to replace a node that still responds.
-async fn check_lost(node: &Machine, mut status: GetStatusResponse, admin: &Admin) -> Result {
+async fn check_lost(
+    node: &Machine,
+    mut status: GetStatusResponse,
+    admin: &Admin,
+    form: Form,
+) -> Result {
     let end = Instant::now() + NOTICE;
     let is_reachable = |status: &GetStatusResponse| {
         let mut reachable = status.nodes.iter().filter(|it| it.reachable);
         reachable.any(|it| it.node.as_ref().is_some_and(|identity| identity.node_id == node.id))
     };
+    if is_reachable(&status) {
+        form.say(format!("{} still responds; checking whether it has just stopped.", node.name));
+    }
     while is_reachable(&status) {
         if Instant::now() >= end {
             let name = &node.name;
