@@ -19,7 +19,7 @@ use active_manager::directory::{Order, Outcome as DirectoryOutcome};
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_node::store::machine::View;
-use dag_types::DatabaseId;
+use dag_types::{DatabaseId, MailboxId};
 use history::op::Seen;
 use mailbox::command::{Content, CreateMailbox, Deliver, Parsed, Recipient};
 use mailbox::{Operation, Outcome};
@@ -499,7 +499,12 @@ impl Scene<'_> {
             };
             let mut effect = self.set_account(side, change.clone());
             if effect == Some(Effect::Reserved) {
-                effect = self.set_account(side, AccountChange { is_mailbox_made: true, ..change });
+                let create =
+                    CreateMailbox::new(MailboxId([user; 16]), vec![change.address.clone()]);
+                if self.write(side, DatabaseId(change.database), create.into()).is_some() {
+                    let made = AccountChange { is_mailbox_made: true, ..change };
+                    effect = self.set_account(side, made);
+                }
             }
             let known = self.passwords.get_or_insert_default().entry(user).or_default();
             match effect {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::{DatabaseId, probe};
 
 use crate::ask::{Answer, Attempt, Question};
 use crate::client::Client;
@@ -92,7 +92,8 @@ impl Client {
         F: Fn(Attempt) -> Fut,
         Fut: Future<Output = Answer<T>>,
     {
-        let subject = Subject::MailboxId(MailboxId::NIL.to_string());
+        // Any node locates this mailbox, and so tells its chain of lineages after a site was activated.
+        let subject = Subject::MailboxId(probe::mailbox(DatabaseId::DIRECTORY).to_string());
         let mut trial = Trial::new(&self.shared.options);
         let mut question = self.question(DIRECTORY, subject.clone());
         prepare(&mut question);

@@ -8,9 +8,10 @@ use cluster::damage::in_log;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
 use cluster::trial::client;
 use dag_client::v1::{
-    Account, AccountChange, AppPassword, DomainChange, Effect, ForwardChange, GetLoginsRequest,
-    ListAccountsRequest, LoginState, ResolveAddressRequest, ResolveAddressResponse,
-    SetAccountsRequest, SetDomainsRequest, SetForwardsRequest, WatchLoginsRequest,
+    Account, AccountChange, AppPassword, ChangePasswordRequest, DomainChange, Effect,
+    ForwardChange, GetLoginsRequest, ListAccountsRequest, LoginState, ResolveAddressRequest,
+    ResolveAddressResponse, SetAccountsRequest, SetDomainsRequest, SetForwardsRequest,
+    WatchLoginsRequest,
 };
 use dag_client::{Client, Delivery, ITEMS_MAX, Problem};
 use serde_json::Value;
@@ -142,7 +143,18 @@ async fn an_account_follows_its_mailbox(
     client: &Client,
 ) -> anyhow::Result<()> {
     const SECRET: &str = "hash-Qz7vKx1pWm4Rj9Tb";
-    set(client, [password(BOB, SECRET)]).await?;
+    set(client, [password(BOB, "hash-first")]).await?;
+    let own = ChangePasswordRequest {
+        mailbox_id: login(client, BOB).await?.context("an account")?.mailbox_id,
+        old_password_hash: "hash-first".into(),
+        new_password_hash: SECRET.into(),
+    };
+    client.change_password(own.clone()).await?;
+    let outdated = ChangePasswordRequest { new_password_hash: "hash-other".into(), ..own };
+    ensure!(client.change_password(outdated).await.is_err());
+    ask::eventually("the change is audited", CALM, || {
+        Ok(ask::json(cluster, "events")?.to_string().contains("change password"))
+    })?;
     let account = login(client, BOB).await?.context("an account")?;
     let first = client.watch_logins(WatchLoginsRequest::default()).await?;
     ensure!(first.everything);
@@ -238,6 +250,9 @@ async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     forward(&alpha, "both@example.org", &[ANNA]).await?;
     ask::expect_equal(&cluster, "directory", 4)?;
     expect_whole(&cluster)?;
+    // This client knows the first lineage, and has to learn the next one.
+    let beta = BETA.client(&cluster)?;
+    ensure!(hash(&beta, ANNA).await? == "old");
 
     cluster.kill_all(&BETA.names())?;
     let revoked = AccountChange { remove_app_passwords: vec!["stolen".into()], ..of(ANNA) };
@@ -248,9 +263,8 @@ async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     forward(&alpha, "both@example.org", &[BOB]).await?;
     cluster.kill_all(&ALPHA.names())?;
     cluster.restart(&BETA.names()).await?;
-    BETA.activate(&cluster, "--lost alpha")?;
+    let plan = BETA.activate(&cluster, "--lost alpha")?;
 
-    let beta = BETA.client(&cluster)?;
     ensure!(hash(&beta, ANNA).await? == "old" && login(&beta, NEW).await?.is_none());
     let removed = AccountChange { remove: true, ..of(DAN) };
     set(&beta, [app_password(ANNA, "phone", "y"), password(BOB, "beta"), removed]).await?;
@@ -274,6 +288,6 @@ async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     ensure!(resolve(&beta, "gone@example.org").await?.targets.is_empty());
     ensure!(resolve(&beta, "both@example.org").await?.targets == ["far@example.net"]);
     let conflicts = merged["conflicts"].as_object().context("conflicts")?;
-    ensure!(conflicts.contains_key(BOB) && !conflicts.contains_key(NEW), "{merged:#}");
+    ensure!(conflicts.contains_key(BOB) && !conflicts.contains_key(NEW), "{merged:#} {plan:#}");
     ask::expect_equal(&cluster, "directory", 4)
 }

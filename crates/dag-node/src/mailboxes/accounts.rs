@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use active_manager::control::{ControlState, LinkKind};
 use active_manager::directory::accounts::merge::Reader;
 use active_manager::directory::accounts::{MergeAccounts, Merged, SetAccounts, Stamp, expired};
-use active_manager::directory::{Order, Outcome};
+use active_manager::directory::{MailboxRecord, Order, Outcome, query};
 use dag_api::{Problem, Reason};
-use dag_types::{DagVersion, DatabaseId};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
+use mailbox::command::ReadHistories;
+use mailbox::response::Presence;
 use storage::state::StateError;
 use tokio::time::Instant;
 
@@ -34,14 +37,69 @@ impl Node {
 /// inner one says that the old copy cannot be read.
 pub(crate) async fn merge(
     anywhere: &Anywhere,
+    state: &ControlState,
     old: View<'_>,
-    parted_ms: u64,
 ) -> Result<Result<Merged, Fault>, Problem> {
+    let first = match send_rows(anywhere, state, old).await? {
+        Ok(first) => first,
+        unreadable => return Ok(unreadable),
+    };
+    let mut has_listed = false;
+    for id in first.unlisted.iter().filter_map(|id| MailboxId::from_slice(id)) {
+        match query::by_id(&old, id) {
+            Ok(Some(record)) => has_listed |= list_again(anywhere, state, &record).await?,
+            Ok(None) => {}
+            Err(fault) => return Ok(Err(fault)),
+        }
+    }
+    if !has_listed {
+        return Ok(Ok(first));
+    }
+    let second = send_rows(anywhere, state, old).await?;
+    Ok(second.map(|second| Merged { taken: first.taken + second.taken, ..second }))
+}
+
+/// Lists a mailbox that its database has and that only the directory has lost. `reconcile` does that too, but possibly
+/// after the old copy, and the account with it, is gone. Returns whether the mailbox is listed now.
+async fn list_again(
+    anywhere: &Anywhere,
+    state: &ControlState,
+    record: &MailboxRecord,
+) -> Result<bool, Problem> {
+    let database = record.database();
+    if state.database(database).is_none() {
+        return Ok(false);
+    }
+    let by = Instant::now() + STEP;
+    let read = ReadHistories { mailbox_ids: vec![record.mailbox.clone()] };
+    let mailbox::Outcome::Histories(found) = anywhere.mailbox(database, read.into(), by).await?.0
+    else {
+        return Ok(false);
+    };
+    if !found.mailboxes.iter().any(|history| history.presence() == Presence::Live) {
+        return Ok(false);
+    }
+    let addresses: Vec<String> = record.texts().map(str::to_owned).collect();
+    let place = anywhere.register(record.id(), &addresses, &[database], by).await?;
+    Ok(place.is_some_and(|(id, _)| id == record.id()))
+}
+
+async fn send_rows(
+    anywhere: &Anywhere,
+    state: &ControlState,
+    old: View<'_>,
+) -> Result<Result<Merged, Fault>, Problem> {
+    let losses = state.open_losses(DatabaseId::DIRECTORY);
+    // An unknown time is 0, so every value that gives way is then reported.
+    let parted_ms = losses.iter().map(|loss| loss.after_ms).min().unwrap_or(u64::MAX);
+    let ignores_eras = state.lineage.iter().any(|link| link.kind() == LinkKind::Accept);
     let mut total = Merged::default();
     let mut reader = Reader::default();
     loop {
         let order = match reader.next_order(&old) {
-            Ok(Some(order)) => Order::MergeAccounts(MergeAccounts { parted_ms, ..order }),
+            Ok(Some(order)) => {
+                Order::MergeAccounts(MergeAccounts { parted_ms, ignores_eras, ..order })
+            }
             Ok(None) => return Ok(Ok(total)),
             Err(fault) => return Ok(Err(fault)),
         };

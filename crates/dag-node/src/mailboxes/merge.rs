@@ -281,9 +281,7 @@ async fn merge_directory(
     (old, pass): (View<'_>, Pass),
     progress: &mut Progress,
 ) -> Result<Option<Pass>, MergeError> {
-    let losses = state.open_losses(DatabaseId::DIRECTORY);
-    let parted_ms = losses.iter().map(|loss| loss.after_ms).min().filter(|ms| *ms > 0);
-    let merged = accounts::merge(anywhere, old, parted_ms.unwrap_or(u64::MAX)).await?;
+    let merged = accounts::merge(anywhere, state, old).await?;
     let merged = merged.map_err(|fault| MergeError::Unreadable(fault.to_string()))?;
     for mailbox in merged.conflicts.iter().filter_map(|id| MailboxId::from_slice(id)) {
         progress.account_conflicts.insert(mailbox);

@@ -203,7 +203,7 @@ fn renew_denials(account: &mut AccountRecord, item: &AccountChange, order: &SetA
     let before = account.clone();
     let renew = |at: &mut Stamp| {
         if *at < order.unmerged_before {
-            *at = order.stamp.max(order.unmerged_before);
+            *at = order.stamp.max(order.unmerged_before).after(*at);
         }
     };
     if item.remove {

@@ -71,16 +71,17 @@ pub(in crate::directory) fn merge<V: StateView>(
     order: &MergeAccounts,
 ) -> Verdict<V::Error> {
     let mut merged = Merged::default();
+    let ranked = |at: Stamp| if order.ignores_eras { Stamp { era: 0, ..at } } else { at };
     for old in &order.domains {
-        let at = |record: &DomainRecord| record.at;
+        let at = |record: &DomainRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (DOMAINS, &old.id), old, at)?);
     }
     for old in &order.forwards {
-        let at = |record: &ForwardRecord| record.at;
+        let at = |record: &ForwardRecord| ranked(record.at);
         merged.taken += u64::from(take_later(change, (FORWARDS, &old.id), old, at)?);
     }
     for old in &order.accounts {
-        merge_account(change, old, order.parted_ms, &mut merged)?;
+        merge_account(change, old, order, &mut merged)?;
     }
     Ok(Ok(Outcome::Merged(merged)))
 }
@@ -104,7 +105,7 @@ fn take_later<V: StateView, M: prost::Message + Default>(
 fn merge_account<V: StateView>(
     change: &mut Change<'_, V>,
     old: &AccountRecord,
-    parted_ms: u64,
+    order: &MergeAccounts,
     merged: &mut Merged,
 ) -> Result<(), Fault<V::Error>> {
     let Some(id) = MailboxId::from_slice(&old.mailbox) else { return Ok(()) };
@@ -112,9 +113,11 @@ fn merge_account<V: StateView>(
         merged.unlisted.extend(old.is_present().then(|| old.mailbox.clone()));
         return Ok(());
     };
-    let current: Option<AccountRecord> = row(&*change, ACCOUNTS, &old.mailbox)?;
+    let ranked = |it: AccountRecord| if order.ignores_eras { it.without_eras() } else { it };
+    let old = &ranked(old.clone());
+    let current = row(&*change, ACCOUNTS, &old.mailbox)?.map(ranked);
     let mut new = current.as_ref().map_or_else(|| old.clone(), |current| join(current, old));
-    if has_given_way(old, &new, parted_ms) {
+    if has_given_way(old, &new, order.parted_ms) {
         merged.conflicts.push(old.mailbox.clone());
     }
     let is_deleted_there = !new.deletions.is_multiple_of(2)

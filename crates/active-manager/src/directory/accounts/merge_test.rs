@@ -41,6 +41,20 @@ fn after_a_fenced_activation_no_clock_can_favour_the_lost_site() {
 }
 
 #[test]
+fn after_a_fork_only_the_times_count() {
+    let mut serving = Site::with(&[ANN]);
+    let mut rejected = serving.clone();
+    serving.now.era += 1;
+    serving.set(password(ANN, "earlier")).unwrap();
+    rejected.now.ms += HOUR_MS;
+    rejected.set(password(ANN, "later")).unwrap();
+    let accounts = vec![rejected.account(ANN).unwrap()];
+    let order = MergeAccounts { accounts, ignores_eras: true, ..MergeAccounts::default() };
+    serving.order(Order::MergeAccounts(order));
+    assert_eq!(serving.account(ANN).unwrap().password_hash, "later");
+}
+
+#[test]
 fn a_change_wins_over_what_it_replaced_even_if_the_clock_went_back() {
     let mut serving = Site::with(&[ANN]);
     let lost = serving.clone();

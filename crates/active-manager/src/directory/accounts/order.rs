@@ -284,6 +284,9 @@ pub struct MergeAccounts {
     /// The serving copy has every change before this time. It decides only what is reported as a conflict.
     #[prost(uint64, tag = "4")]
     pub parted_ms: u64,
+    /// Only times order the changes. After a fork, one site's era says nothing about when the other one served.
+    #[prost(bool, tag = "5")]
+    pub ignores_eras: bool,
 }
 
 /// The result of [`MergeAccounts`].

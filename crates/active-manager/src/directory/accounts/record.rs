@@ -31,9 +31,9 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The stamp of a value that replaces one stamped `previous`. It is greater even if the clock went back.
+    /// The stamp of a value that replaces one stamped `previous`. Its time is greater even if the clock went back.
     pub(super) fn after(self, previous: Self) -> Self {
-        self.max(Self { ms: previous.ms.saturating_add(1), ..previous })
+        Self { era: self.era.max(previous.era), ms: self.ms.max(previous.ms.saturating_add(1)) }
     }
 }
 
@@ -116,6 +116,22 @@ impl AccountRecord {
         ];
         let apps = self.app_entries.iter().map(|entry| entry.at);
         fields.into_iter().chain(apps).fold(self.existence_at, Stamp::max)
+    }
+
+    /// The same account with stamps that only their times order.
+    pub(super) fn without_eras(mut self) -> Self {
+        let fields = [
+            &mut self.existence_at,
+            &mut self.password_at,
+            &mut self.source_at,
+            &mut self.disabled_at,
+            &mut self.services_at,
+            &mut self.networks_at,
+            &mut self.apps_forgotten_at,
+        ];
+        let apps = self.app_entries.iter_mut().map(|entry| &mut entry.at);
+        fields.into_iter().chain(apps).for_each(|stamp| stamp.era = 0);
+        self
     }
 
     /// Orders the app passwords, and replaces the oldest markers with `apps_forgotten_at`.

@@ -66,6 +66,11 @@ impl MailboxServer {
         if !request.authoritative {
             let group = node.group(DIRECTORY)?;
             let applied = group.status().applied.map_or(0, |at| at.index);
+            // A client whose call names no mailbox learns the chain of lineages by asking for this one.
+            let own = Place { database: DIRECTORY, mailbox: probe::mailbox(DIRECTORY) };
+            if matches!(wanted, Wanted::Id(id) if id == own.mailbox) {
+                return Ok(located(node, own, node.token(&group, applied)));
+            }
             if let Some(record) = find(&*group.view(), &wanted)? {
                 return Ok(located(node, place_of(&record), node.token(&group, applied)));
             }

@@ -13,7 +13,7 @@ use dag_api::{Problem, Reason};
 use dag_node::access::Caller;
 use dag_node::request::{deadline, status};
 use dag_node::store::machine::View;
-use dag_types::{DagVersion, DatabaseId, MailboxId, Role};
+use dag_types::{DagVersion, DatabaseId, MailboxId};
 use futures::{StreamExt as _, stream};
 use mailbox::Outcome;
 use mailbox::command::CreateMailbox;
@@ -88,14 +88,13 @@ impl MailboxServer {
         let order = self.accounts_order(false);
         let Seen { value: mut batch, token, .. } =
             self.evaluate_accounts(vec![Ok((user, item))], order.clone(), end).await?;
-        // Users must not be able to push what operators did out of the audit log.
-        let written = if caller.role == Some(Role::Operator) {
-            let (object, _) = describe(&batch);
-            self.apply_audited(&mut batch, order, (caller, "change password", &object), end).await?
-        } else {
-            self.propose_items(&mut batch, is_change, order, end).await?
-        };
-        let version = batch.results("account").remove(0)?.version;
+        let written = self.propose_items(&mut batch, is_change, order, end).await?;
+        let api::ItemResult { mailbox_id, version, .. } = batch.results("account").remove(0)?;
+        if written.is_some() {
+            // At most one row a minute, so that a user cannot quickly push others out of the audit log.
+            let object = format!("mailbox {mailbox_id}");
+            self.node.audit_done(caller, "change password", &[object]).await;
+        }
         Ok(api::ChangePasswordResponse { version, token: written.or(token) })
     }
 
