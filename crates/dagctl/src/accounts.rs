@@ -1,5 +1,7 @@
 //! Calls for accounts, domains and forwards: whole lists, and changes with a result for each item.
 
+use std::collections::HashSet;
+
 use dag_admin::plan::Plan;
 use dag_api::Problem;
 use dag_client::v1::{
@@ -151,6 +153,25 @@ impl Accounts {
         let response = self.client.set_forwards(request).await;
         let results = response.map_err(cannot("change the forwards"))?.results;
         expect_results(&results, count).map(|()| results)
+    }
+
+    /// A warning for each of these addresses whose forward keeps no copy in its mailbox.
+    pub async fn diversions(&self, addresses: &[&str]) -> Result<Vec<String>> {
+        let source = match addresses {
+            [] => return Ok(Vec::new()),
+            [one] => (*one).to_owned(),
+            _ => String::new(),
+        };
+        let forwards = self.forwards(ListForwardsRequest { source, ..Default::default() }).await?;
+        let keys: HashSet<String> = addresses.iter().map(|address| key(address)).collect();
+        let is_diversion = |forward: &&Forward| {
+            let source = key(&forward.source);
+            keys.contains(&source) && forward.targets.iter().all(|target| key(target) != source)
+        };
+        let warning = |Forward { source, .. }: &Forward| {
+            format!("the mail for {source} is forwarded, and its mailbox receives no copy")
+        };
+        Ok(forwards.iter().filter(is_diversion).map(warning).collect())
     }
 
     /// Where the mail for an address goes.

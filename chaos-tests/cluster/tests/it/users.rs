@@ -113,6 +113,8 @@ async fn accounts_domains_and_forwards_are_managed_by_hand() -> anyhow::Result<(
     run("forward resolve anybody@example.org", "", 0, "goes to ben@example.net")?;
     run("forward resolve ann@example.org", "", 0, "goes to its mailbox")?;
     run("forward add ann@example.org x@example.com --plan", "", 10, "to keep a copy")?;
+    run("user add a@example.org --plan", "", 10, "receives no copy")?;
+    run("user sync - --plan", "a@example.org:{PLAIN}x\n", 10, "receives no copy")?;
     run("forward remove @example.org", "", 0, "was removed")?;
     let forward =
         json!({"source": "a@example.org", "targets": ["ben@example.net", "x@example.com"]});
@@ -120,7 +122,7 @@ async fn accounts_domains_and_forwards_are_managed_by_hand() -> anyhow::Result<(
 
     run("domain remove example.net", "", 4, "")?;
     run("user remove ann@example.org ben@example.net", "", 0, "The mail is kept")?;
-    run("domain remove example.net", "", 0, "was removed")?;
+    run("domain remove example.net", "", 0, "in example.net (addresses: 1)")?;
     ensure!(!admits(&mail, ANN, &second).await? && mail.inbox(ANN).await?.exists == 1);
     run("user add ann@example.org --generate", "", 0, "with its mailbox")
 }

@@ -3,11 +3,12 @@
 use dag_client::v1::DomainChange;
 use serde::Serialize;
 
-use crate::accounts::{Accounts, Outcome, name};
+use crate::accounts::{Accounts, Outcome, key, name};
 use crate::admin::Admin;
-use crate::change::ChangeArgs;
+use crate::change::{ChangeArgs, show_plan};
+use crate::command::mailbox::entries;
 use crate::failure::Result;
-use crate::output::{Form, table};
+use crate::output::{Form, table, warn};
 
 /// What can be done with domains.
 #[derive(Debug, clap::Subcommand)]
@@ -43,10 +44,35 @@ pub async fn run(command: DomainCommand, admin: &Admin, form: Form) -> Result {
         DomainCommand::List => return list(admin, form).await,
     };
     let accounts = Accounts::connect(&admin.clone().because(args.how.reason)).await?;
+    let warnings = if remove { stranded(&args.domains, admin).await? } else { Vec::new() };
     let changes = args.domains.iter().map(|name| DomainChange { name: name.clone(), remove });
     let results = accounts.set_domains(changes.collect(), args.how.plan).await?;
     let participle = if remove { "removed" } else { "added" };
-    Outcome { names: &args.domains, results: &results, participle }.show(args.how.plan, form)
+    let outcome = Outcome { names: &args.domains, results: &results, participle };
+    if args.how.plan {
+        let mut plan = outcome.plan()?;
+        plan.warnings = warnings.into_iter().flatten().collect();
+        return show_plan(&plan, form);
+    }
+    let removed = warnings.iter().zip(&results).filter(|(_, result)| result.failure.is_none());
+    let warnings = removed.filter_map(|(warning, _)| warning.as_ref());
+    warnings.for_each(|warning| warn(&format!("warning: {warning}")));
+    outcome.show(false, form)
+}
+
+/// For each domain, a warning if mailboxes have addresses in it. Those without an account do not prevent its removal.
+async fn stranded(domains: &[String], admin: &Admin) -> Result<Vec<Option<String>>> {
+    let entries = entries("", admin).await?;
+    let live = entries.iter().filter(|it| it.deleted_until_ms == 0 && !it.reserved_only);
+    let addresses: Vec<String> = live.map(|entry| key(&entry.address)).collect();
+    let warning = |domain: &String| {
+        let ending = format!("@{}", key(domain.trim_end_matches('.')));
+        let count = addresses.iter().filter(|address| address.ends_with(&ending)).count();
+        (count > 0).then(|| {
+            format!("Postfix no longer delivers to the mailboxes in {domain} (addresses: {count})")
+        })
+    };
+    Ok(domains.iter().map(warning).collect())
 }
 
 async fn list(admin: &Admin, form: Form) -> Result {

@@ -20,7 +20,7 @@ use crate::admin::Admin;
 use crate::change::{ChangeArgs, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::Form;
+use crate::output::{Form, warn};
 use crate::suggestion::quoted;
 
 /// What can be done with accounts.
@@ -244,6 +244,7 @@ async fn add(args: AddArgs, admin: &Admin, form: Form) -> Result {
     let accounts = Accounts::connect(&admin.clone().because(how.reason)).await?;
     // A mistyped domain would make Postfix reject all mail to its real owner.
     let add_domains = args.add_domain || accounts.domains().await?.is_empty();
+    let diversions = accounts.diversions(&[&address]).await?;
     let change = AccountChange {
         user: address.clone(),
         expect: Expectation::New.into(),
@@ -255,6 +256,9 @@ async fn add(args: AddArgs, admin: &Admin, form: Form) -> Result {
         ..AccountChange::default()
     };
     let response = accounts.set(vec![change], Mode { dry_run: how.plan, add_domains }).await?;
+    if response.results[0].failure.is_none() {
+        diversions.iter().for_each(|warning| warn(&format!("warning: {warning}")));
+    }
     let names = [address.clone()];
     let outcome = Outcome { names: &names, results: &response.results, participle: "added" };
     let judged = if how.plan { outcome.show(true, form) } else { outcome.expect_success() };

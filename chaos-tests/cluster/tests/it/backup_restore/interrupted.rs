@@ -73,6 +73,8 @@ async fn a_second_disaster_during_a_restore_loses_no_saved_mail_and_reuses_no_ui
     let _turn = cluster::turn().await;
     let (old, mail) = filled_dag().await?;
     let cat = Contents::read(&mail, CAT).await?;
+    // The second DAG does not get as far as this account before its point is taken.
+    crate::users::run(&old, &format!("user add {CAT}"), "password of cat\n", 0, "")?;
     ask::json(&old, &format!("mailbox delete {CAT}"))?;
     let mut backup = Backup::init(&old)?;
     backup.once()?;
@@ -111,6 +113,7 @@ async fn a_second_disaster_during_a_restore_loses_no_saved_mail_and_reuses_no_ui
     ensure!(held > Some(unsaved_uid_of_bob), "{held:?} is not above {unsaved_uid_of_bob}");
     ask::json(&third, &format!("mailbox undelete {CAT}"))?;
     cat.expect(&mail, &[]).await?;
+    ensure!(crate::users::admits(&mail, CAT, "password of cat").await?);
     expect_finished(&third, &["DB1", "DB2"])
 }
 

@@ -9,7 +9,7 @@ use crate::accounts::Accounts;
 use crate::admin::Admin;
 use crate::command::mailbox::name_in;
 use crate::failure::Result;
-use crate::output::{Form, table};
+use crate::output::{Form, table, warn};
 use crate::time::time;
 
 /// An account without its hashes.
@@ -120,7 +120,11 @@ fn allowed(list: &[String]) -> String {
 pub async fn one(address: &str, admin: &Admin, form: Form) -> Result {
     let accounts = Accounts::connect(admin).await?;
     let (account, status) = tokio::join!(accounts.get(address), admin.get_status());
-    form.print(&AccountLine::of(account?, &status?), AccountLine::page)
+    let line = AccountLine::of(account?, &status?);
+    let diversions = accounts.diversions(&[&line.address]).await?;
+    form.print(&line, AccountLine::page)?;
+    diversions.iter().for_each(|warning| warn(&format!("warning: {warning}")));
+    Ok(())
 }
 
 pub async fn list(domain: Option<String>, admin: &Admin, form: Form) -> Result {

@@ -22,7 +22,7 @@ use dag_admin::check::refused;
 use dag_client::v1::{ItemResult, ListAccountsRequest};
 use futures::stream::{self, StreamExt as _};
 
-use self::difference::{Difference, Policy, Step};
+use self::difference::{Action, Difference, Policy, Step};
 use self::report::{InvalidLine, Rejected, Report};
 use self::source::{ReadArgs, Secret, Source};
 use crate::accounts::{Accounts, Mode, is_retryable, rejection};
@@ -89,6 +89,9 @@ pub async fn run(args: &SyncArgs, admin: &Admin, form: Form) -> Result {
     report.unchanged = difference.unchanged;
     report.kept.clone_from(&difference.kept);
     report.warnings = warnings(&source, &difference);
+    let created = difference.steps.iter().filter(|step| step.action == Action::Create);
+    let created: Vec<&str> = created.map(|step| step.address.as_str()).collect();
+    report.warnings.extend(accounts.diversions(&created).await?);
     args.check(&source, Some(&difference), &mut report, form)?;
 
     report.applied = !args.how.plan;
