@@ -105,6 +105,18 @@ impl RehearsalRecord {
         }
     }
 
+    /// Whether it outdates an earlier failure. It does not if it skipped a check, or could not make one that failed.
+    fn clears(&self, failure: &Self) -> bool {
+        let had_failed = |name: &str| {
+            failure.checks.iter().any(|it| it.name == name && it.state() == CheckState::Failed)
+        };
+        self.checks.iter().all(|check| match check.state() {
+            CheckState::Passed => true,
+            CheckState::Unknown => !had_failed(&check.name),
+            _ => false,
+        })
+    }
+
     fn end(&mut self, conclusion: Conclusion, outcome: &str, now_ms: u64) {
         self.set_conclusion(conclusion);
         self.outcome = bounded(outcome);
@@ -128,7 +140,7 @@ pub fn was_running_at(state: &ControlState, at_ms: u64) -> bool {
     begun.any(|record| record.is_running() || at_ms <= record.ended_ms)
 }
 
-/// The newest canary or full rehearsal of a site that went there and back.
+/// The newest canary or full rehearsal of a site that passed.
 pub fn last_proof<'a>(state: &'a ControlState, site: &str) -> Option<&'a RehearsalRecord> {
     state.rehearsals.iter().rfind(|record| record.site == site && record.is_proof())
 }
@@ -144,7 +156,10 @@ pub fn standby_sites(state: &ControlState) -> impl Iterator<Item = &str> {
 pub fn failures(state: &ControlState) -> impl Iterator<Item = &RehearsalRecord> {
     let ended = || state.rehearsals.iter().filter(|record| !record.is_running());
     let of_standby = standby_sites(state).filter_map(move |site| {
-        ended().rfind(|it| it.site == site).filter(|it| it.home_site == state.dag.primary_site)
+        let own = || ended().filter(move |it| it.site == site);
+        let failure = own().rfind(|it| it.conclusion() == Conclusion::Failed)?;
+        let is_cleared = own().any(|it| it.number > failure.number && it.clears(failure));
+        (!is_cleared && failure.home_site == state.dag.primary_site).then_some(failure)
     });
     let stranded = ended().next_back().filter(|last| {
         last.level() == Level::Full

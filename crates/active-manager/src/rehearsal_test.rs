@@ -8,7 +8,9 @@ use super::course::{self, CANCELLED, Step};
 use super::journey::remainder;
 use super::plan::{Evidence, RehearsalPlan, Wish, plan};
 use super::probes::{Condition, Probes};
-use super::watch::{Counts, FAILING_MS, Meter, UNPROBED_MS, UNSERVED_MS, Verdict, Watch};
+use super::watch::{
+    Counts, FAILING_MS, Meter, UNPROBED_MS, UNSERVED_MS, Verdict, Watch, check_load,
+};
 use super::*;
 use crate::control::command::{ActivateSite, BeginOperation, NodeOrder};
 use crate::control::rehearsal::{BeginRehearsal, Load, REPORTS_KEPT};
@@ -92,6 +94,8 @@ fn unknown_is_no_pass_and_only_a_skip_lets_it_start() {
     scene.lose(3);
     scene.lose(4);
     assert_eq!(forbidding(&full(&scene).record), ["activation", "moves", "way-back"]);
+    let found = &full(&scene).record.checks[1].found;
+    assert!(found.starts_with("directory, DB1: ") && !found.contains("node 3:"), "{found}");
 }
 
 #[test]
@@ -167,6 +171,29 @@ fn reports_are_bounded_and_failures_never_displace_the_last_proof() {
     assert_eq!(latest(&scene.control).map(|it| it.number).collect::<Vec<_>>(), [1, 40, 41]);
     assert_eq!(failures(&scene.control).count(), 1);
     note(&mut scene, Level::Check, Conclusion::Passed);
+    assert_eq!(failures(&scene.control).count(), 0);
+}
+
+#[test]
+fn a_failure_is_not_cleared_by_looking_away() {
+    let mut scene = scene();
+    let mut rehearse = |level, condition, skip: &[&str]| {
+        let mut record = planned(&scene, level, &probes(&scene, condition), skip).record;
+        record.conclude("ready", scene.now);
+        scene.done(Order::NoteRehearsal(record));
+        (failures(&scene.control).count(), last_proof(&scene.control, "B").is_some())
+    };
+    assert_eq!(rehearse(Level::Check, Condition::Failing(0), &[]), (1, false));
+    assert_eq!(rehearse(Level::Canary, Condition::Failing(0), &["probes"]), (1, false));
+    assert_eq!(rehearse(Level::Check, Condition::Unmeasured, &[]), (1, false));
+    assert_eq!(rehearse(Level::Check, Condition::Good(0), &[]), (0, false));
+    assert_eq!(rehearse(Level::Canary, Condition::Good(0), &["probes"]), (0, true));
+
+    // Without a console, every check is inconclusive, and still ends a failure that it can judge.
+    note(&mut scene, Level::Full, Conclusion::Failed);
+    let mut record = planned(&scene, Level::Check, &Probes::default(), &[]).record;
+    record.conclude("ready", scene.now);
+    scene.done(Order::NoteRehearsal(record));
     assert_eq!(failures(&scene.control).count(), 0);
 }
 
@@ -282,6 +309,8 @@ fn a_node_that_restarts_or_is_silent_leaves_a_gap_in_the_load() {
     let mut load = Load::default();
     let mut meter = Meter::default();
     meter.add(&mut load, 0, sample(&[(3, 1, 500), (4, 1, 500)]), 2);
+    assert_eq!(check_load(&load, &[]).found, "it is not measured yet");
+    assert_eq!(check_load(&load, &["b1".into()]).found, "the counters of b1 could not be read");
     meter.add(&mut load, 5_000, sample(&[(3, 1, 510), (4, 1, 520)]), 2);
     meter.add(&mut load, 10_000, sample(&[(3, 1, 515), (4, 2, 900)]), 2);
     meter.add(&mut load, 10_100, sample(&[(3, 1, 520)]), 2);

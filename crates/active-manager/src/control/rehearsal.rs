@@ -212,10 +212,9 @@ impl RehearsalRecord {
         self.conclusion() == Conclusion::Running
     }
 
-    /// Whether it moved databases to the site and back without a failure.
+    /// Whether it moved databases to the site and back, and passed every check.
     pub fn is_proof(&self) -> bool {
-        self.level() != Level::Check
-            && matches!(self.conclusion(), Conclusion::Passed | Conclusion::Inconclusive)
+        self.level() != Level::Check && self.conclusion() == Conclusion::Passed
     }
 }
 

@@ -312,9 +312,12 @@ fn a_rehearsal_is_due_90_days_after_the_last_one_or_after_the_site_was_first_see
         ..RehearsalRecord::default()
     };
     world.scene.control.rehearsals.push(rehearsal(Level::Check, world.now_ms));
+    let mut inconclusive = rehearsal(Level::Full, world.now_ms);
+    inconclusive.set_conclusion(Conclusion::Inconclusive);
+    world.scene.control.rehearsals.push(inconclusive);
     assert_eq!(world.open_after(0).len(), 1);
     world.scene.control.rehearsals.push(rehearsal(Level::Canary, world.now_ms));
     assert_eq!(world.after(90 * DAY - 1), []);
-    let wanted = (Code::RehearsalOld, "its last rehearsal was 90 days ago".into());
+    let wanted = (Code::RehearsalOld, "a rehearsal last passed 90 days ago".into());
     assert_eq!(world.open_after(1), [wanted]);
 }

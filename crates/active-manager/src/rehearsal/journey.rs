@@ -55,7 +55,11 @@ pub(super) fn move_problem(
     let request = MoveRequest { target, motive: Motive::Operator, skip: skipped_checks(is_return) };
     let checks = decide_move(state, reports, database, &request).checks;
     let failed = checks.iter().find(|check| !check.passed && !check.skipped)?;
-    Some(format!("{}: {}: {}", database.name, failed.name, failed.value))
+    let nodes = database.replicas.iter().map(|copy| copy.node());
+    let found = nodes.fold(failed.value.clone(), |text, node| {
+        text.replace(&format!("node {node}:"), &format!("{}:", state.name_of(node)))
+    });
+    Some(format!("{}: {found}", failed.name))
 }
 
 /// A database whose node cannot take it goes to another one in that site. One that was removed is left out.
@@ -81,7 +85,7 @@ pub fn remainder(
         let mut why = format!("{}: it has not moved", database.name);
         for target in node.map(Target::Node).into_iter().chain(anywhere) {
             match move_problem(state, reports, database, target.clone(), is_return) {
-                Some(problem) => why = problem,
+                Some(problem) => why = format!("{}: {problem}", database.name),
                 None => {
                     left.moves.push((*id, target));
                     break;

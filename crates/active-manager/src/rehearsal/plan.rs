@@ -1,5 +1,6 @@
 //! Whether a rehearsal may start, and what it has to restore afterwards.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -142,8 +143,14 @@ fn moves(state: &ControlState, reports: &Reports, site: &str) -> CheckRecord {
         }
         move_problem(state, reports, database, Target::Site(site.into()), false)
     };
+    let mut stuck = BTreeMap::<String, Vec<String>>::new();
+    for database in state.databases.iter().filter(|it| is_moved(it)) {
+        if let Some(why) = problem(database) {
+            stuck.entry(why).or_default().push(database.name.clone());
+        }
+    }
     let problems: Vec<String> =
-        state.databases.iter().filter(|it| is_moved(it)).filter_map(problem).collect();
+        stuck.iter().map(|(why, names)| format!("{}: {why}", listed(names))).collect();
     let advice = format!("`dagctl db move DB --to-site {site} --plan` shows the details");
     CheckRecord::of("moves", &problems, &format!("every database can move to {site}"), &advice)
 }

@@ -18,7 +18,7 @@ use crate::report::Reports;
 
 /// How long the site may fail to serve a database. A failover takes less.
 pub const UNSERVED_MS: u64 = 30_000;
-/// How long a rehearsal that relies on probes goes on without them. Each database is probed once a minute.
+/// How long a rehearsal that relies on probes continues without them.
 pub const UNPROBED_MS: u64 = 150_000;
 /// How long probes may fail. Those that a move or a failover hit recover sooner.
 pub const FAILING_MS: u64 = 15_000;
@@ -109,6 +109,12 @@ impl Watch {
         self.unprobed_ms = is_waiting.then(|| self.unprobed_ms.unwrap_or(now_ms));
 
         let is_troubled = present.iter().any(|(_, _, limit)| *limit != u64::MAX);
+        let failed = |it: &&String| it.starts_with(PROBES);
+        let failed: Vec<String> = overdue.iter().filter(failed).cloned().collect();
+        if !failed.is_empty() {
+            let advice = "see docs/runbooks/probe-failing.md";
+            record.set_check(CheckRecord::of(PROBES_THERE, &failed, "", advice));
+        }
         if !overdue.is_empty() {
             Verdict::Return(listed(&overdue))
         } else if self.unprobed_ms.is_some_and(|since| now_ms - since >= UNPROBED_MS) {
@@ -226,15 +232,20 @@ impl Meter {
     }
 }
 
-/// Fails if the site had to reject requests for lack of resources.
-pub fn check_load(load: &Load) -> CheckRecord {
+/// Fails if the site had to reject requests for lack of resources. `silent` names the nodes that the latest sample
+/// is missing.
+pub fn check_load(load: &Load, silent: &[String]) -> CheckRecord {
     let Load { measured_ms, deliveries, requests, overloads, .. } = *load;
     let advice = "compare the nodes' [budget] and disks with those of the primary site";
     let (state, found) = if overloads > 0 {
         (CheckState::Failed, format!("{overloads} requests were rejected as overload"))
+    } else if measured_ms == 0 && silent.is_empty() {
+        let advice = "it is measured while the site serves, and the report follows every 15 s";
+        return CheckRecord::new("load", CheckState::Unknown, "it is not measured yet", advice);
     } else if measured_ms == 0 {
-        let found = "the counters of the site's nodes could not all be read";
-        return CheckRecord::new("load", CheckState::Unknown, found, "start its unreachable nodes");
+        let found = format!("the counters of {} could not be read", listed(silent));
+        let advice = "start the site's unreachable nodes";
+        return CheckRecord::new("load", CheckState::Unknown, &found, advice);
     } else {
         (
             CheckState::Passed,

@@ -153,7 +153,8 @@ impl RehearsalLine {
                 load.requests,
                 span(load.measured_ms)
             );
-            facts.push(("Load", words));
+            let is_unknown = load.measured_ms == 0 && load.requests == 0;
+            facts.push(("Load", if is_unknown { "not measured".into() } else { words }));
         }
         for InterruptionLine { what, began, duration_ms } in &self.interruptions {
             let began = began.as_deref().unwrap_or("an unknown time");

@@ -77,8 +77,8 @@ fn limited(state: &ControlState, site: &str) -> Option<Observation> {
 fn rehearsal(state: &ControlState, site: &str, now_ms: u64) -> Observation {
     let proven_ms = last_proof(state, site).map(|proof| proof.ended_ms);
     let found = proven_ms.map_or_else(
-        || "no rehearsal has moved a database to it".into(),
-        |ms| format!("its last rehearsal was {} ago", span(Millis(now_ms.saturating_sub(ms)))),
+        || "no rehearsal that moves a database to it has passed".into(),
+        |ms| format!("a rehearsal last passed {} ago", span(Millis(now_ms.saturating_sub(ms)))),
     );
     let advice = format!("`dagctl site rehearse {site} --canary` (see docs/rehearsal.md)");
     let not_before_ms = proven_ms.unwrap_or_default();

@@ -85,10 +85,13 @@ impl Leader {
         let nodes: Vec<NodeId> = state.data_nodes(&record.site).collect();
         let read = join_all(nodes.iter().map(|node| self.counts_at(*node))).await;
         let read = nodes.iter().zip(read).filter_map(|(node, counts)| Some((*node, counts?)));
+        let read = BTreeMap::from_iter(read);
+        let silent = nodes.iter().filter(|node| !read.contains_key(*node));
+        let silent: Vec<String> = silent.map(|node| state.name_of(*node)).collect();
         let mut load = record.load.unwrap_or_default();
-        meter.add(&mut load, at_ms, BTreeMap::from_iter(read), nodes.len());
+        meter.add(&mut load, at_ms, read, nodes.len());
         record.load = Some(load);
-        record.set_check(check_load(&load));
+        record.set_check(check_load(&load, &silent));
     }
 
     async fn counts_at(&self, node: NodeId) -> Option<Counts> {

@@ -38,7 +38,7 @@ pub struct RehearseArgs {
     /// without a unit means seconds
     #[arg(long = "for", value_name = "TIME", requires = "full", conflicts_with = "canary", value_parser = hold)]
     hold: Option<Duration>,
-    /// Start even if this check does not pass. The result is then inconclusive at best
+    /// Start even if this check does not pass. The result is then inconclusive at best, with exit code 3
     #[arg(long, value_name = "CHECK", value_delimiter = ',', requires = "moving", ignore_case = true, value_parser = ["drift", "probes"])]
     skip: Vec<String>,
     /// Execute the plan that printed this token
@@ -161,11 +161,9 @@ fn no_report(report: &RehearsalReport) -> Failure {
         .next(format!("dagctl site rehearsals --show {}", report.number))
 }
 
-/// A check that the operator skipped is no reason to fail.
 fn judge(line: &RehearsalLine) -> Result {
     let (exit, verb) = match line.result {
         "PASSED" | "RUNNING" => return Ok(()),
-        "INCONCLUSIVE" if !line.checks.iter().any(|check| check.is_open()) => return Ok(()),
         "INCONCLUSIVE" => (Exit::Unhealthy, "is inconclusive"),
         "CANCELLED" => (Exit::Failed, "was cancelled"),
         "SUPERSEDED" => (Exit::Failed, "was ended by a site activation"),
@@ -178,6 +176,8 @@ fn judge(line: &RehearsalLine) -> Result {
     let is_stranded = line.level == "FULL" && line.result == "FAILED" && line.return_ms.is_none();
     let next = if is_stranded {
         format!("dagctl site activate {} --plan", line.home_site)
+    } else if line.result == "INCONCLUSIVE" {
+        format!("dagctl site rehearse {}", line.site)
     } else {
         "dagctl status".into()
     };
