@@ -144,7 +144,11 @@ fn id(text: &str) -> Result<String, String> {
 
 fn until(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
-    let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();
+    let in_utc = || {
+        let time: jiff::civil::DateTime = text.parse().ok()?;
+        let is_date = !text.contains([' ', 'T', 't']);
+        jiff::tz::Offset::UTC.to_timestamp(if is_date { time.tomorrow().ok()? } else { time }).ok()
+    };
     let ahead = || {
         let units::Span(span) = text.parse().ok()?;
         Timestamp::from_second(Timestamp::now().as_second()).ok()?.checked_add(span).ok()
@@ -163,7 +167,8 @@ mod tests {
     fn an_id_and_a_time_are_read_as_people_type_them() {
         assert_eq!(id(" 0A1b2C3d\r\n").as_deref(), Ok("0a1b2c3d"));
         assert!(id("SETTINGS_DIFFER").unwrap_err().contains("--allow"));
-        assert_eq!(until(" 2027-03-01 ").unwrap().to_string(), "2027-03-01T00:00:00Z");
+        assert_eq!(until(" 2027-03-01 ").unwrap().to_string(), "2027-03-02T00:00:00Z");
+        assert_eq!(until("2027-03-01 09:30").unwrap().to_string(), "2027-03-01T09:30:00Z");
         assert!(until("30D").unwrap() > until("29d").unwrap());
         assert!(until("30").is_err() && until("2027-02-30").is_err());
     }
