@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 pub use answer::Wording;
 pub use census::Census;
@@ -37,17 +37,21 @@ use crate::watch::now_ms;
 const TICK: Duration = Duration::from_secs(1);
 /// Unchanged conditions and link pages get a new date this often.
 const REDATE: Duration = Duration::from_secs(60);
-/// The longest pause after a failure.
+/// The longest pause after a failure, and the shortest between two counts that probes ask for.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// Held while the links or their pages are changed, so that a revoked page is never written again.
 #[derive(Default)]
 pub struct LinksLock(Mutex<()>);
 
-/// Starts to keep the files and the link pages current, if this console publishes the status page.
+/// Starts to count mailboxes for the probes. A console that publishes the status page also keeps the files and the
+/// link pages current.
 pub fn start(console: &Arc<Console>) {
-    if console.status_page.directory().is_some() {
+    let publishes = console.status_page.directory().is_some();
+    if publishes || console.settings.probes.is_some() {
         console.spawn(follow_directory);
+    }
+    if publishes {
         console.spawn(follow_probes);
     }
 }
@@ -64,13 +68,21 @@ async fn follow_directory(console: Arc<Console>) {
     let mut trouble = Trouble::new("cannot renew which databases hold the customers' mailboxes");
     loop {
         let renewed = async {
-            let census = Census::take(&console, refresh).await?;
+            let taken = Census::take(&console, refresh).await;
+            console.probes.set_mailboxes(taken.as_ref().ok().map(|(_, counts)| counts.clone()));
+            let (census, _) = taken?;
+            if console.status_page.directory().is_none() {
+                return Ok(());
+            }
             let saver = console.clone();
             spawn_blocking(move || census.save(directory(&saver)?)).await??;
             links::follow_moves(&console).await
         };
         let is_renewed = trouble.note(renewed.await);
-        sleep(if is_renewed { refresh } else { refresh.min(RETRY) }).await;
+        sleep(refresh.min(RETRY)).await;
+        if is_renewed {
+            let _ = timeout(refresh.saturating_sub(RETRY), console.probes.count_wanted()).await;
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`settings`], [`secrets`] | `[probes]`; the passwords and the trusted CAs |
 //! | [`run`] | starts the probes that are due, and publishes the conclusions |
+//! | [`isolation`] | what the nodes reveal about hosts that the console cannot reach |
 //! | [`trip`], [`lmtp`], [`imap`], [`wire`] | one probe; its two protocols; its connections |
 //! | [`store`], [`budget`] | the record's files; availability against the objective |
 //! | [`findings`], [`metrics`], [`page`] | for the nodes; for Prometheus; for people |
@@ -16,6 +17,7 @@ mod findings;
 #[path = "probes/fuzz_test.rs"]
 mod fuzz;
 mod imap;
+mod isolation;
 mod lmtp;
 mod metrics;
 pub mod page;
@@ -26,12 +28,14 @@ mod store;
 mod trip;
 mod wire;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use service_health::availability::Record;
 use service_health::probe::Report;
+use tokio::sync::Notify;
 
 use self::budget::Budget;
 use self::secrets::Secrets;
@@ -53,6 +57,10 @@ pub struct Probes {
     secrets: Mutex<Option<Arc<Secrets>>>,
     store: Option<Mutex<Store>>,
     troubles: Mutex<Troubles>,
+    /// The mailboxes in each database, by the directory. None unless the latest count succeeded.
+    mailboxes: Mutex<Option<BTreeMap<u64, u64>>>,
+    /// A database has appeared, or has started to fail.
+    count_wanted: Notify,
 }
 
 /// Why the record is incomplete.
@@ -93,6 +101,16 @@ impl Probes {
     /// What was measured in the last 13 months. Probes wait while it is held.
     pub fn record(&self) -> MutexGuard<'_, Record> {
         lock(&self.record)
+    }
+
+    /// Replaces the number of mailboxes in each database, by its ID. An empty database need not be listed.
+    pub fn set_mailboxes(&self, counts: Option<BTreeMap<u64, u64>>) {
+        *lock(&self.mailboxes) = counts;
+    }
+
+    /// Returns when those numbers have become important.
+    pub async fn count_wanted(&self) {
+        self.count_wanted.notified().await;
     }
 
     /// Blocks until the record is on disk, and returns whether it is.

@@ -6,18 +6,22 @@
 //! | file | idea |
 //! | --- | --- |
 //! | `monitor.rs` | the results so far, and whether the console can trust them |
+//! | `vantage.rs` | whether failures may lie in the console's own network |
 //! | `track.rs` | the results of one series of probes |
 //! | `schedule.rs` | which probe is due |
 //! | `assess.rs` | the state that users see, and where a fault lies |
+//! | `backlog.rs` | which databases fail, if too many hang to probe them all |
 //! | `report.rs` | the conclusions |
 
 mod assess;
+mod backlog;
 mod monitor;
 mod report;
 mod schedule;
 #[cfg(test)]
 mod tests;
 mod track;
+mod vantage;
 
 use alloc::string::String;
 use core::ops::{Index, IndexMut};

@@ -3,7 +3,7 @@
 //! The file has a header, a CRC-32 of the rest, and pairs of 64-bit numbers: first the two times, then the hash of
 //! a domain with a database, in ascending order. Hashes keep it small, and it cannot be read as a list of customers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -32,7 +32,12 @@ pub struct Census {
 impl Census {
     pub const FILE: &str = "domains";
 
-    pub(super) async fn take(console: &Console, refresh: Duration) -> anyhow::Result<Self> {
+    /// Also returns the number of mailboxes by the ID of their database.
+    pub(super) async fn take(
+        console: &Console,
+        refresh: Duration,
+    ) -> anyhow::Result<(Self, BTreeMap<u64, u64>)> {
+        let mut mailboxes = BTreeMap::new();
         let mut places = BTreeSet::new();
         let mut request = ListDomainsRequest::default();
         loop {
@@ -40,8 +45,11 @@ impl Census {
             let page =
                 admin.ask("Cannot list the domains.", &request, Client::list_domains).await?;
             places.extend(page.domains.iter().map(|it| (hash(&it.domain), it.database_id)));
+            for (database, count) in page.mailboxes {
+                *mailboxes.entry(database).or_default() += count;
+            }
             if page.next_page_token.is_empty() {
-                return Ok(Self::new(places, now_ms(), refresh));
+                return Ok((Self::new(places, now_ms(), refresh), mailboxes));
             }
             request.page_token = page.next_page_token;
         }

@@ -118,7 +118,14 @@ fn result(report: &Report, states: Components<State>) -> ProbeResult {
 }
 
 pub fn send_budgets(signals: &Signals, budgets: &[Budget], objective: Objective) {
-    let burning = budgets.iter().filter_map(|budget| describe_burn(budget, objective));
-    let finding = |(subject, message)| Finding { subject, message, ..Finding::default() };
-    signals.set(Code::SloBurning, burning.map(finding).collect());
+    // One outage burns many budgets, which make one finding. Those of the whole service come first.
+    let mut burning = budgets.iter().filter_map(|budget| describe_burn(budget, objective));
+    let finding = burning.next().map(|(_, mut message)| {
+        let others: Vec<String> = burning.map(|(subject, _)| subject).collect();
+        if !others.is_empty() {
+            message += &format!("; it also burns for {}", words::listed(&others));
+        }
+        Finding { subject: "the error budget".into(), message, ..Finding::default() }
+    });
+    signals.set(Code::SloBurning, finding.into_iter().collect());
 }

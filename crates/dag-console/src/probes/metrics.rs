@@ -57,7 +57,7 @@ impl Metrics {
                 "probe_databases",
                 "Databases in each state, as users see them",
             ),
-            cut_off: new(registry, "probe_cut_off", "1 if no node and no entrance responds"),
+            cut_off: new(registry, "probe_cut_off", "1 if this console may be cut off"),
             availability: new(
                 registry,
                 "availability_ratio",
@@ -89,7 +89,7 @@ impl Metrics {
     pub fn count(&self, entrance: &str, component: Component, outcome: &Outcome) {
         let outcome = match outcome {
             Outcome::Good => "good",
-            Outcome::Unreachable(_) => "unreachable",
+            Outcome::Silent(_) | Outcome::Unreachable(_) => "unreachable",
             Outcome::Failed(_) => "failed",
             Outcome::Rejected(_) => "rejected",
         };

@@ -286,8 +286,7 @@ fn notices(console: &Console, report: &Report) -> Vec<String> {
     let mut notices = Vec::new();
     if report.is_cut_off {
         notices.push(
-            "No node and no gateway responds. This console may be the one that is cut off, so this time \
-             counts as unmeasured."
+            "This console cannot reach gateways that may be serving. It may be the one that is cut off, so failures count as unmeasured."
                 .to_owned(),
         );
     }

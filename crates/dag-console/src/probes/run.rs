@@ -1,7 +1,7 @@
 //! Starts the probes that are due, and publishes the conclusions.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +11,16 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use prometheus_client::metrics::counter::Counter;
 use service_health::availability::{Record, Recorder};
-use service_health::probe::{Attempt, Components, Monitor, Report, Subject, Target, Task};
+use service_health::probe::{
+    Attempt, Components, DatabaseReport, Monitor, Report, Subject, Target, Task,
+};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::metrics::Metrics;
 use super::secrets::{Passwords, Secrets};
 use super::trip::Prober;
-use super::{Settings, budget, findings};
+use super::{Settings, budget, findings, isolation};
 use crate::console::Console;
 use crate::lock;
 use crate::watch::{Snapshot, now_ms};
@@ -105,8 +107,14 @@ impl Observer<'_> {
     fn follow(&mut self, snapshot: &Snapshot) {
         self.turn = snapshot.turn;
         let Some(status) = snapshot.best() else { return };
+        let third_site = self.prober.settings.third_site;
+        self.monitor.set_isolated(isolation::is_isolated(status, &snapshot.responders, third_site));
+        let age = isolation::gateway_report_age(&self.console.watch.lint());
+        let age = age.filter(|_| snapshot.is_live()).map(|age| age.as_millis() as u64);
+        self.monitor.set_gateway_report(age.map(|age| self.prober.now().saturating_sub(age)));
+        let counts = lock(&self.console.probes.mailboxes).clone();
         let mut record = self.console.probes.record();
-        let targets = targets(status, &record);
+        let targets = targets(status, counts.as_ref(), &record);
         let now = self.recorder.unix(self.prober.now());
         let names: BTreeSet<&str> = targets.iter().map(|it| it.name.as_str()).collect();
         let known: BTreeSet<String> = record.databases().map(str::to_owned).collect();
@@ -149,7 +157,11 @@ impl Observer<'_> {
         let report = Arc::new(self.monitor.report(|time| self.recorder.unix(time)));
         let is_recorded = self.recorder.write(&mut probes.record(), now, self.monitor.stretches());
         lock(&probes.troubles).is_clock_behind = !is_recorded;
-        log_changes(&probes.report(), &report);
+        let before = probes.report();
+        log_changes(&before, &report);
+        if needs_count(&before, &report) {
+            probes.count_wanted.notify_one();
+        }
         findings::send_report(signals, &report);
         self.prober.metrics.show_report(&report);
         if now >= self.budgets_due {
@@ -166,15 +178,20 @@ impl Observer<'_> {
     }
 }
 
-fn targets(status: &GetStatusResponse, record: &Record) -> Vec<Target> {
-    let knows_counts = status.databases.iter().any(|it| it.mailboxes > 0);
+/// A node counts only the mailboxes of its own copies, so `counts` are the directory's.
+fn targets(
+    status: &GetStatusResponse,
+    counts: Option<&BTreeMap<u64, u64>>,
+    record: &Record,
+) -> Vec<Target> {
     let target = |database: &Database| {
         let mut reachable = status.nodes.iter().filter(|it| it.reachable).flat_map(|it| &it.node);
         let node =
             reachable.find(|it| it.node_id == database.active_node).map(|it| it.name.clone());
-        let is_counted = database.mailboxes > 0 || (knows_counts && node.is_some());
-        let mailboxes =
-            if is_counted { database.mailboxes } else { record.mailboxes(&database.name) };
+        let mailboxes = match counts {
+            Some(counts) => counts.get(&database.database_id).copied().unwrap_or(0),
+            None => record.mailboxes(&database.name).max(database.mailboxes).max(1),
+        };
         Target {
             id: database.database_id,
             name: database.name.clone(),
@@ -188,9 +205,17 @@ fn targets(status: &GetStatusResponse, record: &Record) -> Vec<Target> {
     status.databases.iter().filter(has_users).map(target).collect()
 }
 
+fn needs_count(before: &Report, after: &Report) -> bool {
+    let fails = |it: &DatabaseReport| it.states.0.iter().any(|state| state.is_failing());
+    let is_news = |it: &DatabaseReport| {
+        before.database(&it.name).is_none_or(|known| fails(it) && !fails(known))
+    };
+    after.databases.iter().any(is_news)
+}
+
 fn log_changes(before: &Report, after: &Report) {
     if after.is_cut_off && !before.is_cut_off {
-        tracing::warn!("no node and no gateway responds; this time counts as unmeasured");
+        tracing::warn!("this console may be cut off; failures count as unmeasured");
     }
     // Faults are ordered by their place.
     let has =

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use server_tls::pem;
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::ring;
@@ -13,6 +13,8 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use super::Settings;
 
 const PASSWORD_BYTES_MAX: usize = 1_024;
+/// Gateways accept no shorter probe password.
+const PROBE_CHARACTERS_MIN: usize = 16;
 
 pub struct Secrets {
     pub passwords: Passwords,
@@ -56,8 +58,14 @@ impl Secrets {
 impl Passwords {
     pub fn load(settings: &Settings) -> anyhow::Result<Self> {
         let account = settings.account_password_file.as_deref();
+        let probe = password("probes.password_file", &settings.password_file)?;
+        ensure!(
+            probe.chars().count() >= PROBE_CHARACTERS_MIN,
+            "probes.password_file: gateways accept no password of fewer than \
+             {PROBE_CHARACTERS_MIN} characters; copy their `auth.probe_password_file`"
+        );
         Ok(Self {
-            probe: password("probes.password_file", &settings.password_file)?,
+            probe,
             account: account.map(|it| password("probes.account_password_file", it)).transpose()?,
         })
     }
@@ -91,5 +99,8 @@ mod tests {
         for wrong in [&b"\n"[..], b"one\ntwo\n", b"\xff\xfep\0", &[b'x'; 2_000]] {
             assert_eq!(read(wrong), None);
         }
+        read(b"short");
+        let error = Passwords::load(&Settings::local(file.path()).unwrap()).err().unwrap();
+        assert!(error.to_string().contains("fewer than 16"), "{error}");
     }
 }

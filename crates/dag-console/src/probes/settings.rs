@@ -44,6 +44,9 @@ pub struct Settings {
     /// Allows passwords on connections without TLS.
     #[serde(default)]
     pub insecure: bool,
+    /// The console has a network of its own, so a site that neither it nor the other site reaches is down.
+    #[serde(default)]
+    pub third_site: bool,
     #[serde(default)]
     public: Vec<Public>,
     /// An ordinary user's address.

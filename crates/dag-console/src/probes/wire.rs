@@ -56,7 +56,14 @@ impl Wire {
         let socket = address.socket.to_string();
         let connected = within(deadline, TcpStream::connect(&socket)).await;
         let stream = connected.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-        let failed = |error| Outcome::Unreachable(format!("cannot connect to {socket}: {error}"));
+        let failed = |error: io::Error| {
+            let cause = format!("cannot connect to {socket}: {error}");
+            if error.kind() == io::ErrorKind::ConnectionRefused {
+                Outcome::Unreachable(cause)
+            } else {
+                Outcome::Silent(cause)
+            }
+        };
         Ok(Self::new(stream.map_err(failed)?, step, deadline))
     }
 

@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use super::backlog::Backlog;
 use super::monitor::{Database, Monitor, Port};
 use super::track::{CONTACT_MARGIN, Streak};
 use super::{Component, Components, DatabaseReport, EntranceReport, Fault, Place, Report, State};
@@ -38,6 +39,14 @@ impl View {
         self.stretch.condition == Condition::Good
     }
 
+    pub fn is_failing(&self) -> bool {
+        self.stretch.condition == Condition::Failing
+    }
+
+    pub fn is_doubted(&self) -> bool {
+        self.doubted.is_some()
+    }
+
     pub fn doubt(&mut self, since: u64) {
         if !self.is_good() || since >= self.shown_at {
             self.doubted.get_or_insert(since);
@@ -55,7 +64,7 @@ impl View {
     }
 
     fn fail(&mut self, since: u64, now: u64) {
-        if self.stretch.condition != Condition::Failing {
+        if !self.is_failing() {
             let since = since.min(self.doubted.unwrap_or(since)).max(self.stretch.since);
             self.stretch = Stretch { condition: Condition::Failing, since };
         }
@@ -112,6 +121,7 @@ impl<F: Fn(u64) -> u64> Faults<F> {
 impl Monitor {
     /// Draws the conclusions from the results so far. `unix` turns a time of the steady clock into Unix seconds.
     pub fn report(&mut self, unix: impl Fn(u64) -> u64) -> Report {
+        self.follow_vantage();
         Component::ALL.into_iter().for_each(|component| self.update_views(component));
         let state = |view: &View| match view.stretch.condition {
             Condition::Good => State::Good,
@@ -137,7 +147,7 @@ impl Monitor {
         };
         Report {
             at: unix(self.now),
-            is_cut_off: self.is_cut_off,
+            is_cut_off: self.is_cut_off || self.vantage.blind_since.is_some(),
             offered: Components::from_fn(|component| self.offering(component).next().is_some()),
             databases,
             canaries: self.databases.iter().filter(|it| it.1.is_canary).map(database).collect(),
@@ -154,7 +164,7 @@ impl Monitor {
         })
     }
 
-    fn serving_users(&self) -> impl Iterator<Item = &Database> {
+    pub(super) fn serving_users(&self) -> impl Iterator<Item = &Database> {
         self.databases.values().filter(|it| !it.is_canary)
     }
 
@@ -177,11 +187,13 @@ impl Monitor {
             }
         }
         let closed_since = closed.into_iter().max();
-        let judge = |database: &Database| {
+        let backlog = Backlog::of(self, component);
+        let judge = |database| {
             let since = if open.is_empty() {
                 closed_since.filter(|_| !has_unknown)
             } else {
                 let last = self.failure_through(database, component, &open);
+                let last = last.or_else(|| backlog.presumed(database));
                 last.map(|streak| streak.since.max(closed_since.unwrap_or(0)))
             };
             (since, self.is_stale(database.views[component].shown_at))
@@ -189,18 +201,20 @@ impl Monitor {
         let judged: Vec<_> = self.databases.values().map(judge).collect();
         for (database, (failing_since, is_stale)) in self.databases.values_mut().zip(judged) {
             let view = &mut database.views[component];
-            match failing_since {
-                Some(since) => view.fail(since, self.now),
-                None if open.is_empty() => view.lapse(view.shown_at),
-                None if is_stale => view.expire(),
-                None => {}
+            match (failing_since, self.vantage.blind_since) {
+                (Some(since), None) => view.fail(since, self.now),
+                (Some(_), Some(since)) => view.lapse(since),
+                (None, Some(since)) if view.is_failing() => view.lapse(since),
+                _ if open.is_empty() => view.lapse(view.shown_at),
+                _ if is_stale => view.expire(),
+                _ => {}
             }
         }
     }
 
     /// If a database has failed through all these entrances since it last worked through one of them, and at least
     /// twice in all: the streak that started last.
-    fn failure_through<'a>(
+    pub(super) fn failure_through<'a>(
         &self,
         database: &'a Database,
         component: Component,
@@ -249,7 +263,9 @@ impl Monitor {
                     faults.add(Place::Entrance(name()), component, streak.since, &streak.cause);
                     continue;
                 }
-                if let Some(streak) = account.confirmed() {
+                // A database that fails may be the account's own, or may share its fault with the directory.
+                let is_explained = || self.serving_users().any(|it| it.has_failed(component));
+                if let Some(streak) = account.confirmed().filter(|_| !is_explained()) {
                     faults.add(Place::Account(name()), component, streak.since, &streak.cause);
                 }
                 for it in port.confirmed_rejection().into_iter().chain(account_rejection) {
@@ -265,24 +281,22 @@ impl Monitor {
     }
 
     fn locate_databases(&self, faults: &mut Faults<impl Fn(u64) -> u64>) {
-        let open: Components<Vec<usize>> = Components::from_fn(|component| {
-            self.offering(component)
-                .filter(|via| self.gates[*via].ports[component].is_open())
-                .collect()
-        });
-        let is_down = |database: &Database| {
-            let fails =
-                |component| self.failure_through(database, component, &open[component]).is_some();
-            Component::ESSENTIAL.into_iter().any(fails)
+        let open = Components::from_fn(|component| self.open_entrances(component));
+        let backlogs = Components::from_fn(|component| Backlog::of(self, component));
+        let failure = |database, component: Component| {
+            let own = self.failure_through(database, component, &open[component]);
+            own.or_else(|| backlogs[component].presumed(database))
         };
+        let is_down =
+            |database| Component::ESSENTIAL.into_iter().any(|it| failure(database, it).is_some());
         let mounted = self.serving_users().filter(|it| it.is_mounted);
-        let serving: BTreeSet<_> = mounted.filter(|it| !is_down(it)).map(|it| &it.node).collect();
+        let serving: BTreeSet<_> = mounted.filter(|it| !is_down(*it)).map(|it| &it.node).collect();
         for database in self.serving_users() {
             let node = database.node.as_ref();
             let lost_node =
                 node.filter(|_| database.is_mounted && !serving.contains(&database.node));
             for (component, open) in open.iter() {
-                if let Some(streak) = self.failure_through(database, component, open) {
+                if let Some(streak) = failure(database, component) {
                     let place = match lost_node {
                         Some(node) => Place::Node(node.clone()),
                         None => Place::Database(database.name.clone()),

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use super::assess::View;
 use super::schedule::{Running, Subject, Task};
 use super::track::Track;
+use super::vantage::Vantage;
 use super::{Component, Components, Entrance};
 
 /// A port is misconfigured once it has rejected probes that started so many milliseconds apart.
@@ -41,7 +42,7 @@ pub struct Target {
     pub name: String,
     /// The node on which it is mounted, if the console can reach that node.
     pub node: Option<String>,
-    /// The last known number of its mailboxes.
+    /// The number of its mailboxes. It is 0 only if the database is known to be empty.
     pub mailboxes: u64,
     /// A rehearsal's canary has no users. It is probed, but shows no fault and has no availability.
     pub is_canary: bool,
@@ -52,7 +53,9 @@ pub struct Target {
 pub enum Outcome {
     /// Everything worked.
     Good,
-    /// The entrance did not offer a session.
+    /// Not even the entrance's host responded, so the fault may lie in the console's own network.
+    Silent(String),
+    /// The entrance refused the connection, or did not offer a session on it.
     Unreachable(String),
     /// The entrance responded, but could not serve this mailbox.
     Failed(String),
@@ -80,9 +83,12 @@ pub struct Monitor {
     pub(super) exchanger_due: u64,
     pub(super) running: Vec<Running>,
     pub(super) serial: u64,
+    /// Probes are due that have to wait for others to finish.
+    pub(super) has_backlog: bool,
     /// The latest contact with a node or an entrance.
     pub(super) heard: u64,
     pub(super) is_cut_off: bool,
+    pub(super) vantage: Vantage,
     /// The results of probes that started earlier are ignored.
     pub(super) trusted_from: u64,
     /// The time of the latest call of `advance`.
@@ -132,6 +138,8 @@ pub(super) struct Gate {
 pub(super) struct Port {
     /// Whether it offers sessions.
     pub sessions: Track,
+    /// Whether the latest failure in `sessions` was [`Outcome::Silent`].
+    pub is_silent: bool,
     pub account: Track,
     /// When a probe of some database last succeeded.
     pub worked_at: Option<u64>,
@@ -175,8 +183,10 @@ impl Monitor {
             exchanger_due: now,
             running: Vec::new(),
             serial: 0,
+            has_backlog: false,
             heard: now,
             is_cut_off: false,
+            vantage: Vantage::default(),
             trusted_from: now,
             now,
             options,
@@ -209,6 +219,10 @@ impl Monitor {
             database.mailboxes = mailboxes;
             self.databases.insert(id, database);
         }
+        // Gateways reject the probes of a database that is gone, which must not hide their later failures.
+        if !known.is_empty() {
+            self.gates.iter_mut().flat_map(|it| &mut it.ports.0).for_each(|it| it.rejection = None);
+        }
     }
 
     /// Probes every database, because the nodes have stopped reporting on them.
@@ -238,7 +252,7 @@ impl Monitor {
         }
     }
 
-    fn distrust(&mut self, since: u64) {
+    pub(super) fn distrust(&mut self, since: u64) {
         self.trusted_from = self.now;
         self.exchanger = Track::default();
         for port in self.gates.iter_mut().flat_map(|gate| &mut gate.ports.0) {
@@ -280,9 +294,10 @@ impl Monitor {
         let Task { started, heard, .. } = *task;
         match attempt.outcome {
             Outcome::Good => self.exchanger.succeed(attempt.finished),
-            Outcome::Unreachable(cause) | Outcome::Failed(cause) | Outcome::Rejected(cause) => {
-                self.exchanger.fail(started, heard, cause)
-            }
+            Outcome::Silent(cause)
+            | Outcome::Unreachable(cause)
+            | Outcome::Failed(cause)
+            | Outcome::Rejected(cause) => self.exchanger.fail(started, heard, cause),
         };
     }
 
@@ -303,7 +318,7 @@ impl Monitor {
                 false
             }
             // The probes of databases report an entrance that does not respond.
-            Outcome::Failed(_) | Outcome::Unreachable(_) => false,
+            Outcome::Failed(_) | Outcome::Silent(_) | Outcome::Unreachable(_) => false,
         };
         if has_changed {
             self.probe_all();
@@ -326,7 +341,12 @@ impl Monitor {
                     rejection.latest = rejection.latest.max(started);
                 }
             }
-            Outcome::Unreachable(cause) => _ = port.sessions.fail(started, heard, cause.clone()),
+            Outcome::Silent(cause) | Outcome::Unreachable(cause) => {
+                if port.sessions.streak.as_ref().is_none_or(|streak| streak.latest <= started) {
+                    port.is_silent = matches!(attempt.outcome, Outcome::Silent(_));
+                }
+                port.sessions.fail(started, heard, cause.clone());
+            }
             Outcome::Rejected(cause) => {
                 port.sessions.succeed(started);
                 reject(&mut port.rejection, started, cause.clone());
@@ -359,6 +379,10 @@ impl Monitor {
                     database.proven[component] = database.proven[component].max(Some(started));
                 }
                 if has_recovered {
+                    // The account may live in this database, so its failures no longer show anything.
+                    for gate in &mut self.gates {
+                        gate.ports[component].account.succeed(attempt.finished);
+                    }
                     self.probe_after_recovery(id, via, component);
                 }
             }
@@ -369,14 +393,19 @@ impl Monitor {
                 self.probe_again(id, via, component, started);
             }
             // Another entrance has to show whether the database works.
-            Outcome::Unreachable(_) | Outcome::Rejected(_) if is_open => self.probe_everywhere(id),
-            Outcome::Failed(_) | Outcome::Unreachable(_) | Outcome::Rejected(_) => {}
+            _ if is_open => self.probe_everywhere(id),
+            _ => {}
         }
     }
 
     /// The entrances that offer a component.
     pub(super) fn offering(&self, component: Component) -> impl Iterator<Item = usize> + Clone {
         (0..self.gates.len()).filter(move |via| self.options.entrances[*via].offers[component])
+    }
+
+    /// Those of them through which probes of databases can learn something.
+    pub(super) fn open_entrances(&self, component: Component) -> Vec<usize> {
+        self.offering(component).filter(|via| self.gates[*via].ports[component].is_open()).collect()
     }
 
     /// Whether users reach a component through this entrance. They use gateways only if no public address
@@ -388,6 +417,11 @@ impl Monitor {
 }
 
 impl Database {
+    /// Whether its latest probe through some entrance has failed.
+    pub fn has_failed(&self, component: Component) -> bool {
+        self.paths.iter().any(|path| path.tracks[component].streak.is_some())
+    }
+
     /// Notes a sign of trouble. If the next probes fail, the interruption counts from here.
     pub fn doubt(&mut self, since: u64) {
         self.views.0.iter_mut().for_each(|view| view.doubt(since));

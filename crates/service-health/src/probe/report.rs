@@ -42,8 +42,8 @@ impl State {
 pub struct Report {
     /// When they were drawn. 0 if the console does not probe.
     pub at: u64,
-    /// No node and no entrance responds, so the console may be the one that is cut off. Everything is then
-    /// unmeasured.
+    /// The console may be the one that is cut off, from everything, from the active site or from all gateways. What
+    /// fails is then unmeasured.
     pub is_cut_off: bool,
     /// The components that some entrance offers. The others are always unmeasured.
     pub offered: Components<bool>,
@@ -72,7 +72,7 @@ pub struct DatabaseReport {
     pub id: u64,
     /// Its name.
     pub name: String,
-    /// The last known number of its mailboxes.
+    /// The number of its mailboxes. It is 0 only if the database is known to be empty.
     pub mailboxes: u64,
     /// The node on which it is active, or last was.
     pub node: Option<String>,

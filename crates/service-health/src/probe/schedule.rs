@@ -46,10 +46,34 @@ impl Path {
         let at = at.max(self.started.map_or(0, |started| started + spacing));
         self.due = Some(self.due.map_or(at, |due| due.min(at)));
     }
+}
 
-    fn awaits_confirmation(&self) -> bool {
-        self.tracks.0.iter().any(|track| track.streak.is_some() && track.confirmed().is_none())
+/// Which probes go first when there are more than may run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// The database has failed, which is not confirmed yet.
+    Confirmation,
+    Routine,
+    /// The database is known to fail. These leave a quarter of the places to the others.
+    Repetition,
+}
+
+impl Database {
+    fn urgency(&self) -> Urgency {
+        let is_suspect = |it: Component| self.views[it].is_doubted() && self.has_failed(it);
+        if Component::ESSENTIAL.into_iter().any(|it| self.views[it].is_failing()) {
+            Urgency::Repetition
+        } else if Component::ALL.into_iter().any(is_suspect) {
+            Urgency::Confirmation
+        } else {
+            Urgency::Routine
+        }
     }
+}
+
+/// Spreads IDs evenly, so that neighbours, which may share a disk, are not probed together.
+fn scatter(id: u64) -> u64 {
+    id.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32
 }
 
 impl Monitor {
@@ -127,21 +151,21 @@ impl Monitor {
     }
 
     fn check_databases(&mut self) {
-        // Confirmations come first, and then whatever has waited longest.
-        let mut waiting: Vec<(bool, u64, u64, Option<usize>)> = Vec::new();
+        let mut waiting = Vec::new();
         for (&id, database) in &self.databases {
-            if database.due <= self.now {
-                waiting.push((true, database.due, id, None));
-            }
-            for (via, path) in database.paths.iter().enumerate() {
-                if let Some(due) = path.due.filter(|due| *due <= self.now) {
-                    waiting.push((!path.awaits_confirmation(), due, id, Some(via)));
-                }
+            let paths = database.paths.iter().enumerate();
+            let paths = paths.filter_map(|(via, path)| Some((path.due?, Some(via))));
+            for (due, via) in paths.chain([(database.due, None)]).filter(|it| it.0 <= self.now) {
+                waiting.push((database.urgency(), due, scatter(id), id, via));
             }
         }
         waiting.sort_unstable();
-        for (_, _, id, via) in waiting {
-            if self.running.len() >= self.options.concurrency {
+        self.has_backlog = false;
+        for (urgency, _, _, id, via) in waiting {
+            let reserved =
+                if urgency == Urgency::Repetition { self.options.concurrency / 4 } else { 0 };
+            if self.running.len() + reserved >= self.options.concurrency {
+                self.has_backlog = true;
                 return;
             }
             let same = self.running.iter().filter(|it| it.task.subject == Subject::Database(id));
@@ -172,7 +196,7 @@ impl Monitor {
         let interval = self.options.interval;
         let Some(database) = self.databases.get_mut(&id) else { return };
         // Each database has its own place in the interval, so that the probes do not come in bursts.
-        let phase = (id.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) % interval;
+        let phase = scatter(id) % interval;
         database.due = self.now + interval - (self.now + phase) % interval;
         if !database.is_mounted || database.is_canary {
             database.due = database.due.min(self.now + self.options.retry);

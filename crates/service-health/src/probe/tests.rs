@@ -1,5 +1,6 @@
 //! The monitor with its default timing, in a simulated world.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use core::ops::Range;
@@ -96,7 +97,7 @@ impl World {
             let attempts = Components::from_fn(|component| {
                 let (outcome, took) = fault(task.subject, task.via[component]?, component)
                     .unwrap_or((Outcome::Good, 100));
-                if !matches!(outcome, Outcome::Unreachable(_)) {
+                if !matches!(outcome, Outcome::Silent(_) | Outcome::Unreachable(_)) {
                     self.monitor.hear(self.now);
                 }
                 Some(Attempt { outcome, finished: self.now + took })
@@ -138,6 +139,15 @@ impl World {
     fn is_good(&self) -> bool {
         let mut states = self.report.databases.iter().flat_map(|it| it.states.0);
         self.report.faults.is_empty() && states.all(|it| it == State::Good)
+    }
+
+    /// The databases that are failing for users and that a fault names, in ascending order.
+    fn named(&self) -> Vec<u64> {
+        let faults = self.report.faults.iter();
+        let names: BTreeSet<_> = faults.flat_map(|it| &it.databases).collect();
+        let databases = self.report.databases.iter().filter(|it| names.contains(&it.name));
+        let failing = databases.filter(|it| it.states[Component::Reading].is_failing());
+        BTreeSet::from_iter(failing.map(|it| it.id)).into_iter().collect()
     }
 
     fn places(&self) -> Vec<Place> {
@@ -229,6 +239,47 @@ fn one_database_of_many_that_hangs_unnoticed_by_the_nodes_is_named_within_45_s()
 }
 
 #[test]
+fn hundreds_of_hanging_databases_are_all_named_within_45_s_and_the_others_stay_measured() {
+    // The nodes report the loss of n1; only the gateways have lost n1; all nodes are frozen.
+    for (is_reported, step) in [(true, 2), (false, 2), (false, 1)] {
+        for (has_public, phase) in [(false, 0), (true, 7)] {
+            let case = format!("{is_reported}, {step}, {has_public}, {phase}");
+            let mut world = World::new(500, has_public, phase);
+            world.set_node(!is_reported);
+            let fault = |it, _, component| {
+                hangs().filter(|_| (step == 1 || is_on_n1(it)) && component != Component::Emergency)
+            };
+            let hanging: Vec<u64> = (1..=500).step_by(step).collect();
+            for seconds in [45, 135] {
+                world.run(seconds, fault);
+                assert_eq!(world.named(), hanging, "{case}");
+            }
+            world.set_node(true);
+            world.run(60, healthy);
+            assert!(world.is_good(), "{case}");
+            for database in 1..=500 {
+                let time = world.time(database, Component::Reading);
+                // Here a probe takes a whole tick, and one that hangs outlasts the outage, so its end is seen late.
+                let failing = if hanging.contains(&database) { 150..240 } else { 0..1 };
+                assert!(failing.contains(&time.failing), "{case}: DB{database}: {time:?}");
+                assert_eq!(time.unmeasured, 0, "{case}: DB{database}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_database_that_works_is_not_blamed_for_its_neighbours() {
+    for phase in PHASES {
+        let mut world = World::new(300, false, phase);
+        let is_hit = |it| matches!(it, Subject::Database(id) if id <= 150);
+        world.run(240, |it, _, _| hangs().filter(|_| is_hit(it)));
+        assert_eq!(world.named(), Vec::from_iter(1..=150));
+        (151..=300).for_each(|database| world.expect_failing(database, Component::Reading, 0..1));
+    }
+}
+
+#[test]
 fn a_node_that_gateways_cannot_reach_is_located() {
     let mut world = World::new(10, false, 0);
     world.run(90, |subject, via, _| hangs().filter(|_| is_on_n1(subject) && via == 1));
@@ -267,11 +318,17 @@ fn broken_authentication_is_an_outage_although_probe_mailboxes_work() {
     world.expect_failing(3, Component::Reading, 285..315);
 
     // The account's own database is no sign of trouble for the others.
-    let mut world = World::new(10, false, 0);
-    world.run(300, |subject, _, _| {
-        hangs().filter(|_| matches!(subject, Subject::Account | Subject::Database(1)))
-    });
-    world.expect_failing(3, Component::Reading, 0..1);
+    for phase in PHASES {
+        let mut world = World::new(10, false, phase);
+        world.run(300, |subject, _, _| {
+            let fails = matches!(subject, Subject::Account | Subject::Database(1));
+            fails.then(|| (Outcome::Failed("unavailable".into()), 0))
+        });
+        assert_eq!(world.places(), [Place::Database("DB1".into())]);
+        // Nor is it when that database recovers before the account is tried again.
+        world.run(30, healthy);
+        world.expect_failing(3, Component::Reading, 0..1);
+    }
 }
 
 #[test]
@@ -325,6 +382,67 @@ fn a_console_that_is_cut_off_or_frozen_measures_nothing() {
 }
 
 #[test]
+fn a_console_that_is_cut_off_with_the_passive_site_records_no_outage() {
+    for (has_public, took) in [(false, 0), (false, TIMEOUT), (true, 0), (true, TIMEOUT)] {
+        for phase in PHASES {
+            let mut world = World::new(10, has_public, phase);
+            let fault = |_, via, _| {
+                if via == 1 { hangs() } else { Some((Outcome::Silent("cut".into()), took)) }
+            };
+            world.run(4, fault);
+            world.monitor.set_isolated(true);
+            world.set_node(false);
+            world.run(300, fault);
+            let mut states = world.report.databases.iter().flat_map(|it| it.states.0);
+            assert!(world.report.is_cut_off && states.all(|it| it == State::Unmeasured));
+            // The nodes respond again before the next probe does.
+            world.monitor.set_isolated(false);
+            world.set_node(true);
+            world.run(40, healthy);
+            assert!(world.is_good() && !world.report.is_cut_off);
+            for component in Component::ESSENTIAL {
+                let time = world.time(1, component);
+                assert!(time.failing == 0 && time.unmeasured >= 300, "{time:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn gateways_that_the_console_cannot_reach_are_an_outage_only_once_the_nodes_miss_them_too() {
+    for are_down in [false, true] {
+        for (has_public, phase) in [(false, 0), (true, 7), (false, 16), (true, 29)] {
+            let mut world = World::new(10, has_public, phase);
+            let fault = |_, _, _| Some((Outcome::Silent("timeout".into()), TIMEOUT));
+            world.monitor.set_gateway_report(Some(world.now));
+            assert!(world.run(80, fault).unwrap() <= 20);
+            assert!(world.report.is_cut_off);
+            world.expect_failing(1, Component::Reading, 0..1);
+            world.monitor.set_gateway_report((!are_down).then_some(world.now));
+            world.run(218, fault);
+            // The nodes hear of their return first.
+            world.monitor.set_gateway_report(Some(world.now));
+            world.run(2, fault);
+            world.run(40, healthy);
+            assert!(world.is_good());
+            world.expect_failing(1, Component::Reading, if are_down { 290..320 } else { 0..1 });
+        }
+    }
+}
+
+#[test]
+fn a_lost_site_is_an_outage_if_the_nodes_or_its_own_hosts_show_it() {
+    let silent = Outcome::Silent("timeout".into());
+    for (is_isolated, outcome) in [(false, silent), (true, Outcome::Unreachable("refused".into()))]
+    {
+        let mut world = World::new(10, false, 0);
+        world.monitor.set_isolated(is_isolated);
+        world.run(120, |_, via, _| if via == 1 { hangs() } else { Some((outcome.clone(), 0)) });
+        world.expect_failing(1, Component::Reading, 110..121);
+    }
+}
+
+#[test]
 fn gateways_that_respond_while_all_nodes_are_off_show_an_outage() {
     let mut world = World::new(10, false, 0);
     world.nodes_respond = false;
@@ -344,4 +462,13 @@ fn a_database_that_is_removed_while_it_is_probed_is_no_wrong_setting() {
         assert_eq!(world.run(60, healthy), None);
         assert_eq!(world.time(2, Component::Receiving).unmeasured, 0);
     }
+}
+
+#[test]
+fn rejections_for_a_database_that_was_replaced_hide_no_outage_of_its_successor() {
+    let mut world = World::new(1, false, 0);
+    world.run(20, |_, _, _| Some((Outcome::Rejected("550".into()), 0)));
+    world.monitor.set_targets(vec![Target { id: 2, ..world.targets[0].clone() }]);
+    world.run(45, |_, _, _| hangs());
+    assert!(world.report.databases[0].states[Component::Receiving].is_failing());
 }
