@@ -329,6 +329,8 @@ tests:
         values: '0x4 1x24 0x10'
       - series: 'holdfast_health{job="holdfast", instance="n1", code="CONSOLE_SILENT"}'
         values: '0x4 1x24 0x10'
+      - series: 'holdfast_health{job="holdfast", instance="n1", code="STATUS_PAGE_FAILING"}'
+        values: '0x4 1x24 0x10'
       - series: 'holdfast_health{job="holdfast", instance="n1", code="REHEARSAL_FAILED"}'
         values: '0x4 1x24 0x10'
     promql_expr_test:
@@ -355,8 +357,10 @@ tests:
           - {labels: '{alertname="HoldfastMassDeletion", severity="critical"}', value: 1}
           - {labels: '{alertname="HoldfastTrafficQuiet", severity="warning"}', value: 1}
           - {labels: '{alertname="HoldfastNoticeOverdue", severity="warning"}', value: 1}
-          - {labels: '{alertname="HoldfastProbesUnknown", severity="warning"}', value: 2}
+          - {labels: '{alertname="HoldfastProbesUnknown", severity="warning"}', value: 1}
+          - {labels: '{alertname="HoldfastProbesMisconfigured", severity="warning"}', value: 1}
           - {labels: '{alertname="HoldfastConsoleSilent", severity="warning"}', value: 1}
+          - {labels: '{alertname="HoldfastStatusPageFailing", severity="warning"}', value: 1}
           - {labels: '{alertname="HoldfastRehearsalFailed", severity="warning"}', value: 1}
       - eval_time: 31m
         expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})

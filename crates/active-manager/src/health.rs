@@ -82,17 +82,19 @@ pub enum Code {
     ConsoleSilent,
     ProbesUnknown,
     RehearsalFailed,
+    StatusPageFailing,
 }
 
 impl Code {
     /// The codes that a console may report.
-    pub const FROM_CONSOLES: [Self; 6] = [
+    pub const FROM_CONSOLES: [Self; 7] = [
         Self::ProbeFailing,
         Self::ProbeMisconfigured,
         Self::SloBurning,
         Self::NoticeOverdue,
         Self::TrafficQuiet,
         Self::MassDeletion,
+        Self::StatusPageFailing,
     ];
 
     /// As it is shown and matched.
@@ -140,12 +142,13 @@ impl Code {
                 | Self::ConsoleSilent
                 | Self::ProbesUnknown
                 | Self::RehearsalFailed
+                | Self::StatusPageFailing
         )
     }
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 54] = [
+pub const CODES: [(Code, &str, &str); 55] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -414,6 +417,11 @@ pub const CODES: [(Code, &str, &str); 54] = [
         "REHEARSAL_FAILED",
         "run `dagctl site rehearsals` to see the report, and fix the cause as described in \
          docs/runbooks/rehearsal.md",
+    ),
+    (
+        Code::StatusPageFailing,
+        "STATUS_PAGE_FAILING",
+        "repair the publishing console, as described in docs/runbooks/status-page-stale.md",
     ),
 ];
 

@@ -27,7 +27,7 @@ const LIMIT: Duration = Duration::from_secs(2);
 /// Results that have not been renewed for this long are no longer reported.
 const PROBES_LAST: Duration = Duration::from_secs(30);
 /// The findings of one code that are reported. The last one counts the rest.
-const FINDINGS_OF_A_CODE: usize = FINDINGS_MAX / 6;
+const FINDINGS_OF_A_CODE: usize = FINDINGS_MAX / Code::FROM_CONSOLES.len();
 const MESSAGE_CHARACTERS: usize = 450;
 
 /// Something that is wrong now.
@@ -169,7 +169,7 @@ mod tests {
         let report = signals.report(1);
         assert!(report.encoded_len() < REPORT_BYTES_MAX);
         assert_eq!(report.findings.len(), Code::FROM_CONSOLES.len() * FINDINGS_OF_A_CODE);
-        assert!(report.findings[FINDINGS_OF_A_CODE - 1].message.ends_with("(and 490 more)"));
+        assert!(report.findings[FINDINGS_OF_A_CODE - 1].message.ends_with("(and 491 more)"));
         assert_eq!(report.probes[0].database_id, 50_000);
     }
 }

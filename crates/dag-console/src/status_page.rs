@@ -9,8 +9,9 @@
 //! | [`request`], [`desk`], [`api`] | a person's request; the console's page Notices; the same for `dagctl notice` |
 //! | [`publisher`], [`standing`], [`days`] | the task that publishes; the public state; the 90 days |
 //! | [`html`], [`feed`], [`statuspage`], [`words`] | the pages, Atom and JSON; their wording |
-//! | [`directory`], [`export`] | writing the files; copying them elsewhere |
+//! | [`directory`], [`export`], [`alarm`] | writing the files; copying them elsewhere; reporting that either fails |
 
+mod alarm;
 pub mod api;
 mod book;
 mod days;

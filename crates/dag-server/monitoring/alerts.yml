@@ -203,15 +203,35 @@ groups:
           description: "An incident has no note, or the promised update is late. Publish one with `dagctl notice`."
           runbook: docs/runbooks/notice-overdue.md
 
-      - alert: HoldfastProbesUnknown
-        expr: max by (code) (holdfast_health{code=~"PROBES_UNKNOWN|PROBE_MISCONFIGURED"}) > 0
+      - alert: HoldfastStatusPageFailing
+        expr: max by (code) (holdfast_health{code="STATUS_PAGE_FAILING"}) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The service is not being measured ({{ $labels.code }})"
-          description: "No console reports probes, or their settings are wrong, so an outage of the gateways may go unnoticed. Run `dagctl status`."
+          summary: "The status page is not being published correctly"
+          description: "Its console cannot write or export it, or has a wrong clock. Run `dagctl status` to see the cause."
+          runbook: docs/runbooks/status-page-stale.md
+
+      - alert: HoldfastProbesUnknown
+        expr: max by (code) (holdfast_health{code="PROBES_UNKNOWN"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The service is not being measured"
+          description: "No console reports probes, so an outage of the gateways may go unnoticed. Run `dagctl status`."
           runbook: docs/runbooks/console-silent.md
+
+      - alert: HoldfastProbesMisconfigured
+        expr: max by (code) (holdfast_health{code="PROBE_MISCONFIGURED"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A gateway or public address rejects the probes"
+          description: "Nothing is measured there, so an outage may go unnoticed. Run `dagctl status` to see the cause."
+          runbook: docs/runbooks/probe-failing.md
 
       - alert: HoldfastConsoleSilent
         expr: max by (code) (holdfast_health{code="CONSOLE_SILENT"}) > 0

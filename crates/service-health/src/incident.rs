@@ -23,6 +23,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use automatic::is_recent;
 pub use automatic::{Announcer, Measurement, Periods};
 pub use draft::{Draft, Rejection, Subject};
 pub use note::{Id, Level, Note, Scope, Stage, TEXT_MAX, TITLE_MAX, Window};
@@ -41,11 +42,16 @@ pub struct Incident {
     pub resolved_ms: Option<u64>,
     /// Oldest first, and never empty.
     pub notes: Vec<Arc<Note>>,
+    /// The IDs that all publishers gave it.
+    ids: BTreeSet<Id>,
     /// The notes that decide its state, oldest first, and never empty.
     heads: Vec<Arc<Note>>,
 }
 
 /// The incidents that these notes describe, oldest first.
+///
+/// Publishers that had not heard of each other's notes open one incident each for the same outage. These count as
+/// one, which each publisher shows under its own ID, so that its links remain valid.
 ///
 /// A `publisher` shows what it measured itself. The automatic notes of other consoles count for it only in an
 /// incident that a person has written to, and about which it has measured nothing.
@@ -58,22 +64,54 @@ pub fn incidents(
         grouped.entry(note.incident).or_default().push(note);
     }
     let mut incidents = Vec::new();
-    for mut notes in grouped.into_values() {
+    for mut notes in united(grouped.into_values().collect()) {
+        let ids = notes.iter().map(|it| it.incident).collect();
+        let mut own = None;
         if let Some(publisher) = publisher {
-            let is_measured = notes.iter().any(|it| it.is_automatic_of(publisher));
-            if is_measured || notes.iter().all(|it| it.is_automatic()) {
+            own = notes.iter().find(|it| it.is_automatic_of(publisher)).map(|it| it.incident);
+            if own.is_some() || notes.iter().all(|it| it.is_automatic()) {
                 notes.retain(|it| !it.is_automatic() || it.console == publisher);
             }
         }
-        incidents.extend(Incident::of(notes));
+        incidents.extend(Incident::of(notes).map(|it| Incident {
+            id: own.unwrap_or(it.id),
+            ids,
+            ..it
+        }));
     }
     incidents.sort_by_key(|it| (it.began_ms, it.id));
     incidents
 }
 
+/// Adds each automatically opened incident to the one that its publisher would have joined, had it known of it. The
+/// notes of each result are in order.
+fn united(mut all: Vec<Vec<Arc<Note>>>) -> Vec<Vec<Arc<Note>>> {
+    all.iter_mut().for_each(|notes| notes.sort_by_key(|it| it.order()));
+    all.sort_by_key(|notes| notes[0].order());
+    let mut united: Vec<Vec<Arc<Note>>> = Vec::new();
+    for notes in all {
+        let first = &notes[0];
+        let was_joinable = |earlier: &Vec<Arc<Note>>| {
+            let then = &earlier[..earlier.partition_point(|it| it.order() < first.order())];
+            then.last().is_some_and(|last| is_recent(last.time_ms, first.time_ms))
+                && !then.iter().any(|it| it.is_automatic_of(&first.console))
+                && Incident::of(then.to_vec()).is_some_and(|it| it.is_open())
+        };
+        let opens = first.is_automatic() && first.id == first.incident;
+        match opens.then(|| united.iter().rposition(was_joinable)).flatten() {
+            Some(at) => {
+                united[at].extend(notes);
+                united[at].sort_by_key(|it| it.order());
+            }
+            None => united.push(notes),
+        }
+    }
+    united
+}
+
 impl Incident {
-    fn of(mut notes: Vec<Arc<Note>>) -> Option<Self> {
-        notes.sort_by_key(|it| (it.time_ms, it.id));
+    /// The notes are in order.
+    fn of(notes: Vec<Arc<Note>>) -> Option<Self> {
         let updates = || notes.iter().filter(|it| it.corrects.is_none());
         // Once a person has written, only people decide.
         let is_automatic = updates().all(|it| it.is_automatic());
@@ -83,15 +121,16 @@ impl Incident {
         let is_head = |note: &&Arc<Note>| note.id == newest.id || !seen.contains(&note.id);
         let heads: Vec<_> = deciding().filter(is_head).cloned().collect();
         // A summary that is added later does not prolong the incident.
-        let last_open = deciding().rfind(|it| it.is_open()).map_or(0, |it| it.time_ms);
-        let resolution = updates().find(|it| !it.is_open() && it.time_ms >= last_open);
+        let last_open = deciding().rfind(|it| it.is_open()).map(|it| it.order());
+        let resolution = updates().find(|it| !it.is_open() && Some(it.order()) >= last_open);
         let resolved_ms = resolution.unwrap_or(newest).time_ms;
         let titled = notes.iter().rfind(|it| !it.is_automatic()).unwrap_or(newest);
         let mut incident = Self {
-            id: newest.incident,
+            id: notes[0].incident,
             title: titled.title.clone(),
             began_ms: updates().map(|it| it.began_ms).min()?,
             resolved_ms: heads.iter().all(|it| !it.is_open()).then_some(resolved_ms),
+            ids: notes.iter().map(|it| it.incident).collect(),
             notes,
             heads,
         };
@@ -99,6 +138,11 @@ impl Incident {
             incident.began_ms = window.start_ms;
         }
         Some(incident)
+    }
+
+    /// Whether this is its ID, here or at another publisher.
+    pub fn has_id(&self, id: Id) -> bool {
+        self.ids.contains(&id)
     }
 
     /// The note that gives its stage: the newest head that keeps it open, or else the newest head.
@@ -140,6 +184,11 @@ impl Incident {
     /// The time of its newest note.
     pub fn updated_ms(&self) -> u64 {
         self.notes.last().map_or(0, |it| it.time_ms)
+    }
+
+    /// The [lead](Note::lead_ms) of a note that is added now.
+    fn lead_ms(&self, now_ms: u64) -> u64 {
+        self.notes.last().map_or(0, |last| (last.order().0 + 1).saturating_sub(now_ms))
     }
 
     /// The time by which the public was promised an update.

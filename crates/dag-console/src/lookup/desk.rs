@@ -190,7 +190,12 @@ async fn change(
     if is_plan {
         return Ok(edit(&mut on_disk(visit, links::load).await?));
     }
-    on_disk(visit, |console| links::change(console, edit)).await
+    on_disk(visit, |console| Ok(links::change(console, edit))).await?.map_err(|error| {
+        let what = "The links could not be stored. Nothing was changed.";
+        Refusal::new(StatusCode::INSUFFICIENT_STORAGE, "link-not-stored", what)
+            .why(format!("{error:#}"))
+            .next("Check the free space and the permissions of the console's directories.")
+    })
 }
 
 async fn on_disk<T: Send + 'static>(

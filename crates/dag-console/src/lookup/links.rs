@@ -94,7 +94,8 @@ pub(super) fn load(console: &Console) -> anyhow::Result<Vec<Link>> {
     })
 }
 
-/// Changes the list. The pages of new and changed links are written, and those of removed ones deleted.
+/// Changes the list. The pages of new and changed links are written, and those of removed ones deleted. After a
+/// failure, the list is as it was.
 pub(super) fn change<T>(
     console: &Console,
     edit: impl FnOnce(&mut Vec<Link>) -> T,
@@ -103,11 +104,16 @@ pub(super) fn change<T>(
     let before = load(console)?;
     let mut links = before.clone();
     let outcome = edit(&mut links);
-    if links != before {
+    let commit = || {
+        publish(console, &links, |link| !before.contains(link))?;
+        if links == before {
+            return Ok(());
+        }
         let directory = console.settings.directory.as_deref().context("there is no directory")?;
-        file::replace(directory, FILE, file::PRIVATE, &serde_json::to_vec(&links)?)?;
-    }
-    publish(console, &links, |link| !before.contains(link))?;
+        file::replace(directory, FILE, file::PRIVATE, &serde_json::to_vec(&links)?)
+    };
+    // If the pages cannot be put back now, the next periodic write does that.
+    commit().inspect_err(|_| drop(publish(console, &before, |link| !links.contains(link))))?;
     Ok(outcome)
 }
 

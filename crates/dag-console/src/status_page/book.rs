@@ -28,6 +28,8 @@ pub struct Record {
     id: String,
     incident: String,
     time_ms: u64,
+    #[serde(default)]
+    lead_ms: u64,
     console: String,
     author: Option<String>,
     stage: String,
@@ -49,6 +51,7 @@ impl Record {
             id: note.id.to_string(),
             incident: note.incident.to_string(),
             time_ms: note.time_ms,
+            lead_ms: note.lead_ms,
             console: note.console.clone(),
             author: note.author.clone(),
             stage: note.stage.name().into(),
@@ -72,6 +75,7 @@ impl Record {
             id: self.id.parse().ok()?,
             incident: self.incident.parse().ok()?,
             time_ms: self.time_ms,
+            lead_ms: self.lead_ms,
             console: self.console,
             author: self.author,
             stage: Stage::parse(&self.stage)?,
@@ -141,6 +145,8 @@ pub struct Book {
     publisher: Option<String>,
     /// No reader waits for this lock.
     journal: Mutex<Option<Journal>>,
+    /// The notes that are only in memory. It is locked after the journal.
+    unsaved: Mutex<Vec<Record>>,
     notes: Mutex<Notes>,
 }
 
@@ -168,6 +174,7 @@ impl Book {
         Ok(Self {
             publisher: publisher.map(str::to_owned),
             journal: Mutex::new(journal.transpose()?),
+            unsaved: Mutex::default(),
             notes: Mutex::new(notes),
         })
     }
@@ -189,20 +196,32 @@ impl Book {
     pub fn store(&self, mut new: Vec<Note>) -> io::Result<u64> {
         let mut journal = lock(&self.journal);
         new.retain(|note| lock(&self.notes).is_new(note));
-        if let Some(journal) = journal.as_mut().filter(|_| !new.is_empty()) {
-            journal.commit(calendar::now(), &new.iter().map(Record::of).collect::<Vec<_>>())?;
+        let mut unsaved = lock(&self.unsaved);
+        let records: Vec<_> = unsaved.iter().cloned().chain(new.iter().map(Record::of)).collect();
+        if let Some(journal) = journal.as_mut().filter(|_| !records.is_empty()) {
+            journal.commit(calendar::now(), &records)?;
         }
+        unsaved.clear();
         let mut notes = lock(&self.notes);
         new.into_iter().for_each(|note| notes.add(note));
         Ok(notes.arrived.last())
     }
 
-    /// Adds an automatic note even if it cannot be stored, because a full disk must not hide an outage.
-    pub fn announce(&self, note: Note) {
-        if let Err(error) = self.store(vec![note.clone()]) {
-            tracing::warn!(%error, "cannot store an automatic note; it is kept in memory");
-            lock(&self.notes).add(note);
-        }
+    /// Adds automatic notes, or those that another console has stored, even if they cannot be stored here: a full
+    /// disk must not hide an outage. Returns the last arrival.
+    pub fn accept(&self, new: Vec<Note>) -> u64 {
+        self.store(new.clone()).unwrap_or_else(|error| {
+            let mut unsaved = lock(&self.unsaved);
+            let mut notes = lock(&self.notes);
+            for note in new {
+                if notes.is_new(&note) && unsaved.len() < NOTES_MAX {
+                    tracing::warn!(%error, note = %note.id, "a public note is kept only in memory");
+                    unsaved.push(Record::of(&note));
+                }
+                notes.add(note);
+            }
+            notes.arrived.last()
+        })
     }
 
     /// The next notes for another console, and the arrival up to which it already has them.
@@ -218,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_survive_a_restart_and_a_full_disk_rejects_only_those_of_people() {
+    fn notes_survive_a_restart_and_a_full_disk_rejects_only_those_written_here() {
         let directory = tempfile::tempdir().unwrap();
         let open = || Book::open(Some(directory.path()), Some("console-1")).unwrap();
         let window = Some(Window { start_ms: 5, end_ms: 9 });
@@ -229,9 +248,12 @@ mod tests {
 
         std::fs::remove_dir_all(directory.path().join("notices")).unwrap();
         assert!(book.store(vec![note(3, 3, 3)]).is_err());
-        book.announce(Note { author: None, ..note(4, 4, 4) });
+        book.accept(vec![note(4, 4, 4)]);
         let ids: Vec<_> = book.edition().shown.iter().map(|it| it.id).collect();
         assert_eq!(ids, [1, 4, 2].map(Id::new));
+        std::fs::create_dir(directory.path().join("notices")).unwrap();
+        book.accept(Vec::new());
+        assert_eq!(open().edition().shown[0].id, Id::new(4), "it is stored once there is room");
     }
 
     #[test]

@@ -183,7 +183,7 @@ fn line(incident: &Incident, note: &Note, now_ms: u64) -> Line {
 
 fn form(visit: &Visit, incidents: &[Incident], typed: Request, refusal: Option<&Refusal>) -> Form {
     let is_meant = |it: &&Incident| {
-        it.id.to_string() == typed.incident
+        typed.incident.parse().is_ok_and(|id| it.has_id(id))
             || it.notes.iter().any(|note| note.id.to_string() == typed.corrects)
     };
     let incident = incidents.iter().find(is_meant);

@@ -59,7 +59,7 @@ pub(super) async fn pull(console: Arc<Console>, origin: Origin) {
     }
 }
 
-/// Returns the last arrival if there were notes. The cursor advances only over notes that are on disk.
+/// Returns the last arrival if there were notes.
 async fn fetch(
     console: &Arc<Console>,
     origin: &Origin,
@@ -72,8 +72,7 @@ async fn fetch(
         let notes: Option<Vec<_>> = notes.into_iter().map(Record::into_note).collect();
         let notes = notes.context("it has a note that this version does not accept")?;
         let console = console.clone();
-        let stored = spawn_blocking(move || console.status_page.book.store(notes)).await?;
-        arrival = Some(stored.context("this console cannot store them")?);
+        arrival = Some(spawn_blocking(move || console.status_page.book.accept(notes)).await?);
     }
     request.cursor = next;
     Ok(arrival)

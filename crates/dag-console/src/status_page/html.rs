@@ -213,8 +213,8 @@ impl Card {
         let standing = publication.standing;
         if standing.level(Component::Receiving) >= Level::PartialOutage {
             self.sentences.push(
-                "Mail sent to you waits at the sender’s server, which keeps trying. It should arrive \
-                 once service is back.",
+                "Mail to an affected mailbox waits at the sender’s server, which keeps trying. It \
+                 should arrive once service is back.",
             );
         }
         if standing.level(Component::Reading) >= Level::PartialOutage {
@@ -229,8 +229,8 @@ impl Card {
         } else if standing.overall() == Level::Working {
             self.sentences.push("Our test messages are being delivered and read.");
         }
-        self.offers_emergency_access =
-            standing.has_emergency_access && standing.level(Component::Reading) >= Level::Degraded;
+        self.offers_emergency_access = standing.has_emergency_access
+            && standing.level(Component::Reading) >= Level::PartialOutage;
     }
 }
 

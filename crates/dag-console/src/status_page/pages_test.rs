@@ -26,6 +26,7 @@ pub fn note(id: u64, incident: u64, time_ms: u64) -> Note {
         id: Id::new(id),
         incident: Id::new(incident),
         time_ms,
+        lead_ms: 0,
         console: "console-1".into(),
         author: Some("operator-ann".into()),
         stage: Stage::Identified,
@@ -271,4 +272,18 @@ fn the_pages_stay_small_with_a_full_history() {
         "compressed with their assets: index.html {index} bytes, history.html {history} bytes"
     );
     assert!(index < 20_000 && history < 30_000);
+}
+
+#[test]
+fn the_share_counts_mailboxes_and_an_empty_database_concerns_nobody() {
+    let judge = |counts: [u64; 2]| {
+        let mut report = report([State::Good; 3], DOWN);
+        report.databases.iter_mut().zip(counts).for_each(|(it, count)| it.mailboxes = count);
+        let measured = super::standing::measurement(&report, &Groups::default());
+        let is_good = measured == service_health::incident::Measurement::Good;
+        (Site::new(&report, "", Vec::new()).standing.affected, is_good)
+    };
+    assert_eq!(judge([2, 3]), (Some("About 3 in 5 mailboxes".into()), false));
+    assert_eq!(judge([0, 3]), (Some("All mailboxes".into()), false));
+    assert_eq!(judge([2, 0]), (None, true));
 }

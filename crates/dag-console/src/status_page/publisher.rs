@@ -11,6 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use super::alarm::Alarm;
 use super::days::Days;
 use super::standing::{Standing, measurement};
 use super::{Directory, Settings, Task, feed, html, statuspage, words};
@@ -98,6 +99,7 @@ impl<'a> Publication<'a> {
 struct Publisher {
     console: Arc<Console>,
     announcer: Announcer,
+    alarm: Alarm,
     days: Days,
     versions: Versions,
     /// The last arrival and the standing that are in the directory, and since when.
@@ -129,6 +131,7 @@ impl Publisher {
         let publisher = Self {
             console: console.clone(),
             announcer: Announcer::new(console.name.clone(), console.status_page.periods()),
+            alarm: Alarm::default(),
             days: Days::default(),
             versions: Versions::new(),
             written: None,
@@ -151,6 +154,7 @@ impl Publisher {
         let periods = settings.periods();
         let report = console.probes.report();
         let now_ms = now_ms();
+        self.alarm.check(&console, settings);
 
         let edition = page.book.edition();
         let measured = measurement(&report, groups);
@@ -163,7 +167,7 @@ impl Publisher {
         );
         if let Some(note) = due {
             tracing::info!(incident = %note.incident, stage = note.stage.name(), "wrote an automatic note");
-            page.book.announce(note);
+            page.book.accept(vec![note]);
         }
         let edition = page.book.edition();
         let overdue = edition.shown.iter().filter_map(|it| overdue(it, &periods, now_ms));
@@ -177,6 +181,8 @@ impl Publisher {
         }) {
             return;
         }
+        // Notes that a full disk has left in memory get another chance.
+        page.book.accept(Vec::new());
         for part in &standing.parts {
             self.days.update(part, &console.probes.record(), groups, now_ms / 1_000);
         }

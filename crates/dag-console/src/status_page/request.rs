@@ -203,7 +203,7 @@ impl Request {
 
 /// Whether no person has written to its incident since.
 fn is_last(note: &Note, edition: &Edition) -> bool {
-    let incident = edition.shown.iter().find(|it| it.id == note.incident);
+    let incident = edition.shown.iter().find(|it| it.has_id(note.incident));
     let last = incident.and_then(|it| it.notes.iter().rfind(|it| !it.is_automatic()));
     last.is_some_and(|last| last.id == note.id)
 }

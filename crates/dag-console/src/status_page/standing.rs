@@ -82,27 +82,26 @@ impl Standing {
         let is_shown = |it: &Component| *it != Component::Emergency || report.offered[*it];
         let mut parts = Vec::new();
         for audience in Audience::all(groups, report) {
-            let members: Vec<_> =
-                report.databases.iter().filter(|it| audience.contains(groups, &it.name)).collect();
+            let members = in_use(report, |it| audience.contains(groups, &it.name));
             for component in Component::ALL.into_iter().filter(is_shown) {
                 let concerns = |scope: &Scope| scope.includes(component, audience.name());
                 let level = public_level(level(&members, component), &current, concerns, now_ms);
                 parts.push(Part { audience: audience.clone(), component, level });
             }
         }
-        let weight = |it: &DatabaseReport| it.mailboxes.max(1);
-        let failing = report.databases.iter().filter(|it| essential(it).is_failing());
-        let affected =
-            words::share(failing.map(weight).sum(), report.databases.iter().map(weight).sum());
-        let is_measured = |it: &DatabaseReport| essential(it) != State::Unmeasured;
+        let all = in_use(report, |_| true);
+        let weight = |it: &&DatabaseReport| it.mailboxes.max(1);
+        let failing = all.iter().filter(|it| essential(it).is_failing());
+        let affected = words::share(failing.map(weight).sum(), all.iter().map(weight).sum());
+        let is_measured = |it: &&DatabaseReport| essential(it) != State::Unmeasured;
         let phase = |it: &Incident| (it.is_in_progress(now_ms), it.is_overdue(periods, now_ms));
         let is_emergency = |scope: &Scope| scope.includes(Component::Emergency, None);
         let is_disowned = current.iter().any(|it| it.claim(is_emergency, now_ms) != Level::Working);
         Self {
             parts,
             affected,
-            is_measured: !report.databases.is_empty() && report.databases.iter().all(is_measured),
-            has_emergency_access: has_emergency_access(report) && !is_disowned,
+            is_measured: !all.is_empty() && all.iter().all(is_measured),
+            has_emergency_access: has_emergency_access(&all) && !is_disowned,
             phases: current.iter().map(phase).collect(),
         }
     }
@@ -124,11 +123,11 @@ impl Standing {
 
 /// What decides about automatic notes.
 pub fn measurement(report: &Report, groups: &Groups) -> Measurement {
-    match State::worst(report.databases.iter().map(essential)) {
+    let all = in_use(report, |_| true);
+    match State::worst(all.iter().copied().map(essential)) {
         State::Good => Measurement::Good,
         State::Unmeasured => Measurement::Unknown,
         State::Failing { since } => {
-            let all: Vec<_> = report.databases.iter().collect();
             let mut services = Component::ESSENTIAL.to_vec();
             services.retain(|it| level(&all, *it) >= Level::PartialOutage);
             let level =
@@ -148,6 +147,15 @@ pub fn measurement(report: &Report, groups: &Groups) -> Measurement {
     }
 }
 
+/// An empty database concerns no customer, unless there are only empty ones.
+fn in_use(report: &Report, is_member: impl Fn(&&DatabaseReport) -> bool) -> Vec<&DatabaseReport> {
+    let mut members: Vec<_> = report.databases.iter().filter(is_member).collect();
+    if members.iter().any(|it| it.mailboxes > 0) {
+        members.retain(|it| it.mailboxes > 0);
+    }
+    members
+}
+
 /// The worse of receiving and reading.
 pub fn essential(database: &DatabaseReport) -> State {
     State::worst(Component::ESSENTIAL.map(|it| database.states[it]))
@@ -163,10 +171,12 @@ fn level(databases: &[&DatabaseReport], component: Component) -> Level {
     }
 }
 
-/// It must work for every database that cannot be read otherwise, or for all if there is none.
-fn has_emergency_access(report: &Report) -> bool {
+/// It is judged by the databases that cannot be read otherwise, or by all if there is none. In a large outage, only
+/// some of them have a current result.
+fn has_emergency_access(databases: &[&DatabaseReport]) -> bool {
     let is_unread = |it: &DatabaseReport| it.states[Component::Reading].is_failing();
-    let has_unread = report.databases.iter().any(is_unread);
-    let needing = report.databases.iter().filter(|it| is_unread(it) || !has_unread);
-    State::worst(needing.map(|it| it.states[Component::Emergency])) == State::Good
+    let has_unread = databases.iter().any(|it| is_unread(it));
+    let needing = databases.iter().filter(|it| is_unread(it) || !has_unread);
+    let states = needing.map(|it| it.states[Component::Emergency]);
+    State::worst(states.filter(|it| *it != State::Unmeasured)) == State::Good
 }

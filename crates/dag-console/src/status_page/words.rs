@@ -78,20 +78,33 @@ pub fn outcome(incident: &Incident, now_ms: u64) -> String {
     }
 }
 
-/// It is rounded up to a minute.
+/// It is rounded up to a minute, and from two days on down to an hour.
 fn duration(millis: u64) -> String {
     match millis.div_ceil(60_000) {
         minutes @ ..60 => format!("{minutes} min"),
         minutes @ ..2_880 if minutes % 60 == 0 => format!("{} h", minutes / 60),
         minutes @ ..2_880 => format!("{} h {} min", minutes / 60, minutes % 60),
-        minutes => format!("{} days", minutes.div_ceil(1_440)),
+        minutes if minutes % 1_440 < 60 => format!("{} days", minutes / 1_440),
+        minutes => format!("{} days {} h", minutes / 1_440, minutes % 1_440 / 60),
     }
 }
 
 /// A share of the mailboxes, too rough to reveal their number. None if it is zero.
 pub fn share(part: u64, whole: u64) -> Option<String> {
-    const SHARES: [(u8, u8); 9] =
-        [(1, 20), (1, 10), (1, 5), (1, 4), (1, 3), (1, 2), (2, 3), (3, 4), (9, 10)];
+    const SHARES: [(u8, u8); 12] = [
+        (1, 20),
+        (1, 10),
+        (1, 5),
+        (1, 4),
+        (1, 3),
+        (2, 5),
+        (1, 2),
+        (3, 5),
+        (2, 3),
+        (3, 4),
+        (4, 5),
+        (9, 10),
+    ];
     let share = part as f64 / whole as f64;
     let miss = |(part, whole): &(u8, u8)| (f64::from(*part) / f64::from(*whole) - share).abs();
     let (some, of) = SHARES.into_iter().min_by(|a, b| miss(a).total_cmp(&miss(b)))?;
@@ -143,6 +156,7 @@ mod tests {
         assert_eq!(of(5, 0).unwrap(), "100\u{a0}%");
         assert_eq!(of(9_999_999, 1).unwrap(), "99.99\u{a0}%");
         assert_eq!([1, 60_001, 7_200_000].map(duration), ["1 min", "2 min", "2 h"]);
+        assert_eq!([2_881, 3_000].map(|it| duration(it * 60_000)), ["2 days", "2 days 2 h"]);
         assert_eq!(share(0, 0), None);
         assert_eq!(share(74, 100).unwrap(), "About 3 in 4 mailboxes");
         assert_eq!(share(999, 1_000).unwrap(), "Almost all mailboxes");

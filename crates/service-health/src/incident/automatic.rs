@@ -128,7 +128,7 @@ impl Announcer {
         note.time_ms = now_ms;
         if let Some(incident) = incident {
             note.incident = incident.id;
-            note.time_ms = now_ms.max(incident.updated_ms() + 1);
+            note.lead_ms = incident.lead_ms(now_ms);
             note.follows = self.last_note(incident).map(|it| it.id).into_iter().collect();
         }
         Some(note)
@@ -146,8 +146,7 @@ impl Announcer {
         now_ms: u64,
     ) -> Option<&'a Incident> {
         let foreign = all.iter().filter(|it| self.last_note(it).is_none());
-        let is_recent = |it: &Incident| now_ms.saturating_sub(it.updated_ms()) < JOINED_WITHIN_MS;
-        foreign.chain(shown).rfind(|it| it.is_open() && is_recent(it))
+        foreign.chain(shown).rfind(|it| it.is_open() && is_recent(it.updated_ms(), now_ms))
     }
 
     fn failure(
@@ -168,6 +167,7 @@ impl Announcer {
             id,
             incident: id,
             time_ms: since_ms,
+            lead_ms: 0,
             console: self.console.clone(),
             author: None,
             stage: Stage::Investigating,
@@ -182,6 +182,11 @@ impl Announcer {
             follows: Vec::new(),
         }
     }
+}
+
+/// Whether a new failure belongs to an open incident whose last note has this time.
+pub(super) fn is_recent(updated_ms: u64, now_ms: u64) -> bool {
+    now_ms.saturating_sub(updated_ms) < JOINED_WITHIN_MS
 }
 
 /// The level and the services only grow, so a failure that wavers causes few notes.

@@ -125,7 +125,7 @@ impl Draft {
                 }
             }
             Subject::Incident(id) => {
-                let found = incidents.iter().find(|it| it.id == id);
+                let found = incidents.iter().find(|it| it.has_id(id));
                 found.map(Some).ok_or(Rejection::UnknownIncident(id))
             }
             Subject::Correction(id) => {
@@ -144,6 +144,7 @@ impl Draft {
             id: self.id,
             incident: self.id,
             time_ms: now_ms,
+            lead_ms: 0,
             console: self.console.clone(),
             author: Some(self.author.clone()),
             stage,
@@ -163,8 +164,7 @@ impl Draft {
         let latest = incident.latest();
         Note {
             incident: incident.id,
-            // Another console's clock may be ahead.
-            time_ms: now_ms.max(incident.updated_ms() + 1),
+            lead_ms: incident.lead_ms(now_ms),
             stage: latest.stage,
             title: incident.title.clone(),
             // A measurement does not become a claim, which would outlast the recovery.
@@ -222,6 +222,12 @@ impl Draft {
     }
 }
 
+/// Whether it shows nothing on its own.
+fn is_blank(letter: char) -> bool {
+    let is_format = matches!(letter, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}'..='\u{2064}');
+    letter.is_whitespace() || is_format
+}
+
 /// Removes what editors and shells add, and joins the lines with `separator`. Paragraphs keep one empty line.
 fn tidy(
     field: &'static str,
@@ -238,7 +244,7 @@ fn tidy(
         return Err(Rejection::ControlCharacter(field, letter.into()));
     }
     match text.chars().count() {
-        0 => Err(Rejection::Empty(field)),
+        _ if text.chars().all(is_blank) => Err(Rejection::Empty(field)),
         length if length > most => Err(Rejection::TooLong(field, length, most)),
         _ => Ok(text),
     }

@@ -188,6 +188,18 @@ fn an_incident_stays_open_if_one_of_two_concurrent_notes_keeps_it_open() {
 }
 
 #[test]
+fn a_note_from_a_wrong_clock_misdates_no_other() {
+    let mut console = in_outage("a");
+    let now = console.now;
+    console.now += 2 * 1_440 * MINUTE;
+    console.stage(Stage::Identified);
+    console.now = now + MINUTE;
+    console.stage(Stage::Resolved);
+    assert_eq!(console.only().resolved_ms, Some(console.now));
+    assert_eq!(console.only().updated_ms(), console.now);
+}
+
+#[test]
 fn a_publisher_shows_and_resolves_only_what_it_measured() {
     let alpha = in_outage("a");
     let mut beta = Console::new("b");
@@ -199,6 +211,35 @@ fn a_publisher_shows_and_resolves_only_what_it_measured() {
     assert!(!beta.only().is_open());
     beta.measure(&failing(beta.now, Level::PartialOutage), 2);
     assert_eq!(beta.shown().len(), 2, "the incident that alpha left open is not reopened");
+}
+
+#[test]
+fn publishers_that_had_not_heard_of_each_other_have_one_incident() {
+    let mut alpha = in_outage("a");
+    let mut beta = in_outage("b");
+    let ids = [alpha.only().id, beta.only().id];
+    alpha.stage(Stage::Identified);
+    alpha.fetch(&beta);
+    beta.fetch(&alpha);
+    assert_eq!([alpha.only().id, beta.only().id], ids, "each keeps its links");
+    assert_eq!(beta.only().latest().stage, Stage::Identified);
+    assert_eq!(incidents(beta.notes.clone(), None).len(), 1);
+
+    beta.write(|it| (it.subject, it.stage) = (Subject::Incident(ids[0]), Some(Stage::Resolved)))
+        .unwrap();
+    alpha.fetch(&beta);
+    assert!(!alpha.only().is_open() && !beta.only().is_open());
+    beta.measure(&failing(beta.now, Level::PartialOutage), 3);
+    assert_eq!(beta.shown().len(), 2, "a later failure is another incident");
+
+    // A person was first, on the other side. What a person opens on purpose stays apart.
+    let mut desk = Console::new("c");
+    desk.write(|_| {}).unwrap();
+    let mut publisher = in_outage("d");
+    publisher.fetch(&desk);
+    assert_eq!(publisher.only().notes.len(), 2);
+    publisher.write(|it| it.subject = Subject::New).unwrap();
+    assert_eq!(publisher.shown().len(), 2);
 }
 
 #[test]
@@ -258,7 +299,7 @@ fn a_draft_is_tidied_or_rejected_with_the_cause() {
     let mut console = Console::new("a");
     let past = Window { start_ms: 0, end_ms: START };
     let cases: [(&dyn Fn(&mut Draft), Rejection); 7] = [
-        (&|it| it.text = "\u{feff} \r\n".into(), Rejection::Empty("text")),
+        (&|it| it.text = "\u{feff} \u{200b}\r\n".into(), Rejection::Empty("text")),
         (&|it| it.text = "ü".repeat(2_001), Rejection::TooLong("text", 2_001, 2_000)),
         (&|it| it.title = Some("a\u{202e}b".into()), Rejection::ControlCharacter("title", 0x202e)),
         (&|it| it.stage = Some(Stage::Resolved), Rejection::NoneOpen),

@@ -145,8 +145,10 @@ pub struct Note {
     pub id: Id,
     /// The incident that it belongs to.
     pub incident: Id,
-    /// Unix time. It is later than that of every note that it follows.
+    /// Unix time, by the clock of its console.
     pub time_ms: u64,
+    /// How much later it sorts, so that it comes after a note from a clock that was ahead.
+    pub lead_ms: u64,
     /// The console at which it was written. It is not public.
     pub console: String,
     /// None if it is automatic. It is not public.
@@ -183,6 +185,11 @@ impl Note {
         self.is_automatic() && self.console == console
     }
 
+    /// Every console sorts notes by this.
+    pub(super) fn order(&self) -> (u64, Id) {
+        (self.time_ms.saturating_add(self.lead_ms), self.id)
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.stage != Stage::Resolved
     }
@@ -191,7 +198,7 @@ impl Note {
     pub fn is_valid(&self) -> bool {
         let fits = |text: &str, most| (1..=most).contains(&text.chars().count());
         let window = self.window.iter().flat_map(|it| [it.start_ms, it.end_ms]);
-        let mut times = window.chain([self.time_ms, self.began_ms]).chain(self.next_update_ms);
+        let mut times = window.chain([self.order().0, self.began_ms]).chain(self.next_update_ms);
         let mut names = self.scope.groups.iter().chain(&self.author).chain([&self.console]);
         let lists = [self.follows.len(), self.scope.groups.len(), self.scope.services.len()];
         fits(&self.text, TEXT_MAX)

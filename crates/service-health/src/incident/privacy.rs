@@ -9,12 +9,18 @@ use core::net::{IpAddr, SocketAddr};
 pub fn private_words(text: &str, names: &[String]) -> Vec<String> {
     let is_in_word = |letter: char| letter.is_alphanumeric() || ".:@-_+".contains(letter);
     let words = text.split(|letter| !is_in_word(letter)).map(|it| it.trim_end_matches(['.', ':']));
-    let mut found: Vec<String> = words.filter(|it| is_address(it)).map(str::to_string).collect();
+    let mut found: Vec<String> = words.filter_map(address_in).map(str::to_string).collect();
     let lowered = text.to_lowercase();
     found.extend(names.iter().filter(|it| has_word(&lowered, &it.to_lowercase())).cloned());
     found.sort();
     found.dedup();
     found
+}
+
+/// A label may precede it, as in `IP:192.0.2.1`.
+fn address_in(word: &str) -> Option<&str> {
+    let after_labels = word.match_indices([':', '-', '_', '+']).map(|(at, _)| &word[at + 1..]);
+    core::iter::once(word).chain(after_labels).find(|it| is_address(it))
 }
 
 fn is_address(word: &str) -> bool {
@@ -43,6 +49,7 @@ mod tests {
             ("Site ALPHA lost power; db1's copy is on n1.", &["DB1", "alpha", "n1"][..]),
             ("Ask <ann@example.org>.", &["ann@example.org"]),
             ("At 192.0.2.1:7403, or [2001:db8::1].", &["192.0.2.1:7403", "2001:db8::1"]),
+            ("IP:192.0.2.1 and v6:2001:db8::1", &["192.0.2.1", "2001:db8::1"]),
             ("The alphabet, DB10 and @status at 09:41:05, version 1.2.3.", &[]),
         ] {
             assert_eq!(private_words(text, &names), expected, "{text}");
