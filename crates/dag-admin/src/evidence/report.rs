@@ -49,6 +49,8 @@ pub(super) struct Interruption {
     pub seconds: u64,
     /// The most that were concerned at one time.
     pub mailboxes: u64,
+    /// It had not ended when the report's period did.
+    pub ongoing: bool,
 }
 
 /// An incident as the status page shows it.

@@ -8,6 +8,9 @@ use super::Period;
 use super::homes::Homes;
 use super::report::{Availability, Incident, Interruption, Service};
 
+/// The seconds by which a console's record may trail the present.
+const LAG: u64 = 5;
+
 /// The measurements that a report needs. Times are Unix times in seconds.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Question {
@@ -88,6 +91,12 @@ fn availability(homes: &Homes, period: Period, all: &BTreeMap<String, Measured>)
         level = Level { good: level.good + change.good, failing: level.failing + change.failing };
         from = until;
     }
+    let mut trailing = result.unmeasured.last_mut().filter(|it| it.period.until == period.until);
+    trailing.iter_mut().for_each(|it| it.ongoing = true);
+    let last_measured = trailing.map_or(period.until.0, |it| it.period.from.0);
+    if let Some(last) = result.interruptions.last_mut() {
+        last.ongoing = last.period.until.0 >= last_measured.max(period.until.0.saturating_sub(LAG));
+    }
     let measured = good + failing;
     if measured > 0.0 {
         result.available = Some(good / measured);
@@ -104,7 +113,12 @@ fn extend(list: &mut Vec<Interruption>, step: Period, mailboxes: u64) {
             last.seconds = last.period.seconds();
             last.mailboxes = last.mailboxes.max(mailboxes);
         }
-        None => list.push(Interruption { period: step, seconds: step.seconds(), mailboxes }),
+        None => list.push(Interruption {
+            period: step,
+            seconds: step.seconds(),
+            mailboxes,
+            ongoing: false,
+        }),
     }
 }
 
@@ -133,6 +147,17 @@ mod tests {
         assert_eq!(spans(&found.unmeasured), [(0, 100, 3), (1_900, 2_000, 1)]);
         assert_eq!(found.available, Some((5_600.0 - 650.0) / 5_600.0));
         assert_eq!(found.measured, 5_600.0 / 6_000.0);
+    }
+
+    #[test]
+    fn an_interruption_is_ongoing_until_a_probe_has_succeeded() {
+        let is_ongoing = |failing_until, good: &[(u64, u64)]| {
+            let measured = || Measured { good: good.into(), failing: vec![(100, failing_until)] };
+            let all = ["DB1", "DB2"].map(|name| (name.to_owned(), measured())).into();
+            availability(&homes(), Period::between(0, 200), &all).interruptions[0].ongoing
+        };
+        assert!(is_ongoing(300, &[]) && is_ongoing(199, &[]));
+        assert!(!is_ongoing(197, &[(197, 199)]) && !is_ongoing(150, &[]));
     }
 
     #[test]
