@@ -11,6 +11,8 @@
 //! | [`page`] | the page Baselines, and `dagctl baseline reset` |
 
 mod file;
+#[cfg(test)]
+mod fuzz_test;
 mod learned;
 mod meter;
 pub mod page;

@@ -86,7 +86,7 @@ pub fn encode(learned: &Learned, settings: &Settings) -> Vec<u8> {
 }
 
 /// Hours that were learned in another time zone are moved to the present one.
-fn decode(text: &[u8], settings: &Settings, now: u64) -> serde_json::Result<Learned> {
+pub fn decode(text: &[u8], settings: &Settings, now: u64) -> serde_json::Result<Learned> {
     let stored: Stored =
         serde_json::from_slice(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text))?;
     let present = settings.hour(now);
@@ -135,10 +135,10 @@ pub fn save(path: &Path, text: &[u8]) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
-    const TEXT: &str = concat!(
+    pub const TEXT: &str = concat!(
         r#"{"time_zone":"UTC","deliveries":{"":{"hours":[[1000,7,3600]],"quiet":{"since":1,"#,
         r#""found":{"until":2,"seconds":3,"actual":4,"usual":5},"calm":6}}},"deletions":{"16":"#,
         r#"{"name":"DB1","weeks":[[9,8,7]],"warning":{"since":1,"until":2,"actual":3,"usual":4}}}}"#

@@ -16,7 +16,7 @@ const WEEK: u64 = 7 * 86_400;
 /// A recovery starts this many seconds early, because the console's clock is not the database's.
 const CLOCK_MARGIN: u64 = 60;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Learned {
     /// By the name of the group, or [`DAG`].
     pub deliveries: BTreeMap<String, Deliveries>,

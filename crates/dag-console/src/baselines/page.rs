@@ -135,6 +135,8 @@ enum Target {
 #[derive(Deserialize)]
 struct Request {
     target: Target,
+    #[serde(default)]
+    plan: bool,
 }
 
 #[derive(Serialize)]
@@ -146,17 +148,24 @@ struct Reset {
 
 pub async fn reset(visit: Visit) -> Outcome {
     let console = &visit.console;
-    let Request { target } = serde_json::from_slice(&visit.body)
+    let Request { target, plan } = serde_json::from_slice(&visit.body)
         .map_err(|error| Refusal::invalid("The request names no baseline.").why(error))?;
-    let (ended_warning, message) = accept(&mut console.baselines.state().learned, &target)?;
-    super::signal(console);
-    console.history.remark("Baseline reset", &format!("{message}, by {}", visit.person.name)).await;
-    super::save(console).await.map_err(|error| {
-        let what = "The baseline was reset, but a restart of the console would undo that.";
-        Refusal::new(StatusCode::INSUFFICIENT_STORAGE, "baseline-not-stored", what)
-            .why(error)
-            .next("Free space in the console's directory.")
-    })?;
+    let (ended_warning, message) = if plan {
+        accept(&mut console.baselines.state().learned.clone(), &target)?
+    } else {
+        accept(&mut console.baselines.state().learned, &target)?
+    };
+    if !plan {
+        super::signal(console);
+        let remark = format!("{message}, by {}", visit.person.name);
+        console.history.remark("Baseline reset", &remark).await;
+        super::save(console).await.map_err(|error| {
+            let what = "The baseline was reset, but a restart of the console would undo that.";
+            Refusal::new(StatusCode::INSUFFICIENT_STORAGE, "baseline-not-stored", what)
+                .why(error)
+                .next("Free space in the console's directory.")
+        })?;
+    }
     let reset = Reset { console: console.name.clone(), ended_warning, message };
     Ok(Reply::bytes("application/json", serde_json::to_vec(&reset).map_err(Refusal::internal)?))
 }

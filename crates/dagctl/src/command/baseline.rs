@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::command::console::call::{Caller, ConsoleAt};
-use crate::failure::Result;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
 use crate::output::Form;
 use crate::target::TargetArgs;
 
@@ -35,6 +36,9 @@ pub struct ResetArgs {
     /// Reset the deletions of this database
     #[arg(long, value_name = "DATABASE")]
     db: Option<String>,
+    /// Show the effect without changing anything. Exits with 10 if the reset would be accepted
+    #[arg(long)]
+    plan: bool,
     #[command(flatten)]
     at: ConsoleAt,
 }
@@ -59,11 +63,20 @@ pub async fn run(
         (_, Some(database)) => json!({ "database": database }),
         (None, None) => json!("dag"),
     };
-    let request = json!({ "target": which });
+    let request = json!({ "target": which, "plan": args.plan });
     let reset: Reset =
         caller.post("Cannot reset the baseline.", "/baselines/reset", &request).await?;
     form.print(&reset, |Reset { console, ended_warning, message }| {
-        let ended = if *ended_warning { " Its warning has ended." } else { "" };
-        text::line(&format!("{console}: {message}.{ended}"))
-    })
+        let (when, ended) = if args.plan {
+            (", after the reset", " Its warning would end.")
+        } else {
+            ("", " Its warning has ended.")
+        };
+        let ended = if *ended_warning { ended } else { "" };
+        text::line(&format!("{console}{when}: {message}.{ended}"))
+    })?;
+    if args.plan {
+        return Err(Failure::new(Exit::WouldChange, "This was only a plan. Nothing was changed."));
+    }
+    Ok(())
 }
