@@ -20,6 +20,7 @@ mod text;
 mod visit;
 
 pub use errands::Errands;
+pub use front::safeguard;
 pub use link::{link, link_with, segment, set_root};
 pub use refusal::Refusal;
 pub use reply::{Prepared, Reply};

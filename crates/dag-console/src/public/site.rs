@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use askama::Template;
 use axum::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN, ALLOW, CACHE_CONTROL,
-    CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, RETRY_AFTER, STRICT_TRANSPORT_SECURITY,
-    X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
+    REFERRER_POLICY, RETRY_AFTER, STRICT_TRANSPORT_SECURITY,
 };
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
@@ -23,18 +22,8 @@ use super::files::{Files, HTML, INDEX, Name};
 use super::form::{Form, Section};
 use super::settings::Settings;
 use crate::lock;
-use crate::web::Reply;
+use crate::web::{Reply, safeguard};
 
-const HEADERS: [(HeaderName, &str); 4] = [
-    (
-        CONTENT_SECURITY_POLICY,
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
-         connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
-    ),
-    (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    (X_FRAME_OPTIONS, "DENY"),
-    (REFERRER_POLICY, "no-referrer"),
-];
 const FORM_BYTES_MAX: usize = 8 << 10;
 const FORM_WITHIN: Duration = Duration::from_secs(10);
 /// Requests that may use the disk at once, and how long one may take with its wait.
@@ -127,18 +116,12 @@ impl Site {
         let (head, body) = request.into_parts();
         let reply = self.route(peer, &head, body).await.unwrap_or_else(|it| it.reply(&head));
         let mut response = reply.into_response(&head.headers);
-        let headers = response.headers_mut();
-        let mut set = |name, value| headers.insert(name, HeaderValue::from_static(value));
-        for (name, value) in HEADERS {
-            set(name, value);
-        }
-        if self.is_secure {
-            set(STRICT_TRANSPORT_SECURITY, "max-age=31536000");
-        }
-        if is_for_programs(head.uri.path()) {
-            set(ACCESS_CONTROL_ALLOW_ORIGIN, "*");
-        }
-        headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        let headers = [
+            Some((REFERRER_POLICY, "no-referrer")),
+            self.is_secure.then_some((STRICT_TRANSPORT_SECURITY, "max-age=31536000")),
+            is_for_programs(head.uri.path()).then_some((ACCESS_CONTROL_ALLOW_ORIGIN, "*")),
+        ];
+        safeguard(&mut response, headers.into_iter().flatten());
         response
     }
 

@@ -17,7 +17,8 @@ use tower_http::csrf::{Csrf, CsrfLayer, ProtectionError};
 use super::{Refusal, Reply, Route, dispatch, link};
 use crate::console::Console;
 
-const HEADERS: [(HeaderName, &str); 6] = [
+/// The headers of every response, here and at the public server.
+const SAFEGUARDS: [(HeaderName, &str); 3] = [
     (
         CONTENT_SECURITY_POLICY,
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -25,6 +26,8 @@ const HEADERS: [(HeaderName, &str); 6] = [
     ),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (X_FRAME_OPTIONS, "DENY"),
+];
+const HEADERS: [(HeaderName, &str); 3] = [
     // With `no-referrer`, browsers would send `Origin: null` with the console's own forms.
     (REFERRER_POLICY, "same-origin"),
     (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
@@ -50,9 +53,7 @@ impl Front {
     pub(super) async fn respond(self, request: Request) -> Response {
         let (begun, console) = (Instant::now(), self.console.clone());
         let mut response = self.route(request).await;
-        let headers = response.headers_mut();
-        headers.extend(HEADERS.map(|(name, value)| (name, HeaderValue::from_static(value))));
-        headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        safeguard(&mut response, HEADERS);
         console.metrics.requests.observe(begun.elapsed().as_secs_f64());
         response
     }
@@ -82,6 +83,18 @@ impl Front {
             .next("Open the console, and fill in the form there.");
         dispatch::refuse(console, &refusal, None).into_response(&HeaderMap::new())
     }
+}
+
+/// Adds these headers and those that every response gets. Nothing is cached unless the response allows it.
+pub fn safeguard(
+    response: &mut Response,
+    more: impl IntoIterator<Item = (HeaderName, &'static str)>,
+) {
+    let headers = response.headers_mut();
+    for (name, value) in SAFEGUARDS.into_iter().chain(more) {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
 }
 
 /// A page of another site can make its own name resolve to this machine. Its requests then carry that name.
