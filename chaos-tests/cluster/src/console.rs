@@ -3,6 +3,7 @@
 mod http;
 mod probed;
 
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -19,14 +20,16 @@ use testkit::scratch::{KEEP, ScratchCluster};
 
 pub use self::http::{Browser, Page, Stream};
 pub use self::probed::{Firewall, Gateway, Probed};
-use crate::ask;
 use crate::secured::{CALM, Secured};
+use crate::{ask, cuts};
 
 const MONTH: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// A console with a temporary directory of its own. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Console {
+    /// From its next start, it runs through this command, such as [`cuts::own_user`].
+    pub through: Vec<OsString>,
     folder: Option<TempDir>,
     program: PathBuf,
     arguments: Vec<String>,
@@ -77,8 +80,12 @@ impl Console {
 
     /// The same without starting it.
     pub fn prepare(cluster: &Secured, name: &str) -> anyhow::Result<Self> {
-        cluster.grant(&format!("{name}=delegate,operator,support"))?;
+        Self::grant(cluster, name)?;
         Self::without_grant(cluster, name)
+    }
+
+    fn grant(cluster: &Secured, name: &str) -> anyhow::Result<()> {
+        cluster.grant(&format!("{name}=delegate,operator,support"))
     }
 
     /// Issues a service's certificates and writes its configuration.
@@ -110,6 +117,7 @@ impl Console {
     fn new(cluster: &ScratchCluster) -> anyhow::Result<Self> {
         let host = cluster.nodes().first().context("a cluster has nodes")?.admin.ip();
         Ok(Self {
+            through: Vec::new(),
             folder: Some(tempfile::Builder::new().prefix("holdfast-console-").tempdir()?),
             program: cluster.bins().join("holdfast-console"),
             arguments: Vec::new(),
@@ -135,7 +143,7 @@ impl Console {
 
     /// The console's command, still to be started.
     pub fn command(&self) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = cuts::command_through(&self.through, &self.program);
         command.args(&self.arguments).stdin(Stdio::null());
         command
     }

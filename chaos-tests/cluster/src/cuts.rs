@@ -9,6 +9,7 @@
 
 use std::ffi::OsString;
 use std::net::IpAddr;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
@@ -106,6 +107,56 @@ pub fn own_user(node: u64) -> Vec<OsString> {
     let words = ["setpriv", "--reuid", &user, "--clear-groups", "--inh-caps", "+dac_override"];
     let more = ["--ambient-caps", "+dac_override", "--pdeathsig", "KILL", "--"];
     words.into_iter().chain(more).map(OsString::from).collect()
+}
+
+/// The command that runs a program through another, such as [`own_user`], or directly if that is empty.
+pub fn command_through(through: &[OsString], program: &Path) -> Command {
+    let Some((first, rest)) = through.split_first() else { return Command::new(program) };
+    let mut command = Command::new(first);
+    command.args(rest).arg(program);
+    command
+}
+
+/// A process that runs as [`own_user`] of `number`, and where it listens.
+#[derive(Debug, Clone, Copy)]
+pub struct Party {
+    /// A node's ID, or a number that no node has.
+    pub number: u64,
+    /// Its address.
+    pub host: IpAddr,
+    /// The first and the last of its ports.
+    pub ports: (u16, u16),
+}
+
+/// Two sides that cannot connect to each other, while the test reaches both. Needs [`prepare_both_ways`].
+#[derive(Debug)]
+pub struct Partition<'a>([&'a [Party]; 2]);
+
+impl<'a> Partition<'a> {
+    /// Whatever one side sends to the other is lost from now on.
+    pub fn between(one: &'a [Party], other: &'a [Party]) -> anyhow::Result<Self> {
+        let partition = Self([one, other]);
+        partition.change("add").map(|()| partition)
+    }
+
+    /// It arrives again.
+    pub fn heal(self) -> anyhow::Result<()> {
+        self.change("del")
+    }
+
+    fn change(&self, change: &str) -> anyhow::Result<()> {
+        let [one, other] = self.0;
+        let pairs = one.iter().flat_map(|a| other.iter().flat_map(move |b| [(a, b), (b, a)]));
+        for (from, Party { host, ports: (first, last), .. }) in pairs {
+            let users = format!("{0}-{0}", user(from.number));
+            let rule = format!(
+                "rule {change} pref 20 uidrange {users} to {host}/32 dport {first}-{last} lookup {}",
+                NOWHERE.1
+            );
+            ip(&rule.split(' ').collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
 }
 
 pub(crate) fn user(node: u64) -> String {

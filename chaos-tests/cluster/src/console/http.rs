@@ -14,6 +14,10 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 use crate::ask;
 use crate::secured::CALM;
 
+/// How the console's own markup looks if a template escapes it. No test types any of this as a user's text.
+const ESCAPED: [&str; 7] =
+    [" class=&#34;", " href=&#34;", "&#60;/div", "&#60;/p&", "&#60;/td", "&#60;/li", "&#60;/bdi"];
+
 /// A connection, with TLS or without.
 pub trait Stream: Read + Write + Send {}
 
@@ -157,7 +161,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// Reads one response from a connection to the console with this root.
+    /// Reads one response from a connection to the console with this root. Fails if it has escaped markup.
     pub fn read(stream: impl Read, root: &str) -> anyhow::Result<Self> {
         let mut stream = BufReader::new(stream);
         let mut lines = stream.by_ref().lines();
@@ -173,6 +177,8 @@ impl Page {
         page.bytes = vec![0; length.unwrap_or("0").parse()?];
         stream.read_exact(&mut page.bytes)?;
         page.body = String::from_utf8_lossy(&page.bytes).into_owned();
+        let escaped = ESCAPED.iter().find(|it| page.body.contains(**it));
+        ensure!(escaped.is_none(), "the page shows its own markup as text: {}", page.text());
         Ok(page)
     }
 

@@ -1,22 +1,20 @@
 //! A cluster with TLS, gateways, and a console that probes them.
 
-use std::fs::{self, OpenOptions};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::{Deref, DerefMut};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use testkit::authority::TlsFiles;
-use testkit::process::{Lifetime, start};
 use testkit::scratch::Scratch;
 
 use super::{Console, MONTH, certificate};
 use crate::ask;
 use crate::cuts::ip;
-use crate::front::{IMAP, PROBE_PASSWORD, READING_ROOM, WEB, Wire};
+use crate::front::{IMAP, PROBE_PASSWORD, READING_ROOM, WEB};
+use crate::gateway::GatewayProcess;
 use crate::secured::{CALM, Secured};
 
 const LMTP: u16 = 1024;
@@ -34,19 +32,13 @@ pub struct Probed {
     pub cluster: Secured,
 }
 
-/// A gateway at an address of its own, for ann, bob and cat at example.org, whose password is "secret". It offers
-/// TLS, and also accepts passwords without.
+/// A gateway at an address of its own. It offers TLS, and also accepts passwords without.
 pub struct Gateway {
     /// Its name in the console's settings.
     pub name: String,
     /// Its site.
     pub site: String,
-    /// Where it listens, on the ports of [`crate::front`].
-    pub host: IpAddr,
-    /// It holds `front.toml`, `front.log`, `users` and `probe-password`.
-    pub folder: PathBuf,
-    program: PathBuf,
-    process: Option<Child>,
+    process: GatewayProcess,
 }
 
 impl Probed {
@@ -65,6 +57,12 @@ impl Probed {
 
     /// Starts so many gateways, and configures the console without starting it.
     pub fn prepare(cluster: Secured, gateways: u8) -> anyhow::Result<Self> {
+        let probed = Self::without_grant(cluster, gateways)?;
+        Console::grant(&probed.cluster, "console-1").map(|()| probed)
+    }
+
+    /// The same without any role for the console.
+    pub fn without_grant(cluster: Secured, gateways: u8) -> anyhow::Result<Self> {
         cluster.grant("gateway=mail,creator")?;
         let gateways = (1..=gateways).map(|number| Gateway::up(&cluster, number));
         let gateways = gateways.collect::<anyhow::Result<Vec<_>>>()?;
@@ -77,11 +75,10 @@ impl Probed {
         self.wait_good()
     }
 
-    /// Starts a further console that probes the same gateways.
-    pub fn another_console(&self, name: &str, settings: &str) -> anyhow::Result<Console> {
-        let mut console = probing(&self.cluster, &self.gateways, name)?;
-        console.set(settings)?;
-        console.start().map(|()| console)
+    /// Configures a further console that probes the same gateways, without starting it.
+    pub fn another_console(&self, name: &str) -> anyhow::Result<Console> {
+        Console::grant(&self.cluster, name)?;
+        probing(&self.cluster, &self.gateways, name)
     }
 
     /// Waits until everything works for every database, and no fault is left.
@@ -116,10 +113,11 @@ impl Probed {
 }
 
 fn probing(cluster: &Secured, gateways: &[Gateway], name: &str) -> anyhow::Result<Console> {
-    let console = Console::prepare(cluster, name)?;
+    let console = Console::without_grant(cluster, name)?;
     fs::write(console.folder().join("probe-password"), PROBE_PASSWORD)?;
     let mut settings = format!("[probes]\npassword_file = 'probe-password'\n{QUICK}");
-    for (at, Gateway { name, site, host, .. }) in gateways.iter().enumerate() {
+    for (at, Gateway { name, site, process }) in gateways.iter().enumerate() {
+        let host = process.host;
         let (key, port) = if at % 2 == 0 { ("imap", IMAP) } else { ("imaps", IMAPS) };
         settings += &format!(
             "[[gateways]]\nname = '{name}'\nsite = '{site}'\nmetrics = '{host}:{WEB}'\n\
@@ -156,41 +154,9 @@ impl Gateway {
              [listen]\nlmtp = '{host}:{LMTP}'\nimap = '{host}:{IMAP}'\nimaps = '{host}:{IMAPS}'\n\
              reading_room = '{host}:{READING_ROOM}'\nweb = '{host}:{WEB}'\n"
         );
-        fs::write(folder.join("front.toml"), settings)?;
-        fs::write(
-            folder.join("users"),
-            "ann:{PLAIN}secret\nbob:{PLAIN}secret\ncat:{PLAIN}secret\n",
-        )?;
-        fs::write(folder.join("probe-password"), PROBE_PASSWORD)?;
         let site = sites[usize::from(number - 1) % sites.len()].to_owned();
-        let program = cluster.bins().join("holdfast-front");
-        let mut gateway = Self { name, site, host, folder, program, process: None };
-        gateway.start().map(|()| gateway)
-    }
-
-    /// Starts it, and waits until it listens.
-    pub fn start(&mut self) -> anyhow::Result<()> {
-        ensure!(self.process.is_none(), "{} is already running", self.name);
-        let log = self.folder.join("front.log");
-        let mut command = Command::new(&self.program);
-        command.args(["--config", "front.toml"]).current_dir(&self.folder);
-        command.stderr(OpenOptions::new().create(true).append(true).open(&log)?);
-        self.process = Some(start(command, Lifetime::WithParent)?);
-        ask::eventually("the gateway listens", CALM, || {
-            Ok(TcpStream::connect((self.host, WEB)).is_ok())
-        })
-        .with_context(|| fs::read_to_string(log).unwrap_or_default())
-    }
-
-    /// Kills it with SIGKILL, if it runs.
-    pub fn kill(&mut self) {
-        drop(self.process.take().map(|mut process| process.kill().and(process.wait())));
-    }
-
-    /// Sends it a signal.
-    pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let process = self.process.as_ref().context("the gateway is not running")?;
-        Ok(kill_process(Pid::from_child(process), signal)?)
+        let mut process = GatewayProcess::prepare(cluster.bins(), &folder, host, &settings)?;
+        process.start().map(|()| Self { name, site, process })
     }
 
     /// Where it accepts LMTP.
@@ -202,17 +168,18 @@ impl Gateway {
     pub fn mail_addresses(&self) -> [SocketAddr; 4] {
         [LMTP, IMAP, IMAPS, READING_ROOM].map(|port| (self.host, port).into())
     }
+}
 
-    /// An IMAP session that has logged in.
-    pub fn login(&self, user: &str) -> anyhow::Result<Wire> {
-        let mut wire = Wire::connect(self.host, IMAP)?;
-        wire.ok(&format!("LOGIN {user} secret")).map(|_| wire)
+impl Deref for Gateway {
+    type Target = GatewayProcess;
+    fn deref(&self) -> &GatewayProcess {
+        &self.process
     }
 }
 
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        self.kill();
+impl DerefMut for Gateway {
+    fn deref_mut(&mut self) -> &mut GatewayProcess {
+        &mut self.process
     }
 }
 

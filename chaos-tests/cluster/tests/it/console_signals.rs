@@ -1,6 +1,7 @@
 //! What consoles find reaches the status, the metrics and the hooks: failing probes, silence and mass deletions.
 
 use std::fs;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -8,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::console::{Gateway, Probed};
 use cluster::front::Wire;
+use cluster::prometheus::RULES;
 use cluster::secured::{ANN, CALM, Secured, expect_refusal};
 use dag_api::Reason;
 use dag_api::admin::v1::console_service_client::ConsoleServiceClient;
@@ -45,6 +47,29 @@ fn wait_exported(cluster: &Secured, code: &str, count: u32) -> anyhow::Result<()
             let line = page.lines().find(|line| line.starts_with(&series)).context("the series")?;
             Ok(line.rsplit(' ').next().and_then(|it| it.parse().ok()) == Some(f64::from(count)))
         })
+    })
+}
+
+/// Waits until a fault has raised this code in the status and in the metrics. Fails unless an alert watches that
+/// series, and names the same runbook as the status.
+pub fn expect_alert(cluster: &Secured, code: &str) -> anyhow::Result<()> {
+    let watches = |rule: &&str| rule.lines().any(|it| it.contains("expr:") && it.contains(code));
+    let rule = RULES.split("- alert: ").find(watches).context("an alert for the code")?;
+    let runbook = rule.lines().find_map(|line| line.trim().strip_prefix("runbook: "));
+    let runbook = runbook.context("the alert's runbook")?;
+    let text =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(runbook))?;
+    ensure!(text.contains(code), "{runbook} does not mention {code}");
+    ask::wait_for(cluster, &format!("{code} with {runbook}"), CALM, |status| {
+        let mut warnings =
+            status["warnings"].as_array().into_iter().flatten().map(Value::to_string);
+        warnings.any(|it| it.contains(code) && it.contains(runbook))
+    })?;
+    let series = format!("holdfast_health{{code=\"{code}\"");
+    ask::eventually(&format!("a node exports {code}"), CALM, || {
+        let (_, page) = testkit::http::get(cluster.nodes()[0].web(), "/metrics")?;
+        let line = page.lines().find(|line| line.starts_with(&series)).context("the series")?;
+        Ok(line.rsplit(' ').next().and_then(|it| it.parse().ok()) > Some(0.0))
     })
 }
 
@@ -94,7 +119,8 @@ async fn failing_probes_wake_somebody_once_and_a_silent_console_gives_no_all_cle
     let silent = wait_cause(&probed.cluster, "CONSOLE_SILENT")?;
     let silence = Instant::now();
     ensure!(silent["summary"].to_string().contains("PROBE_FAILING"), "{silent}");
-    wait_cause(&probed.cluster, "PROBES_UNKNOWN")?;
+    expect_alert(&probed.cluster, "CONSOLE_SILENT")?;
+    expect_alert(&probed.cluster, "PROBES_UNKNOWN")?;
     let status = ask::wait_healthy(&probed.cluster, CALM)?;
     ensure!(status["verdict"]["state"] == "at_risk", "{status:#}");
     only_a_delegate_reports_and_its_text_stays_text(&probed.cluster).await?;
@@ -234,7 +260,8 @@ async fn silence_and_a_mass_deletion_raise_warnings_that_outlast_a_restart() -> 
     let reset = format!("baseline reset --at {}", console.url());
     ensure!(ask::refused(cluster, &format!("{reset} --group Old"))?.contains("the group Old"));
     for (option, code) in [("--db db1", "MASS_DELETION"), ("--dag", "TRAFFIC_QUIET")] {
-        wait_exported(cluster, code, 1)?;
+        ensure!(ask::plan(cluster, &format!("{reset} {option}"))?["ended_warning"] == true);
+        expect_alert(cluster, code)?;
         ensure!(ask::json(cluster, &format!("{reset} {option}"))?["ended_warning"] == true);
         wait_gone(cluster, code)?;
     }

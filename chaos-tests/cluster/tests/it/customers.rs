@@ -140,10 +140,14 @@ async fn a_report_matches_the_senders_record_across_an_outage_and_a_move() -> an
 
     stage.fail_db2()?;
     sender.send("during", ANN, "stored")?;
-    let mut note = stage.it.cluster.command_as("helpdesk", "notice post --title Outage");
-    ensure!(
-        note.arg(MARKUP).env("HOLDFAST_CONSOLE", stage.it.console.url()).output()?.status.success()
-    );
+    let write = |words: &str, text: &str| -> anyhow::Result<Value> {
+        let mut note = stage.it.cluster.command_as("helpdesk", &format!("notice {words} -o json"));
+        let output = note.arg(text).env("HOLDFAST_CONSOLE", stage.it.console.url()).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(serde_json::from_slice(&output.stdout)?)
+    };
+    let mistake = write("post --title Outage", "A mistake.")?;
+    write(&format!("correct {}", mistake["note"]["id"].as_str().context("an ID")?), MARKUP)?;
     let (code, partial, said) = stage.run_as("helpdesk", "report example.org")?;
     ensure!(code == Some(1) && said.contains("DB2"), "{said}");
     ensure!(partial["complete"] == false && partial["problems"][0]["code"] == "trace-unreadable");
@@ -187,7 +191,8 @@ async fn a_report_matches_the_senders_record_across_an_outage_and_a_move() -> an
     sender.expect(&ann, &[ANN])?;
     let seconds = |report: &Value| longest(report)["seconds"].as_u64().unwrap_or(0);
     ensure!(seconds(&bob) > seconds(&ann) && seconds(&domain) >= seconds(&bob), "{bob:#} {ann:#}");
-    ensure!(bob["service"]["incidents"].to_string().contains(MARKUP), "{bob:#}");
+    let incidents = bob["service"]["incidents"].to_string();
+    ensure!(incidents.contains(MARKUP) && !incidents.contains("A mistake."), "{bob:#}");
 
     let file = stage.it.console.folder().join("report.html");
     stage.support(&format!("report example.org --messages --html {}", file.display()), 0)?;
@@ -305,6 +310,12 @@ async fn answers_depend_on_the_domain_alone_and_survive_the_nodes() -> anyhow::R
         Ok(url.context("a link")?.to_owned())
     };
     ensure!(stage.support(&format!("link issue {BOB} --plan"), 10)?["url"] == "");
+    // The list cannot be replaced while a directory has the name of its temporary file.
+    let obstacle = stage.it.console.directory().join(".links.json.new");
+    fs::create_dir(&obstacle)?;
+    ensure!(stage.run_as("helpdesk", "link issue example.org")?.2.contains("link-not-stored"));
+    ensure!(fs::read_dir(folder.join("public/links"))?.count() == 0);
+    fs::remove_dir(obstacle)?;
     ensure!(stage.support("link list", 0)? == json!([]));
     let [ann, bob, domain] = [ANN, BOB, "example.org"].map(|customer| issue(&stage, customer));
     let [ann, bob, domain] = [ann?, bob?, domain?];
@@ -317,6 +328,8 @@ async fn answers_depend_on_the_domain_alone_and_survive_the_nodes() -> anyhow::R
 
     stage.fail_db2()?;
     wait_for(EVE, "All mailboxes at b\u{fc}cher.example are affected.")?;
+    // No node that responds has a copy of DB2, so only the directory knows its three mailboxes.
+    visitor.wait_for("/", "About 3 in 5 mailboxes")?;
     wait_for(DAN, "There is no known problem with mailboxes at other.example.")?;
     wait_for(ANN, "Some mailboxes at example.org may be affected.")?;
     wait_for("unknown.example", "Some mailboxes at unknown.example may be affected.")?;

@@ -16,6 +16,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 use testkit::scratch::Scratch;
 
+use crate::console_signals::expect_alert;
+
 fn now() -> anyhow::Result<u64> {
     Ok(SystemTime::UNIX_EPOCH.elapsed()?.as_secs())
 }
@@ -31,11 +33,12 @@ fn wait_fault(probed: &Probed, code: &str, subject: &str) -> anyhow::Result<Valu
     })
 }
 
-/// Waits until the nodes have a warning with this code, these words and its runbook.
-fn wait_warning(probed: &Probed, code: &str, words: &str, runbook: &str) -> anyhow::Result<()> {
+/// Waits until the nodes have a warning with this code and these words, and its alert would fire.
+fn wait_warning(probed: &Probed, code: &str, words: &str) -> anyhow::Result<()> {
+    expect_alert(&probed.cluster, code)?;
     ask::eventually(&format!("{code} with `{words}`"), CALM, || {
         let status = ask::status(&probed.cluster)?;
-        let is_it = |text: String| [code, words, runbook].iter().all(|it| text.contains(it));
+        let is_it = |text: String| [code, words].iter().all(|it| text.contains(it));
         Ok(list(&status, "warnings").map(Value::to_string).any(is_it))
     })
 }
@@ -102,7 +105,7 @@ async fn faults_of_gateways_and_wrong_settings_are_named_and_are_no_outage() -> 
 
     probed.gateways[1].signal(Signal::STOP)?;
     wait_fault(&probed, "PROBE_FAILING", "gateway gateway-2")?;
-    wait_warning(&probed, "PROBE_FAILING", "gateway-2 does not respond", "probe-failing.md")?;
+    wait_warning(&probed, "PROBE_FAILING", "gateway-2 does not respond")?;
     let up =
         probed.console.metric("probe_entrance_up{entrance=\"gateway-2\",component=\"reading\"}");
     ensure!(up != Some(1.0));
@@ -111,7 +114,7 @@ async fn faults_of_gateways_and_wrong_settings_are_named_and_are_no_outage() -> 
     probed.wait_good()?;
 
     fs::write(folder.join("probe-password"), "this is not the password")?;
-    wait_warning(&probed, "PROBE_MISCONFIGURED", "AUTHENTICATIONFAILED", "probe-failing.md")?;
+    wait_warning(&probed, "PROBE_MISCONFIGURED", "AUTHENTICATIONFAILED")?;
     probed.wait_for("reading is unmeasured", |it| {
         it["databases"]["DB1"]["reading"] == "unmeasured"
     })?;
@@ -145,8 +148,8 @@ async fn an_outage_that_only_gateways_see_is_measured_and_the_consoles_own_are_n
     let start = now()?;
     firewall.block([node.clients])?;
     wait_fault(&probed, "PROBE_FAILING", &format!("node {}", node.name))?;
-    wait_warning(&probed, "PROBE_FAILING", "no gateway can use it", "probe-failing.md")?;
-    wait_warning(&probed, "SLO_BURNING", "objective of 99.999 %", "slo-burning.md")?;
+    wait_warning(&probed, "PROBE_FAILING", "no gateway can use it")?;
+    wait_warning(&probed, "SLO_BURNING", "objective of 99.999 %")?;
     let verdict = ask::status(&probed.cluster)?["verdict"]["state"].clone();
     ensure!(verdict == "outage" || verdict == "issue", "{verdict}");
     let repaired = now()?;
@@ -160,15 +163,17 @@ async fn an_outage_that_only_gateways_see_is_measured_and_the_consoles_own_are_n
         std::thread::sleep(Duration::from_secs(8));
         now().map(|to| absences.push(from + 2..to))
     };
-    firewall
-        .block(probed.gateways.iter().flat_map(|it| it.mail_addresses()).chain([node.admin]))?;
-    let cut = now()?;
-    let cut_off = || Ok(probed.console.metric("probe_cut_off") == Some(1.0));
-    ask::eventually("the console knows that it is cut off", CALM, cut_off)?;
-    absent(cut)?;
-    firewall.open()?;
-    ask::eventually("the console has contact", CALM, || cut_off().map(|it: bool| !it))?;
-    probed.wait_good()?;
+    // It loses only the gateways, which still report to the node, and then the node as well.
+    for more in [None, Some(node.admin)] {
+        firewall.block(probed.gateways.iter().flat_map(|it| it.mail_addresses()).chain(more))?;
+        let cut = now()?;
+        let cut_off = || Ok(probed.console.metric("probe_cut_off") == Some(1.0));
+        ask::eventually("the console knows that it is cut off", CALM, cut_off)?;
+        absent(cut)?;
+        firewall.open()?;
+        ask::eventually("the console has contact", CALM, || cut_off().map(|it: bool| !it))?;
+        probed.wait_good()?;
+    }
     probed.console.signal(Signal::STOP)?;
     absent(now()?)?;
     probed.console.signal(Signal::CONT)?;

@@ -17,6 +17,8 @@ use serde_json::Value;
 use testkit::process::Lifetime;
 use testkit::scratch::{Scratch, ScratchCluster};
 
+use crate::console_signals::expect_alert;
+
 const USERS: [&str; 2] = ["ann", "bob"];
 
 /// A sender that retries each message under the same queue id until it is accepted, as a mail server does.
@@ -159,6 +161,36 @@ fn layout(cluster: &ScratchCluster) -> anyhow::Result<BTreeMap<String, String>> 
     Ok(layout)
 }
 
+/// The layout at one time, and the number of failovers until then.
+struct Places(BTreeMap<String, String>, usize);
+
+impl Places {
+    fn of(cluster: &Secured) -> anyhow::Result<Self> {
+        let failovers = cluster.events("failover", 0)?.len();
+        Ok(Self(layout(cluster)?, failovers))
+    }
+
+    /// Waits until everything is as it was, except for databases that have had a failover since. A node that a busy
+    /// machine stalls loses its databases by an election, and they stay away for `move-block-time`.
+    fn expect_again(&self, cluster: &Secured) -> anyhow::Result<()> {
+        let Self(before, failovers) = self;
+        let is_restored = || {
+            let events = cluster.events("failover", 0)?.split_off(*failovers);
+            let elected: Vec<String> =
+                events.iter().map(|it| it["object_named"].to_string()).collect();
+            let is_excused =
+                |name: &str| elected.iter().any(|it| it.contains(name.trim_matches('"')));
+            let now = layout(cluster)?;
+            Ok(now.keys().eq(before.keys())
+                && now.iter().all(|(name, place)| before[name] == *place || is_excused(name)))
+        };
+        ask::eventually("all is as before", CALM, is_restored).with_context(|| {
+            let events = ask::json(cluster, "events --last 30").unwrap_or_default();
+            format!("{before:?} became {:?} after {events:#}", layout(cluster))
+        })
+    }
+}
+
 fn primary(cluster: &ScratchCluster) -> anyhow::Result<String> {
     let sites = ask::json(cluster, "site status")?;
     let primary = sites.as_array().into_iter().flatten().find(|site| site["primary"] == true);
@@ -203,6 +235,9 @@ async fn all_three_levels_keep_a_report_and_leave_everything_as_it_was() -> anyh
     ensure!(state_of(&report, "probes") == "UNKNOWN" && state_of(&report, "moves") == "PASSED");
     ask::refused_by_check(cluster, "site rehearse beta --canary", "probes")?;
     ask::refused_by_check(cluster, "site rehearse alpha", "standby-site")?;
+    let (code, report) = run(cluster, &approved(cluster, "--canary --skip drift,probes")?)?;
+    ensure!(code == 3 && report["result"] == "INCONCLUSIVE", "{code}: {report:#}");
+    ensure!(report["return_ms"].is_u64(), "{report:#}");
     probed.start()?;
     let cluster = &probed.cluster;
     ask::eventually("the check passes", CALM, || Ok(run(cluster, "site rehearse beta")?.0 == 0))?;
@@ -211,29 +246,27 @@ async fn all_three_levels_keep_a_report_and_leave_everything_as_it_was() -> anyh
     ask::json(cluster, "dag set --rehearsal-check 10s")?;
     ask::json(cluster, "node block b1")?;
     ask::json(cluster, "node block b2")?;
-    ask::eventually("a warning", CALM, || cluster.warns("REHEARSAL_FAILED"))?;
+    expect_alert(cluster, "REHEARSAL_FAILED")?;
     ask::json(cluster, "node allow b1")?;
     ask::json(cluster, "node allow b2")?;
     ask::eventually("no warning", CALM, || Ok(!cluster.warns("REHEARSAL_FAILED")?))?;
     ask::json(cluster, "dag set --rehearsal-check 0")?;
 
+    let before = Places::of(cluster)?;
     let canary = ask::json(cluster, &approved(cluster, "--canary")?)?;
     eprintln!("{canary}");
     ensure!(canary["result"] == "PASSED" && canary["return_ms"].is_u64(), "{canary:#}");
     ensure!(state_of(&canary, "probes-after-switch") == "PASSED");
-    let is_gone = || Ok(!ask::json(cluster, "db list")?.to_string().contains("rehearsal-canary"));
-    ask::eventually("the canary is gone", CALM, is_gone)?;
+    before.expect_again(cluster)?;
 
     let sender = Sender::start(probed.gateways[1].host);
     let command = approved(cluster, "--full --for 10s")?;
-    // An election on a busy machine may have moved a database, so the places are read as late as possible.
-    let before = layout(cluster)?;
+    let before = Places::of(cluster)?;
     ensure!(run(cluster, "site rehearse beta --full --for 10s")?.0 == 10, "it only plans");
     ask::refused_by_check(cluster, &command.replace("10s", "11s"), "plan-token")?;
     let full = ask::json(cluster, &command)?;
     eprintln!("{full}");
-    ask::eventually("all is as before", CALM, || Ok(layout(cluster)? == before))
-        .with_context(|| format!("{before:?} became {:?}", layout(cluster)))?;
+    before.expect_again(cluster)?;
     let accepted = sender.verify(&probed.gateways[0])? as u64;
     ensure!(full["result"] == "PASSED" && full["held_ms"].as_u64() >= Some(10_000), "{full:#}");
     let carried = full["load"]["deliveries"].as_u64().context("a load")?;
@@ -286,6 +319,7 @@ async fn mail_survives_leaders_that_die_and_an_early_return() -> anyhow::Result<
     let report = await_report(cluster, operation)?;
     ensure!(report["result"] == "FAILED" && report["return_ms"].is_u64(), "{report:#}");
     ensure!(report["outcome"].to_string().contains("probes of gateway gateway-2"), "{report:#}");
+    ensure!(state_of(&report, "probes-after-switch") == "FAILED", "{report:#}");
     ensure!(report["interruptions"].to_string().contains("gateway-2"), "{report:#}");
     expect_in(cluster, "alpha")?;
     ask::eventually("a warning", CALM, || cluster.warns("REHEARSAL_FAILED"))?;
@@ -304,6 +338,12 @@ async fn it_gives_way_to_a_cancellation_an_operator_and_an_emergency() -> anyhow
     let operation = start(&cluster, FULL)?;
     await_step(&cluster, operation, 3)?;
     ask::refused_by_check(&cluster, "site rehearse alpha", "operation-running")?;
+    let mut report = Value::Null;
+    ask::eventually("the report has the load", CALM, || {
+        report = find(&cluster, "site rehearsals", operation);
+        Ok(state_of(&report, "load") != "missing")
+    })?;
+    ensure!(!report.to_string().contains("unreachable"), "{report:#}");
     let status = ask::status(&cluster)?;
     ensure!(!status["warnings"].to_string().contains("site activate"), "{status:#}");
     ask::json(&cluster, "db create DB3")?;

@@ -4,15 +4,20 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Output;
-use std::time::Instant;
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::chromium::Chromium;
 use cluster::console::{Console, Probed};
-use cluster::secured::{CALM, Secured};
+use cluster::cuts::{self, Partition, Party};
+use cluster::front::Wire;
+use cluster::secured::{ANN, CALM, Secured};
 use cluster::sites::ALPHA;
 use serde_json::{Value, json};
+use testkit::scratch::Scratch;
+
+use crate::console_signals::expect_alert;
 
 const PUBLISHING: &str = "[status_page]\nname = 'example.org mail'\nurl = 'https://status.example.org'\n\
     directory = 'public'\nemergency_url = 'https://example.org/emergency'\n\
@@ -203,7 +208,7 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cut()
+async fn the_page_stays_true_through_silence_crashes_a_hanging_hook_and_a_total_loss()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut it = Probed::prepare(Secured::single("").await?, 1)?;
@@ -232,7 +237,7 @@ async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cu
     it.gateways[0].kill();
     wait_for_page(&web, "We have not posted any details yet")?;
     is_overdue(&it.cluster, true)?;
-    ensure!(ask::status(&it.cluster)?.to_string().contains("notice-overdue.md"));
+    expect_alert(&it.cluster, "NOTICE_OVERDUE")?;
     ensure!(it.console.metric("status_page_open_incidents") == Some(1.0));
     ensure!(!fs::read_to_string(web.join("index.html"))?.contains("Meanwhile"));
     it.gateways[0].start()?;
@@ -285,6 +290,7 @@ async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cu
     wait_for_page(&public, "Mail is working")?;
     ensure!(it.console.metric("status_page_export_failures_total") >= Some(1.0));
     it.wait_good()?;
+    expect_alert(&it.cluster, "STATUS_PAGE_FAILING")?;
     fs::remove_file(folder.join("hang"))?;
     wait_for_page(&web, "Mail is working")?;
 
@@ -295,11 +301,126 @@ async fn the_page_stays_true_through_silence_a_partition_a_hanging_hook_and_a_cu
     it.cluster.kill_all(&names)?;
     wait_for_page(&web, "The current status is unknown")?;
     // This outlasts `open_after`, during which an incident would have opened.
-    std::thread::sleep(std::time::Duration::from_secs(6));
+    std::thread::sleep(Duration::from_secs(6));
     ensure!(document(&public, "status")["status"]["indicator"] == "minor");
     let after = document(&public, "incidents")["incidents"].take();
     ensure!(after.as_array().map(Vec::len) == before.as_array().map(Vec::len), "{after:#}");
     Ok(())
+}
+
+/// Two sites without a witness, each with a gateway and a publishing console. Every process has a user of its own.
+struct Sites {
+    /// Its console is alpha's.
+    it: Probed,
+    beta_console: Console,
+    /// Of alpha and of beta: the nodes, the gateway and last the console.
+    parties: [Vec<Party>; 2],
+}
+
+impl Sites {
+    async fn up() -> anyhow::Result<Self> {
+        let mut cluster = Secured::up(Scratch::shape("two-site")).await?;
+        let mut parties = [Vec::new(), Vec::new()];
+        for node in cluster.nodes().to_vec() {
+            cluster.start_through(&node.name, cuts::own_user(node.id));
+            let ports = (node.peers.port(), node.admin.port());
+            let party = Party { number: node.id, host: node.peers.ip(), ports };
+            parties[usize::from(node.site != ALPHA.name)].push(party);
+        }
+        let names = cluster.names();
+        cluster.kill_all(&names)?;
+        cluster.restart(&names).await?;
+        ask::wait_healthy(&cluster, CALM)?;
+        let mut it = Probed::prepare(cluster, 2)?;
+        let mut beta_console = it.another_console("console-2")?;
+        let peers = format!("peers = ['{}', '{}']\n", it.console.url(), beta_console.url());
+        let consoles = [&mut it.console, &mut beta_console];
+        for (side, (gateway, console)) in it.gateways.iter_mut().zip(consoles).enumerate() {
+            let number = 10 + side as u64;
+            gateway.kill();
+            gateway.through = cuts::own_user(number);
+            gateway.start()?;
+            parties[side].push(Party { number, host: gateway.host, ports: (1, 60_000) });
+            let number = 20 + side as u64;
+            console.set(&format!("{peers}{PUBLISHING}"))?;
+            console.through = cuts::own_user(number);
+            console.start()?;
+            let port = console.address().port();
+            parties[side].push(Party { number, host: console.address().ip(), ports: (port, port) });
+        }
+        Ok(Self { it, beta_console, parties })
+    }
+}
+
+fn incidents(directory: &Path) -> Vec<Value> {
+    document(directory, "incidents")["incidents"].as_array().cloned().unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cut_links_neither_invent_an_outage_nor_double_one() -> anyhow::Result<()> {
+    let test = "status_page::cut_links_neither_invent_an_outage_nor_double_one";
+    if !cuts::in_own_network(test)? {
+        return Ok(());
+    }
+    if !cuts::prepare_both_ways()? {
+        eprintln!("NOT RUN, for root only: {test}");
+        return Ok(());
+    }
+    let Sites { mut it, beta_console, parties: [alpha, beta] } = Sites::up().await?;
+    let pages = [&it.console, &beta_console].map(|console| console.folder().join("public"));
+    let both_show = |text| pages.iter().try_for_each(|page| wait_for_page(page, text));
+    both_show("Mail is working").with_context(|| it.console.log() + &beta_console.log())?;
+    let say = |it: &Probed, console: &Console, words, text| {
+        ended(notice(&it.cluster, console, "operator", words, text)?, 0)
+    };
+
+    // From beta this looks like the loss of alpha, which in fact serves.
+    let browser = beta_console.sign_in("operator")?;
+    let interrupted_since = |time: u64| {
+        let service: Value = serde_json::from_str(&browser.get("/service.json")?.body)?;
+        let mut all = service["interruptions"].as_array().into_iter().flatten();
+        let found = all.find(|it| it["to"].as_u64().is_none_or(|to| to > time));
+        ensure!(found.is_none(), "since {time}: {service:#}\n{}", beta_console.log());
+        Ok(service)
+    };
+    let cut = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
+    let partition = Partition::between(&alpha, &beta)?;
+    wait_for_page(&pages[1], "The current status is unknown")?;
+    browser.wait_for("/service", "It may be the one that is cut off")?;
+    Wire::deliver_after_outage(it.gateways[0].host, "cut", ANN, "Subject: cut")?;
+    browser.until(
+        "its own gateway fails",
+        |it| it.get("/service.json"),
+        |it| it.body.contains("DB1 fails"),
+    )?;
+    // This outlasts `open_after`, during which an incident would have opened.
+    std::thread::sleep(Duration::from_secs(6));
+    ensure!(interrupted_since(cut)?["cut_off"] == true);
+    wait_for_page(&pages[0], "Mail is working")?;
+    partition.heal()?;
+    both_show("Mail is working")?;
+    interrupted_since(cut)?;
+    ensure!(pages.iter().all(|page| incidents(page).is_empty()));
+    it.wait_good()?;
+
+    // Both see a real outage while they cannot reach each other, and people write on both sides.
+    let partition = Partition::between(&alpha[3..], &beta[3..])?;
+    it.gateways.iter_mut().for_each(|gateway| gateway.kill());
+    let has_incident = || Ok(pages.iter().all(|page| !incidents(page).is_empty()));
+    ask::eventually("both have opened an incident", CALM, has_incident)?;
+    let ids = || pages.each_ref().map(|page| incidents(page)[0]["id"].clone());
+    let opened = ids();
+    ensure!(opened[0] != opened[1], "the consoles were not separated");
+    say(&it, &it.console, "post --stage identified", "We found the cause.")?;
+    say(&it, &beta_console, "post --stage monitoring", "We are trying a repair.")?;
+    partition.heal()?;
+    both_show("We found the cause.")?;
+    both_show("We are trying a repair.")?;
+    it.gateways.iter_mut().try_for_each(|gateway| gateway.start())?;
+    both_show("have been succeeding")?;
+    ensure!(pages.iter().all(|page| incidents(page).len() == 1) && ids() == opened);
+    say(&it, &beta_console, "resolve", "It is over.")?;
+    both_show("Resolved in")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,83 @@
+//! `holdfast-front` as a process.
+
+use std::ffi::OsString;
+use std::fs::{self, OpenOptions};
+use std::net::{IpAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Child;
+
+use anyhow::{Context as _, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+use testkit::process::{Lifetime, start};
+
+use crate::front::{IMAP, PROBE_PASSWORD, WEB, Wire};
+use crate::secured::CALM;
+use crate::{ask, cuts};
+
+/// A gateway for ann, bob and cat at example.org, whose password is "secret". Dropping it kills the process.
+pub struct GatewayProcess {
+    /// Where it listens, on the ports of [`crate::front`].
+    pub host: IpAddr,
+    /// It holds `front.toml`, `front.log`, `users` and `probe-password`.
+    pub folder: PathBuf,
+    /// From its next start, it runs through this command, such as [`cuts::own_user`].
+    pub through: Vec<OsString>,
+    program: PathBuf,
+    process: Option<Child>,
+}
+
+impl GatewayProcess {
+    /// Writes its files, with `settings` as `front.toml`. It is not started yet.
+    pub fn prepare(
+        bins: &Path,
+        folder: &Path,
+        host: IpAddr,
+        settings: &str,
+    ) -> anyhow::Result<Self> {
+        fs::write(folder.join("front.toml"), settings)?;
+        let users = "ann:{PLAIN}secret\nbob:{PLAIN}secret\ncat:{PLAIN}secret\n";
+        fs::write(folder.join("users"), users)?;
+        fs::write(folder.join("probe-password"), PROBE_PASSWORD)?;
+        let program = bins.join("holdfast-front");
+        Ok(Self { host, folder: folder.into(), through: Vec::new(), program, process: None })
+    }
+
+    /// Starts it, and waits until it listens.
+    pub fn start(&mut self) -> anyhow::Result<()> {
+        ensure!(self.process.is_none(), "the gateway at {} is already running", self.host);
+        let log = self.folder.join("front.log");
+        let mut command = cuts::command_through(&self.through, &self.program);
+        command.args(["--config", "front.toml"]).current_dir(&self.folder);
+        command.stderr(OpenOptions::new().create(true).append(true).open(&log)?);
+        let process = self.process.insert(start(command, Lifetime::WithParent)?);
+        let listens = || {
+            ensure!(process.try_wait()?.is_none(), "the gateway has exited");
+            Ok(TcpStream::connect((self.host, WEB)).is_ok())
+        };
+        ask::eventually("the gateway listens", CALM, listens)
+            .with_context(|| fs::read_to_string(log).unwrap_or_default())
+    }
+
+    /// Kills it with SIGKILL, if it runs.
+    pub fn kill(&mut self) {
+        drop(self.process.take().map(|mut process| process.kill().and(process.wait())));
+    }
+
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        let process = self.process.as_ref().context("the gateway is not running")?;
+        Ok(kill_process(Pid::from_child(process), signal)?)
+    }
+
+    /// An IMAP session that has logged in.
+    pub fn login(&self, user: &str) -> anyhow::Result<Wire> {
+        let mut wire = Wire::connect(self.host, IMAP)?;
+        wire.ok(&format!("LOGIN {user} secret")).map(|_| wire)
+    }
+}
+
+impl Drop for GatewayProcess {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
