@@ -3,7 +3,6 @@
 mod download;
 mod error;
 mod open;
-mod recent;
 
 use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::v1::query::Condition;
@@ -15,7 +14,6 @@ use crate::folders::{self, Folders};
 use crate::slots::Slot;
 pub use download::Download;
 pub use error::{Error, Refusal, Result};
-pub use recent::RecentMailboxes;
 
 /// Ranges of UIDs in one call; a node compares each message with each of them.
 const RANGES_MAX: usize = 200;

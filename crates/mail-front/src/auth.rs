@@ -7,6 +7,7 @@ mod census;
 mod directory;
 mod dovecot;
 mod dovecot_reply;
+mod grant;
 mod hashing;
 #[cfg(test)]
 mod login_test;
@@ -32,7 +33,7 @@ use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 
 use crate::settings::Settings;
-pub use attempt::{Attempt, Service, conclude};
+pub use attempt::{Attempt, Service};
 pub use census::Census;
 pub use directory::ChangeError;
 use directory::{Directory, Owner};

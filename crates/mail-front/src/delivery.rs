@@ -7,7 +7,6 @@
 //! | [`message`] | the content as it arrives, behind the gateway's trace fields |
 //! | [`filing`] | the folder of each recipient, and one request for each group of them |
 //! | [`id`], [`copies`] | the id of a delivery; whether an earlier copy under that id counts |
-//! | [`warning`] | messages about a mailbox that is nearly full |
 //! | [`error`] | refusals, deferrals and unknown outcomes |
 
 mod copies;
@@ -16,7 +15,6 @@ mod filing;
 mod id;
 mod message;
 mod recipient;
-pub mod warning;
 
 pub use copies::append;
 pub use error::{Error, Refusal, Result};

@@ -8,11 +8,11 @@ use server_tls::ServerCertificate;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::account::RecentMailboxes;
 use crate::auth::{Authenticator, Origin};
-use crate::delivery::warning::QuotaWarnings;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
+use crate::quota_warning::QuotaWarnings;
+use crate::recent_mailboxes::RecentMailboxes;
 use crate::settings::{KeyPair, Settings};
 use crate::slots::Slots;
 

@@ -178,8 +178,8 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings) {
     add_postfix(inventory, postfix);
 }
 
-fn add_postfix(inventory: &mut Inventory, settings: &crate::postfix::Settings) {
-    let crate::postfix::Settings { directory, auth, lookup, policy, from, domains, connections } =
+fn add_postfix(inventory: &mut Inventory, settings: &crate::settings::Postfix) {
+    let crate::settings::Postfix { directory, auth, lookup, policy, from, domains, connections } =
         settings;
     inventory.presence("postfix.directory", directory.is_some());
     inventory.presence("postfix.auth", auth.is_some());

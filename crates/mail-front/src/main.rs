@@ -5,8 +5,12 @@
 //! | [`settings`], [`run`], [`gateway`] | the file; listeners and signals; what sessions share |
 //! | [`connection`], [`proxy`] | lines and bytes of one client, with TLS or without; its address behind a load balancer |
 //! | [`lmtp`], [`imap`] | the protocols |
+//! | [`postfix`] | Postfix's password checks, lookups and quota policy |
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
 //! | [`delivery`], [`outages`] | recipients, filing and retries, for any protocol; which databases are not waited for |
+//! | [`login_result`], [`recent_mailboxes`] | counting, logging and delaying a login; what a repeated one can skip |
+//! | [`quota_warning`] | messages about a mailbox that is nearly full |
+//! | [`password`] | changing one's own password from webmail |
 //! | [`inventory`] | what the nodes compare with the other gateways |
 //! | [`folders`] | a mailbox's folders by their paths |
 //! | [`probe`] | what differs for the console's probes |
@@ -22,10 +26,15 @@ mod gateway;
 mod imap;
 mod inventory;
 mod lmtp;
+mod login_result;
 mod metrics;
 mod outages;
+mod password;
+mod postfix;
 mod probe;
 mod proxy;
+mod quota_warning;
+mod recent_mailboxes;
 mod run;
 mod settings;
 mod slots;

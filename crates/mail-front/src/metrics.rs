@@ -1,5 +1,7 @@
 //! What `/metrics` tells.
 
+mod postfix;
+
 use std::time::Instant;
 
 use prometheus_client::metrics::counter::Counter;
@@ -23,7 +25,7 @@ pub struct Metrics {
     pub command_durations: Durations,
     pub certificate_ends: Gauge,
     pub client_certificate_ends: Gauge,
-    pub postfix: crate::postfix::Metrics,
+    pub postfix: postfix::Metrics,
 }
 
 #[derive(Default)]

@@ -13,9 +13,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 
-use crate::auth::{self, Attempt, ChangeError, Denied, Identity, Service};
+use crate::auth::{Attempt, ChangeError, Denied, Identity, Service};
 use crate::connection::printable;
 use crate::gateway::Gateway;
+use crate::login_result;
 use http::{Form, Reply};
 
 pub async fn serve(gateway: Arc<Gateway>, listener: TcpListener, sessions: TaskTracker) {
@@ -62,21 +63,21 @@ async fn change(gateway: &Gateway, peer: IpAddr, form: Form) -> Reply {
                 Denied::Wrong(_) => Reply::WrongPassword,
                 _ => Reply::Unavailable,
             };
-            auth::conclude(gateway, attempt, heard, &Err::<Identity, _>(denied)).await;
+            login_result::conclude(gateway, attempt, heard, &Err::<Identity, _>(denied)).await;
             return reply;
         }
     };
-    let mailbox = owner.mailbox_id.clone();
+    let mailbox_id = owner.mailbox_id.clone();
     match directory.change_password(owner, form.new.into_bytes()).await {
         Ok(()) => {
-            tracing::info!(%peer, mailbox, "a user changed their password");
+            tracing::info!(%peer, mailbox_id, "a user changed their password");
             tracing::debug!(target: "logins", %peer, user = printable(&form.user), "changed");
             Reply::Changed
         }
         Err(ChangeError::Unsuitable(rule)) => Reply::Unsuitable(rule),
         Err(ChangeError::Overtaken) => Reply::Overtaken,
         Err(ChangeError::Unconfirmed(error)) => {
-            tracing::error!(%peer, mailbox, error, "cannot confirm the change of a password");
+            tracing::error!(%peer, mailbox_id, error, "cannot confirm the change of a password");
             Reply::Unconfirmed
         }
     }

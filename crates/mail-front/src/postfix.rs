@@ -2,7 +2,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | [`settings`], [`listener`], [`metrics`] | the `[postfix]` section; who may connect; what is counted |
+//! | [`listener`] | who may connect |
 //! | [`wire`] | requests and responses of one connection, within limits of size and time |
 //! | [`sasl`], [`socketmap`], [`policy`] | the three protocols |
 //! | [`store`], [`domains`] | what they ask the nodes; what is remembered |
@@ -14,19 +14,15 @@ mod domains;
 #[path = "postfix/fuzz_test.rs"]
 mod fuzz;
 mod listener;
-mod metrics;
 mod policy;
 #[cfg(test)]
 mod protocol_test;
 mod sasl;
-mod settings;
 mod socketmap;
 mod store;
 mod wire;
 
 pub use listener::listen;
-pub use metrics::Metrics;
-pub use settings::Settings;
 
 /// One of the three listeners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +41,14 @@ impl Protocol {
             Self::Sasl => "auth",
             Self::Socketmap => "lookup",
             Self::Policy => "policy",
+        }
+    }
+
+    fn address(self, settings: &crate::settings::Postfix) -> Option<std::net::SocketAddr> {
+        match self {
+            Self::Sasl => settings.auth,
+            Self::Socketmap => settings.lookup,
+            Self::Policy => settings.policy,
         }
     }
 

@@ -37,6 +37,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     );
     let (listen, sessions) = (&gateway.settings.listen, TaskTracker::new());
     refresh(&gateway).await;
+    crate::postfix::listen(&gateway).await?;
     for (name, address, service) in [
         ("lmtp", listen.lmtp, Some(Service::Lmtp)),
         ("imap", listen.imap, Some(Service::Imap)),
@@ -54,6 +55,11 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
             }
             None => tokio::spawn(web::serve(gateway.clone(), listener)),
         };
+    }
+    if let Some(address) = listen.password {
+        let listener = TcpListener::bind(address).await;
+        let listener = listener.with_context(|| format!("listen.password: {address}"))?;
+        tokio::spawn(crate::password::serve(gateway.clone(), listener, sessions.clone()));
     }
     let reviewer = gateway.clone();
     tokio::spawn(async move { reviewer.authenticator.review_sessions().await });
@@ -91,6 +97,7 @@ async fn refresh(gateway: &Gateway) {
             gateway.metrics.client_certificate_ends.set(expiry.as_secs() as i64);
         }
     }
+    gateway.recent_mailboxes.forget_old();
     gateway.authenticator.refresh().await;
 }
 

@@ -1,6 +1,7 @@
 //! The settings; `packaging/front.toml` explains each.
 
 mod drift;
+mod postfix;
 
 use std::fs;
 use std::io::Write as _;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Deserializer};
 use server_tls::{ServerCertificate, Source};
 
 pub use self::drift::Drift;
+pub use self::postfix::Postfix;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -33,6 +35,8 @@ pub struct Settings {
     pub auth: Auth,
     pub imap: Imap,
     pub lmtp: Lmtp,
+    pub postfix: Postfix,
+    pub quota_warnings: Option<crate::quota_warning::Settings>,
     pub drift: Drift,
 }
 
@@ -43,6 +47,7 @@ pub struct Listen {
     pub imap: Option<SocketAddr>,
     pub imaps: Option<SocketAddr>,
     pub reading_room: Option<SocketAddr>,
+    pub password: Option<SocketAddr>,
     pub web: Option<SocketAddr>,
 }
 
@@ -102,6 +107,7 @@ impl Service {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Auth {
+    pub directory: bool,
     pub passwd_file: Option<PathBuf>,
     pub dovecot_socket: Option<PathBuf>,
     #[serde(deserialize_with = "seconds")]
@@ -175,6 +181,8 @@ impl Default for Settings {
             auth: Auth::default(),
             imap: Imap::default(),
             lmtp: Lmtp::default(),
+            postfix: Default::default(),
+            quota_warnings: None,
             drift: Drift::default(),
         }
     }
@@ -190,6 +198,7 @@ impl Default for ProxyProtocol {
 impl Default for Auth {
     fn default() -> Self {
         Self {
+            directory: false,
             passwd_file: None,
             dovecot_socket: None,
             dovecot_recheck_seconds: Duration::from_secs(20),
@@ -262,12 +271,25 @@ impl Settings {
             auth.passwd_file.is_none() || auth.dovecot_socket.is_none(),
             "set either passwd_file or dovecot_socket in [auth], not both"
         );
+        ensure!(
+            !auth.directory || (auth.passwd_file.is_none() && auth.dovecot_socket.is_none()),
+            "auth.directory replaces passwd_file and dovecot_socket; set only one of them in [auth]"
+        );
+        ensure!(
+            listen.password.is_none() || auth.directory,
+            "listen.password changes passwords in the directory; set directory = true in [auth]"
+        );
+        ensure!(
+            listen.password.is_none() || tls.is_some() || settings.insecure,
+            "listen.password requires TLS; add a [tls] section, or set insecure = true on a trusted \
+             network"
+        );
         let has_users = [&auth.passwd_file, &auth.dovecot_socket, &auth.master_file]
             .iter()
             .any(|it| it.is_some());
         ensure!(
-            has_users || !has_logins,
-            "IMAP is enabled, but no user can log in; set passwd_file or dovecot_socket in [auth]"
+            auth.directory || has_users || !has_logins,
+            "IMAP is enabled, but no user can log in; set directory, passwd_file or dovecot_socket in [auth]"
         );
         let is_domain = |it: &str| {
             !it.is_empty()
@@ -282,6 +304,8 @@ impl Settings {
             settings.hostname.bytes().all(|it| it.is_ascii_graphic()),
             "hostname must consist of printable ASCII characters without spaces"
         );
+        settings.quota_warnings.iter().try_for_each(|it| it.check())?;
+        settings.postfix.check()?;
         settings.drift.check()?;
         Ok(settings)
     }
@@ -298,6 +322,7 @@ impl Settings {
                 .filter_map(|node| Some(node.get("clients")?.as_str()?.to_owned()))
                 .collect(),
             insecure: true,
+            quota_warnings: Some(Default::default()),
             listen: Listen {
                 imap: here(1143),
                 lmtp: here(1024),

@@ -3,9 +3,10 @@
 use dag_client::{Reason, v1 as api};
 use tokio::time::timeout;
 
-use super::{Account, Error, RecentMailboxes, Refusal, Result};
+use super::{Account, Error, Refusal, Result};
 use crate::auth::Identity;
 use crate::gateway::{Gateway, reason};
+use crate::recent_mailboxes::RecentMailboxes;
 use crate::{folders, probe};
 
 impl<'a> Account<'a> {

@@ -9,16 +9,16 @@ mod rounds;
 
 use std::time::Duration;
 
-use dag_client::{Client, Place, v1 as api};
+use dag_client::{Client, v1 as api};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::attempt::Attempt;
+use super::grant::Admission;
 use super::hashing;
 use super::penalty::Penalties;
 use super::sasl::{Credential, Denied, Identity};
 use crate::outages::NOBODY;
 use fits::Fits;
-pub use record::Grant;
 use record::{Lookup, Record};
 use review::Doubts;
 use rounds::Rounds;
@@ -34,14 +34,6 @@ pub struct Directory {
     rounds: Rounds,
     fits: Fits,
     doubts: Doubts,
-}
-
-/// What the directory reported when it admitted a user.
-#[derive(Clone, Copy)]
-pub struct Admission {
-    pub place: Place,
-    /// The count of [`Doubts::news`] before the account was read. `None` if an outdated copy may have responded.
-    news: Option<u64>,
 }
 
 /// A user who has proved to know the account's own password, and may therefore replace it.

@@ -1,6 +1,6 @@
 //! What a step of any mechanism comes to (RFC 4422).
 
-use super::directory::{Admission, Grant};
+use super::grant::{Admission, Grant};
 
 pub enum Step {
     Challenge(Vec<u8>),

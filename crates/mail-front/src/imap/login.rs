@@ -11,9 +11,10 @@ use super::command::Command;
 use super::failure::{self, Failure, Result};
 use super::reader;
 use crate::account::Account;
-use crate::auth::{self, Attempt, Denied, Identity, Service, Step};
+use crate::auth::{Attempt, Denied, Identity, Service, Step};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
+use crate::login_result;
 
 /// APPENDLIMIT is last, so that its value can follow.
 const CAPABILITIES: &str = "IMAP4rev1 IMAP4rev2 LITERAL+ SASL-IR ID ENABLE IDLE CONDSTORE QRESYNC MOVE UIDPLUS \
@@ -123,7 +124,7 @@ async fn authenticate(
     }
     let mut heard = Instant::now();
     let result = exchange(gateway, connection, attempt, mechanism, response, &mut heard).await?;
-    auth::conclude(gateway, attempt, heard, &result).await;
+    login_result::conclude(gateway, attempt, heard, &result).await;
     match result {
         Ok(identity) => {
             gateway.authenticator.watch(&identity, attempt.peer, &connection.end);

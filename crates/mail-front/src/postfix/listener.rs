@@ -49,7 +49,7 @@ pub async fn listen(gateway: &Arc<Gateway>) -> anyhow::Result<()> {
             let listener = Listener::Unix(bind(&path).await.with_context(context)?);
             tokio::spawn(accept(backend.clone(), listener, protocol));
         }
-        if let Some(address) = settings.address(protocol) {
+        if let Some(address) = protocol.address(settings) {
             let listener = TcpListener::bind(address).await;
             let listener = listener.with_context(|| format!("postfix.{name}: {address}"))?;
             tokio::spawn(accept(backend.clone(), Listener::Tcp(listener), protocol));

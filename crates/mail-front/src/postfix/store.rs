@@ -13,8 +13,9 @@ use dag_types::MailboxId;
 use tokio::time::{Instant, timeout};
 
 use super::domains::{Domains, canonical};
-use crate::auth::{self, Attempt, Denied, Listing, Service};
+use crate::auth::{Attempt, Denied, Listing, Service};
 use crate::gateway::{Gateway, reason};
+use crate::login_result;
 
 /// Bounds the wait for a failover. Postfix itself waits 100 seconds for a lookup.
 const LOOKUP_MAX: Duration = Duration::from_secs(20);
@@ -73,7 +74,7 @@ impl Store for Backend {
         let attempt = Attempt::new(Service::Smtp, client);
         let heard = Instant::now();
         let result = self.gateway.authenticator.plain(message, attempt).await;
-        auth::conclude(&self.gateway, attempt, heard, &result).await;
+        login_result::conclude(&self.gateway, attempt, heard, &result).await;
         match result {
             Ok(identity) => Ok(Some(identity.user)),
             Err(Denied::Wrong(_) | Denied::UnknownMechanism) => Ok(None),

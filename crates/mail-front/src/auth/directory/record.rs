@@ -1,9 +1,10 @@
 //! An account as the directory reports it, and whom it admits.
 
 use dag_client::{Place, v1 as api};
-use dag_types::{DatabaseId, MailboxId};
+use dag_types::DatabaseId;
 
 use crate::auth::attempt::Attempt;
+use crate::auth::grant::Grant;
 
 /// What the directory reports about a login name.
 pub enum Lookup {
@@ -16,15 +17,6 @@ pub enum Lookup {
 pub struct Record {
     pub place: Place,
     pub account: api::Account,
-}
-
-/// What a session has logged in with.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Grant {
-    pub(super) name: String,
-    pub(super) mailbox: MailboxId,
-    /// Of the stored hash that the password fitted.
-    fingerprint: blake3::Hash,
 }
 
 impl From<api::Login> for Lookup {
@@ -80,6 +72,8 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use dag_types::MailboxId;
+
     use super::*;
     use crate::auth::attempt::Service;
 

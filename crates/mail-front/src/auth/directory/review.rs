@@ -12,9 +12,10 @@ use dag_client::v1::WatchLoginsRequest;
 use dag_types::MailboxId;
 use tokio::time::{Instant, sleep};
 
-use super::record::{Grant, Lookup};
-use super::{Admission, Directory, rounds};
+use super::record::Lookup;
+use super::{Directory, rounds};
 use crate::auth::attempt::{Attempt, Service};
+use crate::auth::grant::{Admission, Grant};
 use crate::auth::sasl::Credential;
 use crate::auth::sessions::{Login, Sessions};
 

@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use anyhow::ensure;
 use serde::Deserialize;
 
-use super::Protocol;
-use crate::settings::Networks;
+use super::Networks;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Settings {
+pub struct Postfix {
     pub directory: Option<PathBuf>,
     pub auth: Option<SocketAddr>,
     pub lookup: Option<SocketAddr>,
@@ -21,7 +20,7 @@ pub struct Settings {
     pub connections: usize,
 }
 
-impl Default for Settings {
+impl Default for Postfix {
     fn default() -> Self {
         Self {
             directory: None,
@@ -35,22 +34,15 @@ impl Default for Settings {
     }
 }
 
-impl Settings {
-    pub(super) fn address(&self, protocol: Protocol) -> Option<SocketAddr> {
-        match protocol {
-            Protocol::Sasl => self.auth,
-            Protocol::Socketmap => self.lookup,
-            Protocol::Policy => self.policy,
-        }
-    }
-
+impl Postfix {
     pub fn check(&self) -> anyhow::Result<()> {
-        for protocol in Protocol::ALL {
+        for (key, address) in
+            [("auth", self.auth), ("lookup", self.lookup), ("policy", self.policy)]
+        {
             ensure!(
-                self.address(protocol).is_none() || !self.from.is_empty(),
-                "postfix.{} has no authentication; list the addresses of your Postfix servers in \
-                 postfix.from",
-                protocol.name()
+                address.is_none() || !self.from.is_empty(),
+                "postfix.{key} has no authentication; list the addresses of your Postfix servers in \
+                 postfix.from"
             );
         }
         let is_foreign = |it: char| "@,*".contains(it) || it.is_whitespace() || it.is_control();

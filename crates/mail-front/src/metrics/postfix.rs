@@ -18,12 +18,12 @@ impl Metrics {
         registry.register("postfix_dropped_connections", help, self.dropped.clone());
     }
 
-    pub(super) fn count_request(&self, kind: &'static str, result: &'static str) {
+    pub fn count_request(&self, kind: &'static str, result: &'static str) {
         self.requests.get_or_create(&[("kind", kind), ("result", result)]).inc();
     }
 
     /// Returns how many were dropped for this cause before.
-    pub(super) fn count_dropped(&self, listener: &'static str, cause: &'static str) -> u64 {
+    pub fn count_dropped(&self, listener: &'static str, cause: &'static str) -> u64 {
         self.dropped.get_or_create(&[("listener", listener), ("cause", cause)]).inc()
     }
 }

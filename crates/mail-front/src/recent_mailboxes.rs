@@ -13,11 +13,11 @@ const MEMORY: Duration = Duration::from_secs(60);
 pub struct RecentMailboxes(Mutex<HashMap<MailboxId, (Instant, u64)>>);
 
 impl RecentMailboxes {
-    pub(super) fn size_limit(&self, mailbox: MailboxId) -> Option<u64> {
+    pub fn size_limit(&self, mailbox: MailboxId) -> Option<u64> {
         self.lock().get(&mailbox).filter(|(at, _)| at.elapsed() < MEMORY).map(|(_, limit)| *limit)
     }
 
-    pub(super) fn add(&self, mailbox: MailboxId, size_limit: u64) {
+    pub fn add(&self, mailbox: MailboxId, size_limit: u64) {
         self.lock().insert(mailbox, (Instant::now(), size_limit));
     }
 
