@@ -23,6 +23,7 @@
 //! | [`front`], [`front_client`] | LMTP and IMAP, beside other servers |
 //! | [`scale`] | large stores, disk space, distant nodes and idle databases, as ratios |
 //! | [`scale::backup`] | the age, cost and size of backups, and the speed of restores, beside restic |
+//! | [`sync`] | `dagctl user sync` with many accounts |
 //! | [`access`] | what roles cost a delivery; how soon a block holds |
 //! | [`console`] | how soon the web console shows the truth, and what it costs |
 
@@ -48,6 +49,7 @@ mod seeds;
 mod series;
 mod site_loss;
 mod slow_link;
+mod sync;
 mod traffic;
 mod watching;
 mod witness;
@@ -208,6 +210,15 @@ enum What {
         #[arg(long)]
         against: Option<PathBuf>,
     },
+    /// `dagctl user sync`: new, unchanged and changed accounts; no part of `all`
+    Sync {
+        /// Accounts in the file
+        #[arg(long, default_value_t = 100_000)]
+        accounts: usize,
+        /// Rounds, each with a new cluster
+        #[arg(long, default_value_t = 3)]
+        rounds: u32,
+    },
     /// The web console, in a network namespace; no part of `all`
     Console(console::Options),
     /// Large stores, disk space, distant nodes and idle databases, as ratios; no part of `all`
@@ -298,6 +309,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
             witness::run(folder, &parts, trials, seconds, report).await
         }
         What::Access { against } => access::run(folder, against, seconds, report).await,
+        What::Sync { accounts, rounds } => sync::run(folder, accounts, rounds, report).await,
         What::Console(options) => console::run(folder, &options, seconds, report).await,
         What::Front(options) => front::run(folder, &options, seconds, report).await,
         What::Scale(options) => scale::run(folder, &options, report).await,

@@ -15,7 +15,7 @@
 //! | [`correspondent`] | delivers over LMTP and checks over IMAP that nothing acknowledged is missing |
 //! | [`damage`] | flips bits and cuts files of a node that is down |
 //! | [`dovecot`] | another mail server, whose mail comes here |
-//! | [`front`] | `holdfast-front`, and clients of its protocols |
+//! | [`front`], [`gateway`] | `holdfast-front` before a cluster, and clients of its protocols; its process |
 //! | [`imap_proxy`], [`scripted_imap`] | an IMAP server that misbehaves as a test says |
 //! | [`prometheus`] | what watches a cluster by the rules that we ship |
 //! | [`s3_server`] | SeaweedFS and Garage, as targets of a backup |
@@ -34,6 +34,7 @@ pub mod cuts;
 pub mod damage;
 pub mod dovecot;
 pub mod front;
+pub mod gateway;
 pub mod imap_proxy;
 pub mod prometheus;
 pub mod public;

@@ -9,6 +9,8 @@ pub const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of a message that travels in one frame: by a unary call, or as the only chunk in a
 /// session. Larger ones are sent in chunks.
 pub const SINGLE_FRAME_BYTES_MAX: usize = 1 << 20;
+/// Bytes of a message that is delivered regardless of the quota.
+pub const BEYOND_QUOTA_BYTES_MAX: usize = 32 << 10;
 /// Bytes of one chunk of several.
 pub const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Recipients of one delivery to one database.

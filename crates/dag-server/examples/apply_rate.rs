@@ -92,6 +92,7 @@ fn deliver(pool: &Pool, number: u64) -> Bytes {
     let operation = Operation::from(Deliver {
         folder: 0,
         system_flags: 0,
+        ignores_quota: false,
         delivery_id: format!("1-16-{to}-{number}"),
         sender: "sender@example.net".into(),
         recipients: vec![Recipient::new(format!("u{to}@example.org"), mailbox(to))],

@@ -33,8 +33,9 @@ pub const GLOBAL: &str = "Global options";
 /// Administer a Holdfast database availability group (DAG)
 ///
 /// A DAG is a cluster of nodes that replicate mailbox databases. Without --nodes, dagctl contacts
-/// the local cluster in data/local (or --cluster) if there is one, and otherwise the node that is
-/// configured in /etc/holdfast/holdfast.toml.
+/// the local cluster in data/local (or --cluster) if there is one, then the cluster of the profile
+/// that `dagctl init` or `dagctl join` saved, and otherwise the node that is configured in
+/// /etc/holdfast/holdfast.toml.
 #[derive(Debug, Parser)]
 #[command(name = "dagctl", version = PROGRAM, about, disable_help_subcommand = true, max_term_width = 100)]
 #[command(after_help = examples::help("dagctl"), mut_subcommands = |command| examples::attach(command, "dagctl"))]
@@ -55,6 +56,21 @@ pub struct Cli {
 /// What can be done.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Create a cluster with TLS, roles, a database and gateways
+    ///
+    /// Run it as root on the first server. It prints a `dagctl join` command for each other machine,
+    /// and waits on port 7400 until they have joined. If it is interrupted, run it again to resume.
+    Init(Box<crate::command::init::InitArgs>),
+    /// Set this machine up with a token from `dagctl init` or `dagctl invite`
+    ///
+    /// Creates this machine's keys, writes its configuration and starts its services. It refuses a
+    /// machine that has data. If it is interrupted, run it again to resume.
+    Join(crate::command::join::JoinArgs),
+    /// Add, replace or renew a machine of a cluster that `dagctl init` created
+    ///
+    /// Run it on a machine that has the CA keys. It prints a `dagctl join` command, and waits on port
+    /// 7400 until the machine has joined. If it is interrupted, run it again to resume.
+    Invite(Box<crate::command::invite::InviteArgs>),
     /// Run a test cluster of real nodes on this machine
     #[command(subcommand)]
     Local(local::Local),
@@ -143,6 +159,15 @@ pub enum Command {
     },
     /// Check the topology and settings for risks, and the machines for differences
     Lint(lint::LintArgs),
+    /// Manage the accounts with which users log in, and sync them from a passwd file or SQL
+    #[command(subcommand)]
+    User(crate::command::user::UserCommand),
+    /// Add, list and remove the domains for which mail is received
+    #[command(subcommand)]
+    Domain(crate::command::domain::DomainCommand),
+    /// Manage forwards and catch-alls
+    #[command(subcommand)]
+    Forward(crate::command::forward::ForwardCommand),
     /// Create, move and delete mailboxes, and manage their addresses and quotas
     Mailbox {
         #[command(subcommand)]
@@ -188,6 +213,9 @@ pub enum Command {
     /// Create TLS certificates for nodes, people and front ends
     #[command(subcommand)]
     Cert(cert::Cert),
+    /// Connect this machine's Postfix to its gateway
+    #[command(subcommand)]
+    Postfix(crate::command::postfix::Postfix),
     /// Demonstrate a failover on a local two-site cluster
     ///
     /// Starts the cluster, kills the active node during delivery, and verifies that every message
@@ -228,6 +256,9 @@ impl Command {
                 | Self::Witness(_)
                 | Self::Copy(_)
                 | Self::Site(_)
+                | Self::User(_)
+                | Self::Domain(_)
+                | Self::Forward(_)
                 | Self::Mailbox { .. }
                 | Self::Snapshot(_)
                 | Self::Mail { .. }
@@ -237,7 +268,10 @@ impl Command {
 }
 
 /// Carries the command out, and says what it waits for.
-pub async fn run(cli: Cli) -> Result {
+pub async fn run(mut cli: Cli) -> Result {
+    if let Command::User(command) = &mut cli.command {
+        command.read_password()?;
+    }
     let form = cli.output;
     if let Command::Mail { command, .. } = &cli.command
         && let Some((args, root)) = command.offline_export()
@@ -265,6 +299,11 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
     let (form, timeout) = (cli.output, cli.timeout);
     let (known, admin) = (admin, || admin.clone());
     match cli.command {
+        Command::Init(args) => crate::command::init::run(&args, deadline, form).await,
+        Command::Join(args) => crate::command::join::run(&args, form).await,
+        Command::Invite(args) => {
+            crate::command::invite::run(&args, &cli.target, deadline, form).await
+        }
         Command::Local(local) => local::run(local, &cli.target, timeout, form).await,
         Command::Dag(dag) => dag::run(dag, &cli.target, deadline, form).await,
         Command::Db(db) => db::run(db, &admin()?, form).await,
@@ -291,6 +330,9 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         Command::Mailbox { command, reason } => {
             mailbox::run(command, &admin()?.because(reason), form).await
         }
+        Command::User(command) => crate::command::user::run(command, &admin()?, form).await,
+        Command::Domain(command) => crate::command::domain::run(command, &admin()?, form).await,
+        Command::Forward(command) => crate::command::forward::run(command, &admin()?, form).await,
         Command::Snapshot(command) => snapshot::run(command, &admin()?, form).await,
         Command::Backup(command) => backup::run(command, known, &cli.target.tls, form).await,
         Command::Baseline(command) => {
@@ -301,6 +343,7 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         }
         Command::Access(command) => access::run(command, &admin()?, form).await,
         Command::Cert(command) => cert::run(command, &cli.target, form),
+        Command::Postfix(command) => crate::command::postfix::run(command, form),
         Command::Demo(args) => demo::run(args, form).await,
         Command::Completion { shell } => completion::script(shell),
         Command::Man { folder } => manual::write(&folder),

@@ -14,7 +14,7 @@ pub const TARGET: [&str; 5] = ["nodes", "cluster", "tls-authority", "tls-certifi
 
 /// Commands whose work grows with their input or with the data, even in a plan, and those that contact no node.
 /// An entry includes its subcommands.
-const BULK: [&str; 27] = [
+const BULK: [&str; 34] = [
     "backup",
     "cert",
     "completion",
@@ -24,6 +24,9 @@ const BULK: [&str; 27] = [
     "db verify",
     "demo",
     "help",
+    "init",
+    "invite",
+    "join",
     "local",
     "mail export",
     "mail fetch",
@@ -36,12 +39,16 @@ const BULK: [&str; 27] = [
     "mailbox list",
     "mailbox restore",
     "man",
+    "postfix",
     "report",
     "snapshot fetch",
     "snapshot folders",
     "snapshot mailboxes",
     "snapshot messages",
     "snapshot verify",
+    "user export",
+    "user list",
+    "user sync",
 ];
 
 /// Commands that are bulk commands only with a file, or with several values of this argument.

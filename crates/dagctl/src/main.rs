@@ -3,12 +3,15 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`target`] | which nodes a command speaks to |
+//! | [`profile`] | the nodes and the certificate that `init` or `join` has saved |
+//! | [`enrol`] | setting up machines with tokens |
 //! | [`invocation`] | which deadline a command has |
 //! | [`suggestion`] | suggested commands, completed with the options that were typed |
 //! | [`way`] | plainly or with TLS |
 //! | [`change`] | the one way of every command that changes something: plan, begin, follow, show |
 //! | [`operation`] | the progress of long operations |
 //! | [`command`] | one file per noun: local, dag, db, status, copies, mailbox, mail |
+//! | [`accounts`] | calls for accounts, domains and forwards |
 //! | [`snapshots`] | databases as they were, asked of every node |
 //! | [`repository`] | which backup repository and restore point a command reads |
 //! | [`restore`] | restoring whole mailboxes from a backup |
@@ -22,6 +25,7 @@
 // Text leaves through `output`, which escapes it.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+mod accounts;
 mod change;
 mod checks;
 mod cli;
@@ -31,12 +35,14 @@ mod definition;
 mod demo;
 #[cfg(test)]
 mod docs_test;
+mod enrol;
 mod examples;
 mod invocation;
 mod mail;
 mod moment;
 mod operation;
 mod output;
+mod profile;
 mod reference;
 mod repository;
 mod restore;

@@ -75,7 +75,7 @@ fn extent(before: &str, text: &str) -> Option<usize> {
 fn lacks(command: &str, option: &str) -> bool {
     let mut words = command.split(' ').skip(1);
     let takes = match words.next().unwrap_or_default() {
-        "cert" | "completion" | "demo" | "help" => false,
+        "cert" | "completion" | "demo" | "help" | "init" | "join" => false,
         "local" => option == "cluster",
         // Whoever begins with an option has chosen the target.
         name => Command::has_subcommand(name),

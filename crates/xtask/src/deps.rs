@@ -13,7 +13,8 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use crate::layers;
 
 /// Crates whose decisions must be the same on every copy, for ever.
-const PURE: [&str; 7] = [
+const PURE: [&str; 8] = [
+    "enrolment",
     "dag-types",
     "mailbox",
     "active-manager",
@@ -55,7 +56,8 @@ const OWNERS: [(&str, &[&str]); 8] = [
 
 /// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
 /// above everything and may use any crate.
-const EDGES: [(&str, &[&str]); 32] = [
+const EDGES: &[(&str, &[&str])] = &[
+    ("credentials", &[]),
     ("backup-target", &[]),
     ("dag-types", &[]),
     ("compression", &[]),
@@ -69,6 +71,7 @@ const EDGES: [(&str, &[&str]); 32] = [
     ("mail-files", &[]),
     ("mail-imap", &["mail-files"]),
     ("mail-mime", &["dag-api"]),
+    ("enrolment", &[]),
     ("host-port", &[]),
     ("imap-state", &[]),
     ("server-tls", &[]),
@@ -78,6 +81,7 @@ const EDGES: [(&str, &[&str]); 32] = [
     (
         "mail-front",
         &[
+            "credentials",
             "dag-api",
             "dag-client",
             "dag-types",
@@ -116,10 +120,12 @@ const EDGES: [(&str, &[&str]); 32] = [
             "active-manager",
             "backup",
             "backup-target",
+            "credentials",
             "dag-admin",
             "dag-api",
             "dag-client",
             "dag-types",
+            "enrolment",
             "host-port",
             "mail-files",
             "mail-imap",

@@ -43,6 +43,10 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("report", "<ADDRESS> --without-console"),
     ("site activate", "beta"),
     ("site rehearse", "beta"),
+    ("user app-password add", "<ADDRESS> phone"),
+    ("user app-password remove", "<ADDRESS> phone"),
+    ("user set", "<ADDRESS> --services imap"),
+    ("user sync", "<USERS>"),
 ];
 
 /// The DAG, its databases, its snapshot and an operation exist in every state, and no command changes anything.
@@ -73,7 +77,10 @@ const FALSE_IN_AN_OUTAGE: [&str; 6] = [
     "alpha takes over",
 ];
 /// A list that succeeds has this in it.
-const LISTED: [(&str, &str); 9] = [
+const LISTED: [(&str, &str); 12] = [
+    ("domain list", "example.org"),
+    ("user export", ANN),
+    ("user list", ANN),
     ("copies", "DB1"),
     ("db list", "DB1"),
     ("db verify", "DB1"),
@@ -104,7 +111,12 @@ fn placeholders(stage: &Stage) -> anyhow::Result<Vec<(&'static str, String)>> {
     // Nothing listens on this port of a node's own address.
     let vacant = format!("{}:1", cluster.node("b2")?.admin.ip());
     let inside = |name: &str| cluster.folder().join(name).display().to_string();
+    std::fs::write(inside("users"), format!("{ANN}:{{PLAIN}}secret\n"))?;
+    cluster.dagctl(["user", "add", ANN, "--generate"])?;
     Ok(vec![
+        ("<DOMAINS>...", "example.net".into()),
+        ("<TARGETS>...", "ann@example.net".into()),
+        ("<USERS>", inside("users")),
         ("<ADDRESS>", ANN.into()),
         ("<ADDRESSES>...", "new@example.org".into()),
         ("<COPY>", "DB1@b2".into()),
@@ -135,7 +147,8 @@ fn cases(stage: &Stage) -> anyhow::Result<Vec<Case>> {
         let (path, rest) = usage.split_once(" [OPTIONS]").context("a usage line")?;
         if OFFLINE
             .iter()
-            .chain(&["baseline", "link", "notice"])
+            .chain(&["init", "invite", "join"])
+            .chain(&["baseline", "link", "notice", "postfix"])
             .any(|name| path.split(' ').next() == Some(name))
         {
             continue;

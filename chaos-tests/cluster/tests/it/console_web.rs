@@ -14,7 +14,7 @@ use testkit::authority::{Authority, TlsFiles};
 use testkit::scratch::Scratch;
 
 /// Each of these names has the role of the same name.
-const ROLES: [&str; 9] = [
+const ROLES: [&str; 10] = [
     "operator",
     "support",
     "viewer",
@@ -24,6 +24,7 @@ const ROLES: [&str; 9] = [
     "creator",
     "backup",
     "delegate",
+    "login",
 ];
 /// A name without a grant, an operator who is blocked, and a browser without a certificate.
 const OTHERS: [&str; 3] = ["stranger", "blocked", "nobody"];

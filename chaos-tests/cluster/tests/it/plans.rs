@@ -58,6 +58,31 @@ const INDEPENDENT: &[&[Case]] = &[
         ("mail import MESSAGE --to fay@example.org --create --db DB77", false),
         ("mail import MESSAGE --to fay@example.org --create --db DB1", true),
     ],
+    &[
+        ("domain add example.net", true),
+        ("user add una@example.com --generate", false),
+        ("user add una@example.net --generate --db DB1", true),
+        ("user add una@example.net --generate", false),
+        ("user passwd una@example.net --generate", true),
+        ("user set una@example.net --networks nowhere", false),
+        ("user set una@example.net --services imap", true),
+        ("user app-password add una@example.net phone", true),
+        ("user app-password remove una@example.net phone", true),
+        ("user disable una@example.net", true),
+        ("user enable nobody@example.net", false),
+        ("user enable una@example.net", true),
+        ("domain remove example.net", false),
+        ("user remove una@example.net", true),
+    ],
+    &[
+        ("domain add example.info", true),
+        ("forward add a@example.info b@example.info", true),
+        ("forward set b@example.info a@example.info", false),
+        ("forward set a@example.info ann@example.org", true),
+        ("forward remove a@example.info", true),
+        ("domain remove example.info", true),
+    ],
+    &[("user sync LIST", false), ("user sync USERS", true)],
     &[("mail recover ann@example.org --item 77", false)],
     &[("dag restore", false), ("mailbox restore ann@example.org --from-backup", false)],
     &[
@@ -187,7 +212,10 @@ impl Trial {
         };
         let list = cluster.folder().join("list.csv");
         std::fs::write(&list, format!("{ANN}\r\none@example.org;DB1\r\ntwo@example.org;DB2\r\n"))?;
+        let users = cluster.folder().join("users");
+        std::fs::write(&users, format!("{ANN}:{{PLAIN}}secret\n"))?;
         let values = vec![
+            ("USERS", users.display().to_string()),
             ("LIST", list.display().to_string()),
             ("MESSAGE", stage.message.display().to_string()),
             ("SNAPSHOT", snapshot("")?),
@@ -258,7 +286,11 @@ impl Trial {
             ensure!(!is_unjudged(&again), "only the plan gets no answer\n{}", both());
             return Ok(());
         }
-        ensure!(is_approved == (run.status.success() || is_pending), "they disagree\n{}", both());
+        // A rehearsal that skips a check runs to its end, but does not pass.
+        let is_inconclusive =
+            run.status.code() == Some(3) && told(&run).contains("is inconclusive");
+        let has_run = run.status.success() || is_pending || (is_approved && is_inconclusive);
+        ensure!(is_approved == has_run, "they disagree\n{}", both());
         if self.state == State::Healthy {
             ensure!(is_approved == is_accepted, "both are wrong\n{}", both());
             // A plan that lists its checks names the failed one in place of a reason.
@@ -345,9 +377,10 @@ fn every_changing_command_has_a_case() -> anyhow::Result<()> {
     let accepted = all_cases().filter(|(_, is_accepted)| *is_accepted).map(|(line, _)| *line);
     let accepted = accepted.chain(crate::backup_restore::ACCEPTED).chain(crate::drift::ACCEPTED);
     let accepted: Vec<&str> = accepted.chain(prepared::ACCEPTED).collect();
-    // These ask no DAG. `backup_admin`, `customers` and `status_page` test their plans.
+    // These ask no DAG. `backup_admin`, `console_signals`, `customers` and `status_page` test their plans.
     let is_offline = |path: &str| {
         path.starts_with("notice ")
+            || path == "baseline reset"
             || is_among(path, &["backup erase", "backup hold", "link issue", "link revoke"])
     };
     let has_case =
@@ -378,7 +411,14 @@ async fn no_plan_changes_anything() -> anyhow::Result<()> {
             .context("a list")?
             .iter_mut()
             .for_each(|it| it["active"] = Value::Null);
-        let shown = ["mailbox list", "mailbox show cat@example.org", "dag settings"];
+        let shown = [
+            "mailbox list",
+            "mailbox show cat@example.org",
+            "dag settings",
+            "user list",
+            "domain list",
+            "forward list",
+        ];
         let shown: anyhow::Result<Vec<Value>> =
             shown.iter().map(|it| ask::json(cluster, it)).collect();
         anyhow::Ok((events, shown?, databases))

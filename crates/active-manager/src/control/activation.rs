@@ -268,6 +268,12 @@ pub struct Settings {
     /// Between two scheduled rehearsal checks of a site; 0: none are made. None: a day. From DAG version 3.
     #[prost(uint64, optional, tag = "20")]
     pub rehearsal_check_ms: Option<u64>,
+    /// Messages are expunged after this time in Junk; 0: they stay. From DAG version 3.
+    #[prost(uint64, tag = "21")]
+    pub expunge_junk_ms: u64,
+    /// The same for Trash.
+    #[prost(uint64, tag = "22")]
+    pub expunge_trash_ms: u64,
 }
 
 /// An executable that is run when something happens, on the control leader's node.
@@ -338,6 +344,8 @@ impl Settings {
         site_failover_ms: 0,
         retention_ms: 0,
         rehearsal_check_ms: None,
+        expunge_junk_ms: 0,
+        expunge_trash_ms: 0,
     };
     /// The retention period that a new DAG begins with.
     pub const RETENTION_MS: u64 = 14 * 24 * 3_600_000;
@@ -382,6 +390,12 @@ impl Settings {
         }
         if self.rehearsal_check() > 0 {
             within("rehearsal_check_ms", self.rehearsal_check(), 10_000, 40 * DAY);
+        }
+        if self.expunge_junk_ms > 0 {
+            within("expunge_junk_ms", self.expunge_junk_ms, 10_000, 3650 * DAY);
+        }
+        if self.expunge_trash_ms > 0 {
+            within("expunge_trash_ms", self.expunge_trash_ms, 10_000, 3650 * DAY);
         }
         within("retention_ms", self.retention_ms, 0, 3650 * DAY);
         within("snapshots_kept", self.snapshot_keep().into(), 1, 100);

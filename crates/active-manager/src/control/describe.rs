@@ -143,6 +143,8 @@ fn settings(found: &mut Differences, before: &Settings, after: &Settings) {
     found.add("site_failover_ms", before.site_failover_ms, after.site_failover_ms);
     found.add("retention_ms", before.retention_ms, after.retention_ms);
     found.add("rehearsal_check_ms", before.rehearsal_check(), after.rehearsal_check());
+    found.add("expunge_junk_ms", before.expunge_junk_ms, after.expunge_junk_ms);
+    found.add("expunge_trash_ms", before.expunge_trash_ms, after.expunge_trash_ms);
     found.add("hooks", hooks(before), hooks(after));
 }
 

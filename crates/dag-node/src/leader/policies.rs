@@ -72,6 +72,10 @@ impl Leader {
         if wish.rehearsal_check_ms.is_some() && state.dag.version() < DagVersion::REHEARSALS {
             return Err(status::older_nodes(state.dag.version(), DagVersion::REHEARSALS));
         }
+        let expunges = wish.expunge_junk_ms.max(wish.expunge_trash_ms) > Some(0);
+        if expunges && state.dag.version() < DagVersion::AUTOEXPUNGE {
+            return Err(status::older_nodes(state.dag.version(), DagVersion::AUTOEXPUNGE));
+        }
         if wish.site_failover_ms > Some(0) {
             refuse(&[site::third_place(&state)], "site-failover")?;
         }
@@ -87,6 +91,8 @@ impl Leader {
             site_failover_ms: wish.site_failover_ms.unwrap_or(before.site_failover_ms),
             retention_ms: wish.retention_ms.unwrap_or(before.retention_ms),
             rehearsal_check_ms: wish.rehearsal_check_ms.or(before.rehearsal_check_ms),
+            expunge_junk_ms: wish.expunge_junk_ms.unwrap_or(before.expunge_junk_ms),
+            expunge_trash_ms: wish.expunge_trash_ms.unwrap_or(before.expunge_trash_ms),
             hooks: hooks(before.hooks, wish),
         };
         let settings = Some(shown(&after));
@@ -172,5 +178,7 @@ fn shown(settings: &Settings) -> api::DagSettings {
         site_failover_ms: settings.site_failover_ms,
         retention_ms: Some(settings.retention_ms),
         rehearsal_check_ms: Some(settings.rehearsal_check()),
+        expunge_junk_ms: Some(settings.expunge_junk_ms),
+        expunge_trash_ms: Some(settings.expunge_trash_ms),
     }
 }

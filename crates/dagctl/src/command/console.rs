@@ -50,7 +50,8 @@ pub async fn run(
         .why(format!("{}: {error}", program.display()));
     Err(match error.kind() {
         ErrorKind::NotFound => {
-            failure.next(format!("install {PROGRAM} in the directory of this program"))
+            let package = "the package holdfast has it, and holdfast-client does not";
+            failure.next(format!("install {PROGRAM} in the directory of this program; {package}"))
         }
         _ => failure,
     })

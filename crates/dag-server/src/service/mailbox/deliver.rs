@@ -6,7 +6,7 @@ use dag_node::request::text::{email_id, folder_id, need_folder_id};
 use dag_node::request::{calls, status};
 use dag_types::{DagVersion, DatabaseId};
 use mailbox::command::{
-    Append, AppendItem, AppendMany, Content, Deliver, NUMBERS_TAKEN_OVER, Recipient,
+    Append, AppendItem, AppendMany, Content, Deliver, NUMBERS_TAKEN_OVER, QUOTA_WARNINGS, Recipient,
 };
 use mailbox::response::{DeliverCode, RecipientResult, StoredAt};
 use mailbox::{Operation, Outcome};
@@ -97,8 +97,13 @@ impl MailboxServer {
             true => delivery(&header, content)?,
             false => delivery(&self.as_stored(header.clone()), content)?,
         };
-        if let (Operation::Deliver(deliver), Some(id)) = (&mut operation, bound_id) {
-            deliver.delivery_id = id;
+        if let Operation::Deliver(deliver) = &mut operation {
+            if let Some(id) = bound_id {
+                deliver.delivery_id = id;
+            }
+            if deliver.ignores_quota && self.node.mailbox_commands() < QUOTA_WARNINGS {
+                deliver.ignores_quota = false;
+            }
         }
         let carried = self.carry_out(database, "", operation, admit, deadline).await?;
         let Outcome::Delivered(delivered) = carried.outcome else {
@@ -272,8 +277,13 @@ fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, 
             );
         }
     };
+    if filing.ignores_quota && content.size > limits::BEYOND_QUOTA_BYTES_MAX as u64 {
+        let wanted = "set only for a message of at most 32 KiB";
+        return Err(BadMessage { field: "filing.ignores_quota", wanted }.into());
+    }
     Ok(Deliver {
         folder,
+        ignores_quota: filing.ignores_quota,
         system_flags: filing.system_flags,
         delivery_id: header.delivery_id.clone(),
         sender: header.envelope_from.clone(),
@@ -310,6 +320,7 @@ fn deliver_result(
         address: recipient.address.clone(),
         code: code.into(),
         failure,
+        quota_used_percent: result.quota_used_percent,
         ..stored_fields(recipient, &stored)
     }
 }

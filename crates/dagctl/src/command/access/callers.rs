@@ -14,10 +14,11 @@ use crate::output::{Form, span, table};
 use crate::time::time;
 
 /// From the role that allows least to the one that allows most.
-const MODEST_FIRST: [Role; 8] = [
+const MODEST_FIRST: [Role; 9] = [
     Role::Viewer,
     Role::Delivery,
     Role::Creator,
+    Role::Login,
     Role::Mail,
     Role::Support,
     Role::Provisioner,
