@@ -57,6 +57,11 @@ pub(super) fn sweep<V: MailboxView>(
             swept.more = true;
             break;
         }
+        // An earlier step can move a row: emptying a deleted folder reschedules its mailbox's items.
+        if transaction.get::<Marker>(&key)?.is_none() {
+            budget -= 1;
+            continue;
+        }
         let Some((due_ms, what)) = keys::parse_due(&key) else {
             let detail = "this version does not know what is due there";
             return Err(fault(Fault::damaged(&key, detail)));

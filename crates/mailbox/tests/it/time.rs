@@ -1,7 +1,7 @@
 //! A database whose time is in the future is corrected.
 
 use dag_types::Millis;
-use mailbox::command::{CorrectTime, DeleteMailbox, SettingsChange};
+use mailbox::command::{CorrectTime, DeleteFolder, DeleteMailbox, SettingsChange};
 use mailbox::keys::{self, Due, table};
 use mailbox::response::Outcome;
 use mailbox::{Command, query};
@@ -37,6 +37,24 @@ fn correct(world: &mut World) {
 fn sweep_at(world: &mut World, now_ms: u64) {
     world.now_ms = now_ms;
     while matches!(world.run(sweep(now_ms, 1_000)), Outcome::Swept(swept) if swept.more) {}
+}
+
+/// The folder's message exceeds the quota of the items, which moves their row of the due table during the sweep.
+#[test]
+fn a_sweep_skips_a_due_row_that_it_has_moved_itself() {
+    let mut world = with_retention();
+    world.set(SettingsChange { quota_items_bytes: Some(20), ..SettingsChange::default() });
+    world.fill_inbox(1);
+    world.run(expunge(ANNA, &[(1, 1)]));
+    world.run(create_folder(ANNA, 0, "Work"));
+    world.append(append(ANNA, 2, "a message of more than twenty bytes"));
+    let mailbox_id = id(ANNA).0.to_vec().into();
+    world.run(DeleteFolder { mailbox_id, folder: 2, ..DeleteFolder::default() });
+    for _ in 0..2 {
+        sweep_at(&mut world, TODAY + 15 * DAY);
+    }
+    assert_eq!(world.rows(table::ITEM), 0);
+    invariant_digest_equals_recomputation(&world);
 }
 
 #[test]
