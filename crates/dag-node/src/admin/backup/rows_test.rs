@@ -123,16 +123,17 @@ fn a_digest_does_not_depend_on_where_the_pages_end() {
 }
 
 #[test]
-fn the_directory_gives_its_mailboxes_and_moves_only() {
+fn the_directory_gives_only_the_tables_that_a_backup_saves() {
     let key = |table, id: u8| Bytes::from(first_key(table, MailboxId([id; 16])));
-    let keys = (0x10..=0x14).flat_map(|table| [key(table, 1), key(table, 2)]);
+    let keys = (0x10..=0x17).flat_map(|table| [key(table, 1), key(table, 2)]);
     let state = Rows(keys.map(|key| (key, Bytes::new())).collect());
     for size in [1, 2, 3, 100] {
         let found = all_pages(|start| {
             let page = directory(&state, &start, limits(size)).unwrap();
             (page.rows.into_iter().map(|row| row.key).collect(), page.next_page_token)
         });
-        assert_eq!(found, [key(0x11, 1), key(0x11, 2), key(0x13, 1), key(0x13, 2)]);
+        let saved = [0x11, 0x13, 0x14, 0x15, 0x16].map(|table| [key(table, 1), key(table, 2)]);
+        assert_eq!(found, saved.concat());
     }
 }
 
