@@ -184,7 +184,8 @@ async fn under_load_a_lost_site_is_replaced_and_its_mail_is_found() -> anyhow::R
 
     sign_in(&mut browser, &console, json!({"keyboard": true}))?;
     be_refused(&mut browser, &cluster, other_in_alpha(&cluster)?)?;
-    let path = "/plan/reseed?database=DB1&node=b2&limit=400KB/s";
+    // A reseed of only the differences can end before its progress is shown.
+    let path = "/plan/reseed?database=DB1&node=b2&limit=400KB/s&whole=yes";
     browser.step("reseed", json!({"path": path, "reason": "a test"}))?;
     ask::wait_healthy(&cluster, CALM)?;
 
