@@ -3,13 +3,15 @@
 pub mod members;
 mod reconnect;
 
+use std::time::{Duration, Instant};
+
 use dag_admin::change::Approval;
 use dag_admin::change::drain::{Drain, maintenance};
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::admin::v1::proposed_change::Request;
 use dag_api::admin::v1::{
-    ChangeActivationRequest, ChangeActivationResponse, CopyActivation, GetStatusResponse,
-    NodeActivation, NodeLimits,
+    ChangeActivationRequest, ChangeActivationResponse, CopyActivation, CopyStatus, DatabaseCopy,
+    GetStatusResponse, NodeActivation, NodeLimits,
 };
 use serde::Serialize;
 
@@ -18,7 +20,8 @@ use crate::change::{ChangeArgs, Plan, show_plan, show_plan_for, typed_command_fo
 use crate::command::db::moves;
 use crate::command::ops::show_all;
 use crate::command::{seed, status};
-use crate::failure::Result;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::operation::{ATTEMPT, OperationLine, follow};
 use crate::output::Form;
@@ -282,8 +285,36 @@ pub async fn run_copy(command: Copy, admin: &Admin, form: Form) -> Result {
         return show_plan(&plan.ask_leader(proposed(Change::Copy(copied)), admin).await?, form);
     }
     let was_so = change_activation(Change::Copy(copied), how.reason, admin).await?.was_so;
+    if suspended && !activation_only {
+        wait_until_stopped(&copy, node_id, admin).await?;
+    }
     let shown = Changed { object: copy.to_string(), was_so, operations: Vec::new() };
     form.print(&shown, words)
+}
+
+/// A copy receives the log until its node has applied the suspension. An unreachable node applies it when it returns.
+async fn wait_until_stopped(copy: &seed::CopyName, node_id: u64, admin: &Admin) -> Result {
+    const PAUSE: Duration = Duration::from_millis(100);
+    let deadline = Instant::now() + admin.patience();
+    loop {
+        let status = admin.get_status().await?;
+        let is_running = |found: &DatabaseCopy| {
+            use CopyStatus::{FailedAndSuspended, ServiceDown, Suspended};
+            found.node_id == node_id
+                && found.database_name.eq_ignore_ascii_case(&copy.database)
+                && !matches!(found.status(), Suspended | FailedAndSuspended | ServiceDown)
+        };
+        if !status.copies.iter().any(is_running) {
+            return Ok(());
+        }
+        if Instant::now() + PAUSE >= deadline {
+            let failure = Failure::new(Exit::Failed, format!("Copy {copy} has not stopped yet."))
+                .why("the suspension is recorded, but the copy's node has not reported it")
+                .next(format!("dagctl copies {}", copy.database));
+            return Err(Failure { gave_up: true, ..failure });
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 async fn change_activation(
