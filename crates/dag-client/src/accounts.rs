@@ -50,7 +50,7 @@ calls! {
     /// Lists one page of accounts without their hashes.
     list_accounts(ListAccountsRequest) -> ListAccountsResponse, |_, question| question.extra = BULK;
     /// Lists one page of accounts with their hashes.
-    export_accounts(ListAccountsRequest) -> ListAccountsResponse, |_, question| question.extra = BULK;
+    export_accounts(ExportAccountsRequest) -> ExportAccountsResponse, |_, question| question.extra = BULK;
     /// Adds or removes hosted domains.
     set_domains(SetDomainsRequest) -> SetDomainsResponse,
         |request, question| batch(question, request.dry_run);

@@ -5,10 +5,10 @@ use std::collections::HashSet;
 use dag_admin::plan::Plan;
 use dag_api::Problem;
 use dag_client::v1::{
-    Account, AccountChange, DomainChange, Effect, Forward, ForwardChange, ItemResult,
-    ListAccountsRequest, ListForwardsRequest, ListHostedDomainsRequest, ResolveAddressRequest,
-    ResolveAddressResponse, SetAccountsRequest, SetAccountsResponse, SetDomainsRequest,
-    SetForwardsRequest,
+    Account, AccountChange, DomainChange, Effect, ExportAccountsRequest, Forward, ForwardChange,
+    ItemResult, ListAccountsRequest, ListForwardsRequest, ListHostedDomainsRequest,
+    ResolveAddressRequest, ResolveAddressResponse, SetAccountsRequest, SetAccountsResponse,
+    SetDomainsRequest, SetForwardsRequest,
 };
 use dag_client::{Client, Error};
 use serde::Serialize;
@@ -45,34 +45,20 @@ impl Accounts {
 
     /// The accounts that the request selects, by address, without their hashes.
     pub async fn list(&self, request: ListAccountsRequest) -> Result<Vec<Account>> {
-        self.pages(request, false).await
+        account_pages(async |page_token| {
+            let request = ListAccountsRequest { page_token, ..request.clone() };
+            self.client.list_accounts(request).await.map(|it| (it.accounts, it.next_page_token))
+        })
+        .await
     }
 
     /// The same with their hashes.
-    pub async fn export(&self, request: ListAccountsRequest) -> Result<Vec<Account>> {
-        self.pages(request, true).await
-    }
-
-    async fn pages(
-        &self,
-        mut request: ListAccountsRequest,
-        with_hashes: bool,
-    ) -> Result<Vec<Account>> {
-        let mut accounts = Vec::new();
-        loop {
-            let page = if with_hashes {
-                self.client.export_accounts(request.clone()).await
-            } else {
-                self.client.list_accounts(request.clone()).await
-            };
-            let page = page.map_err(cannot("read the accounts"))?;
-            accounts.extend(page.accounts);
-            if page.next_page_token.is_empty() {
-                accounts.sort_by(|one, other| one.address.cmp(&other.address));
-                return Ok(accounts);
-            }
-            request.page_token = page.next_page_token;
-        }
+    pub async fn export(&self, request: ExportAccountsRequest) -> Result<Vec<Account>> {
+        account_pages(async |page_token| {
+            let request = ExportAccountsRequest { page_token, ..request.clone() };
+            self.client.export_accounts(request).await.map(|it| (it.accounts, it.next_page_token))
+        })
+        .await
     }
 
     /// The account with this address or mailbox id.
@@ -178,6 +164,23 @@ impl Accounts {
     pub async fn resolve(&self, address: &str) -> Result<ResolveAddressResponse> {
         let request = ResolveAddressRequest { address: address.to_owned(), delimiters: "+".into() };
         self.client.resolve_address(request).await.map_err(cannot("resolve the address"))
+    }
+}
+
+/// Collects all pages, by address. `page` takes a page's token, and returns its accounts and the next token.
+async fn account_pages(
+    page: impl AsyncFn(String) -> Result<(Vec<Account>, String), Error>,
+) -> Result<Vec<Account>> {
+    let mut accounts = Vec::new();
+    let mut token = String::new();
+    loop {
+        let (found, next) = page(token).await.map_err(cannot("read the accounts"))?;
+        accounts.extend(found);
+        if next.is_empty() {
+            accounts.sort_by(|one, other| one.address.cmp(&other.address));
+            return Ok(accounts);
+        }
+        token = next;
     }
 }
 

@@ -14,7 +14,7 @@ use dag_client::v1::{
     WatchLoginsRequest,
 };
 use dag_client::{Client, Delivery, ITEMS_MAX, Problem};
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const CALM: Duration = Duration::from_secs(90);
@@ -70,7 +70,7 @@ async fn resolve(client: &Client, address: &str) -> anyhow::Result<ResolveAddres
 async fn login(client: &Client, user: &str) -> anyhow::Result<Option<Account>> {
     let request = GetLoginsRequest { users: vec![user.into()], stale: false };
     let login = client.get_logins(request).await?.logins.remove(0);
-    ensure!(login.state() != LoginState::Unknown);
+    ensure!(matches!(login.state(), LoginState::Found | LoginState::NotFound));
     Ok(login.account)
 }
 
@@ -287,7 +287,8 @@ async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     ensure!(resolve(&beta, NEW).await?.domain_hosted);
     ensure!(resolve(&beta, "gone@example.org").await?.targets.is_empty());
     ensure!(resolve(&beta, "both@example.org").await?.targets == ["far@example.net"]);
-    let conflicts = merged["conflicts"].as_object().context("conflicts")?;
-    ensure!(conflicts.contains_key(BOB) && !conflicts.contains_key(NEW), "{merged:#} {plan:#}");
+    eprintln!("{} {}", plan["databases"], merged["conflicts"]);
+    let expected = json!({ ANNA: 1, BOB: 1, DAN: 1 });
+    ensure!(merged["conflicts"] == expected, "{merged:#} {plan:#}");
     ask::expect_equal(&cluster, "directory", 4)
 }

@@ -129,7 +129,7 @@ impl Activated {
         self.databases.iter().any(|line| line.missing != "NOTHING")
     }
 
-    /// What has to be known about the missing mail, one paragraph each.
+    /// What has to be known about the missing mail and accounts, one paragraph each.
     pub fn caveats(&self) -> Vec<String> {
         let named = |wanted: fn(&DatabaseLine) -> bool| {
             let names = self.databases.iter().filter(|it| wanted(it)).map(|it| &*it.database);
@@ -143,10 +143,19 @@ impl Activated {
         });
         let waiting = named(|line| line.fate == "waits")
             .map(|names| format!("{} has no copy of {names}, and cannot serve them.", self.site));
+        let lacks_accounts = |line: &DatabaseLine| {
+            line.database == "directory" && matches!(line.missing, "AFTER" | "UNKNOWN")
+        };
+        let accounts = self.databases.iter().any(lacks_accounts).then(|| {
+            "Recent changes of accounts may be undone until they are recovered: an old password or \
+             a disabled account can then log in again."
+                .into()
+        });
         let recovery = "Missing mail is recovered automatically when a node that has it returns.";
         old.into_iter()
             .chain(waiting)
             .chain(self.may_lack_mail().then(|| recovery.into()))
+            .chain(accounts)
             .collect()
     }
 

@@ -286,6 +286,12 @@ pub async fn run(
     if args.server {
         form.say(format!("Next: dagctl copy add {}@{}", cluster::DATABASE, machine.name));
     }
+    if args.replace {
+        form.say(
+            "The old machine's certificates remain valid until they expire, so erase its disk. If \
+             someone else may have it, see \"A machine was stolen\" in docs/enrolment.md.",
+        );
+    }
     postfix
 }
 

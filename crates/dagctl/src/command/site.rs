@@ -205,7 +205,11 @@ mod tests {
         ] {
             assert!(page.contains(words), "{words}: {page}");
         }
-        assert!(!page.contains("DB4"), "{page}");
+        assert!(!page.contains("DB4") && !page.contains("old password"), "{page}");
+        for (missing, is_warned) in [(LossVerdict::Unknown, true), (LossVerdict::Zero, false)] {
+            let page = planned(&[database("directory", SiteFate::GoesOn, missing)]).headline();
+            assert_eq!(page.contains("old password"), is_warned, "{page}");
+        }
         assert_eq!(activated.shortfall(), ", but DB3 would not serve");
         assert_eq!(planned(&databases[2..3]).shortfall(), ", but no database would serve");
     }

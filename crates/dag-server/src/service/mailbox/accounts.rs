@@ -98,12 +98,15 @@ impl AccountService for MailboxServer {
 
     async fn export_accounts(
         &self,
-        request: Request<api::ListAccountsRequest>,
-    ) -> Result<Response<api::ListAccountsResponse>, Status> {
+        request: Request<api::ExportAccountsRequest>,
+    ) -> Result<Response<api::ExportAccountsResponse>, Status> {
         let (request, caller, end) = parts(request);
+        let api::ExportAccountsRequest { user, domain, page_size, page_token } = request;
+        let request = api::ListAccountsRequest { user, domain, page_size, page_token };
         let page = self.account_page(request, read::Hashes::All, end).await?;
-        self.node.audit_look(&caller, "export accounts", &[looked_at(&page)]).await?;
-        Ok(Response::new(page))
+        self.node.audit_look(&caller, "read password hashes", &[looked_at(&page)]).await?;
+        let api::ListAccountsResponse { accounts, next_page_token, token } = page;
+        Ok(Response::new(api::ExportAccountsResponse { accounts, next_page_token, token }))
     }
 
     async fn set_domains(

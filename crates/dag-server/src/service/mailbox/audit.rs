@@ -160,7 +160,8 @@ about_one_mailbox! {
     GetFolderRightsRequest ListFoldersRequest ListMessagesRequest ListRecoverableItemsRequest
     ListSubscriptionsRequest LocateFolderRequest MoveMessagesRequest QueryMessagesRequest RenameInboxRequest
     RestoreRecoverableItemsRequest SearchMessagesRequest SetFolderRightsRequest SetSubscriptionRequest
-    StoreFlagsRequest SyncFolderRequest UpdateFolderRequest
+    ScanMessagesRequest SortMessagesRequest StoreFlagsRequest SyncFolderRequest ThreadMessagesRequest
+    UpdateFolderRequest
 }
 
 impl AboutMail for api::DeliverHeader {

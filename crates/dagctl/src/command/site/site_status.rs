@@ -63,7 +63,7 @@ fn show(sites: &[SiteLine]) -> String {
             ));
         }
         let head = format!("Changes in {site} that were not merged:");
-        lines.extend(list(head, conflicts.iter().map(|(name, count)| format!("{name}  {count}"))));
+        lines.extend(list(head, conflicts.iter().map(|(name, count)| conflict(name, *count))));
         lines.extend(list("Old copies that could not be read:".into(), unreadable.iter().cloned()));
         lines.extend(if_lost.as_ref().map(|loss| loss.words(site)));
         if *state == "FORKED" {
@@ -74,6 +74,14 @@ fn show(sites: &[SiteLine]) -> String {
         }
     }
     lines.join("\n")
+}
+
+/// `name` is an address, or the ID of a mailbox that the responding node's directory does not list.
+fn conflict(name: &str, count: u64) -> String {
+    if name.contains('@') {
+        return format!("{name}  {count}");
+    }
+    format!("mailbox {name} (no address is known; it may have been purged)  {count}")
 }
 
 /// The first items under a heading; none where there are no items.

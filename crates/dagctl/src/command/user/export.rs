@@ -1,6 +1,6 @@
 //! `dagctl user export`: the accounts with their hashes, in a form that Dovecot, the gateway and `user sync` read.
 
-use dag_client::v1::{Account, ListAccountsRequest};
+use dag_client::v1::{Account, ExportAccountsRequest};
 use serde::Serialize;
 
 use crate::accounts::{Accounts, first_few};
@@ -46,7 +46,8 @@ impl<'a> Exported<'a> {
 }
 
 pub async fn run(domain: Option<String>, admin: &Admin, form: Form) -> Result {
-    let request = ListAccountsRequest { domain: domain.unwrap_or_default(), ..Default::default() };
+    let request =
+        ExportAccountsRequest { domain: domain.unwrap_or_default(), ..Default::default() };
     let mut accounts = Accounts::connect(admin).await?.export(request).await?;
     accounts.retain(|account| !account.mailbox_deleted);
     if form == Form::Json {

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use dag_admin::check::refused;
-use dag_client::v1::{ItemResult, ListAccountsRequest};
+use dag_client::v1::{ExportAccountsRequest, ItemResult};
 use futures::stream::{self, StreamExt as _};
 
 use self::difference::{Action, Difference, Policy, Step};
@@ -251,7 +251,7 @@ struct Transfer<'a> {
 
 impl Transfer<'_> {
     async fn compare(&self) -> Result<Difference> {
-        let accounts = self.accounts.export(ListAccountsRequest::default()).await?;
+        let accounts = self.accounts.export(ExportAccountsRequest::default()).await?;
         Ok(Difference::between(self.source, &accounts, &self.args.policy))
     }
 

@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_response_that_is_not_understood_is_never_an_absent_user() {
-        for state in [0, 1, 99] {
+        for state in [0, 1, 3, 99] {
             assert!(matches!(Lookup::from(api::Login { state, account: None }), Lookup::Unknown));
         }
     }
