@@ -1,26 +1,37 @@
-//! Linearizable reads: one round of heartbeats for all that wait.
+//! Linearizable reads: one round of heartbeats for all that arrive together.
 //!
 //! A leader may have been replaced without knowing it, and no clock proves otherwise: openraft
 //! forgets a follower's promise when that follower restarts. So a read waits until a majority has
 //! answered a heartbeat that was sent **after** the read arrived, and until everything committed
-//! before is applied. Reads that arrive while a round is under way share the next one.
+//! before is applied. A read never joins a round that has started. Rounds overlap, so that it waits
+//! for about one round trip, however many others there are.
+
+mod quorum;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use dac::Closed;
 use dag_types::{LogId, Mutant};
+use futures::StreamExt;
+use futures::future::OptionFuture;
+use futures::stream::FuturesUnordered;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::{AsyncRuntime, ReadPolicy};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::{NotActive, RaftGroup, Serving};
+use super::{Instance, NotActive, RaftGroup, Serving};
 use crate::gate::Under;
 use crate::types::log_id;
+use quorum::QuorumCheck;
 
 /// Reads of one round.
 const ROUND: usize = 4096;
+/// With so many rounds in progress, further ones start [`SPACING`] apart, and the reads in between share one.
+const UNSPACED_ROUNDS: usize = 2;
+const SPACING: Duration = Duration::from_millis(2);
 
 /// Why a read may not be answered from this copy now.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -115,10 +126,32 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
     }
 
-    async fn round(&self) -> Result<LogId, ReadError> {
+    /// Responds to reads that all arrived before this call.
+    async fn serve_round(&self, quorum: &QuorumCheck, reads: Vec<Waiting>) {
+        let result = self.round(quorum).await;
+        for read in reads {
+            let _ = read.send(result.clone());
+        }
+    }
+
+    async fn round(&self, quorum: &QuorumCheck) -> Result<LogId, ReadError> {
         let instance = self.instance().ok_or(ReadError::NotRunning)?;
-        let policy =
-            if Mutant::LeaseRead.planted() { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
+        // This gives the position to read at, and proves nothing: the majority is asked afterwards. It fails for a
+        // leader that is handing over or has lost its quorum, which must send only the heartbeats that openraft allows.
+        if let Ok(at) = self.read_position(&instance, ReadPolicy::LeaseRead).await
+            && (Mutant::LeaseRead.planted() || quorum.confirms(&instance, at.term).await)
+        {
+            return Ok(at);
+        }
+        self.read_position(&instance, ReadPolicy::ReadIndex).await
+    }
+
+    /// What is committed, and at least the first entry of this leader's term.
+    async fn read_position(
+        &self,
+        instance: &Instance<R>,
+        policy: ReadPolicy,
+    ) -> Result<LogId, ReadError> {
         match instance.raft.get_read_linearizer(policy).await {
             Ok(linearizer) => Ok(log_id(linearizer.read_log_id().log_id())),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
@@ -132,17 +165,27 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 }
 
-/// One round after the other, each for everyone who waited when it began.
+/// Starts rounds, each for everyone who waited when it began.
 pub(super) async fn run<R: AsyncRuntime>(
     group: RaftGroup<R>,
     mut arriving: mpsc::UnboundedReceiver<Waiting>,
 ) {
-    let stop = group.inner.stop.clone();
-    let mut waiting = Vec::new();
-    while stop.run_until_cancelled(arriving.recv_many(&mut waiting, ROUND)).await.unwrap_or(0) > 0 {
-        let result = group.round().await;
-        for read in waiting.drain(..) {
-            let _ = read.send(result.clone());
+    let quorum = QuorumCheck::new(group.inner.link.clone());
+    let (mut waiting, mut rounds) = (Vec::new(), FuturesUnordered::new());
+    let mut last_start = Instant::now();
+    loop {
+        let due = (!waiting.is_empty()).then(|| tokio::time::sleep_until(last_start + SPACING));
+        tokio::select! {
+            biased;
+            () = group.inner.stop.cancelled() => return,
+            Some(()) = rounds.next() => {}
+            1.. = arriving.recv_many(&mut waiting, ROUND) => {}
+            Some(()) = OptionFuture::from(due) => {}
+        }
+        let may_start = rounds.len() < UNSPACED_ROUNDS || last_start.elapsed() >= SPACING;
+        if may_start && !waiting.is_empty() {
+            last_start = Instant::now();
+            rounds.push(group.serve_round(&quorum, std::mem::take(&mut waiting)));
         }
     }
 }

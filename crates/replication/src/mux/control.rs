@@ -186,7 +186,8 @@ impl UnderWay {
         &self,
         sender: &'a mpsc::Sender<pb::Frame>,
     ) -> Result<mpsc::Permit<'a, pb::Frame>, mpsc::error::SendError<()>> {
-        if let Some(leaves) = self.leaves {
+        // A timer fires at the next full millisecond, even if its time has already come.
+        if let Some(leaves) = self.leaves.filter(|leaves| *leaves > Instant::now()) {
             tokio::time::sleep_until(leaves).await;
         }
         sender.reserve().await

@@ -85,6 +85,28 @@ async fn a_cut_leader_answers_no_read_and_takes_no_write_after_another_was_elect
     cluster.stop().await;
 }
 
+/// Answers to earlier rounds are still on their way, and the leader's lease still holds.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_is_not_confirmed_by_the_rounds_that_it_overlaps() {
+    let cluster = Cluster::with_database(3, 3, Ground::Simulated).await;
+    cluster.put("key", b"1").await;
+    let active = cluster.active(DB).await;
+    cluster.network.delay(Duration::from_millis(4));
+    let group = cluster.group(active, DB);
+    let mut earlier = Vec::new();
+    for _ in 0..20 {
+        let group = group.clone();
+        earlier.push(tokio::spawn(async move { group.read_barrier(patience()).await }));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    others(active).iter().for_each(|other| cluster.network.stall(NodeId(active), NodeId(*other)));
+    let read = group.read_barrier(Instant::now() + Duration::from_secs(2)).await;
+    assert!(read.is_err(), "no voter has heard from the leader since the read arrived");
+    earlier.iter().for_each(|read| read.abort());
+    cluster.network.heal();
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_copy_does_not_raise_the_term() {
     let cluster = Cluster::with_database(3, 3, Ground::Simulated).await;
