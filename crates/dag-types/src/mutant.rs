@@ -104,6 +104,8 @@ pub enum Mutant {
     ChosenBranchStaysBelow,
     /// A delegate's own roles admit a call, whichever person it names.
     PersonNotChecked,
+    /// A search skips the messages that no word segment covers yet.
+    TailNotScanned,
 }
 
 impl Mutant {

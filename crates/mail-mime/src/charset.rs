@@ -45,15 +45,24 @@ pub fn header_in_utf8(entity: &[u8], length: usize) -> Cow<'_, [u8]> {
     if str::from_utf8(header).err().is_none_or(|error| error.error_len().is_none()) {
         return header.into();
     }
-    let name = first_named(&entity[..entity.len().min(length + LOOK_AHEAD_BYTES)]);
-    let mut text = String::with_capacity(header.len() * 2);
-    for line in header.split_inclusive(|byte| *byte == b'\n') {
+    lines_in_utf8(of_header(entity, length), header).into_bytes().into()
+}
+
+/// The charset of the header lines that are not UTF-8. The header is the first `length` bytes of the entity.
+pub(crate) fn of_header(entity: &[u8], length: usize) -> &[u8] {
+    first_named(&entity[..entity.len().min(length + LOOK_AHEAD_BYTES)])
+}
+
+/// Converts those lines from the named charset that are not UTF-8.
+pub(crate) fn lines_in_utf8(name: &[u8], lines: &[u8]) -> String {
+    let mut text = String::with_capacity(lines.len() * 2);
+    for line in lines.split_inclusive(|byte| *byte == b'\n') {
         match str::from_utf8(line) {
             Ok(line) => text.push_str(line),
             Err(_) => text.push_str(&decode(name, line).map_or_else(|| guess(line), Cow::from)),
         }
     }
-    text.into_bytes().into()
+    text
 }
 
 /// The first charset that is named.

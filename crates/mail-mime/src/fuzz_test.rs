@@ -47,6 +47,7 @@ fn whatever_a_message_is_it_is_read_within_bounds() {
         };
         let sent = conversion.read(0..conversion.size(), source).expect("within the message");
         assert!(may_have_binary(&parsed.body) || sent == to_crlf(message));
+        search::tests::assert_sections_cover_fields(message);
         let mut parts = Vec::new();
         all_parts(&parsed.body, &mut parts);
         for part in parts.iter().take(8) {
@@ -76,7 +77,9 @@ fn whatever_a_sections_name_is_it_is_found_or_not() {
     });
 }
 
-const WORDS: [&[u8]; 16] = [
+const WORDS: [&[u8]; 18] = [
+    b"Content-Type: text/html\r\n\r\n<a b='c'>&#x110000;<!--",
+    b"; charset=utf-16",
     b"Content-Transfer-Encoding: binary (a)\r\n",
     b"; boundary=\"out.ALT\"",
     b"\r\n\r\n",

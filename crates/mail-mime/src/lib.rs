@@ -13,7 +13,8 @@
 //! | --- | --- |
 //! | `lines.rs` | from line to line |
 //! | `header.rs` | the fields of a header that matter |
-//! | `fields.rs`, `text.rs` | any field as it stands; the text that a search reads |
+//! | `fields.rs` | any field as it stands |
+//! | `search.rs` | what a search matches, with `text.rs`, `html.rs` and `fold.rs` as its steps |
 //! | `address.rs`, `date.rs` | address lists and dates, for envelopes, searches and sorting alike |
 //! | `charset.rs`, `encoded_words.rs` | from the bytes of a header to its text |
 //! | `structure.rs`, `boundary.rs` | the tree of parts with the place of each one's bytes |
@@ -23,6 +24,7 @@
 //! | `seek.rs` | a stretch of a decoded part, or of a message with CRLF |
 //! | `preview.rs` | the first words of the text |
 //! | `thread.rs` | what makes two messages one conversation |
+//! | `order.rs` | the order of SORT and the trees of THREAD |
 //! | `words.rs` | words of the header, as hashes that can be searched for |
 #![forbid(unsafe_code)]
 
@@ -33,9 +35,13 @@ mod date;
 mod encoded_words;
 mod envelope;
 pub mod fields;
+mod fold;
 mod header;
+mod html;
 mod lines;
+pub mod order;
 mod preview;
+pub mod search;
 mod section;
 mod seek;
 mod structure;
@@ -53,7 +59,6 @@ pub use lines::{bare_line_feeds, to_crlf};
 pub use section::{Section, find};
 pub use seek::{Conversion, may_have_binary};
 pub use structure::structure;
-pub use text::{body_text, header_text, visit_body_text};
 pub use transfer::{UnknownEncoding, decode, is_identity};
 pub use words::{FIELDS, tokens_of};
 
@@ -63,6 +68,8 @@ pub mod limits {
     pub const HEADER_BYTES: usize = 256 << 10;
     /// Bytes behind a header in which its charset is looked for.
     pub const LOOK_AHEAD_BYTES: usize = 16 << 10;
+    /// Bytes of one header field that a search reads.
+    pub const SEARCHED_FIELD_BYTES: usize = 256 << 10;
     /// Levels of parts, one inside the other.
     pub const DEPTH: usize = 32;
     /// Parts in all.

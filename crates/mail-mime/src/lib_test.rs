@@ -282,7 +282,7 @@ fn comments_are_no_part_of_an_encoding() {
         let message = format!("Content-Transfer-Encoding: {value}\n\naGk=");
         let tree = structure(message.as_bytes());
         assert_eq!(tree.encoding, "base64", "{value}");
-        assert_eq!(body_text(message.as_bytes(), &tree), "hi\n");
+        assert_eq!(parse(message.as_bytes()).preview, "hi");
     }
 }
 

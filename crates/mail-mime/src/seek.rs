@@ -48,24 +48,10 @@ impl Conversion {
     }
 
     /// Undoes a Content-Transfer-Encoding, given by its name in lower case.
-    pub fn decoding(encoding: &str, mut bytes: &[u8]) -> Result<Self, UnknownEncoding> {
-        let (convert, piece_length): (Converter, fn(&[u8], usize) -> usize) = match encoding {
-            "base64" => {
-                bytes = &bytes[..memchr::memchr(b'=', bytes).unwrap_or(bytes.len())];
-                (transfer::base64, transfer::base64_piece)
-            }
-            "quoted-printable" => (transfer::quoted_printable, transfer::quoted_printable_piece),
-            _ if transfer::is_identity(encoding) => {
-                (UNCHANGED, |bytes, most| bytes.len().min(most))
-            }
-            _ => return Err(UnknownEncoding),
-        };
+    pub fn decoding(encoding: &str, bytes: &[u8]) -> Result<Self, UnknownEncoding> {
+        let (convert, pieces) = transfer::pieces(encoding, bytes, STEP)?;
         let mut conversion = Self::empty();
-        while !bytes.is_empty() {
-            let (piece, rest) = bytes.split_at(piece_length(bytes, STEP));
-            conversion.add(piece.len(), convert(piece).len(), convert);
-            bytes = rest;
-        }
+        pieces.for_each(|piece| conversion.add(piece.len(), convert(piece).len(), convert));
         Ok(conversion)
     }
 

@@ -27,16 +27,19 @@ const ALLOWANCE: usize = 12;
 
 /// The tree of a message's parts. Offsets count from the message's first byte.
 pub fn structure(message: &[u8]) -> BodyPart {
-    read(message).0
+    tree_of(message, Entity::begin(message, 0..message.len(), limits::HEADER_BYTES))
 }
 
 /// The tree, and the envelope of the message itself.
 pub(crate) fn read(message: &[u8]) -> (BodyPart, Envelope) {
-    let allowance = message.len().saturating_mul(ALLOWANCE);
-    let mut reading = Reading { message, parts: 0, allowance };
     let whole = Entity::begin(message, 0..message.len(), limits::HEADER_BYTES);
     let envelope = whole.envelope();
-    (reading.part(whole, String::new(), 0, PLAIN), envelope)
+    (tree_of(message, whole), envelope)
+}
+
+fn tree_of(message: &[u8], whole: Entity<'_>) -> BodyPart {
+    let allowance = message.len().saturating_mul(ALLOWANCE);
+    Reading { message, parts: 0, allowance }.part(whole, String::new(), 0, PLAIN)
 }
 
 /// The envelope alone.
@@ -166,7 +169,7 @@ fn is_embedded(part: &BodyPart) -> bool {
 
 /// Bytes of the header with the empty line that ends it. Without one, all is header; where the first
 /// line is no field, all is body.
-fn header_length(entity: &[u8]) -> usize {
+pub(crate) fn header_length(entity: &[u8]) -> usize {
     let mut at = 0;
     for line in lines::of(entity) {
         let is_empty = matches!(line, b"\n" | b"\r\n");

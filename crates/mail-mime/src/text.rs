@@ -1,75 +1,76 @@
-//! The text that a search reads: encodings and charsets undone.
+//! The text of one part in pieces of bounded size, without its transfer encoding and charset.
 
 use std::ops::ControlFlow;
 
 use dag_api::mailbox::v1::BodyPart;
 
-use crate::{fields, header_in_utf8, preview, transfer};
+use crate::{preview, transfer};
 
-/// A part is converted in pieces that end at the first line break after this many bytes.
-const PIECE_BYTES: usize = 1 << 20;
+/// Encoded bytes that are decoded at a time.
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
+/// Pieces end with a line, where no charset is within a character. Only a line longer than this is cut.
+const LINE_BYTES: usize = 1 << 20;
+const BIG_ENDIAN_MARK: [u8; 2] = [0xfe, 0xff];
 
-/// The parts of type text, and the headers of embedded messages.
-pub fn body_text(message: &[u8], part: &BodyPart) -> String {
-    let mut text = String::new();
-    let _ = visit_body_text(message, part, &mut |piece| {
-        text.push_str(piece);
-        ControlFlow::Continue(())
-    });
-    text
-}
-
-/// Passes on [`body_text`] in pieces, because the whole can be three times as large as the message.
-pub fn visit_body_text(
+/// Passes on the text of a part that has no parts of its own. A part in an unknown encoding has none.
+pub(crate) fn visit(
     message: &[u8],
     part: &BodyPart,
     visit: &mut dyn FnMut(&str) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
-    if part.parts.is_empty() && matches!(&*part.r#type, "text" | "message" | "multipart") {
-        let encoded = &message[part.body_offset as usize..part.end_offset as usize];
-        let bytes = transfer::decode(&part.encoding, encoded).unwrap_or_default();
-        let mut rest = &bytes[..];
-        while !rest.is_empty() {
-            let piece;
-            (piece, rest) = rest.split_at(piece_length(part, rest));
-            visit(&preview::in_unicode(part, piece.to_vec()))?;
+    let encoded = &message[part.body_offset as usize..part.end_offset as usize];
+    let Ok((decode, pieces)) = transfer::pieces(&part.encoding, encoded, PIECE_BYTES) else {
+        return ControlFlow::Continue(());
+    };
+    let mut waiting = Vec::new();
+    for piece in pieces {
+        if waiting.is_empty() {
+            waiting = decode(piece);
+            continue;
         }
-        return visit("\n");
+        let is_utf16 = is_utf16(part);
+        let length = if is_utf16 { utf16_length(&waiting) } else { lines_length(&waiting) };
+        if length > 0 {
+            let mut rest = waiting.split_off(length);
+            if is_utf16 && waiting.starts_with(&BIG_ENDIAN_MARK) {
+                rest.splice(..0, BIG_ENDIAN_MARK);
+            }
+            visit(&preview::in_unicode(part, std::mem::replace(&mut waiting, rest)))?;
+        }
+        waiting.extend_from_slice(&decode(piece));
     }
-    part.parts.iter().try_for_each(|inner| {
-        if part.r#type == "message" {
-            visit(&own_header(message, inner))?;
+    visit(&preview::in_unicode(part, waiting))
+}
+
+/// The length of the start that can be converted without what follows; 0 to wait for more.
+fn lines_length(bytes: &[u8]) -> usize {
+    match memchr::memrchr(b'\n', bytes) {
+        Some(end) => end + 1,
+        None if bytes.len() < LINE_BYTES => 0,
+        None => {
+            let starts_character = |byte: &u8| byte & 0xc0 != 0x80;
+            let after_space = memchr::memrchr(b' ', bytes).map(|at| at + 1);
+            let end = after_space.or_else(|| bytes.iter().rposition(starts_character));
+            end.filter(|end| *end > 0).unwrap_or(bytes.len())
         }
-        visit_body_text(message, inner, visit)
+    }
+}
+
+/// The same for UTF-16 in either byte order, where no piece may end with a high surrogate.
+fn utf16_length(bytes: &[u8]) -> usize {
+    let (units, _) = bytes.as_chunks::<2>();
+    let can_end = |unit: &[u8; 2]| !unit.iter().any(|byte| (0xd8..=0xdb).contains(byte));
+    // The first unit can be the byte order mark, which alone would be no progress.
+    let last = units.iter().rposition(can_end).filter(|last| *last > 0);
+    2 * last.map_or(units.len(), |last| last + 1)
+}
+
+fn is_utf16(part: &BodyPart) -> bool {
+    part.parameters.iter().find(|parameter| parameter.name == "charset").is_some_and(|charset| {
+        let name = charset.value.to_ascii_lowercase();
+        // The digits exclude ISO-8859-16 and names such as `unicode-1-1-utf-8`.
+        ["16", "ucs", "unicode"].iter().any(|it| name.contains(it)) && !name.contains(['7', '8'])
     })
-}
-
-fn piece_length(part: &BodyPart, bytes: &[u8]) -> usize {
-    // In UTF-16, the byte of a line break also occurs within other characters.
-    let is_wide = |name: &str| ["16", "ucs", "unicode"].iter().any(|it| name.contains(it));
-    let line_break = bytes.get(PIECE_BYTES..).and_then(|rest| memchr::memchr(b'\n', rest));
-    let mut charsets = part.parameters.iter().filter(|parameter| parameter.name == "charset");
-    match line_break {
-        Some(at) if !charsets.any(|it| is_wide(&it.value.to_ascii_lowercase())) => {
-            PIECE_BYTES + at + 1
-        }
-        _ => bytes.len(),
-    }
-}
-
-/// The headers of a message and of all its parts.
-pub fn header_text(message: &[u8], part: &BodyPart) -> String {
-    part.parts
-        .iter()
-        .fold(own_header(message, part), |text, inner| text + &header_text(message, inner))
-}
-
-fn own_header(message: &[u8], part: &BodyPart) -> String {
-    let entity = &message[part.header_offset as usize..part.end_offset as usize];
-    let header = header_in_utf8(entity, (part.body_offset - part.header_offset) as usize);
-    fields::all(&header)
-        .map(|field| format!("{}: {}\n", String::from_utf8_lossy(field.name()), field.text()))
-        .collect()
 }
 
 #[cfg(test)]
@@ -78,14 +79,32 @@ mod tests {
 
     #[test]
     fn a_large_part_is_converted_in_small_pieces_that_add_up_to_its_text() {
-        let header = b"Content-Type: text/plain; charset=iso-8859-1\r\n\r\n".as_slice();
-        let message = [header, &b"Gr\xfc\xdfe\r\n".repeat(PIECE_BYTES / 2)].concat();
-        let (tree, mut longest) = (crate::structure(&message), 0);
-        let _ = visit_body_text(&message, &tree, &mut |piece| {
-            longest = longest.max(piece.len());
-            ControlFlow::Continue(())
-        });
-        assert!(longest < 2 * PIECE_BYTES, "{longest}");
-        assert!(body_text(&message, &tree) == "Grüße\r\n".repeat(PIECE_BYTES / 2) + "\n");
+        let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            text.encode_utf16().flat_map(bytes).collect()
+        };
+        let (big, little) = (u16::to_be_bytes, u16::to_le_bytes);
+        for (charset, encoding, start, unit, text) in [
+            ("iso-8859-1", "8bit", vec![], b"Gr\xfc\xdfe\r\n".to_vec(), "Grüße\r\n"),
+            ("shift_jis", "8bit", vec![], b"\x93\xfa\x96\x7b\n".to_vec(), "日本\n"),
+            ("utf-8", "8bit", vec![], "日本ü𝄞x".into(), "日本ü𝄞x"),
+            ("utf-8", "quoted-printable", vec![], b"=C3=\r\n=BCber".to_vec(), "über"),
+            ("utf-8", "base64", vec![], b"5pel\r\n5pysw7x4".to_vec(), "日本üx"),
+            ("utf-16", "binary", utf16("\u{feff}", big), utf16("𝄞\n", big), "𝄞\n"),
+            ("utf-16", "binary", utf16("\u{feff}", little), utf16("𝄞Ċ", little), "𝄞Ċ"),
+        ] {
+            let header = format!(
+                "Content-Type: text/plain; charset={charset}\r\nContent-Transfer-Encoding: {encoding}\r\n\r\n"
+            );
+            let times = 3 * LINE_BYTES / unit.len();
+            let message = [header.into_bytes(), start, unit.repeat(times)].concat();
+            let (mut all, mut longest) = (String::new(), 0);
+            let _ = visit(&message, &crate::structure(&message), &mut |piece| {
+                longest = longest.max(piece.len());
+                all.push_str(piece);
+                ControlFlow::Continue(())
+            });
+            assert!(longest <= LINE_BYTES + 2 * PIECE_BYTES, "{charset} {encoding}: {longest}");
+            assert!(all == text.repeat(times), "{charset} {encoding}");
+        }
     }
 }

@@ -19,8 +19,31 @@ pub fn is_identity(encoding: &str) -> bool {
     matches!(encoding, "" | "7bit" | "8bit" | "binary")
 }
 
+/// Cuts encoded bytes into pieces of about `step` bytes, each of which the returned function decodes on its own.
+pub(crate) fn pieces<'b>(
+    encoding: &str,
+    mut bytes: &'b [u8],
+    step: usize,
+) -> Result<(fn(&[u8]) -> Vec<u8>, impl Iterator<Item = &'b [u8]> + use<'b>), UnknownEncoding> {
+    let (convert, piece_length): (fn(&[u8]) -> Vec<u8>, fn(&[u8], usize) -> usize) = match encoding
+    {
+        "base64" => {
+            bytes = &bytes[..memchr::memchr(b'=', bytes).unwrap_or(bytes.len())];
+            (base64, base64_piece)
+        }
+        "quoted-printable" => (quoted_printable, quoted_printable_piece),
+        _ if is_identity(encoding) => (<[u8]>::to_vec, |bytes, most| bytes.len().min(most)),
+        _ => return Err(UnknownEncoding),
+    };
+    let next = move || {
+        let length = piece_length(bytes, step);
+        bytes.split_off(..length).filter(|piece| !piece.is_empty())
+    };
+    Ok((convert, std::iter::from_fn(next)))
+}
+
 /// The length of the first piece that decodes on its own: at least `least` bytes, or all of them.
-pub(crate) fn base64_piece(bytes: &[u8], least: usize) -> usize {
+fn base64_piece(bytes: &[u8], least: usize) -> usize {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
     let mut length = least.min(bytes.len());
     let mut letters = bytes[..length].iter().filter(|byte| is_letter(byte)).count();
@@ -32,7 +55,7 @@ pub(crate) fn base64_piece(bytes: &[u8], least: usize) -> usize {
 }
 
 /// The same for quoted-printable: it ends with a line, or else outside of an escape and of white space.
-pub(crate) fn quoted_printable_piece(bytes: &[u8], least: usize) -> usize {
+fn quoted_printable_piece(bytes: &[u8], least: usize) -> usize {
     let can_end = |end: &usize| match bytes[..*end] {
         [.., b'\n'] => true,
         [.., before, last] => before != b'=' && last != b'=' && !last.is_ascii_whitespace(),

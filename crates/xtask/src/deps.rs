@@ -13,7 +13,8 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use crate::layers;
 
 /// Crates whose decisions must be the same on every copy, for ever.
-const PURE: [&str; 8] = [
+const PURE: [&str; 9] = [
+    "mail-index",
     "enrolment",
     "dag-types",
     "mailbox",
@@ -25,7 +26,8 @@ const PURE: [&str; 8] = [
 ];
 
 /// All that a pure crate may use from outside.
-const PURE_MAY_USE: [&str; 5] = ["blake3", "bytes", "prost", "thiserror", "xxhash-rust"];
+const PURE_MAY_USE: [&str; 8] =
+    ["blake3", "bytes", "fixedbitset", "hashbrown", "memchr", "prost", "thiserror", "xxhash-rust"];
 
 /// Outside crates that only some of ours may name, so that they can be exchanged there alone.
 const OWNERS: [(&str, &[&str]); 8] = [
@@ -69,6 +71,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("dag-api", &["dag-types"]),
     ("machine-inventory", &["dag-api", "server-tls"]),
     ("mail-files", &[]),
+    ("mail-index", &["dag-types"]),
     ("mail-imap", &["mail-files"]),
     ("mail-mime", &["dag-api"]),
     ("enrolment", &[]),
@@ -144,6 +147,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-api",
             "dag-format",
             "dag-types",
+            "mail-index",
+            "mail-mime",
             "mailbox",
             "replication",
             "seeding",
@@ -158,7 +163,9 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-api",
             "dag-node",
             "dag-types",
+            "imap-state",
             "machine-inventory",
+            "mail-index",
             "mail-mime",
             "mailbox",
             "replication",
