@@ -23,6 +23,8 @@ use crate::{maintenance, witness};
 
 /// A copy that is so far behind the active one does not follow it any more.
 const STANDS_STILL_MS: u64 = 15_000;
+/// An obstacle to indexing is reported once it has lasted this long.
+const INDEX_STALLED_MS: u64 = 600_000;
 
 /// What is wrong. Names are stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -69,6 +71,7 @@ pub enum Code {
     NoFailoverTarget,
     NodeBlocked,
     ErasureOverdue,
+    IndexStalled,
     BackupBehind,
     BackupIncomplete,
     BackupDrillFailed,
@@ -130,6 +133,7 @@ impl Code {
                 | Self::NoFailoverTarget
                 | Self::NodeBlocked
                 | Self::ErasureOverdue
+                | Self::IndexStalled
                 | Self::BackupBehind
                 | Self::BackupIncomplete
                 | Self::BackupDrillFailed
@@ -148,7 +152,7 @@ impl Code {
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 55] = [
+pub const CODES: [(Code, &str, &str); 56] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -344,6 +348,11 @@ pub const CODES: [(Code, &str, &str); 55] = [
         "if the block is no longer needed, run `dagctl node allow NODE`",
     ),
     (Code::ErasureOverdue, "ERASURE_OVERDUE", "run `dagctl db erase DB --apply`"),
+    (
+        Code::IndexStalled,
+        "INDEX_STALLED",
+        "free disk space on NODE or repair its disk; indexing then resumes automatically",
+    ),
     (
         Code::BackupBehind,
         "BACKUP_BEHIND",
@@ -771,6 +780,12 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
         let what = "removed mail may remain in its files beyond the erasure deadline";
         let cause = if failure.is_empty() { "" } else { ", because the last erasure failed: " };
         say(Code::ErasureOverdue, format!("{what}{cause}{failure}"));
+    }
+    if let Some((cause, since)) = &copy.index_obstacle
+        && since.0 >= INDEX_STALLED_MS
+    {
+        let what = "its index is falling behind, which slows down searching and sorting";
+        say(Code::IndexStalled, format!("{what}: {cause}"));
     }
     let behind = copy.copy_queue_age.max(copy.replay_queue_age);
     if (copy_queue > 0 || replay_queue > 0) && behind.0 >= STANDS_STILL_MS && copy.is_sound() {

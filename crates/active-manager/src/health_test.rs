@@ -159,6 +159,18 @@ fn an_overdue_erasure_is_a_warning_with_its_cause_and_the_command() {
 }
 
 #[test]
+fn an_obstacle_to_indexing_is_a_warning_only_once_it_persists() {
+    let mut scene = scene();
+    scene.copy("DB1", 2).index_obstacle = Some(("no space".into(), Millis(INDEX_STALLED_MS - 1)));
+    assert_eq!(codes(&scene), []);
+    scene.copy("DB1", 2).index_obstacle = Some(("no space".into(), Millis(INDEX_STALLED_MS)));
+    let [found] = &findings(&scene.control, &scene.reports)[..] else { panic!("one finding") };
+    assert_eq!((found.code, found.code.is_error()), (Code::IndexStalled, false));
+    assert!(found.message.ends_with(": no space"), "{}", found.message);
+    assert!(found.advice(&scene.control).starts_with("free disk space on n2"));
+}
+
+#[test]
 fn errors_come_before_warnings() {
     let mut scene = scene();
     scene.mount("DB1", 2);

@@ -61,6 +61,8 @@ pub struct CopyReport {
     pub is_opening: bool,
     /// Set if its erasure is overdue. The text is the cause of the last failure, and may be empty.
     pub erasure_overdue: Option<String>,
+    /// What keeps its node from working off the index's backlog, and for how long it has done so.
+    pub index_obstacle: Option<(String, Millis)>,
 }
 
 /// A group as one of its copies sees it.

@@ -15,6 +15,7 @@ mod erasure;
 mod homes;
 mod lint;
 mod listing;
+mod reindex;
 pub mod restore;
 
 use std::sync::Arc;
@@ -233,6 +234,14 @@ impl DagAdminService for AdminService {
     ) -> Result<Response<api::EraseCopyResponse>, Status> {
         let caller = caller(&request, |request| &request.reason);
         respond(self.node.erase_copy(request.into_inner(), &caller).await)
+    }
+
+    async fn rebuild_index(
+        &self,
+        request: Request<api::RebuildIndexRequest>,
+    ) -> Result<Response<api::RebuildIndexResponse>, Status> {
+        let caller = caller(&request, |request| &request.reason);
+        respond(self.node.rebuild_index(request.into_inner(), &caller).await)
     }
 
     async fn get_copy_digest(

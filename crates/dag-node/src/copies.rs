@@ -6,6 +6,7 @@
 //! | [`seeds`], [`snapshots`] | builds a copy from another, and keeps earlier states |
 //! | [`scrub`], [`compare`], [`tidy`] | finds corrupt and divergent copies, and reclaims space |
 //! | [`retention`], [`erasure`] | keeps the log for copies that are behind, and gets removed mail off the disk |
+//! | [`indexer`] | builds, merges and erases the files that make searches and listings faster |
 //! | [`presence`] | fails a copy whose files were deleted, replaced or unmounted |
 //! | [`held`], [`marks`] | holds a copy still for a recovery, and bounds what a lost site takes with it |
 //! | [`space`] | measures the free space of each copy's volume |
@@ -15,6 +16,7 @@ pub mod compare;
 pub mod driver;
 pub mod erasure;
 pub mod held;
+pub mod indexer;
 pub mod leave;
 pub mod marks;
 pub mod presence;

@@ -6,6 +6,7 @@
 //! | [`relocation`] | moves a mailbox to another database |
 //! | [`merge`] | brings back the mail of a site that was lost |
 //! | [`restore`] | receives mailboxes from a backup, and holds their mail meanwhile |
+//! | [`search`] | finds the messages of a folder that match a query |
 //! | `jump` | raises UIDs and MODSEQs above those of an abandoned branch |
 //! | `sweep` | removes what has expired |
 //! | `autoexpunge` | empties Junk and Trash by age |
@@ -26,4 +27,5 @@ pub(crate) mod reconcile;
 pub(crate) mod register;
 pub mod relocation;
 pub mod restore;
+pub mod search;
 pub(crate) mod sweep;

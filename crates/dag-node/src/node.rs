@@ -622,6 +622,10 @@ impl Node {
                     calls.placed(database, *role == replication::Role::Leader);
                     watchers.look(database);
                 }
+                replication::Event::Installed { .. } => {
+                    watchers.changes.replaced(database);
+                    watchers.look(database);
+                }
                 _ => watchers.look(database),
             }
             let known = generations.lock().expect(UNPOISONED).get(&database).copied();

@@ -30,6 +30,8 @@ pub struct NodeSettings {
     pub scrub: Scrubbing,
     /// How soon removed mail leaves its files.
     pub erasure: Erasure,
+    /// What it keeps to answer searches and listings.
+    pub index: Indexing,
     /// How it looks for differences between machines.
     pub drift: DriftSettings,
     /// Whether it compresses the messages of the databases that are active here.
@@ -99,6 +101,23 @@ pub struct Erasure {
 impl Default for Erasure {
     fn default() -> Self {
         Self { deadline: Span(Duration::from_secs(30 * 24 * 3_600)) }
+    }
+}
+
+/// What a node keeps to answer searches and listings without reading messages.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Indexing {
+    /// Whether it keeps the word index. Without it, searches for text read the messages.
+    pub words: bool,
+    /// A mailbox gets new files when this many emails lack them. Only the simulation changes it.
+    #[serde(skip)]
+    pub segment_emails: u64,
+}
+
+impl Default for Indexing {
+    fn default() -> Self {
+        Self { words: true, segment_emails: 64 }
     }
 }
 

@@ -19,8 +19,11 @@ mod close;
 pub mod closed;
 pub(crate) mod control_copy;
 pub mod failures;
+pub mod index;
 pub mod machine;
+pub mod parsed;
 pub mod paths;
+pub mod summary;
 pub mod watchers;
 
 use std::collections::{BTreeMap, HashMap};
@@ -44,9 +47,11 @@ use storage::state::map::MapEngine;
 use storage::state::{Position, StateEngine, StateStore};
 use storage::volume::Volume;
 use thiserror::Error;
+use tokio::sync::Notify;
 
 use crate::addresses::Addresses;
 use crate::store::acknowledged::Acknowledged;
+use index::IndexFolder;
 use paths::KnownPaths;
 
 const COPIES: &str = "copies";
@@ -92,6 +97,8 @@ pub struct Store {
     pub acknowledged: Acknowledged,
     /// Where the nodes are now.
     pub addresses: Arc<Addresses>,
+    /// Wakes the indexer when a copy was opened, or a reader has found work for it.
+    pub(crate) index_wake: Arc<Notify>,
     /// Held while a closed copy is read: it has one owner at a time.
     closed_turn: tokio::sync::Mutex<()>,
     copies: Mutex<HashMap<DatabaseId, Held>>,
@@ -99,6 +106,8 @@ pub struct Store {
 
 struct Held {
     copy: Arc<OpenCopy>,
+    /// Only copies that hold mail have one.
+    index: Option<Arc<IndexFolder>>,
     attached: Attached,
     identity: CopyIdentity,
     path: PathBuf,
@@ -147,6 +156,7 @@ impl Store {
             paths,
             acknowledged,
             addresses: Arc::new(addresses),
+            index_wake: Arc::default(),
             closed_turn: tokio::sync::Mutex::default(),
             copies: Mutex::default(),
         })
@@ -162,7 +172,8 @@ impl Store {
         generation: Generation,
         replica: ReplicaId,
     ) -> Result<Opened, OpenFault> {
-        self.open_with(&*self.engine, database, generation, replica)
+        let (directory, born) = self.open_with(&*self.engine, database, generation, replica)?;
+        Ok(self.keep(directory, born))
     }
 
     /// The same for a witness's log, whose state has two rows.
@@ -172,7 +183,9 @@ impl Store {
         generation: Generation,
         replica: ReplicaId,
     ) -> Result<Opened, OpenFault> {
-        self.open_with(&MapEngine::new(self.disk.clone()), database, generation, replica)
+        let engine = MapEngine::new(self.disk.clone());
+        let (directory, born) = self.open_with(&engine, database, generation, replica)?;
+        Ok(self.keep_with(directory, born, None))
     }
 
     fn open_with(
@@ -181,7 +194,7 @@ impl Store {
         database: DatabaseId,
         generation: Generation,
         replica: ReplicaId,
-    ) -> Result<Opened, OpenFault> {
+    ) -> Result<(CopyDirectory, Option<&'static str>), OpenFault> {
         let place = self.place(database, "");
         let identity = self.root.copy_identity(database, generation, replica);
         let born = self.root.remembered(database, replica).is_none();
@@ -190,7 +203,7 @@ impl Store {
         } else {
             CopyDirectory::open(&place, identity, engine)?
         };
-        Ok(self.keep(directory, born.then_some("create")))
+        Ok((directory, born.then_some("create")))
     }
 
     /// Opens a copy that was built from another one, or puts it in place where it was built and
@@ -295,10 +308,26 @@ impl Store {
     }
 
     fn keep(&self, directory: CopyDirectory, born: Option<&'static str>) -> Opened {
+        let CopyIdentity { database, generation, .. } = *directory.identity();
+        let index = (database >= DatabaseId::FIRST_MAILBOX_DATABASE).then(|| {
+            let (disk, wake) = (self.disk.clone(), self.index_wake.clone());
+            Arc::new(IndexFolder::new(disk, directory.path(), generation, wake))
+        });
+        let opened = self.keep_with(directory, born, index);
+        self.index_wake.notify_one();
+        opened
+    }
+
+    fn keep_with(
+        &self,
+        directory: CopyDirectory,
+        born: Option<&'static str>,
+        index: Option<Arc<IndexFolder>>,
+    ) -> Opened {
         let (path, identity) = (directory.path().to_path_buf(), *directory.identity());
         let copy = OpenCopy::new(directory, self.engine(), self.volume.clone());
         let attached = self.flusher.attach(copy.clone());
-        let held = Held { copy: copy.clone(), attached, identity, path: path.clone() };
+        let held = Held { copy: copy.clone(), index, attached, identity, path: path.clone() };
         self.held().insert(identity.database, held);
         Opened { copy, path, born }
     }
@@ -360,15 +389,23 @@ impl Store {
     }
 
     /// Lets go of a copy, to be closed.
-    fn release(&self, database: DatabaseId) -> Option<(Arc<OpenCopy>, PathBuf)> {
-        let Held { copy, attached, path, .. } = self.held().remove(&database)?;
+    fn release(
+        &self,
+        database: DatabaseId,
+    ) -> Option<(Arc<OpenCopy>, Option<Arc<IndexFolder>>, PathBuf)> {
+        let Held { copy, index, attached, path, .. } = self.held().remove(&database)?;
         drop(attached);
-        Some((copy, path))
+        Some((copy, index, path))
     }
 
     /// An open copy.
     pub fn copy(&self, database: DatabaseId) -> Option<Arc<OpenCopy>> {
         self.held().get(&database).map(|held| held.copy.clone())
+    }
+
+    /// An open copy that holds mail, with its index.
+    pub(crate) fn index(&self, database: DatabaseId) -> Option<(Arc<OpenCopy>, Arc<IndexFolder>)> {
+        self.held().get(&database).and_then(|held| Some((held.copy.clone(), held.index.clone()?)))
     }
 
     /// All open copies, by database.
@@ -404,7 +441,10 @@ impl Store {
         self.flusher.close();
         let held = std::mem::take(&mut *self.held());
         let mut closed = Vec::new();
-        for (database, Held { copy, attached, identity, path }) in held {
+        for (database, Held { copy, index, attached, identity, path }) in held {
+            if let Some(index) = index {
+                index.close();
+            }
             drop(attached);
             if close(database, &copy) {
                 closed.push((identity, path));

@@ -9,7 +9,7 @@ use crate::cluster::failovers::Failover;
 use crate::cluster::{drift, duplicates, gate, notes, time};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::copies::{
-    compare, driver, erasure, marks, presence, scrub, seeds, snapshots, space, tidy,
+    compare, driver, erasure, indexer, marks, presence, scrub, seeds, snapshots, space, tidy,
 };
 use crate::leader;
 use crate::mailboxes::{
@@ -54,6 +54,7 @@ pub fn start(node: &Arc<Node>) -> oneshot::Receiver<()> {
     node.spawn(notes::tell::<Failover>(here()));
     node.spawn(leader::notes::tell_events(here()));
     node.spawn(drift::run(here()));
+    node.spawn(indexer::run(here()));
     node.spawn_blocking(merge::run(here()));
     node.spawn_blocking(seeds::old_copies::run(here()));
     node.spawn_blocking(scrub::run(here()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dag_node::host::Surveyor;
-use dag_node::settings::DriftSettings;
+use dag_node::settings::{DriftSettings, Indexing};
 use machine_inventory::{Inventory, NOT_SET, Reading, System, Topic};
 
 use crate::capacity::Capacity;
@@ -45,6 +45,7 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings, capacity: Capaci
         budget,
         scrub: Scrubbing { rate, every, compare },
         erasure: Erasure { deadline },
+        index: Indexing { words, segment_emails: _ },
         drift:
             DriftSettings { interval, grace, users_grace, rehearsal_age, packages: _, system_root: _ },
         compression,
@@ -75,6 +76,7 @@ fn add_settings(inventory: &mut Inventory, settings: &Settings, capacity: Capaci
     }
     inventory.setting("scrub.rate", rate);
     inventory.setting("compression", compression);
+    inventory.setting("index.words", words);
     inventory.setting("log_level", logging::changed_level().as_ref().unwrap_or(log_level));
     inventory.setting("log_format", format!("{log_format:?}").to_lowercase());
     inventory.setting("journal_limit", journal_limit);

@@ -1,7 +1,7 @@
 //! What a node says to Prometheus: its own numbers, and what it knows of the DAG, without asking anybody.
 //!
 //! All of it is looked up when somebody asks; only calls are counted as they come (see [`crate::calls`]).
-//! Of each database that has a copy here there are five series, and one more for each reason for which calls
+//! Of each database that has a copy here there are up to ten series, and one more for each reason for which calls
 //! to it were refused, so that a node with hundreds of them stays readable. No series names a mailbox or an
 //! address. `docs/monitoring.md` lists them all; a test compares.
 
@@ -266,6 +266,7 @@ fn of_databases(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Resul
     page.gauges("holdfast_copy_queue_entries", help, rows(|copy| copy.copy_queue_length))?;
     let help = "Log entries that this copy has received but not yet applied";
     page.gauges("holdfast_replay_queue_entries", help, rows(|copy| copy.replay_queue_length))?;
+    of_indexes(copies.values().copied(), page)?;
     let known: Vec<_> = copies
         .values()
         .filter_map(|copy| Some((copy.database_name.as_str(), node.calls.known(database(copy))?)))
@@ -289,6 +290,31 @@ fn of_databases(node: &Node, survey: &Survey, page: &mut Page<'_>) -> fmt::Resul
     let help = "Rejected front-end requests; the database label is empty unless the request was \
                 for a database with a copy on this node";
     page.counters("holdfast_refusals", help, refused)
+}
+
+/// What is unknown has no series.
+fn of_indexes<'a>(
+    copies: impl Iterator<Item = &'a api::DatabaseCopy>,
+    page: &mut Page<'_>,
+) -> fmt::Result {
+    let known: Vec<_> = copies
+        .filter_map(|copy| Some((("database", copy.database_name.as_str()), copy.index.as_ref()?)))
+        .collect();
+    let rows = |value: fn(&api::IndexStatus) -> Option<u64>| {
+        known.iter().filter_map(move |(name, index)| Some(([*name], value(index)? as f64)))
+    };
+    let help = "Messages of this copy that are waiting to be indexed";
+    page.gauges("holdfast_index_backlog_messages", help, rows(|index| index.backlog_messages))?;
+    let sizes = known.iter().flat_map(|(name, index)| {
+        [("words", index.word_bytes), ("summaries", index.summary_bytes)]
+            .map(|(kind, bytes)| ([*name, ("kind", kind)], bytes as f64))
+    });
+    page.gauges("holdfast_index_bytes", "Size of this copy's index, in bytes", sizes)?;
+    let help = "Whether this copy keeps a word index (1 or 0)";
+    let enabled = rows(|index| Some(index.words_enabled.into()));
+    page.gauges("holdfast_index_words_enabled", help, enabled)?;
+    let help = "Corrupt index files of this copy that were discarded";
+    page.counters("holdfast_index_corrupt_files", help, rows(|index| Some(index.corrupt_files)))
 }
 
 fn of_health(survey: &Survey, page: &mut Page<'_>) -> fmt::Result {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use active_manager::access::Name;
 pub use dag_node::settings::{Budget, Erasure, Listen, Scrubbing, Size, Span};
-use dag_node::settings::{DriftSettings, NodeSettings};
+use dag_node::settings::{DriftSettings, Indexing, NodeSettings};
 use dag_types::NodeId;
 use serde::Deserialize;
 use thiserror::Error;
@@ -74,6 +74,9 @@ pub struct Settings {
     /// How soon removed mail leaves its files.
     #[serde(default)]
     pub erasure: Erasure,
+    /// What it keeps to answer searches and listings.
+    #[serde(default)]
+    pub index: Indexing,
     /// How it looks for differences between machines.
     #[serde(default)]
     pub drift: DriftSettings,
@@ -204,6 +207,7 @@ impl Settings {
             budget: self.budget.clone(),
             scrub: self.scrub.clone(),
             erasure: self.erasure.clone(),
+            index: self.index,
             drift: self.drift.clone(),
             compression: self.compression,
             hooks: self.hooks.clone(),

@@ -20,9 +20,15 @@ fn waiting() -> (Done, oneshot::Receiver<Result<(), LogFault>>) {
 impl Node {
     /// Closes a copy whose group was stopped; gives where it lies, if it was closed in good order.
     pub async fn close_copy(&self, database: DatabaseId) -> Option<PathBuf> {
-        let (copy, path) = self.store.release(database)?;
+        let (copy, index, path) = self.store.release(database)?;
         let (done, closed) = waiting();
-        self.blocking(move || copy.close(done)).await;
+        let closing = self.blocking(move || {
+            if let Some(index) = index {
+                index.close();
+            }
+            copy.close(done);
+        });
+        closing.await;
         match closed.await {
             Ok(Ok(())) => return Some(path),
             Ok(Err(fault)) => tracing::warn!(db = %database, %fault, "failed to close a copy"),

@@ -13,6 +13,8 @@ use dag_types::{DatabaseId, MailboxId, Write};
 use mailbox::keys::table;
 use tokio::sync::Notify;
 
+use crate::store::index::changes::Changes;
+
 /// Mailboxes that one node's watches may name together.
 pub const WATCHED_MAX: usize = 100_000;
 
@@ -22,6 +24,8 @@ pub struct Watchers {
     /// Mailboxes watched, counted once for each watch.
     watched: AtomicUsize,
     bells: Mutex<HashMap<DatabaseId, Bells>>,
+    /// The indexer watches every mailbox.
+    pub(crate) changes: Changes,
 }
 
 #[derive(Debug, Default)]
@@ -66,6 +70,7 @@ impl Watchers {
 
     /// Notes what an applied command changed. Not in the store yet.
     pub fn touch(&self, database: DatabaseId, writes: &[Write]) {
+        self.changes.touch(database, writes);
         if self.watched.load(Ordering::SeqCst) == 0 {
             return;
         }
@@ -80,6 +85,7 @@ impl Watchers {
 
     /// What was noted is in the store now.
     pub fn applied(&self, database: DatabaseId) {
+        self.changes.applied(database);
         if self.watched.load(Ordering::SeqCst) == 0 {
             return;
         }

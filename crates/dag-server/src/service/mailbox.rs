@@ -17,6 +17,7 @@ mod folder;
 mod layout;
 mod lifecycle;
 mod list;
+mod listing;
 mod locate;
 mod locate_folder;
 mod matching;
@@ -235,6 +236,18 @@ impl MailboxServer {
         deadline: Instant,
         read: impl FnOnce(View<'_>, &Cancellation) -> Found<T> + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
+        self.read_at(database, options, deadline, |view, _, cancellation| read(view, cancellation))
+            .await
+    }
+
+    /// The same for work that needs the token of its view.
+    async fn read_at<T: Send + 'static>(
+        &self,
+        database: DatabaseId,
+        options: Option<&api::ReadOptions>,
+        deadline: Instant,
+        read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Send + 'static,
+    ) -> Result<Seen<T>, Problem> {
         let consistency = weak::consistency(options)?;
         let permit = self.node.admit(database, Kind::Read, 0)?;
         deadline::check(deadline)?;
@@ -243,11 +256,11 @@ impl MailboxServer {
             weaker => self.read_weakly(database, weaker, deadline).await?,
         };
         let token = Some(reading.token.into());
-        let view = reading.view.clone();
+        let (view, at) = (reading.view.clone(), reading.token);
         let work = cancellation::run(move |cancellation| {
             // The read counts against the budget until its thread has stopped.
             let _permit = permit;
-            read(View(&cancellation.guard(&*view)), cancellation)
+            read(View(&cancellation.guard(&*view)), at, cancellation)
         });
         match calls::spend(Part::Read, work).await? {
             Ok(value) => {
@@ -725,6 +738,30 @@ impl MailboxService for MailboxServer {
     ) -> Result<Response<api::QueryMessagesResponse>, Status> {
         let call = self.mail_call(&request, READ);
         call.end(self.matches(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn scan_messages(
+        &self,
+        request: Request<api::ScanMessagesRequest>,
+    ) -> Result<Response<api::ScanMessagesResponse>, Status> {
+        let call = self.mail_call(&request, READ);
+        call.end(self.scan(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn sort_messages(
+        &self,
+        request: Request<api::SortMessagesRequest>,
+    ) -> Result<Response<api::SortMessagesResponse>, Status> {
+        let call = self.mail_call(&request, READ);
+        call.end(self.sort(request.into_inner(), call.deadline).await).await
+    }
+
+    async fn thread_messages(
+        &self,
+        request: Request<api::ThreadMessagesRequest>,
+    ) -> Result<Response<api::ThreadMessagesResponse>, Status> {
+        let call = self.mail_call(&request, READ);
+        call.end(self.thread(request.into_inner(), call.deadline).await).await
     }
 
     async fn notify_mailboxes(

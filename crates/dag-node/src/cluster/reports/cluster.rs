@@ -181,6 +181,11 @@ fn copy_report(copy: &api::DatabaseCopy, newest: &BTreeMap<u64, (u32, u64)>) -> 
         whole: copy.whole_until.and_then(whole),
         is_opening: copy.opening,
         erasure_overdue: copy.erasure.as_ref().filter(|it| it.overdue).map(|it| it.failure.clone()),
+        index_obstacle: copy
+            .index
+            .as_ref()
+            .filter(|index| !index.obstacle.is_empty())
+            .map(|index| (index.obstacle.clone(), Millis(index.obstacle_ms))),
         old: super::seeds::old_copy_report(copy),
     }
 }

@@ -131,6 +131,7 @@ fn own_copy(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> ap
         term: status.term,
         scrub: scrub(node, record.id(), replica.id()),
         erasure: node.erasure_progress(record.id(), replica.id()),
+        index: index_status(node, record.id()),
         last_log_term: status.last.map_or(0, |at| at.term),
         group_voters: status.members.iter().filter(|m| m.voter).map(|m| m.replica.0).collect(),
         ailment: status.ailment.map_or(0, dag_api::ailment::to_number),
@@ -161,6 +162,23 @@ fn rests(node: &Node, record: &DatabaseRecord, replica: &ReplicaRecord) -> Optio
     let policy = node.control()?.copy_policy(record.id(), replica.node());
     let runs = node.member().ok()?.registry.get(record.id()).is_some();
     (policy.suspended && !runs).then_some(policy)
+}
+
+/// The state of the index of this node's copy. None if it has no index, or has not opened it.
+pub fn index_status(node: &Node, database: DatabaseId) -> Option<api::IndexStatus> {
+    let statistics = node.index_statistics(database)?;
+    // Without a backlog, it holds up at most a merge.
+    let blocked = statistics.blocked.filter(|_| statistics.backlog != Some(0));
+    let (obstacle, since) = blocked.unwrap_or_default();
+    Some(api::IndexStatus {
+        words_enabled: statistics.words_enabled,
+        backlog_messages: statistics.backlog,
+        word_bytes: statistics.word_bytes,
+        summary_bytes: statistics.summary_bytes,
+        corrupt_files: statistics.damaged_files,
+        obstacle,
+        obstacle_ms: since.as_millis() as u64,
+    })
 }
 
 /// How far this node has read its copy through.
@@ -236,6 +254,8 @@ pub(super) fn others_copy(
     copy.age_ms = report.age_ms();
     if !report.is_fresh() {
         let message = format!("its node has been unreachable for {} ms", report.age_ms());
+        // Its backlog has grown by an unknown amount.
+        copy.index = None;
         return with_status(copy, CopyStatus::ServiceDown, message);
     }
     copy

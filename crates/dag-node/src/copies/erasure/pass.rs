@@ -3,9 +3,10 @@
 //! 1. The log moves on to clean files.
 //! 2. The state applies and flushes the last entry of the old ones.
 //! 3. The log is purged through that entry, even if an absent or slow copy needs it, which deletes the old files.
-//! 4. The body files with removed bodies are rewritten.
-//! 5. Once the older views have ended, the engine's files are rewritten.
-//! 6. Checkpoints, which link the old files, are removed unless a seed reads them.
+//! 4. The index files with removed emails are rewritten or deleted.
+//! 5. The body files with removed bodies are rewritten.
+//! 6. Once the older views have ended, the engine's files are rewritten.
+//! 7. Checkpoints, which link the old files, are removed unless a seed reads them.
 //!
 //! Each step is one that a copy takes in normal operation too, so a crash at any point needs no special recovery.
 //! The pass is then repeated from the start.
@@ -22,7 +23,7 @@ use tokio::time::Instant;
 
 use super::leftovers;
 use super::schedule::PassStart;
-use crate::copies::snapshots;
+use crate::copies::{indexer, snapshots};
 use crate::mailboxes::sweep;
 use crate::node::Node;
 
@@ -47,6 +48,7 @@ pub(super) async fn run(node: &Arc<Node>, group: &Group) -> Result<PassStart, St
     pass.erase_log().await?;
     if !group.spec().log_only {
         node.erasures.enter(ErasurePhase::State);
+        pass.erase_index().await?;
         pass.erase_state().await?;
         leftovers::remove_checkpoints(node, group.spec().database).map_err(|it| it.to_string())?;
     }
@@ -116,6 +118,11 @@ impl Pass<'_> {
         let waited = self.wait(PATIENCE, || Ok(!is_any_behind(last)), why).await;
         let is_sent_a_state = is_any_behind(self.group.status().purged.map(|at| at.index));
         if is_sent_a_state { waited } else { Ok(()) }
+    }
+
+    async fn erase_index(&self) -> Result<(), String> {
+        self.copy()?;
+        indexer::erase(self.node, self.group.spec().database).await
     }
 
     async fn erase_state(&self) -> Result<(), String> {

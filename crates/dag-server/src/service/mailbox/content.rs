@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dag_api::mailbox::v1::BodyPart;
 use dag_node::store::bodies::{damaged, read_body, read_stretch};
 use dag_node::store::machine::{ReadFault, View};
+use dag_node::store::{parsed, summary};
 use mail_mime::limits::{HEADER_BYTES, LOOK_AHEAD_BYTES};
 use mail_mime::{Conversion, UnknownEncoding};
 use mailbox::query::{self, Email};
@@ -31,6 +32,7 @@ pub(super) struct Content<'a> {
     converted: Option<Bytes>,
     added_returns: OnceCell<Option<u64>>,
     tree: Option<Arc<BodyPart>>,
+    was_read: bool,
 }
 
 impl<'a> Content<'a> {
@@ -52,15 +54,29 @@ impl<'a> Content<'a> {
             converted: None,
             added_returns: OnceCell::new(),
             tree: None,
+            was_read: false,
         }
     }
 
+    #[cfg(test)]
+    pub fn with_stored(self, stored: Bytes) -> Self {
+        Self { stored: Some(stored), ..self }
+    }
+
+    /// Whether any byte of the body has been needed.
+    pub fn was_read(&self) -> bool {
+        self.was_read
+    }
+
+    /// The size, if the record shows it.
+    pub fn recorded_size(&self) -> Option<u64> {
+        let added = if self.is_converted { self.added_returns()? } else { 0 };
+        Some(self.email.size + added)
+    }
+
     pub fn size(&mut self) -> Result<u64, ReadFault> {
-        if !self.is_converted {
-            return Ok(self.email.size);
-        }
-        match self.added_returns() {
-            Some(added) => Ok(self.email.size + added),
+        match self.recorded_size() {
+            Some(size) => Ok(size),
             None => Ok(self.line_ends()?.size()),
         }
     }
@@ -122,8 +138,14 @@ impl<'a> Content<'a> {
         Ok(self.tree.insert(tree).clone())
     }
 
+    /// The tree with the header fields of embedded messages.
+    pub fn described_parts(&mut self) -> Result<BodyPart, ReadFault> {
+        let tree = self.take_tree()?;
+        summary::described_parts(tree, &mut |range| self.range(range))
+    }
+
     /// The tree for a caller that changes it. It is copied only if a layout keeps it.
-    pub fn take_tree(&mut self) -> Result<BodyPart, ReadFault> {
+    fn take_tree(&mut self) -> Result<BodyPart, ReadFault> {
         let tree = self.tree()?;
         self.tree = None;
         if self.is_small() {
@@ -178,10 +200,7 @@ impl<'a> Content<'a> {
 
     /// How many CRs the conversion adds, if the stored record shows that it treats all bytes as text.
     fn added_returns(&self) -> Option<u64> {
-        *self.added_returns.get_or_init(|| {
-            let tree = parse::structure(&self.email)?;
-            parse::bare_line_feeds(&self.email).filter(|_| !mail_mime::may_have_binary(&tree))
-        })
+        *self.added_returns.get_or_init(|| parsed::added_returns(&self.email))
     }
 
     fn line_ends(&mut self) -> Result<Arc<Conversion>, ReadFault> {
@@ -201,6 +220,7 @@ impl<'a> Content<'a> {
     }
 
     fn all_stored(&mut self) -> Result<Bytes, ReadFault> {
+        self.was_read = true;
         if self.stored.is_none() {
             let rows = query::body_rows(&self.view, &self.email)?;
             self.stored = Some(read_body(self.view, &rows, self.email.crc32)?);
@@ -209,6 +229,7 @@ impl<'a> Content<'a> {
     }
 
     fn stored(&mut self, range: Range<u64>) -> Result<Bytes, ReadFault> {
+        self.was_read = true;
         if self.stored.is_some() || range == (0..self.email.size) {
             return Ok(part_of(&self.all_stored()?, range));
         }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem};
 use dag_node::request::text::need_folder_id;
+use dag_node::store::index::CopyIndex;
 use dag_node::store::machine::{ReadFault, View};
+use dag_node::store::summary::{self, FieldChoice, Summaries};
 use mailbox::query::{self, Message, MessageFilter};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -24,8 +26,6 @@ const PAGE_BYTES: usize = 1 << 20;
 const PAGE_TIME: Duration = Duration::from_millis(200);
 const SECTIONS_MAX: usize = 64;
 const FIELDS_MAX: usize = 256;
-/// Bytes of `BodyPart::envelope_fields` for one message.
-const ENVELOPE_FIELDS_BYTES: usize = 512 << 10;
 
 impl MailboxServer {
     pub(super) async fn fetch_many(
@@ -52,11 +52,12 @@ impl MailboxServer {
             changed_since: request.changed_since,
             ..MessageFilter::default()
         };
-        let read = self.read_and_compute(
+        let node = self.node.clone();
+        let read = self.read_at(
             place.database,
             options.as_ref(),
             deadline,
-            move |view, cancellation| {
+            move |view, at, cancellation| {
                 if !request.content_token.is_empty() {
                     return resume(view, place, &actor, &request, cancellation);
                 }
@@ -66,9 +67,10 @@ impl MailboxServer {
                         Err(problem) => return Ok(Err(problem)),
                     };
                 let (mut messages, mut bytes) = (Vec::new(), 0);
+                let mut ready = Ready::new(view, place, &request, || node.index(&at));
                 let next_after_uid =
                     visit(view, place, folder, &filter, request.after_uid, |message| {
-                        let message = fetch(view, place, message, &request, cancellation)?;
+                        let message = fetch(message, &request, &mut ready, cancellation)?;
                         bytes += message.encoded_len() + size_of_val(&message);
                         messages.push(message);
                         Ok(if bytes < PAGE_BYTES {
@@ -81,6 +83,7 @@ impl MailboxServer {
                     messages,
                     next_after_uid,
                     highest_modseq,
+                    messages_read: ready.messages_read,
                     ..Default::default()
                 }))
             },
@@ -91,7 +94,7 @@ impl MailboxServer {
 }
 
 /// Shows messages to `each` until it has enough or a page's time is over. Gives the UID to go on after; 0 at the end.
-pub(super) fn visit(
+fn visit(
     view: View<'_>,
     place: Place,
     folder: u32,
@@ -115,32 +118,96 @@ pub(super) fn visit(
     }
 }
 
-fn fetch(
-    view: View<'_>,
+/// What the summaries keep ready for a request. They are opened when they are first needed.
+struct Ready<'a> {
+    view: View<'a>,
     place: Place,
+    index: Option<CopyIndex>,
+    summaries: Option<Summaries>,
+    /// For each section. Empty if one of them needs the body anyway.
+    choices: Vec<FieldChoice>,
+    /// The messages whose body was opened nevertheless.
+    messages_read: u32,
+}
+
+impl<'a> Ready<'a> {
+    fn new(
+        view: View<'a>,
+        place: Place,
+        request: &api::FetchMessagesRequest,
+        index: impl FnOnce() -> Option<CopyIndex>,
+    ) -> Self {
+        let is_choice = |it: &api::SectionRequest| {
+            it.section.eq_ignore_ascii_case("HEADER") && !it.fields.is_empty() && !it.except_fields
+        };
+        let is_listing = request.crlf && request.sections.iter().all(is_choice);
+        let sections = request.sections.iter().filter(|_| is_listing);
+        let choices = sections.map(|it| FieldChoice::new(&it.fields, it.utf8)).collect();
+        Self {
+            view,
+            place,
+            index: is_listing.then(index).flatten(),
+            summaries: None,
+            choices,
+            messages_read: 0,
+        }
+    }
+
+    fn summaries(&mut self) -> Result<(&mut Summaries, &[FieldChoice]), ReadFault> {
+        let open = || Summaries::open(self.index.as_ref(), self.view, self.place.mailbox);
+        let summaries = self.summaries.take().map_or_else(open, Ok)?;
+        Ok((self.summaries.insert(summaries), &self.choices))
+    }
+
+    /// A header with all fields of the section at this position.
+    fn fields(&mut self, email: u64, section: usize) -> Result<Option<&[u8]>, ReadFault> {
+        let (summaries, choices) = self.summaries()?;
+        let Some(choice) = choices.get(section) else { return Ok(None) };
+        Ok(summaries.fields(email, choice))
+    }
+
+    fn parts(&mut self, content: &mut Content<'_>) -> Result<api::BodyPart, ReadFault> {
+        if let Some(parts) = summary::recorded_parts(&content.email) {
+            return Ok(parts);
+        }
+        let stored = self.summaries()?.0.parts(content.email.id);
+        stored.map_or_else(|| content.described_parts(), Ok)
+    }
+
+    fn size(&mut self, content: &mut Content<'_>) -> Result<u64, ReadFault> {
+        if let Some(size) = content.recorded_size() {
+            return Ok(size);
+        }
+        let stored = self.summaries()?.0.numbers(content.email.id);
+        stored.map_or_else(|| content.size(), |numbers| Ok(numbers.size))
+    }
+}
+
+fn fetch(
     message: Message,
     request: &api::FetchMessagesRequest,
+    ready: &mut Ready<'_>,
     cancellation: &Cancellation,
 ) -> Result<api::FetchedMessage, ReadFault> {
-    let wanted = request.view();
+    let (view, place, wanted) = (ready.view, ready.place, request.view());
     if wanted == api::MessageView::Flags && request.sections.is_empty() {
         let message = Some(api_message(place, (message, None), wanted));
         return Ok(api::FetchedMessage { message, ..Default::default() });
     }
     let mut content = Content::open(view, place, message.email_id, request.crlf)?;
-    let fetched = sections(&mut content, &request.sections, cancellation)?;
+    let fetched = sections(&mut content, &request.sections, ready, cancellation)?;
     if wanted == api::MessageView::Flags {
+        ready.messages_read += u32::from(content.was_read());
         let message = Some(api_message(place, (message, None), wanted));
         return Ok(api::FetchedMessage { message, ..fetched });
     }
     let mut body = None;
     if wanted == api::MessageView::Full {
-        let (mut tree, mut room) = (bounded(content.take_tree()?), ENVELOPE_FIELDS_BYTES);
-        add_envelope_fields(&mut content, &mut tree, &mut room)?;
+        body = Some(ready.parts(&mut content)?);
         content.correct_envelope()?;
-        body = Some(tree);
     }
-    let size = content.size()?;
+    let size = ready.size(&mut content)?;
+    ready.messages_read += u32::from(content.was_read());
     // `body` replaces the stored tree, which therefore need not be decoded.
     let email = query::Email { body_structure: Bytes::new(), ..content.email };
     let meta =
@@ -171,8 +238,9 @@ fn resume(
     if !may_read {
         return Ok(Ok(api::FetchMessagesResponse::default()));
     }
-    let fetched =
-        sections(&mut Content::of(view, email, request.crlf), &request.sections, cancellation)?;
+    let mut content = Content::of(view, email, request.crlf);
+    let mut ready = Ready::new(view, place, request, || None);
+    let fetched = sections(&mut content, &request.sections, &mut ready, cancellation)?;
     Ok(Ok(api::FetchMessagesResponse { messages: vec![fetched], ..Default::default() }))
 }
 
@@ -184,12 +252,14 @@ fn content_token(email: &query::Email) -> Bytes {
 fn sections(
     content: &mut Content<'_>,
     wanted: &[api::SectionRequest],
+    ready: &mut Ready<'_>,
     cancellation: &Cancellation,
 ) -> Result<api::FetchedMessage, ReadFault> {
     let (mut fetched, mut room) = (api::FetchedMessage::default(), PAGE_BYTES);
-    for section in wanted {
+    for (position, section) in wanted.iter().enumerate() {
         cancellation.check()?;
-        let found = cut(content, section, room as u64)?;
+        let stored_fields = ready.fields(content.email.id, position)?;
+        let found = cut(content, section, stored_fields, room as u64)?;
         room -= found.data.len();
         fetched.sections.push(found);
     }
@@ -199,33 +269,11 @@ fn sections(
     Ok(fetched)
 }
 
-fn add_envelope_fields(
-    content: &mut Content<'_>,
-    part: &mut api::BodyPart,
-    room: &mut usize,
-) -> Result<(), ReadFault> {
-    let header = part.parts.first().map(|inner| inner.header_offset..inner.body_offset);
-    let is_affordable = |it: &Range<u64>| it.end - it.start <= *room as u64;
-    if let Some(header) = header.filter(|it| part.envelope.is_some() && is_affordable(it)) {
-        let names = mail_mime::ENVELOPE_FIELDS.map(String::from);
-        let fields = mail_mime::fields::choose(&content.range(header)?, &names, false);
-        *room -= fields.len();
-        part.envelope_fields = Some(fields.into());
-    }
-    part.parts.iter_mut().try_for_each(|inner| add_envelope_fields(content, inner, room))
-}
-
-fn bounded(tree: api::BodyPart) -> api::BodyPart {
-    if tree.encoded_len() <= PAGE_BYTES {
-        tree
-    } else {
-        api::BodyPart { parts: Vec::new(), truncated: true, ..tree }
-    }
-}
-
+/// `stored_fields` stands in for the header, if a summary has all the fields that are wanted.
 fn cut(
     content: &mut Content<'_>,
     wanted: &api::SectionRequest,
+    stored_fields: Option<&[u8]>,
     room: u64,
 ) -> Result<api::SectionData, ReadFault> {
     let within = |all: Range<u64>| {
@@ -233,7 +281,9 @@ fn cut(
         start..(start + wanted.length.unwrap_or(room).min(room)).min(all.end)
     };
     let found = |size, data| api::SectionData { size: Some(size), data, unknown_encoding: false };
-    let mut bytes: Bytes = if wanted.section.eq_ignore_ascii_case("HEADER") {
+    let mut bytes: Bytes = if let Some(stored) = stored_fields {
+        Bytes::copy_from_slice(stored)
+    } else if wanted.section.eq_ignore_ascii_case("HEADER") {
         if wanted.utf8 { content.header_in_utf8()? } else { content.header()? }
     } else {
         let (range, encoding) = match wanted.section.as_str() {

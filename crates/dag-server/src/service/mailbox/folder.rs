@@ -205,7 +205,11 @@ impl MailboxServer {
 }
 
 /// The folders from the top level down to this path, as far as they exist.
-fn along(view: View<'_>, place: Place, path: &str) -> Result<Vec<query::Folder>, ReadFault> {
+pub(super) fn along(
+    view: View<'_>,
+    place: Place,
+    path: &str,
+) -> Result<Vec<query::Folder>, ReadFault> {
     let mut folders: Vec<query::Folder> = Vec::new();
     for name in path.split('/') {
         let parent = folders.last().map_or(0, |folder| folder.id);

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_node::request::calls::{self, Part};
 use dag_node::store::bodies::compress_content;
+use dag_node::store::parsed::{Appendix, is_current};
+pub(super) use dag_node::store::parsed::{bare_line_feeds, current_structure, structure};
 use mailbox::command::{Content, Parsed};
 use mailbox::query::Email;
 use prost::Message as _;
@@ -12,21 +14,6 @@ use crate::service::upload::Upload;
 
 /// Bytes of a message that are read where the call is; more would hold up the other calls.
 const AT_ONCE: usize = 64 << 10;
-
-/// Stored behind the tree of parts, under numbers that `BodyPart` reserves.
-#[derive(prost::Message)]
-struct Appendix {
-    /// Of the parser; 0 in the first releases.
-    #[prost(uint32, tag = "30")]
-    revision: u32,
-    #[prost(uint64, optional, tag = "31")]
-    bare: Option<u64>,
-}
-
-/// How many lines end in LF without CR; not known of messages that the first release took.
-pub(super) fn bare_line_feeds(email: &Email) -> Option<u64> {
-    Appendix::decode(&email.body_structure[..]).ok()?.bare
-}
 
 /// A message as the entry carries it, compressed if `compresses` and it fits into one chunk.
 pub(super) async fn content(body: Upload, compresses: bool) -> Content {
@@ -80,22 +67,6 @@ pub(super) fn envelope(email: &Email) -> Option<api::Envelope> {
     stored.then(|| api::Envelope::decode(email.envelope.clone()).unwrap_or_default())
 }
 
-/// The tree of parts that was stored.
-pub(super) fn structure(email: &Email) -> Option<api::BodyPart> {
-    let stored = !email.body_structure.is_empty();
-    stored.then(|| api::BodyPart::decode(email.body_structure.clone()).unwrap_or_default())
-}
-
-/// The stored tree, unless the parser of this release may find another. An earlier one can have missed a
-/// boundary, of which its tree shows nothing.
-pub(super) fn current_structure(email: &Email) -> Option<api::BodyPart> {
-    let is_simple = |tree: &api::BodyPart| {
-        let is_token = tree.encoding.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
-        is_token && !matches!(&*tree.r#type, "multipart" | "message")
-    };
-    structure(email).filter(|tree| is_simple(tree) || is_current(email))
-}
-
 /// Whether the stored envelope is from an earlier parser and has the traces of its faults: lost letters, or an
 /// address that is not plain.
 pub(super) fn is_envelope_doubtful(email: &Email) -> bool {
@@ -108,10 +79,6 @@ pub(super) fn is_envelope_doubtful(email: &Email) -> bool {
     let lists = [&it.from, &it.sender, &it.reply_to, &it.to, &it.cc, &it.bcc];
     is_garbled(&it.subject)
         || lists.into_iter().flatten().any(|it| is_garbled(&it.name) || !is_plain(&it.address))
-}
-
-fn is_current(email: &Email) -> bool {
-    Appendix::decode(&email.body_structure[..]).is_ok_and(|it| it.revision >= mail_mime::REVISION)
 }
 
 #[cfg(test)]

@@ -1,92 +1,114 @@
 //! A folder at one moment: all its UIDs, or what changed.
 
-use dag_api::Problem;
+mod outline;
+
 use dag_api::mailbox::v1 as api;
+use dag_api::{Problem, Reason, Token};
 use dag_node::request::text::need_folder_id;
-use dag_node::store::machine::View;
-use mailbox::lost_numbers;
-use mailbox::query::{self, ChangeKind, ChangesSince, FeedPosition, Folder};
+use dag_node::store::machine::{ReadFault, View};
+use mailbox::query;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::folder::api_folder;
+use super::folder::{along, api_folder};
 use super::meta::{flags_of, in_both_spellings, readable};
 use super::{Found, MailboxServer, Place, Seen, live_mailbox};
+use outline::{Source, is_present};
 
-/// Changes that are told one by one, and their bytes.
-const CHANGES_MAX: usize = 2_000;
+/// Bytes of the changes that are listed one by one.
 const BYTES_MAX: usize = 1 << 20;
 
 impl MailboxServer {
     pub(super) async fn sync(
         &self,
-        request: api::SyncFolderRequest,
+        mut request: api::SyncFolderRequest,
         deadline: Instant,
     ) -> Result<api::SyncFolderResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        let (folder, actor) =
-            (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
-            match (
-                live_mailbox(view, place)?,
-                readable(view, place, folder, &actor, request.expected_uid_validity)?,
-            ) {
-                (Ok(mailbox), Ok(folder)) => {
-                    since(view, place, folder, request.since_modseq, mailbox.highest_modseq)
-                }
-                (Err(problem), _) | (_, Err(problem)) => Ok(Err(problem)),
-            }
-        });
+        let is_by_path = request.folder_id.is_empty() && !request.path.is_empty();
+        let id = (!is_by_path).then(|| need_folder_id(&request.folder_id)).transpose()?;
+        let options = request.read.take();
+        let read =
+            self.read_at(place.database, options.as_ref(), deadline, move |view, token, _| {
+                find_and_sync(view, Token { log_index: 0, ..token }, place, id, &request)
+            });
         let Seen { value, token, staleness } = read.await?;
         Ok(api::SyncFolderResponse { token, staleness, ..value })
     }
 }
 
-fn since(
+fn find_and_sync(
     view: View<'_>,
+    history: Token,
     place: Place,
-    folder: Folder,
-    known: u64,
-    modseq: u64,
+    id: Option<u32>,
+    request: &api::SyncFolderRequest,
 ) -> Found<api::SyncFolderResponse> {
+    let modseq = match live_mailbox(view, place)? {
+        Ok(mailbox) => mailbox.highest_modseq,
+        Err(problem) => return Ok(Err(problem)),
+    };
+    let found = match id {
+        Some(id) => Some((id, String::new())),
+        None => at_path(view, place, &request.path)?,
+    };
+    let Some((id, path)) = found else { return Ok(Err(no_path(place))) };
+    let actor = super::actor(request.mailbox.as_ref());
+    let folder = match readable(view, place, id, &actor, request.expected_uid_validity)? {
+        Ok(folder) => folder,
+        // A hidden folder looks like a missing one.
+        Err(problem) if problem.reason == Reason::FolderNotFound && !path.is_empty() => {
+            return Ok(Err(no_path(place)));
+        }
+        Err(problem) => return Ok(Err(problem)),
+    };
+    let source = Source { view, history, mailbox: place.mailbox, modseq, folder: &folder };
+    Ok(Ok(api::SyncFolderResponse { path, ..since(&source, place, request)? }))
+}
+
+/// The id of the folder at a path, and the path as it is stored.
+fn at_path(view: View<'_>, place: Place, path: &str) -> Result<Option<(u32, String)>, ReadFault> {
+    let levels = along(view, place, path)?;
+    let names: Vec<&str> = levels.iter().map(|folder| folder.name.as_str()).collect();
+    Ok(levels.get(path.matches('/').count()).map(|folder| (folder.id, names.join("/"))))
+}
+
+fn no_path(place: Place) -> Problem {
+    let text = "the mailbox has no folder with this path";
+    Problem::new(Reason::FolderNotFound, text).database(place.database)
+}
+
+fn since(
+    source: &Source<'_>,
+    place: Place,
+    request: &api::SyncFolderRequest,
+) -> Result<api::SyncFolderResponse, ReadFault> {
+    let (view, folder) = (source.view, source.folder);
     let (keywords, spelled_keywords) =
         in_both_spellings(query::list_keywords(&view, place.mailbox, folder.id)?);
-    let common = api::SyncFolderResponse {
+    let mut response = api::SyncFolderResponse {
         keywords,
         spelled_keywords,
         folder: Some(api_folder(folder.clone())),
-        modseq,
+        modseq: source.modseq,
         ..Default::default()
     };
-    // Below the last jump, the caller may have seen lost changes, of which the feed has no record.
-    let floor = lost_numbers::floor(&view, place.mailbox)?;
-    if (floor.max(1)..=modseq).contains(&known)
-        && let ChangesSince::Changes(feed) = query::changes_since(
-            &view,
-            place.mailbox,
-            Some(folder.id),
-            FeedPosition::at(known),
-            CHANGES_MAX,
-        )?
-        && !feed.more
-    {
+    if let Some(changes) = source.changes_since(request.since_modseq)? {
         let uids = |is_there: bool| {
-            let changes = feed.changes.iter();
-            changes
-                .filter(move |it| {
-                    matches!(it.kind, ChangeKind::Created | ChangeKind::Updated) == is_there
-                })
-                .map(|it| it.uid)
+            changes.iter().filter(move |it| is_present(it) == is_there).map(|it| it.uid)
         };
         let changed = flags_of(view, place, folder.id, uids(true))?;
         if changed.iter().map(|it| it.encoded_len()).sum::<usize>() <= BYTES_MAX {
-            return Ok(Ok(api::SyncFolderResponse {
-                changed,
-                vanished: Some(uids(false).collect()),
-                ..common
-            }));
+            (response.changed, response.vanished) = (changed, Some(uids(false).collect()));
         }
     }
-    let all_uids = Some(api::UidRuns::of(query::uid_ranges(&view, place.mailbox, &folder)?));
-    Ok(Ok(api::SyncFolderResponse { all_uids, ..common }))
+    let needs_uids = response.vanished.is_none();
+    if needs_uids || request.with_first_unseen {
+        let outline = source.outline(request.with_first_unseen)?;
+        response.all_uids =
+            needs_uids.then(|| api::UidRuns::of(outline.uids.ranges().iter().copied()));
+        response.first_unseen_uid =
+            outline.first_unseen().filter(|_| request.with_first_unseen).unwrap_or(0);
+    }
+    Ok(response)
 }

@@ -74,7 +74,8 @@ impl MailboxServer {
             Err(_) => {
                 let stamp = query::get_database(&View(&*view)).map(|database| database.stamp.0);
                 let stamp = stamp.map_err(|fault| status::fault(&fault, database))?;
-                self.node.wall().0.saturating_sub(stamp)
+                // Never 0, by which clients recognize the active copy.
+                self.node.wall().0.saturating_sub(stamp).max(1)
             }
         };
         Ok((Reading { view, token, confirmed: None }, Some(api::Staleness { age_ms })))

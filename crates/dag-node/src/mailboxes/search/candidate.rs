@@ -1,0 +1,216 @@
+//! Decides whether one message matches, and reads no more of it than that takes.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use mail_mime::fields;
+use mail_mime::limits::SEARCHED_FIELD_BYTES;
+use mail_mime::search::{self as text_rule, PieceSearch, Section, Visitor};
+use mailbox::query::{self, Email, Message};
+
+use super::Search;
+use super::plan::{Node, Plan, Scope, Term};
+use super::verdicts::Verdicts;
+use crate::request::text::{email_id, thread_id};
+use crate::store::bodies::{damaged, read_body, read_stretch};
+use crate::store::machine::ReadFault;
+use crate::store::parsed;
+use crate::store::summary::{self, FieldChoice, Summaries};
+
+/// Folded text of one message that is kept between conditions. Any more is searched in pieces each time.
+const KEPT_TEXT_BYTES: usize = 4 << 20;
+/// The start of a message in which its header is expected.
+const START_BYTES: u64 = 64 << 10;
+
+/// A message, and what has been read of it so far.
+pub(super) struct Candidate<'c, 's> {
+    search: &'c Search<'s>,
+    plan: &'c Plan,
+    verdicts: &'c Verdicts,
+    /// Opened by the first message of a page that needs them.
+    summaries: &'c mut Option<Summaries>,
+    message: &'c Message,
+    email: Option<Email>,
+    start: Option<Bytes>,
+    whole: Option<Bytes>,
+    /// The text of each scope that has been searched, unless it was too long.
+    texts: Vec<(&'c Scope, Option<String>)>,
+}
+
+impl<'c, 's> Candidate<'c, 's> {
+    pub fn new(
+        search: &'c Search<'s>,
+        plan: &'c Plan,
+        verdicts: &'c Verdicts,
+        summaries: &'c mut Option<Summaries>,
+        message: &'c Message,
+    ) -> Self {
+        let (email, start, whole, texts) = (None, None, None, Vec::new());
+        Self { search, plan, verdicts, summaries, message, email, start, whole, texts }
+    }
+
+    /// Whether any of its bytes have been read.
+    pub fn was_read(&self) -> bool {
+        self.start.is_some() || self.whole.is_some()
+    }
+
+    /// The value of a condition. Unless it `may_read`, only the message's row and the index are used, which can
+    /// leave the value unknown.
+    pub fn meets(&mut self, node: &Node, may_read: bool) -> Result<Option<bool>, ReadFault> {
+        let (message, mailbox) = (self.message, self.search.mailbox);
+        Ok(Some(match node {
+            Node::All(nodes) => return Node::combine(nodes, false, |it| self.meets(it, may_read)),
+            Node::Any(nodes) => return Node::combine(nodes, true, |it| self.meets(it, may_read)),
+            Node::Not(node) => return Ok(self.meets(node, may_read)?.map(|value| !value)),
+            Node::Uids(ranges) => {
+                let at = ranges.partition_point(|range| range.last < message.uid);
+                ranges.get(at).is_some_and(|range| range.first <= message.uid)
+            }
+            Node::Flags(flags) => message.system_flags & flags == *flags,
+            Node::Keyword(name) => message.keywords.iter().any(|it| it.eq_ignore_ascii_case(name)),
+            Node::ChangedSince(modseq) => message.modseq > *modseq,
+            Node::SavedSince(time) => (message.saved.0 / 1_000) as i64 >= *time,
+            Node::LargerThan(size) if message.size > *size => true,
+            // Line ends are counted as CRLF, which at most doubles the size.
+            Node::LargerThan(size) if 2 * message.size <= *size => false,
+            Node::Term(term) => match self.verdicts.of_term(*term, message.email_id) {
+                Some(verdict) => verdict,
+                None if may_read => self.has(&self.plan.terms[*term])?,
+                None => return Ok(None),
+            },
+            _ if !may_read => return Ok(None),
+            Node::LargerThan(size) => self.size_with_crlf()? > *size,
+            Node::ReceivedSince(time) => self.received()? >= *time,
+            Node::SentSince(time) => {
+                let header = self.fields("date")?;
+                let field = fields::first(&header, "date").map(|it| mail_mime::to_crlf(it.0));
+                let sent = field.and_then(|field| fields::RawField(&field).date());
+                sent.map_or_else(|| self.received(), |sent| Ok(sent.to_timestamp_local()))? >= *time
+            }
+            Node::EmailId(id) => {
+                let (mailbox, number) = self.email()?.origin.unwrap_or((mailbox, message.email_id));
+                email_id(mailbox, number) == *id
+            }
+            Node::ThreadId(id) => thread_id(mailbox, self.email()?.thread_id) == *id,
+        }))
+    }
+
+    fn has(&mut self, term: &'c Term) -> Result<bool, ReadFault> {
+        (self.search.check)()?;
+        if self.plan.terms.len() > 1
+            && let Some(text) = self.kept_text(&term.scope)?
+        {
+            // An empty term matches any field that is present, whose text is at least a line feed.
+            return Ok(!text.is_empty() && term.finder.find(text.as_bytes()).is_some());
+        }
+        let mut search = PieceSearch::new(&term.finder);
+        Ok(self.visit(&term.scope, &mut |piece| search.add(piece))?.is_break())
+    }
+
+    fn kept_text(&mut self, scope: &'c Scope) -> Result<Option<&str>, ReadFault> {
+        let known = self.texts.iter().position(|(known, _)| *known == scope);
+        let at = known.unwrap_or(self.texts.len());
+        if known.is_none() {
+            let kept: usize = self.texts.iter().flat_map(|(_, text)| text).map(String::len).sum();
+            let mut text = String::new();
+            let end = self.visit(scope, &mut |piece| {
+                text.push_str(piece);
+                match kept + text.len() <= KEPT_TEXT_BYTES {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            })?;
+            self.texts.push((scope, end.is_continue().then_some(text)));
+        }
+        Ok(self.texts[at].1.as_deref())
+    }
+
+    fn visit(
+        &mut self,
+        scope: &Scope,
+        visit: &mut Visitor<'_>,
+    ) -> Result<ControlFlow<()>, ReadFault> {
+        let check = self.search.check;
+        let mut visit = |piece: &str| match check() {
+            Ok(()) => visit(piece),
+            Err(_) => ControlFlow::Break(()),
+        };
+        let end = match scope {
+            Scope::Field(name) => text_rule::visit_field(&self.fields(name)?, name, &mut visit),
+            Scope::Body => text_rule::visit_body(&self.whole()?, &mut visit),
+            Scope::Text => {
+                text_rule::visit_sections(&self.whole()?, &mut |section, piece| match section {
+                    Section::Body | Section::Headers => visit(piece),
+                    _ => ControlFlow::Continue(()),
+                })
+            }
+        };
+        check()?;
+        Ok(end)
+    }
+
+    /// Bytes that begin with a header in which the fields of this name are those of the message.
+    fn fields(&mut self, name: &str) -> Result<Bytes, ReadFault> {
+        let (email, choice) = (self.message.email_id, FieldChoice::new(&[name.to_owned()], false));
+        // Fields that are not UTF-8 need the message, which names their charset. A summary has other line ends,
+        // so a field that is too long would be cut at another place.
+        let is_usable = |it: &&[u8]| it.len() <= SEARCHED_FIELD_BYTES && str::from_utf8(it).is_ok();
+        if let Some(fields) = self.summaries()?.fields(email, &choice).filter(is_usable) {
+            return Ok(Bytes::copy_from_slice(fields));
+        }
+        if self.message.size > START_BYTES && !self.was_read() {
+            let view = self.search.view;
+            let rows = query::body_rows(&view, self.email()?)?;
+            self.start = Some(read_stretch(view, &rows, 0..START_BYTES)?);
+        }
+        match self.start.clone().filter(|start| text_rule::is_enough_for_fields(start)) {
+            Some(start) => Ok(start),
+            None => self.whole(),
+        }
+    }
+
+    fn size_with_crlf(&mut self) -> Result<u64, ReadFault> {
+        let email = self.message.email_id;
+        if let Some(numbers) = self.summaries()?.numbers(email) {
+            return Ok(numbers.size);
+        }
+        match parsed::added_returns(self.email()?) {
+            Some(added) => Ok(self.message.size + added),
+            None => Ok(mail_mime::Conversion::to_crlf(&self.whole()?).size()),
+        }
+    }
+
+    fn received(&mut self) -> Result<i64, ReadFault> {
+        let email = self.message.email_id;
+        match self.summaries()?.numbers(email) {
+            Some(numbers) => Ok(numbers.arrival),
+            None => Ok(summary::arrival(self.email()?)),
+        }
+    }
+
+    fn summaries(&mut self) -> Result<&mut Summaries, ReadFault> {
+        let Search { index, view, mailbox, .. } = *self.search;
+        Ok(match &mut *self.summaries {
+            Some(summaries) => summaries,
+            unopened => unopened.insert(Summaries::open(index, view, mailbox)?),
+        })
+    }
+
+    fn whole(&mut self) -> Result<Bytes, ReadFault> {
+        if let Some(whole) = &self.whole {
+            return Ok(whole.clone());
+        }
+        let view = self.search.view;
+        let email = self.email()?;
+        let whole = read_body(view, &query::body_rows(&view, email)?, email.crc32)?;
+        Ok(self.whole.insert(whole).clone())
+    }
+
+    fn email(&mut self) -> Result<&Email, ReadFault> {
+        if self.email.is_none() {
+            let Search { view, mailbox, .. } = self.search;
+            self.email = query::get_email(view, *mailbox, self.message.email_id)?;
+        }
+        self.email.as_ref().ok_or_else(|| damaged("a message record is missing"))
+    }
+}

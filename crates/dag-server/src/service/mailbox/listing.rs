@@ -1,0 +1,6 @@
+//! Lists, sorts and threads whole folders from their rows and summaries.
+
+mod facts;
+mod order;
+mod scan;
+mod selection;

@@ -1,0 +1,310 @@
+//! `SortMessages` and `ThreadMessages`.
+//!
+//! Each is one read of one view, so a failover either repeats it or fails it as a whole. Work that does not fit into
+//! the time or memory of one call is declined, and the front end then does it in pages.
+
+use dag_api::mailbox::v1::{self as api, SortKey, ThreadAlgorithm};
+use dag_api::{BadMessage, Problem};
+use dag_node::mailboxes::search::{Plan, Search};
+use dag_node::request::text::need_folder_id;
+use dag_node::store::machine::ReadFault;
+use dag_node::store::summary::Summaries;
+use mail_mime::order::{self, Sorter, ThreadKeys, Threader, Threads, TooComplex};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::facts::Facts;
+use super::selection::Selection;
+use crate::service::mailbox::meta::readable;
+use crate::service::mailbox::{MailboxServer, Seen, actor};
+
+/// Of one call. The response then fits into one gRPC message.
+const MESSAGES_MAX: u64 = 500_000;
+/// Messages without a summary whose headers one call reads.
+const UNSUMMARIZED_MAX: usize = 5_000;
+/// The keys of a call may take this much for each message, and [`SPARE_KEY_BYTES`] in addition.
+const KEY_BYTES: usize = 160;
+const SPARE_KEY_BYTES: usize = 1 << 20;
+const CRITERIA_MAX: usize = 32;
+const BATCH_ROWS: usize = 4_096;
+
+/// One permit for each message that this process is ordering.
+static MESSAGES_IN_PROGRESS: Semaphore = Semaphore::const_new(1_000_000);
+
+/// The messages to order.
+struct Scope {
+    mailbox: Option<api::MailboxRef>,
+    folder_id: String,
+    expected_uid_validity: u32,
+    uids: Option<api::UidSet>,
+    query: Option<api::Query>,
+    read: Option<api::ReadOptions>,
+}
+
+/// A way to order messages.
+trait Method: Send + 'static {
+    type Output: Send + 'static;
+
+    fn needs_headers(&self) -> bool;
+    /// Adds a message, and returns the size of all keys so far.
+    fn add(&mut self, facts: &mut Facts<'_>, uid: u32, email: u64) -> Result<usize, Stop>;
+    fn finish(self) -> Result<Self::Output, Stop>;
+}
+
+enum Stop {
+    Declined,
+    Fault(ReadFault),
+}
+
+impl From<ReadFault> for Stop {
+    fn from(fault: ReadFault) -> Self {
+        Self::Fault(fault)
+    }
+}
+
+impl From<TooComplex> for Stop {
+    fn from(_: TooComplex) -> Self {
+        Self::Declined
+    }
+}
+
+impl MailboxServer {
+    pub(in crate::service::mailbox) async fn sort(
+        &self,
+        request: api::SortMessagesRequest,
+        deadline: Instant,
+    ) -> Result<api::SortMessagesResponse, Problem> {
+        let mut criteria: Vec<_> =
+            request.criteria.iter().map(|it| (it.key(), it.reverse)).collect();
+        if !(1..=CRITERIA_MAX).contains(&criteria.len())
+            || criteria.iter().any(|(key, _)| *key == SortKey::Unspecified)
+        {
+            return Err(BadMessage { field: "criteria", wanted: "1 to 32 known keys" }.into());
+        }
+        // The repetition of a key decides nothing.
+        let mut seen = std::collections::BTreeSet::new();
+        criteria.retain(|(key, _)| seen.insert(*key));
+        let api::SortMessagesRequest {
+            mailbox,
+            folder_id,
+            expected_uid_validity,
+            uids,
+            query,
+            read,
+            ..
+        } = request;
+        let scope = Scope { mailbox, folder_id, expected_uid_validity, uids, query, read };
+        let method = Sorting { criteria, sorter: Sorter::default() };
+        let Seen { value, token, staleness } = self.order(scope, method, deadline).await?;
+        let declined = value.is_none();
+        let (uids, messages_read) = value.unwrap_or_default();
+        Ok(api::SortMessagesResponse { uids, declined, messages_read, token, staleness })
+    }
+
+    pub(in crate::service::mailbox) async fn thread(
+        &self,
+        request: api::ThreadMessagesRequest,
+        deadline: Instant,
+    ) -> Result<api::ThreadMessagesResponse, Problem> {
+        let algorithm = request.algorithm();
+        if algorithm == ThreadAlgorithm::Unspecified {
+            return Err(BadMessage { field: "algorithm", wanted: "a known algorithm" }.into());
+        }
+        let api::ThreadMessagesRequest {
+            mailbox,
+            folder_id,
+            expected_uid_validity,
+            uids,
+            query,
+            read,
+            ..
+        } = request;
+        let scope = Scope { mailbox, folder_id, expected_uid_validity, uids, query, read };
+        let method = Threading { algorithm, threader: Threader::default(), ids: Vec::new() };
+        let Seen { value, token, staleness } = self.order(scope, method, deadline).await?;
+        let declined = value.is_none();
+        let (Threads { uids, children }, messages_read) = value.unwrap_or_default();
+        Ok(api::ThreadMessagesResponse {
+            uids,
+            children,
+            declined,
+            messages_read,
+            token,
+            staleness,
+        })
+    }
+
+    /// The result and the number of bodies that were opened, unless the work is declined.
+    async fn order<M: Method>(
+        &self,
+        scope: Scope,
+        method: M,
+        deadline: Instant,
+    ) -> Result<Seen<Option<(M::Output, u32)>>, Problem> {
+        let Scope { mailbox, folder_id, expected_uid_validity, uids, query, read } = scope;
+        let place = self.database_of(mailbox.as_ref())?;
+        let (folder, actor) = (need_folder_id(&folder_id)?, actor(mailbox.as_ref()));
+        let (plan, node) = (query.map(Plan::new).transpose()?, self.node.clone());
+        self.read_at(place.database, read.as_ref(), deadline, move |view, at, cancellation| {
+            let folder = match readable(view, place, folder, &actor, expected_uid_validity)? {
+                Ok(folder) => folder,
+                Err(problem) => return Ok(Err(problem)),
+            };
+            // The other half of the time is for the ordering itself, and for the response.
+            let end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+            let (index, check) = (node.index(&at), || cancellation.check());
+            let (mailbox, index) = (place.mailbox, index.as_ref());
+            let search = Search { view, mailbox, folder: &folder, index, check: &check };
+            let work = || -> Result<(M::Output, u32), Stop> {
+                let selected = Selection::new(uids);
+                let found = plan.map(|plan| matching(&search, &plan, end)).transpose()?;
+                let (walked, searched) =
+                    found.as_ref().map_or((&selected, 0), |(found, read)| (found, *read));
+                let count = walked.count().min(selected.count()).min(folder.exists.into());
+                if count > MESSAGES_MAX {
+                    return Err(Stop::Declined);
+                }
+                let permits = MESSAGES_IN_PROGRESS.try_acquire_many(count as u32);
+                let _permits = permits.map_err(|_| Stop::Declined)?;
+                let messages = by_email(&search, walked, &selected, end)?;
+                let mut facts = Facts::new(view, place, Summaries::open(index, view, mailbox)?);
+                let result = apply(method, &mut facts, &messages, end)?;
+                Ok((result, searched + facts.messages_read()))
+            };
+            match work() {
+                Ok(result) => Ok(Ok(Some(result))),
+                Err(Stop::Declined) => Ok(Ok(None)),
+                Err(Stop::Fault(fault)) => Err(fault),
+            }
+        })
+        .await
+    }
+}
+
+fn check_time(end: Instant) -> Result<(), Stop> {
+    if Instant::now() < end { Ok(()) } else { Err(Stop::Declined) }
+}
+
+/// All matches of a query, and the number of bodies that it opened.
+fn matching(search: &Search<'_>, plan: &Plan, end: Instant) -> Result<(Selection, u32), Stop> {
+    let (mut found, mut after, mut read) = (api::UidSet::default(), 0, 0);
+    loop {
+        let start = Instant::now();
+        let page = search.page(plan, after, &|| start.elapsed())?;
+        found.ranges.extend(page.uids.unwrap_or_default().ranges);
+        (after, read) = (page.next_after_uid, read + page.messages_read);
+        if after == 0 {
+            return Ok((Selection::new(Some(found)), read));
+        }
+        check_time(end)?;
+    }
+}
+
+/// The email id and the UID of each message that is in both selections, in the order of the summaries.
+fn by_email(
+    search: &Search<'_>,
+    walked: &Selection,
+    selected: &Selection,
+    end: Instant,
+) -> Result<Vec<(u64, u32)>, Stop> {
+    let (mut messages, mut after) = (Vec::new(), 0);
+    loop {
+        let folder = (search.mailbox, search.folder.id);
+        let (batch, next) = walked.batch(search.view, folder, after, BATCH_ROWS)?;
+        let batch = batch.iter().filter(|message| selected.contains(message.uid));
+        messages.extend(batch.map(|message| (message.email_id, message.uid)));
+        if next == 0 {
+            messages.sort_unstable();
+            return Ok(messages);
+        }
+        check_time(end)?;
+        after = next;
+    }
+}
+
+fn apply<M: Method>(
+    mut method: M,
+    facts: &mut Facts<'_>,
+    messages: &[(u64, u32)],
+    end: Instant,
+) -> Result<M::Output, Stop> {
+    let unsummarized = messages.iter().filter(|(email, _)| !facts.has_summary(*email));
+    if method.needs_headers() && unsummarized.count() > UNSUMMARIZED_MAX {
+        return Err(Stop::Declined);
+    }
+    let key_bytes_max = SPARE_KEY_BYTES + KEY_BYTES * messages.len();
+    for (position, (email, uid)) in messages.iter().enumerate() {
+        let read = facts.messages_read();
+        if method.add(facts, *uid, *email)? > key_bytes_max {
+            return Err(Stop::Declined);
+        }
+        if facts.messages_read() > read || position.is_multiple_of(64) {
+            check_time(end)?;
+        }
+    }
+    method.finish()
+}
+
+struct Sorting {
+    /// Each key, and whether it is reversed.
+    criteria: Vec<(SortKey, bool)>,
+    sorter: Sorter,
+}
+
+impl Method for Sorting {
+    type Output = Vec<u32>;
+
+    fn needs_headers(&self) -> bool {
+        self.criteria.iter().any(|(key, _)| order::field_of(*key).is_some())
+    }
+
+    fn add(&mut self, facts: &mut Facts<'_>, uid: u32, email: u64) -> Result<usize, Stop> {
+        let sorter = &mut self.sorter;
+        for &(key, reverse) in &self.criteria {
+            match key {
+                SortKey::Arrival => sorter.number(facts.arrival(email)?, reverse),
+                SortKey::Date => sorter.number(facts.sent(email)?, reverse),
+                SortKey::Size => sorter.number(facts.size(email)?.cast_signed(), reverse),
+                SortKey::Subject => sorter.text(&facts.subject(email)?.0, reverse),
+                _ => sorter.text(&facts.address_key(email, key)?, reverse),
+            }
+        }
+        sorter.end_message(uid);
+        Ok(sorter.key_bytes())
+    }
+
+    fn finish(self) -> Result<Vec<u32>, Stop> {
+        Ok(self.sorter.finish())
+    }
+}
+
+struct Threading {
+    algorithm: ThreadAlgorithm,
+    threader: Threader,
+    /// Of the current message.
+    ids: Vec<u8>,
+}
+
+impl Method for Threading {
+    type Output = Threads;
+
+    fn needs_headers(&self) -> bool {
+        true
+    }
+
+    fn add(&mut self, facts: &mut Facts<'_>, uid: u32, email: u64) -> Result<usize, Stop> {
+        self.ids.clear();
+        if self.algorithm == ThreadAlgorithm::References {
+            self.ids.extend_from_slice(&facts.linking_ids(email)?);
+        }
+        let date = facts.sent(email)?;
+        let (subject, is_reply) = facts.subject(email)?;
+        self.threader
+            .add(uid, &ThreadKeys { date, subject: &subject, is_reply, ids: &self.ids })?;
+        Ok(self.threader.key_bytes())
+    }
+
+    fn finish(self) -> Result<Threads, Stop> {
+        Ok(self.threader.finish(self.algorithm)?)
+    }
+}

@@ -1,0 +1,221 @@
+//! `ScanMessages`: flags, dates, sizes and header fields of many messages, in columns.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use dag_api::mailbox::v1 as api;
+use dag_api::{BadMessage, Problem};
+use dag_node::request::text::need_folder_id;
+use dag_node::store::machine::ReadFault;
+use dag_node::store::summary::{FieldChoice, Summaries};
+use mailbox::query::Message;
+use tokio::time::Instant;
+
+use super::facts::Facts;
+use super::selection::Selection;
+use crate::service::mailbox::meta::readable;
+use crate::service::mailbox::{MailboxServer, Seen, actor};
+
+/// No further batch is started once a page has this size. One that reaches twice the size ends within its batch.
+const PAGE_BYTES: usize = 1 << 20;
+/// Of the header fields of one message.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// About the most that the numbers of one message take.
+const ROW_BYTES: usize = 48;
+const BATCH_ROWS: usize = 4_096;
+/// Well within an attempt.
+const PAGE_TIME: Duration = Duration::from_millis(200);
+const HEADERS_MAX: usize = 8;
+const NAMES_MAX: usize = 256;
+
+impl MailboxServer {
+    pub(in crate::service::mailbox) async fn scan(
+        &self,
+        mut request: api::ScanMessagesRequest,
+        deadline: Instant,
+    ) -> Result<api::ScanMessagesResponse, Problem> {
+        let place = self.database_of(request.mailbox.as_ref())?;
+        let (folder, actor) =
+            (need_folder_id(&request.folder_id)?, actor(request.mailbox.as_ref()));
+        let is_valid = |it: &api::FieldNames| (1..=NAMES_MAX).contains(&it.names.len());
+        if request.headers.len() > HEADERS_MAX || !request.headers.iter().all(is_valid) {
+            let wanted = "at most 8, with 1 to 256 names each";
+            return Err(BadMessage { field: "headers", wanted }.into());
+        }
+        let (node, options) = (self.node.clone(), request.read.take());
+        let read = self.read_at(place.database, options.as_ref(), deadline, move |view, at, _| {
+            let found = readable(view, place, folder, &actor, request.expected_uid_validity)?;
+            let highest_modseq = match found {
+                Ok(folder) => folder.highest_modseq,
+                Err(problem) => return Ok(Err(problem)),
+            };
+            let selection = Selection::new(request.uids.take());
+            let index = needs_details(&request).then(|| node.index(&at)).flatten();
+            let summaries = Summaries::open(index.as_ref(), view, place.mailbox)?;
+            let mut page = Page::new(&request, Facts::new(view, place, summaries));
+            let mut after = request.after_uid;
+            let next_after_uid = loop {
+                let (mut messages, next) =
+                    selection.batch(view, (place.mailbox, folder), after, BATCH_ROWS)?;
+                messages.retain(|message| message.modseq > request.changed_since);
+                if let Some(last) = page.add_batch(messages)? {
+                    break last;
+                }
+                if next == 0 || page.bytes >= PAGE_BYTES || page.start.elapsed() >= PAGE_TIME {
+                    break next;
+                }
+                after = next;
+            };
+            Ok(Ok(api::ScanMessagesResponse { next_after_uid, highest_modseq, ..page.finish() }))
+        });
+        let Seen { value, token, staleness } = read.await?;
+        Ok(api::ScanMessagesResponse { token, staleness, ..value })
+    }
+}
+
+fn needs_details(request: &api::ScanMessagesRequest) -> bool {
+    request.with_dates_and_sizes || !request.headers.is_empty()
+}
+
+struct Page<'a> {
+    request: &'a api::ScanMessagesRequest,
+    choices: Vec<FieldChoice>,
+    facts: Facts<'a>,
+    columns: api::ScanMessagesResponse,
+    /// The data and the lengths of each column of header fields.
+    headers: Vec<(Vec<u8>, Vec<u32>)>,
+    keyword_sets: HashMap<Vec<String>, u32>,
+    bytes: usize,
+    start: Instant,
+}
+
+/// What the row of a message does not have.
+#[derive(Default)]
+struct Details {
+    arrival: i64,
+    size: u64,
+    headers: Vec<Vec<u8>>,
+    header_bytes: usize,
+}
+
+impl<'a> Page<'a> {
+    fn new(request: &'a api::ScanMessagesRequest, facts: Facts<'a>) -> Self {
+        let keyword_sets = vec![api::KeywordSet::default()];
+        Self {
+            request,
+            choices: request.headers.iter().map(|it| FieldChoice::new(&it.names, false)).collect(),
+            facts,
+            columns: api::ScanMessagesResponse { keyword_sets, ..Default::default() },
+            headers: vec![Default::default(); request.headers.len()],
+            keyword_sets: HashMap::new(),
+            bytes: 0,
+            start: Instant::now(),
+        }
+    }
+
+    /// Returns the last UID of the page, if it ends within the batch.
+    fn add_batch(&mut self, messages: Vec<Message>) -> Result<Option<u32>, ReadFault> {
+        let needs_details = needs_details(self.request);
+        let ahead = if needs_details { self.details_ahead(&messages)? } else { Vec::new() };
+        let mut ahead = ahead.into_iter();
+        for message in messages {
+            let (uid, mut is_late) = (message.uid, false);
+            if needs_details {
+                let known = ahead.next().flatten();
+                // The clock is read for a sample only, unless a body had to be opened.
+                let read = self.facts.messages_read();
+                let details = known.map_or_else(|| self.details(message.email_id), Ok)?;
+                let is_sampled =
+                    self.facts.messages_read() > read || self.columns.uids.len().is_multiple_of(64);
+                is_late = is_sampled && self.start.elapsed() >= PAGE_TIME;
+                if details.header_bytes > MESSAGE_BYTES_MAX {
+                    self.columns.oversized_uid = uid;
+                    return Ok(Some(uid));
+                }
+                self.add_details(&message, details);
+            }
+            self.add_flags(message);
+            if is_late || self.bytes >= 2 * PAGE_BYTES {
+                return Ok(Some(uid));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Messages that were moved into a folder are in another order than their summaries. As far as half of the page's
+    /// time and its size allow, this reads them in the order of the summaries, which expands each block only once.
+    fn details_ahead(&mut self, messages: &[Message]) -> Result<Vec<Option<Details>>, ReadFault> {
+        if messages.is_sorted_by_key(|message| message.email_id) {
+            return Ok(Vec::new());
+        }
+        let mut order: Vec<(u64, usize)> = messages.iter().map(|it| it.email_id).zip(0..).collect();
+        order.sort_unstable();
+        let mut ahead: Vec<Option<Details>> = messages.iter().map(|_| None).collect();
+        let mut bytes = 0;
+        for (email, position) in order {
+            if bytes >= 2 * PAGE_BYTES || self.start.elapsed() >= PAGE_TIME / 2 {
+                break;
+            }
+            if self.facts.has_summary(email) {
+                bytes += ahead[position].insert(self.details(email)?).header_bytes;
+            }
+        }
+        Ok(ahead)
+    }
+
+    fn details(&mut self, email: u64) -> Result<Details, ReadFault> {
+        let mut details = Details::default();
+        if self.request.with_dates_and_sizes {
+            (details.arrival, details.size) = (self.facts.arrival(email)?, self.facts.size(email)?);
+        }
+        for (wanted, choice) in self.request.headers.iter().zip(&self.choices) {
+            let fields = self.facts.fields(email, &wanted.names, choice)?;
+            details.header_bytes += fields.len();
+            if details.header_bytes > MESSAGE_BYTES_MAX {
+                break;
+            }
+            details.headers.push(fields);
+        }
+        Ok(details)
+    }
+
+    fn add_details(&mut self, message: &Message, details: Details) {
+        if self.request.with_dates_and_sizes {
+            self.columns.internal_dates.push(details.arrival);
+            self.columns.save_dates.push((message.saved.0 / 1_000).cast_signed());
+            self.columns.sizes.push(details.size);
+        }
+        for ((data, lengths), fields) in self.headers.iter_mut().zip(details.headers) {
+            data.extend_from_slice(&fields);
+            lengths.push(fields.len() as u32);
+        }
+        self.bytes += details.header_bytes;
+    }
+
+    fn add_flags(&mut self, message: Message) {
+        let Self { columns, keyword_sets, bytes, .. } = self;
+        let mut set = 0;
+        if !message.keywords.is_empty() {
+            set = *keyword_sets.entry(message.keywords).or_insert_with_key(|keywords| {
+                *bytes += keywords.iter().map(|it| it.len() + size_of_val(it)).sum::<usize>();
+                columns.keyword_sets.push(api::KeywordSet { keywords: keywords.clone() });
+                columns.keyword_sets.len() as u32 - 1
+            });
+        }
+        columns.uids.push(message.uid);
+        columns.system_flags.push(message.system_flags);
+        columns.modseqs.push(message.modseq);
+        columns.keyword_set_indexes.push(set);
+        *bytes += ROW_BYTES;
+    }
+
+    fn finish(self) -> api::ScanMessagesResponse {
+        let column =
+            |(data, lengths): (Vec<u8>, Vec<u32>)| api::HeaderColumn { data: data.into(), lengths };
+        api::ScanMessagesResponse {
+            headers: self.headers.into_iter().map(column).collect(),
+            messages_read: self.facts.messages_read(),
+            ..self.columns
+        }
+    }
+}
