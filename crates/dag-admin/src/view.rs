@@ -8,6 +8,7 @@ pub mod copies;
 pub mod databases;
 pub mod events;
 pub mod gates;
+pub mod indexes;
 pub mod rehearsals;
 pub mod site_loss;
 pub mod sites;

@@ -55,12 +55,13 @@ const BULK: [&str; 34] = [
 const LISTS: [(&str, &str); 2] = [("mailbox create", "addresses"), ("mailbox delete", "mailboxes")];
 
 /// Commands that work through databases or follow an operation, unless they only plan.
-const FOLLOWING: [&str; 19] = [
+const FOLLOWING: [&str; 20] = [
     "dag recover",
     "db create",
     "db move",
     "db rebalance",
     "db reform",
+    "db reindex",
     "db remove",
     "db restore",
     "db set",

@@ -3,6 +3,7 @@
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, SeedProgress, SeedWay};
 use serde::Serialize;
 
+use super::indexes::IndexLine;
 use crate::names::Names;
 
 /// A copy's line.
@@ -49,6 +50,8 @@ pub struct CopyLine {
     pub folder: Option<String>,
     /// When removed mail was last erased from it. Null if that is unknown.
     pub erasure: Option<ErasureLine>,
+    /// Its index. Null if that is unknown, or the copy holds no mail.
+    pub index: Option<IndexLine>,
 }
 
 /// When removed mail was last erased from a copy.
@@ -109,6 +112,7 @@ pub fn line(copy: &DatabaseCopy, names: &Names) -> CopyLine {
             overdue: erasure.overdue,
             failure: Some(erasure.failure.clone()).filter(|failure| !failure.is_empty()),
         }),
+        index: copy.index.as_ref().map(IndexLine::of),
     }
 }
 

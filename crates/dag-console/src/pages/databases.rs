@@ -2,6 +2,7 @@
 
 use askama::Template;
 use dag_admin::view::copies::status_name;
+use dag_admin::view::indexes::IndexLine;
 use dag_admin::words::bytes;
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, Survive};
 use serde::Deserialize;
@@ -186,6 +187,7 @@ struct CopyRow {
     role: String,
     copy_queue: String,
     replay_queue: String,
+    index: String,
     whole_until: String,
     reported: String,
     actions: Vec<(Action, String)>,
@@ -325,6 +327,9 @@ impl CopyRow {
             let operation = Action::new(text, &links::operation(seed.operation));
             (seed.bytes, seed.total_bytes.max(1), allowed.events.then_some(operation))
         });
+        let index = copy.index.as_ref().map(IndexLine::of);
+        let obstacle = index.as_ref().and_then(|index| index.obstacle.as_ref());
+        notes.extend(obstacle.map(|cause| dag.sentence(&format!("indexing has stalled: {cause}"))));
         notes.retain(|note| !note.is_empty());
         let whole_until = copy.whole_until.as_ref().map(|it| it.time_ms).filter(|time| *time > 0);
         let votes = if copy.voter { "votes" } else { "no vote" };
@@ -338,6 +343,11 @@ impl CopyRow {
             role: format!("{}, {votes}", copy.activation_preference),
             copy_queue: queue(copy.copy_queue_length, copy.copy_queue_ms),
             replay_queue: queue(copy.replay_queue_length, copy.replay_queue_ms),
+            index: match index {
+                Some(it) => format!("{}, {}", bytes(it.bytes()), it.condition(words::count)),
+                None if group.name == "directory" => "none".to_owned(),
+                None => "unknown".to_owned(),
+            },
             whole_until: whole_until.map_or_else(|| "unknown".to_owned(), words::moment),
             reported: dag.ago(copy.age_ms),
             actions,

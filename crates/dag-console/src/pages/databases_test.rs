@@ -1,6 +1,6 @@
 //! The list's order, filters and pages, and the page of one database.
 
-use dag_api::admin::v1::SeedProgress;
+use dag_api::admin::v1::{IndexStatus, SeedProgress};
 
 use super::*;
 use crate::watch::sample::{self, healthy, text};
@@ -58,6 +58,24 @@ fn a_database_shows_its_copies_and_offers_plans_only_to_those_who_may_plan() {
     assert!(!text(&page("DB9", false).unwrap()).contains("Plan"));
     assert!(text(&page("directory", false).unwrap()).contains("It is active on a1 in alpha."));
     assert_eq!(page("DB999", true).err().unwrap().code, "not-found");
+}
+
+#[test]
+fn a_copy_shows_its_index_with_the_cause_of_a_stall() {
+    let mut status = healthy(3, 1);
+    let copy = status.copies.iter_mut().find(|it| it.database_name == "DB1").unwrap();
+    copy.index = Some(IndexStatus {
+        words_enabled: true,
+        backlog_messages: Some(700),
+        word_bytes: 2 << 20,
+        obstacle: "the disk is full".into(),
+        ..Default::default()
+    });
+    let allowed = Allowed { plans: false, events: false };
+    let page = One::of(Frame::default(), &sample::snapshot(vec![status]), "DB1", allowed).unwrap();
+    let indexes: Vec<&str> = page.copies.iter().map(|copy| copy.index.as_str()).collect();
+    assert_eq!(indexes[..2], ["2.0 MiB, 700 behind, stalled", "unknown"]);
+    assert!(text(&page).contains("Indexing has stalled: the disk is full."), "{}", text(&page));
 }
 
 #[test]

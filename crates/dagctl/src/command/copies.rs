@@ -7,7 +7,7 @@ use crate::admin::Admin;
 use crate::command::witness_logs;
 use crate::failure::Result;
 use crate::names::{self, Names};
-use crate::output::{Form, span, table};
+use crate::output::{Form, bytes, span, table};
 
 /// Shows the copies of one database, on one node, or all.
 pub async fn run(
@@ -36,13 +36,14 @@ pub async fn run(
     form.print(&lines, |lines| format!("{}{logs}\n\n{}", show(lines), folders(lines)))
 }
 
-/// When copies were last verified and erased, and where they are stored.
+/// When copies were last verified and erased, their indexes, and where they are stored.
 fn folders(lines: &[CopyLine]) -> String {
     let rows = lines.iter().map(|line| {
         let copy = format!("{}\\{}", line.database, line.node);
-        [copy, verified(line), erased(line), line.folder.clone().unwrap_or_else(|| "?".to_owned())]
+        let folder = line.folder.clone().unwrap_or_else(|| "?".to_owned());
+        [copy, verified(line), erased(line), index(line), folder]
     });
-    table(["COPY", "VERIFIED", "ERASED", "FOLDER"], rows)
+    table(["COPY", "VERIFIED", "ERASED", "INDEX", "FOLDER"], rows)
 }
 
 fn last_time(millis: Option<u64>) -> String {
@@ -67,6 +68,17 @@ fn erased(line: &CopyLine) -> String {
     ];
     let notes = notes.into_iter().filter(|(applies, _)| *applies);
     notes.fold(last_time(erasure.erased_at_ms), |text, (_, note)| text + note)
+}
+
+/// The size and the backlog of the copy's index.
+fn index(line: &CopyLine) -> String {
+    match &line.index {
+        Some(index) => {
+            format!("{}, {}", bytes(index.bytes()), index.condition(|count| count.to_string()))
+        }
+        None if ["control", "directory"].contains(&line.database.as_str()) => "-".to_owned(),
+        None => "?".to_owned(),
+    }
 }
 
 const HEADS: [&str; 9] =
@@ -96,19 +108,19 @@ pub fn show(lines: &[CopyLine]) -> String {
     table(HEADS, lines.iter().map(cells))
 }
 
-/// The same table with the time of each copy's last verification.
+/// The same table with the time of each copy's last verification, and its index.
 pub fn show_verified(lines: &[CopyLine]) -> String {
-    fn before_message<T>(row: [T; 9], added: T) -> [T; 10] {
-        let [copy, status, role, preference, copy_queue, replay_queue, applied, age, message] = row;
-        [copy, status, role, preference, copy_queue, replay_queue, applied, age, added, message]
+    fn before_message<T>(row: [T; 9], [first, second]: [T; 2]) -> [T; 11] {
+        let [copy, status, role, rank, copy_queue, replay_queue, applied, age, message] = row;
+        [copy, status, role, rank, copy_queue, replay_queue, applied, age, first, second, message]
     }
-    let rows = lines.iter().map(|line| before_message(cells(line), verified(line)));
-    table(before_message(HEADS, "VERIFIED"), rows)
+    let rows = lines.iter().map(|line| before_message(cells(line), [verified(line), index(line)]));
+    table(before_message(HEADS, ["VERIFIED", "INDEX"]), rows)
 }
 
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::{DatabaseCopy, ErasureProgress, ScrubProgress};
+    use dag_api::admin::v1::{DatabaseCopy, ErasureProgress, IndexStatus, ScrubProgress};
 
     use super::*;
 
@@ -122,5 +134,23 @@ mod tests {
         assert_eq!(lines.each_ref().map(verified), ["1970-01-02T00:00:00Z", "?"]);
         assert_eq!(lines.each_ref().map(erased), ["not yet, overdue, last attempt failed", "?"]);
         assert!(show_verified(&lines).contains("0 ms  1970-01-02T00:00:00Z"));
+    }
+
+    #[test]
+    fn an_unknown_index_differs_from_an_empty_one_and_from_none() {
+        let known = IndexStatus {
+            words_enabled: true,
+            backlog_messages: Some(12),
+            word_bytes: 1 << 20,
+            summary_bytes: 1 << 19,
+            ..IndexStatus::default()
+        };
+        let shown = |name: &str, status| {
+            let database_name = name.to_owned();
+            let copy = DatabaseCopy { database_name, index: status, ..DatabaseCopy::default() };
+            index(&line(&copy, &Names::default()))
+        };
+        assert_eq!(shown("DB1", Some(known)), "1.5 MiB, 12 behind");
+        assert_eq!([shown("DB1", None), shown("directory", None)], ["?", "-"]);
     }
 }

@@ -8,6 +8,7 @@ pub mod moves;
 mod paths;
 mod reform;
 mod reform_all;
+mod reindex;
 mod restore_backup;
 mod restore_db;
 mod survive;
@@ -31,6 +32,7 @@ use crate::command::db::erase::EraseArgs;
 use crate::command::db::moves::MoveArgs;
 use crate::command::db::paths::MovePathArgs;
 use crate::command::db::reform::ReformArgs;
+use crate::command::db::reindex::ReindexArgs;
 use crate::command::db::restore_db::RestoreArgs;
 use crate::command::db::survive::{SetArgs, Survive};
 use crate::exit::Exit;
@@ -126,6 +128,14 @@ pub enum Db {
     /// only shows what it would do. Snapshots, litigation holds, recoverable messages and deleted
     /// mailboxes that have not been purged are not erased.
     Erase(EraseArgs),
+    /// Rebuild the index that a database's copies use for searching, sorting and listing
+    ///
+    /// Nodes build and repair the index automatically, so this is rarely needed. The database stays
+    /// online and results stay complete, but they take longer until the active copy has finished.
+    /// If the command is interrupted, the nodes continue, and `dagctl copies` shows their backlogs.
+    ///
+    /// Exchange equivalent: Update-MailboxDatabaseCopy -CatalogOnly.
+    Reindex(ReindexArgs),
 }
 
 /// How long one attempt to create a database may take: it makes files on several nodes.
@@ -174,6 +184,7 @@ pub async fn run(db: Db, admin: &Admin, form: Form) -> Result {
         Db::Verify { name, wait, deep } => verify::run(name, wait, deep, admin, form).await,
         Db::Compress(args) => compress::run(args, admin, form).await,
         Db::Erase(args) => erase::run(args, admin, form).await,
+        Db::Reindex(args) => reindex::run(args, admin, form).await,
     }
 }
 

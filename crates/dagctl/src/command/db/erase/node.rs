@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 
 use super::queue::{Outcome, Queue, State};
 use crate::admin::{Admin, Client};
+use crate::command::db::bulk;
 
 /// What is said of a node that does not know the methods.
 pub const EARLIER_RELEASE: &str = "runs an earlier release and has to be upgraded first";
@@ -43,15 +44,11 @@ enum Fault {
 
 impl Fault {
     fn of(status: &Status) -> Self {
-        use Reason::{DeadlineExceeded, OutcomeUnknown, Overloaded, ShuttingDown, Starting};
-        match (Problem::from_status(status).map(|it| it.reason), status.code()) {
-            (Some(Starting | ShuttingDown | Overloaded | DeadlineExceeded | OutcomeUnknown), _) => {
-                Self::Transient
-            }
-            (Some(reason), _) if reason.is_about_caller() => Self::OfNode,
-            (Some(Reason::Unprovisioned), _) | (None, Code::Unimplemented) => Self::OfNode,
-            (Some(_), _) => Self::OfCopy,
-            (None, _) => Self::Transient,
+        match Problem::from_status(status).map(|it| it.reason) {
+            _ if bulk::is_transient(status) => Self::Transient,
+            Some(reason) if reason.is_about_caller() => Self::OfNode,
+            Some(Reason::Unprovisioned) | None => Self::OfNode,
+            Some(_) => Self::OfCopy,
         }
     }
 }
