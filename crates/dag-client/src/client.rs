@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::mailbox::v1::{
@@ -10,6 +11,7 @@ use dag_api::mailbox::v1::{
 };
 use dag_api::{Problem, Reason, convert};
 use dag_types::DatabaseId;
+use futures::TryFutureExt as _;
 
 use crate::ask::{Answer, Attempt, Question, Shared};
 use crate::deliver::{Delivery, DeliveryReport, Way};
@@ -18,6 +20,7 @@ use crate::lineage::{LineageMemory, NodeLineages};
 use crate::nodes::{Nodes, Whom};
 use crate::options::Options;
 use crate::places::{MailboxName, Place, Places};
+use crate::scope::{Scope, ScopedCall};
 use crate::session::Session;
 use crate::trial::Trial;
 
@@ -75,6 +78,7 @@ pub struct Client {
     actor: Arc<[String]>,
     reason: Option<Arc<str>>,
     awaits_restore: bool,
+    scope: Option<Arc<Scope>>,
 }
 
 impl Client {
@@ -93,6 +97,7 @@ impl Client {
             actor: Arc::default(),
             reason: None,
             awaits_restore: true,
+            scope: None,
         })
     }
 
@@ -111,6 +116,25 @@ impl Client {
     /// By default they wait for it within their patience, for at most 30 seconds.
     pub fn without_awaiting_restore(&self) -> Self {
         Self { awaits_restore: false, ..self.clone() }
+    }
+
+    /// A clone for one unit of work, such as an IMAP command, whose reads share one barrier.
+    ///
+    /// Each read reflects everything that was acknowledged before this call, and the responses that the clone has
+    /// received. It may miss what others have changed since. This applies to the calls that take a request of
+    /// [`crate::v1`] in which `read` is unset; the others remain linearizable.
+    pub fn with_one_barrier(&self) -> Self {
+        Self { scope: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// How many linearizable reads a client from [`Self::with_one_barrier`] has sent since this was last called.
+    pub fn take_barrier_count(&self) -> u64 {
+        self.scope.as_ref().map_or(0, |scope| scope.take_barriers())
+    }
+
+    /// The state of a read that leaves its consistency to this client, or else of one that is outside any scope.
+    pub(crate) fn scoped_call(&self, is_scoped: bool) -> ScopedCall {
+        ScopedCall::new(self.scope.clone().filter(|_| is_scoped))
     }
 
     /// A question with this client's reason.
@@ -338,8 +362,20 @@ impl Client {
     {
         let mut trial = Trial::new(&self.shared.options);
         let prepare = |question: &mut Question| question.change(bytes, &self.shared.options);
-        let error = match self.follow_mailbox(name, prepare, &mut trial, call).await {
-            Ok(value) => return Ok(value),
+        let attempts = AtomicUsize::new(0);
+        let call = |attempt, place| {
+            let is_first = attempts.fetch_add(1, Ordering::Relaxed) == 0;
+            let answer = call(attempt, place);
+            // A retry may be given the position of the original, possibly in another log.
+            answer
+                .map_ok(move |(value, token)| ((value, token.clone().filter(|_| is_first)), token))
+        };
+        let result = self.follow_mailbox(name, prepare, &mut trial, call).await;
+        if let Some(scope) = &self.scope {
+            scope.note(result.as_ref().ok().and_then(|(_, token)| token.as_ref()));
+        }
+        let error = match result {
+            Ok((value, _)) => return Ok(value),
             Err(error) => error,
         };
         Err(self.shared.conclude(&trial, name.subject(), error).await)

@@ -60,6 +60,11 @@ impl Error {
         }
     }
 
+    /// Whether the node is of an earlier release, which does not have the call.
+    pub fn is_unimplemented(&self) -> bool {
+        matches!(self, Self::Foreign { status, .. } if status.code() == Code::Unimplemented)
+    }
+
     /// Whether the same call with the same id may succeed later. A mail gateway answers 4xx then,
     /// and 5xx else. A missing role or a block is no fault of the mail, and counts as passing.
     pub fn is_retryable(&self) -> bool {

@@ -50,6 +50,7 @@ mod options;
 mod person;
 mod places;
 mod requests;
+mod scope;
 mod session;
 mod spool;
 mod stream;

@@ -15,10 +15,12 @@ use dag_api::mailbox::v1::{
     MoveMessagesRequest, MoveMessagesResponse, PlanItemRestoreRequest, PlanItemRestoreResponse,
     PurgeRecoverableItemsRequest, PurgeRecoverableItemsResponse, QueryMessagesRequest,
     QueryMessagesResponse, RenameInboxRequest, RenameInboxResponse, RestoreRecoverableItemsRequest,
-    RestoreRecoverableItemsResponse, SearchMessageTraceRequest, SearchMessageTraceResponse,
-    SearchMessagesRequest, SearchMessagesResponse, SetFolderRightsRequest, SetFolderRightsResponse,
-    SetSubscriptionRequest, SetSubscriptionResponse, StoreFlagsRequest, StoreFlagsResponse,
-    SyncFolderRequest, SyncFolderResponse, UpdateFolderRequest, UpdateFolderResponse,
+    RestoreRecoverableItemsResponse, ScanMessagesRequest, ScanMessagesResponse,
+    SearchMessageTraceRequest, SearchMessageTraceResponse, SearchMessagesRequest,
+    SearchMessagesResponse, SetFolderRightsRequest, SetFolderRightsResponse,
+    SetSubscriptionRequest, SetSubscriptionResponse, SortMessagesRequest, SortMessagesResponse,
+    StoreFlagsRequest, StoreFlagsResponse, SyncFolderRequest, SyncFolderResponse,
+    ThreadMessagesRequest, ThreadMessagesResponse, UpdateFolderRequest, UpdateFolderResponse,
     UpdateMailboxRequest, UpdateMailboxResponse,
 };
 
@@ -30,6 +32,7 @@ use crate::client::{Client, new_id};
 use crate::error::{Error, Stop};
 use crate::nodes::Whom;
 use crate::places::{MailboxName, Place};
+use crate::scope::is_from_passive_copy;
 use crate::trial::Trial;
 
 macro_rules! ask {
@@ -58,7 +61,34 @@ macro_rules! reads {
                 name: impl Into<MailboxName>,
                 request: $request,
             ) -> Result<$response, Error> {
-                ask!(self, ask_mailbox, name, $method, request)
+                let scoped = &self.scoped_call(request.read.is_none());
+                let call = |attempt: Attempt, place: Place| {
+                    let mut message = request.clone();
+                    message.mailbox = self.reference(request.mailbox.as_ref(), place);
+                    let follow_up = scoped.options(place.database).map(|options| {
+                        let mut message = message.clone();
+                        message.read = Some(options);
+                        message
+                    });
+                    async move {
+                        let mut service = attempt.service.clone();
+                        if let Some(follow_up) = follow_up {
+                            let answer = service.$method(attempt.request(follow_up)).await?;
+                            let answer = answer.into_inner();
+                            if !is_from_passive_copy(answer.staleness.as_ref()) {
+                                let token = answer.token.clone();
+                                return Ok((answer, token));
+                            }
+                        }
+                        scoped.count_barrier();
+                        let answer = service.$method(attempt.request(message)).await?.into_inner();
+                        let token = answer.token.clone();
+                        Ok((answer, token))
+                    }
+                };
+                let answer: $response = self.ask_mailbox(&name.into(), call).await?;
+                scoped.finish(answer.token.as_ref());
+                Ok(answer)
             }
         )*}
     };
@@ -89,8 +119,6 @@ reads! {
     quota => get_quota(GetQuotaRequest) -> GetQuotaResponse;
     /// A page of folders.
     list_folders => list_folders(ListFoldersRequest) -> ListFoldersResponse;
-    /// The folder that a delivery is to be filed in.
-    locate_folder => locate_folder(LocateFolderRequest) -> LocateFolderResponse;
     /// Subscribed names that are no folders.
     subscriptions => list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse;
     /// Who may do what with a folder.
@@ -105,6 +133,12 @@ reads! {
     fetch_messages => fetch_messages(FetchMessagesRequest) -> FetchMessagesResponse;
     /// A page of UIDs whose messages meet a condition.
     query => query_messages(QueryMessagesRequest) -> QueryMessagesResponse;
+    /// A page of flags, dates, sizes and header fields, in columns. See [`Error::is_unimplemented`].
+    scan_messages => scan_messages(ScanMessagesRequest) -> ScanMessagesResponse;
+    /// The UIDs of messages in the order of some keys. See [`Error::is_unimplemented`].
+    sort_messages => sort_messages(SortMessagesRequest) -> SortMessagesResponse;
+    /// The UIDs of messages as threads. See [`Error::is_unimplemented`].
+    thread_messages => thread_messages(ThreadMessagesRequest) -> ThreadMessagesResponse;
     /// A page of what is different since a MODSEQ.
     changes => get_changes(GetChangesRequest) -> GetChangesResponse;
     /// A page of folders that are different since a MODSEQ.
@@ -112,8 +146,6 @@ reads! {
     /// A page of what was expunged and can be restored.
     recoverable_items =>
         list_recoverable_items(ListRecoverableItemsRequest) -> ListRecoverableItemsResponse;
-    /// Fails as [`Client::restore_items`] would, and changes nothing.
-    plan_restore => plan_item_restore(PlanItemRestoreRequest) -> PlanItemRestoreResponse;
 }
 
 changes! {
@@ -146,6 +178,24 @@ changes! {
 }
 
 impl Client {
+    /// The folder that a delivery is to be filed in.
+    pub async fn locate_folder(
+        &self,
+        name: impl Into<MailboxName>,
+        request: LocateFolderRequest,
+    ) -> Result<LocateFolderResponse, Error> {
+        ask!(self, ask_mailbox, name, locate_folder, request)
+    }
+
+    /// Fails as [`Client::restore_items`] would, and changes nothing.
+    pub async fn plan_restore(
+        &self,
+        name: impl Into<MailboxName>,
+        request: PlanItemRestoreRequest,
+    ) -> Result<PlanItemRestoreResponse, Error> {
+        ask!(self, ask_mailbox, name, plan_item_restore, request)
+    }
+
     /// Puts several messages into a folder, all or none.
     pub async fn append_batch(
         &self,

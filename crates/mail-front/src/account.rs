@@ -3,23 +3,24 @@
 mod download;
 mod error;
 mod open;
+mod pages;
 
 use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::v1::query::Condition;
 use dag_client::v1::{self as api, Folder};
-use dag_client::{Client, Place};
+use dag_client::{Client, Place, Reason};
 use imap_state::Ranges;
 
 use crate::folders::{self, Folders};
+use crate::gateway::reason;
 use crate::slots::Slot;
 pub use download::Download;
 pub use error::{Error, Refusal, Result};
-
-/// Ranges of UIDs in one call; a node compares each message with each of them.
-const RANGES_MAX: usize = 200;
+pub use pages::{PageRequest, Pages, fetch_request};
 
 pub struct Account<'a> {
-    pub client: &'a Client,
+    /// Its reads share one barrier until [`Account::require_barrier`] is called.
+    pub client: Client,
     pub address: String,
     pub place: Place,
     /// Present in the reading room, where any copy answers.
@@ -37,27 +38,33 @@ pub struct Matches {
     pub size_bytes: u64,
 }
 
-/// Some messages, a page at a time.
-pub struct Pages {
-    request: api::FetchMessagesRequest,
-    left: Ranges,
+/// The complete state of a folder that is being selected.
+pub struct Opened {
+    pub state: api::SyncFolderResponse,
+    /// False with an older node, which does not report the first unseen message.
+    pub has_first_unseen: bool,
 }
 
-impl<'a> Account<'a> {
+impl Account<'_> {
+    /// Every read from now on reflects everything that has been acknowledged until now.
+    pub fn require_barrier(&mut self) {
+        self.client = self.client.with_one_barrier();
+    }
+
     /// The client for changes.
-    pub fn writer(&self) -> Result<&'a Client> {
-        self.read.is_none().then_some(self.client).ok_or_else(|| {
+    pub fn writer(&self) -> Result<Client> {
+        self.read.is_none().then(|| self.client.clone()).ok_or_else(|| {
             Error::refused(Refusal::Denied, "this session is read-only (reading room)")
         })
     }
 
     pub async fn folders(&self) -> Result<Folders> {
-        folders::list(self.client, self.place, self.read.clone()).await.map_err(Error::of_read)
+        folders::list(&self.client, self.place, self.read.clone()).await.map_err(Error::of_read)
     }
 
     /// The folder at a path and its ancestors, as far as they exist; possibly others too.
     pub async fn folders_along(&self, path: &str) -> Result<Folders> {
-        let listed = folders::list_along(self.client, self.place, self.read.clone(), path);
+        let listed = folders::list_along(&self.client, self.place, self.read.clone(), path);
         listed.await.map_err(Error::of_read)
     }
 
@@ -69,7 +76,7 @@ impl<'a> Account<'a> {
             with_first_subfolder: true,
             ..Default::default()
         };
-        folders::list_as(self.client, self.place, request).await.map_err(Error::of_read)
+        folders::list_as(&self.client, self.place, request).await.map_err(Error::of_read)
     }
 
     pub async fn folder(&self, path: &str) -> Result<Option<Folder>> {
@@ -92,17 +99,46 @@ impl<'a> Account<'a> {
         });
     }
 
+    /// The folder at a path, if there is one.
+    pub async fn open_folder(&self, path: &str, with_first_unseen: bool) -> Result<Option<Opened>> {
+        if path.is_empty() {
+            return Ok(None);
+        }
+        let request = api::SyncFolderRequest {
+            path: path.into(),
+            with_first_unseen,
+            read: self.read.clone(),
+            ..Default::default()
+        };
+        match self.client.sync_folder(self.place.mailbox, request).await {
+            Ok(state) => {
+                let is_named = folders::composed(&state.path) == folders::composed(path);
+                Ok(is_named.then_some(Opened { state, has_first_unseen: true }))
+            }
+            Err(error) if reason(&error) == Some(Reason::FolderNotFound) => Ok(None),
+            // Nodes before version 0.3 need the folder's id.
+            Err(error) if reason(&error) == Some(Reason::InvalidRequest) => {
+                let along = self.folders_along(path).await?;
+                let Some((path, folder)) = folders::find(&along, path) else { return Ok(None) };
+                let state = self.sync(folder, 0).await?;
+                let state = api::SyncFolderResponse { path: path.clone(), ..state };
+                Ok(Some(Opened { state, has_first_unseen: false }))
+            }
+            Err(error) => Err(Error::of_read(error)),
+        }
+    }
+
     pub async fn sync(
         &self,
         folder: &Folder,
         since_modseq: u64,
     ) -> Result<api::SyncFolderResponse> {
         let request = api::SyncFolderRequest {
-            mailbox: None,
             folder_id: folder.folder_id.clone(),
             expected_uid_validity: folder.uid_validity,
             since_modseq,
             read: self.read.clone(),
+            ..Default::default()
         };
         self.client.sync_folder(self.place.mailbox, request).await.map_err(Error::of_read)
     }
@@ -148,51 +184,6 @@ impl<'a> Account<'a> {
         };
         let page = self.client.query(self.place.mailbox, request).await.map_err(Error::of_read)?;
         Ok(ranges(&page.uids))
-    }
-
-    pub async fn next_page(&self, pages: &mut Pages) -> Result<Option<api::FetchMessagesResponse>> {
-        let asked = Ranges::new(pages.left.ranges().iter().copied().take(RANGES_MAX));
-        let Some(last) = asked.iter().next_back() else { return Ok(None) };
-        let request = api::FetchMessagesRequest {
-            uids: Some(uid_set(&asked)),
-            read: self.read.clone(),
-            ..pages.request.clone()
-        };
-        let page = self
-            .client
-            .fetch_messages(self.place.mailbox, request)
-            .await
-            .map_err(Error::of_read)?;
-        let done = if page.next_after_uid == 0 { last } else { page.next_after_uid };
-        pages.left = pages.left.difference(&Ranges::new([(0, done)]));
-        Ok(Some(page))
-    }
-}
-
-impl Pages {
-    pub fn new(
-        folder: &Folder,
-        uids: Ranges,
-        view: api::MessageView,
-        sections: Vec<api::SectionRequest>,
-    ) -> Self {
-        let (folder_id, expected_uid_validity) = (folder.folder_id.clone(), folder.uid_validity);
-        Self {
-            request: api::FetchMessagesRequest {
-                folder_id,
-                expected_uid_validity,
-                view: view.into(),
-                sections,
-                crlf: true,
-                ..Default::default()
-            },
-            left: uids,
-        }
-    }
-
-    pub fn changed_since(mut self, modseq: u64) -> Self {
-        self.request.changed_since = modseq;
-        self
     }
 }
 

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::proxy;
 
 /// Answers beyond this wait for the client to read.
-const OUTPUT_BYTES: usize = 64 << 10;
+pub const OUTPUT_BYTES: usize = 64 << 10;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -35,7 +35,8 @@ pub struct Connection {
     pub read_timeout: Duration,
     /// Cancelled when the login is no longer valid, and when the connection has ended.
     pub end: CancellationToken,
-    has_read: bool,
+    /// How often input has arrived.
+    arrivals: u64,
 }
 
 impl Connection {
@@ -50,7 +51,7 @@ impl Connection {
             has_tls: false,
             read_timeout: Duration::from_secs(60),
             end: CancellationToken::new(),
-            has_read: false,
+            arrivals: 0,
         }
     }
 
@@ -79,6 +80,11 @@ impl Connection {
         let inner = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
         self.stream = Box::new(layer(inner, std::mem::take(&mut self.input)));
         Ok(())
+    }
+
+    /// While this stays the same, all input that is taken had already arrived.
+    pub fn arrivals(&self) -> u64 {
+        self.arrivals
     }
 
     pub fn line(&mut self, text: impl Display) {
@@ -111,10 +117,12 @@ impl Connection {
         self.input.reserve(room);
         let read = timeout(self.read_timeout, self.stream.read_buf(&mut self.input));
         let count = self.end.run_until_cancelled(read).await.ok_or_else(revoked)???;
-        let is_first = !std::mem::replace(&mut self.has_read, true);
+        self.arrivals += 1;
         match count {
             0 => Err(ErrorKind::UnexpectedEof.into()),
-            _ if is_first && proxy::is_header(&self.input) => Err(proxy::unexpected(self.peer)),
+            _ if self.arrivals == 1 && proxy::is_header(&self.input) => {
+                Err(proxy::unexpected(self.peer))
+            }
             _ => Ok(()),
         }
     }

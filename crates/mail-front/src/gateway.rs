@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::{Authenticator, Origin};
+use crate::budget::Budget;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::quota_warning::QuotaWarnings;
@@ -35,6 +36,7 @@ pub struct Gateway {
     pub users: Slots<String>,
     /// A failover wakes all idle sessions at once; so many of them read at a time.
     pub wakeups: Semaphore,
+    pub read_ahead: Budget,
     pub stopping: CancellationToken,
 }
 
@@ -69,6 +71,7 @@ impl Gateway {
             guests: Slots::new(100),
             users: Slots::new(settings.imap.connections_per_user),
             wakeups: Semaphore::new(64),
+            read_ahead: Budget::default(),
             stopping: CancellationToken::new(),
             settings,
         })

@@ -9,13 +9,13 @@
 //! | [`select`], [`keywords`], [`idle`] | the selected folder, and its news |
 //! | [`list`], [`manage`] | folders |
 //! | [`fetch`], [`change`], [`upload`], [`append`] | messages |
-//! | [`search`], [`sort`], [`thread`], [`collation`] | finding and ordering them |
+//! | [`listing`], [`read_ahead`] | FETCH of many messages, and of one after another |
+//! | [`search`], [`sort`], [`thread`] | finding and ordering them |
 //! | [`write`], [`structure`], [`compress`] | from values to bytes |
 
 mod append;
 mod change;
 mod code;
-mod collation;
 mod command;
 mod compress;
 mod failure;
@@ -23,9 +23,11 @@ mod fetch;
 mod idle;
 mod keywords;
 mod list;
+mod listing;
 mod login;
 mod manage;
 mod parse;
+mod read_ahead;
 mod reader;
 mod search;
 mod select;
@@ -85,6 +87,7 @@ async fn converse(
                 let began = std::time::Instant::now();
                 let work = Box::pin(run(&mut session, &tag, command));
                 let result = probe::scope(is_probe, work).await;
+                session.count_barriers();
                 if !is_probe {
                     gateway.metrics.command_durations.since(began);
                 }
@@ -106,7 +109,10 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
     // RFC 9051 5.5: the next command may be under way, with the numbers of before.
     let keeps_numbers = command.keeps_numbers();
     let adds_messages = matches!(command, Command::Append(_) | Command::Copy(..));
-    (session.has_changed, session.is_current) = (false, false);
+    session.start_command();
+    if !command.reports_news() {
+        return carry_out(session, tag, command).await;
+    }
     let result = match carry_out(session, tag, command).await {
         Err(Failure::No(_, why) | Failure::Bad(why)) if session.has_changed => {
             return Err(Failure::Bye(format!("the command was only partly executed: {why}")));

@@ -19,6 +19,7 @@
 
 mod account;
 mod auth;
+mod budget;
 mod connection;
 mod delivery;
 mod folders;

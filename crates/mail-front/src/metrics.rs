@@ -21,6 +21,9 @@ pub struct Metrics {
     pub unavailable_databases: Gauge,
     pub logins: Results,
     pub commands: Results,
+    pub read_barriers: Counter,
+    pub read_ahead_hits: Counter,
+    pub read_ahead_bytes: Gauge,
     pub delivery_durations: Durations,
     pub command_durations: Durations,
     pub certificate_ends: Gauge,
@@ -78,6 +81,21 @@ impl Metrics {
             "commands",
             "IMAP commands after login, by result",
             all.commands.0.clone(),
+        );
+        all.registry.register(
+            "read_barriers",
+            "Reads of IMAP sessions for which a database had to ask a majority of its voters",
+            all.read_barriers.clone(),
+        );
+        all.registry.register(
+            "read_ahead_hits",
+            "FETCH commands whose message had been read ahead",
+            all.read_ahead_hits.clone(),
+        );
+        all.registry.register(
+            "read_ahead_bytes",
+            "Memory that is reserved for messages that are read ahead",
+            all.read_ahead_bytes.clone(),
         );
         all.registry.register(
             "delivery_duration_seconds",

@@ -57,6 +57,7 @@ async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
         .metrics
         .certificate_ends
         .set(gateway.certificate.as_ref().map_or(0, |it| it.expiry().as_secs() as i64));
+    gateway.metrics.read_ahead_bytes.set(gateway.read_ahead.used_bytes() as i64);
     prometheus_client::encoding::text::encode(&mut text, &gateway.metrics.registry)
         .expect("a string takes all");
     ([("content-type", "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)

@@ -679,6 +679,21 @@ impl MailboxService for FakeNode {
         Err(unknown())
     }
 
+    async fn scan_messages(&self, _: Request<ScanMessagesRequest>) -> Answer<ScanMessagesResponse> {
+        Err(unknown())
+    }
+
+    async fn sort_messages(&self, _: Request<SortMessagesRequest>) -> Answer<SortMessagesResponse> {
+        Err(unknown())
+    }
+
+    async fn thread_messages(
+        &self,
+        _: Request<ThreadMessagesRequest>,
+    ) -> Answer<ThreadMessagesResponse> {
+        Err(unknown())
+    }
+
     async fn query_messages(
         &self,
         _: Request<QueryMessagesRequest>,

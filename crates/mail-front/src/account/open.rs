@@ -65,7 +65,7 @@ impl<'a> Account<'a> {
             min_token: None,
         });
         let mut account = Self {
-            client,
+            client: client.with_one_barrier(),
             address,
             place,
             read,
@@ -96,12 +96,12 @@ impl<'a> Account<'a> {
     }
 
     async fn ensure_usual_folders(&self) -> Result<()> {
-        if folders::has_usual(self.client, self.place).await.map_err(Error::of_read)? {
+        if folders::has_usual(&self.client, self.place).await.map_err(Error::of_read)? {
             return Ok(());
         }
         let all = self.folders().await?;
         for usual in folders::USUAL {
-            if let Err(error) = folders::ensure(self.client, self.place, &all, usual).await {
+            if let Err(error) = folders::ensure(&self.client, self.place, &all, usual).await {
                 tracing::warn!(%error, "cannot create a default folder");
                 break;
             }

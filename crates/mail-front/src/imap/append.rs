@@ -41,7 +41,7 @@ impl Session<'_> {
         messages: Vec<Message>,
         content: Bytes,
     ) -> Result<u32> {
-        let (client, mailbox) = (self.account.client, self.account.place.mailbox);
+        let (client, mailbox) = (&self.account.client, self.account.place.mailbox);
         let (folder_id, expected_uid_validity) = (folder.folder_id.clone(), folder.uid_validity);
         if let [message] = &messages[..] {
             let message = dag_client::Append {
@@ -105,7 +105,10 @@ impl Session<'_> {
     ) -> Result {
         let filing =
             Filing { folder_id: folder.folder_id, system_flags: flags.system, ..Filing::default() };
-        let (client, address) = (self.account.client, &self.account.address);
+        // The delivery does not pass through the session's client, whose token therefore misses it.
+        self.count_barriers();
+        self.account.require_barrier();
+        let (client, address) = (&self.account.client, &self.account.address);
         let stored = delivery::append(self.gateway, address, filing, receive_time, content).await?;
         let (at, keywords) = (stored.result, flags.keywords);
         if !keywords.is_empty() {

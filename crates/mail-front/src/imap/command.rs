@@ -44,6 +44,14 @@ pub enum Command {
 }
 
 impl Command {
+    /// Whether its response reports what has happened in the selected folder. The others do not need the store.
+    pub fn reports_news(&self) -> bool {
+        !matches!(
+            self,
+            Self::Capability | Self::Id(_) | Self::Namespace | Self::Enable(_) | Self::Compress
+        )
+    }
+
     /// Whether no EXPUNGE may be sent with its answer (RFC 9051 7.5.1).
     pub fn keeps_numbers(&self) -> bool {
         match self {

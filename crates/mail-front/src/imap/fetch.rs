@@ -1,17 +1,23 @@
-//! FETCH. The next page is asked for when the client has read the last one, so a slow reader holds one page.
+//! FETCH. The next page is requested while one is written, so a slow reader holds at most two pages.
 
 use std::io;
 
-use dag_client::v1::{FetchedMessage, MessageMeta, MessageView};
+use dag_client::v1::{
+    FetchMessagesRequest, FetchMessagesResponse, FetchedMessage, Folder, MessageMeta, MessageView,
+    ScanMessagesRequest,
+};
 use imap_state::Ranges;
 
 use super::code::Code;
 use super::command::{Fetch, Item, Section};
 use super::failure::{Failure, Result};
-use super::session::Session;
+use super::listing::{self, Listing};
+use super::read_ahead::{Context, Hit};
+use super::session::{Selected, Session};
 use super::structure;
 use super::write::{self, Output as _};
-use crate::account::{Download, Pages, header_fields};
+use crate::account::{self, Download, Pages, fetch_request, header_fields};
+use crate::connection::OUTPUT_BYTES;
 
 impl Session<'_> {
     pub async fn fetch(&mut self, mut fetch: Fetch) -> Result<()> {
@@ -31,43 +37,116 @@ impl Session<'_> {
         fetch.items.extend(fetch.set.by_uid.then_some(Item::Uid));
         fetch.items.sort_unstable();
         fetch.items.dedup();
-        let view = match fetch.items.iter().rfind(|item| **item != Item::Envelope) {
-            Some(Item::Preview | Item::Body | Item::BodyStructure) => MessageView::Full,
-            Some(Item::InternalDate | Item::Size | Item::EmailId | Item::ThreadId) => {
-                MessageView::Basic
-            }
-            _ => MessageView::Flags,
+        let selected = self.selected()?;
+        let marks_seen = fetch.sections.iter().any(|it| it.marks_seen) && !selected.read_only;
+        if marks_seen {
+            return self.fetch_pages(&fetch, uids, true).await;
+        }
+        let single = uids.iter().next().filter(|_| uids.len() == 1);
+        match (single, listing::request(&selected.folder, &fetch)) {
+            (Some(uid), _) if is_immutable_content(&fetch) => self.fetch_one(&fetch, uid).await,
+            (None, Some(request)) => self.fetch_listing(&fetch, request, uids).await,
+            _ => self.fetch_pages(&fetch, uids, false).await,
+        }
+    }
+
+    async fn fetch_pages(&mut self, fetch: &Fetch, uids: Ranges, marks_seen: bool) -> Result<()> {
+        let selected = self.selected()?;
+        // Spans may include messages that the client does not know, which must not be marked.
+        let uids = if marks_seen { uids } else { selected.view.spans(&uids) };
+        let mut pages = Pages::of(request(&selected.folder, fetch), uids);
+        while let Some(page) = self.account.next_page(&mut pages).await? {
+            pages.prefetch(&self.account, &self.gateway.read_ahead);
+            self.tell_page(fetch, page, marks_seen).await?;
+        }
+        Ok(())
+    }
+
+    /// A message of which the client wants only content, as a sequential reader does.
+    async fn fetch_one(&mut self, fetch: &Fetch, uid: u32) -> Result<()> {
+        let (gateway, account) = (self.gateway, &self.account);
+        let Some(Selected { folder, view, read_ahead, .. }) = &mut self.selected else {
+            return Ok(());
         };
-        let envelope = fetch
-            .items
-            .contains(&Item::Envelope)
-            .then(|| header_fields(&mail_mime::ENVELOPE_FIELDS));
-        let sections = envelope
-            .into_iter()
-            .chain(fetch.sections.iter().map(|it| it.request.clone()))
-            .collect();
-        let marks_seen =
-            fetch.sections.iter().any(|it| it.marks_seen) && !self.selected()?.read_only;
-        let mut pages = Pages::new(&self.selected()?.folder, uids, view, sections)
-            .changed_since(fetch.changed_since.unwrap_or(0));
-        while let Some(mut page) = self.account.next_page(&mut pages).await? {
-            if page.messages.iter().flat_map(|it| &it.sections).any(|it| it.unknown_encoding) {
-                return Err(Failure::no(
-                    Code::UnknownCte,
-                    "cannot decode the transfer encoding of that part",
-                ));
+        let request = request(folder, fetch);
+        let context = || Context { gateway, account, view };
+        let page = match read_ahead.take(context(), &request, uid).await {
+            Some(Hit { message, highest_modseq }) => {
+                gateway.metrics.read_ahead_hits.inc();
+                // What the session has learnt since is no news.
+                let highest_modseq = highest_modseq.max(folder.highest_modseq);
+                FetchMessagesResponse {
+                    messages: vec![message],
+                    highest_modseq,
+                    ..Default::default()
+                }
             }
-            let marked = if marks_seen {
-                self.mark_seen(&mut page.messages).await?
-            } else {
-                Ranges::default()
+            None => {
+                let mut pages = Pages::of(request.clone(), Ranges::new([(uid, uid)]));
+                let page = account.next_page(&mut pages).await?.unwrap_or_default();
+                read_ahead.start(context(), uid, &page);
+                page
+            }
+        };
+        self.tell_page(fetch, page, false).await
+    }
+
+    async fn fetch_listing(
+        &mut self,
+        fetch: &Fetch,
+        request: ScanMessagesRequest,
+        uids: Ranges,
+    ) -> Result<()> {
+        let mut pages = Pages::of(request.clone(), self.selected()?.view.spans(&uids));
+        loop {
+            let page = match pages.next(&self.account).await {
+                Ok(Some(page)) => page,
+                Ok(None) => return Ok(()),
+                Err(error) if error.is_unimplemented() => {
+                    return self.fetch_pages(fetch, uids.intersection(pages.left()), false).await;
+                }
+                Err(error) => return Err(account::Error::of_read(error).into()),
             };
-            let known = self.selected()?.folder.highest_modseq;
-            self.is_current = !self.has_changed && page.highest_modseq == known;
-            for message in page.messages {
-                self.tell_message(&fetch, message, &marked).await?;
-                self.connection.flush_if_full().await?;
+            pages.prefetch(&self.account, &self.gateway.read_ahead);
+            let mut listing = Listing::new(fetch, &request, &page)?;
+            if fetch.items.contains(&Item::Flags) {
+                page.keyword_sets.iter().for_each(|set| self.announce_keywords(&set.keywords));
             }
+            self.note_modseq(page.highest_modseq)?;
+            while let Some(selected) = &self.selected
+                && listing.write(&mut self.connection.output, &selected.view, OUTPUT_BYTES)
+            {
+                self.connection.flush().await?;
+            }
+            if page.oversized_uid != 0 {
+                self.fetch_pages(fetch, [page.oversized_uid].into_iter().collect(), false).await?;
+            }
+        }
+    }
+
+    /// Saves the call for news if the folder's MODSEQ in a page shows that there are none.
+    fn note_modseq(&mut self, highest_modseq: u64) -> Result<()> {
+        let known = self.selected()?.folder.highest_modseq;
+        self.is_current = !self.has_changed && highest_modseq == known;
+        Ok(())
+    }
+
+    async fn tell_page(
+        &mut self,
+        fetch: &Fetch,
+        mut page: FetchMessagesResponse,
+        marks_seen: bool,
+    ) -> Result<()> {
+        if page.messages.iter().flat_map(|it| &it.sections).any(|it| it.unknown_encoding) {
+            let why = "cannot decode the transfer encoding of that part";
+            return Err(Failure::no(Code::UnknownCte, why));
+        }
+        let marked =
+            if marks_seen { self.mark_seen(&mut page.messages).await? } else { Ranges::default() };
+        self.note_modseq(page.highest_modseq)?;
+        for message in page.messages {
+            self.tell_message(fetch, message, &marked).await?;
+            self.connection.flush_if_full().await?;
         }
         Ok(())
     }
@@ -143,6 +222,30 @@ impl Session<'_> {
             piece = download.next(&self.account).await?;
         }
         Ok(())
+    }
+}
+
+/// Whether a FETCH asks for sections, and otherwise only for what never changes.
+fn is_immutable_content(fetch: &Fetch) -> bool {
+    let is_mutable = |item: &Item| matches!(item, Item::Flags | Item::ModSeq);
+    !fetch.sections.is_empty() && !fetch.items.iter().any(is_mutable)
+}
+
+/// The request for a FETCH whose items are sorted, without its UIDs.
+fn request(folder: &Folder, fetch: &Fetch) -> FetchMessagesRequest {
+    let view = match fetch.items.iter().rfind(|item| **item != Item::Envelope) {
+        Some(Item::Preview | Item::Body | Item::BodyStructure) => MessageView::Full,
+        Some(Item::InternalDate | Item::Size | Item::EmailId | Item::ThreadId) => {
+            MessageView::Basic
+        }
+        _ => MessageView::Flags,
+    };
+    let envelope =
+        fetch.items.contains(&Item::Envelope).then(|| header_fields(&mail_mime::ENVELOPE_FIELDS));
+    let sections = envelope.into_iter().chain(fetch.sections.iter().map(|it| it.request.clone()));
+    FetchMessagesRequest {
+        changed_since: fetch.changed_since.unwrap_or(0),
+        ..fetch_request(folder, view, sections.collect())
     }
 }
 

@@ -24,7 +24,9 @@ impl Session<'_> {
             if !self.is_current {
                 self.connection.flush().await?;
                 let _turn = timeout(TURN, gateway.wakeups.acquire()).await;
+                self.account.require_barrier();
                 Box::pin(self.tell_news(true)).await?;
+                self.count_barriers();
             }
             tokio::select! {
                 line = self.connection.read_line(1_024) => {

@@ -43,6 +43,7 @@ impl Session<'_> {
             }
             _ => self.account.folders().await?,
         };
+        folders.values().for_each(|folder| self.note_listed(folder));
         let subscribed = self.subscribed(&folders, list.only_subscribed).await?;
         let with_children: BTreeSet<&str> =
             folders.keys().flat_map(|path| ancestors(path)).collect();
@@ -135,6 +136,7 @@ impl Session<'_> {
     pub async fn status(&mut self, name: &str, items: &[&'static str]) -> Result<()> {
         let path = self.path(name);
         let folder = self.folder(&path, Code::NonExistent).await?;
+        self.note_listed(&folder);
         if items.contains(&"APPENDLIMIT") {
             self.account.read_size_limit().await;
         }

@@ -13,12 +13,14 @@ use crate::account::{Pages, uid_set};
 
 /// Ranges of UIDs in one query.
 const RANGES_MAX: usize = 200_000;
+/// Numbers that are formatted between two checks of the output buffer.
+const NUMBERS_PER_WRITE: usize = 1_024;
 
 impl Session<'_> {
     pub async fn search(&mut self, tag: &str, search: Search) -> Result<()> {
         if let Some(threading) = search.threading {
-            let uids = self.find(&search).await?;
-            return self.thread(uids, threading, search.by_uid).await;
+            let (uids, query) = self.input_of_order(&search).await?;
+            return self.thread(uids, query, threading, search.by_uid).await;
         }
         let returns = search
             .returns
@@ -38,14 +40,13 @@ impl Session<'_> {
             let last = found.last().filter(|_| wants("MAX"));
             *found = first.into_iter().chain(last).copied().collect();
         }
-        let uids: Ranges = found.iter().flatten().copied().collect();
         if wants("SAVE") {
-            self.selected()?.saved = uids.clone();
+            self.selected()?.saved = found.iter().flatten().copied().collect();
         }
         let (mut shown, mut modseq) = (found?, None);
         if search.key.any(&|key| matches!(key, Key::Term(Condition::ChangedSince(_)))) {
             self.use_condstore();
-            modseq = self.highest_modseq(uids).await?;
+            modseq = self.highest_modseq(shown.iter().copied().collect()).await?;
         }
         if !search.by_uid {
             let view = &self.selected()?.view;
@@ -59,11 +60,12 @@ impl Session<'_> {
                     .output
                     .put(format_args!("* ESEARCH (TAG \"{tag}\")"))
                     .put(if search.by_uid { " UID" } else { "" });
+                let has_all = wants("ALL") && !shown.is_empty();
                 for (name, value) in [
                     ("MIN", shown.first().map(|it| it.to_string())),
                     ("MAX", shown.last().map(|it| it.to_string())),
                     ("COUNT", Some(shown.len().to_string())),
-                    ("ALL", (!shown.is_empty()).then(|| write::sequence(&shown))),
+                    ("ALL", has_all.then(|| write::sequence(&shown))),
                 ] {
                     out.put(
                         value
@@ -86,8 +88,10 @@ impl Session<'_> {
         modseq: Option<u64>,
     ) -> Result<()> {
         self.connection.output.put(if search.order.is_empty() { "* SEARCH" } else { "* SORT" });
-        for number in shown {
-            self.connection.output.put(' ').put(number);
+        for numbers in shown.chunks(NUMBERS_PER_WRITE) {
+            for number in numbers {
+                self.connection.output.raw(" ").number(u64::from(*number));
+            }
             self.connection.flush_if_full().await?;
         }
         self.connection.line(modseq.map(|it| format!(" (MODSEQ {it})")).unwrap_or_default());
@@ -96,27 +100,29 @@ impl Session<'_> {
 
     /// UIDs, ascending unless the command sorts them.
     async fn find_in_order(&mut self, search: &Search) -> Result<Vec<u32>> {
-        let uids = self.find(search).await?;
         if search.order.is_empty() {
-            Ok(uids.iter().collect())
-        } else {
-            self.sort(uids, &search.order).await
+            return Ok(self.find(search).await?.iter().collect());
         }
+        let (uids, query) = self.input_of_order(search).await?;
+        self.sort(uids, query, &search.order).await
+    }
+
+    /// The messages that the client knows, and the condition that the node applies to them while it orders them.
+    async fn input_of_order(&mut self, search: &Search) -> Result<(Ranges, Option<Condition>)> {
+        check_charset(search)?;
+        if !has_set(search, false) {
+            self.tell_news(false).await?;
+        }
+        let selected = self.selected()?;
+        let query = (!matches_all(&search.key)).then(|| condition(selected, &search.key, &mut 0));
+        Ok((selected.view.uids().clone(), query.transpose()?))
     }
 
     async fn find(&mut self, search: &Search) -> Result<Ranges> {
-        if search
-            .charset
-            .as_ref()
-            .is_some_and(|it| !matches!(&*it.to_ascii_uppercase(), "UTF-8" | "US-ASCII"))
-        {
-            return Err(Failure::no(Code::BadCharset, "unsupported charset; use UTF-8"));
-        }
+        check_charset(search)?;
         // Programs look for new mail with a search, so they are told of it first. A set must be resolved with the
         // same messages that the result is, and sequence numbers refer to those that the client knows.
-        let has_set =
-            |by_uid| search.key.any(&|key| matches!(key, Key::Set(it) if it.by_uid == by_uid));
-        let (has_uids, has_numbers) = (has_set(true), has_set(false));
+        let (has_uids, has_numbers) = (has_set(search, true), has_set(search, false));
         if has_uids && !has_numbers {
             self.tell_news(false).await?;
         }
@@ -144,6 +150,21 @@ impl Session<'_> {
         }
         Ok(highest)
     }
+}
+
+fn check_charset(search: &Search) -> Result<()> {
+    match search.charset.as_ref().map(|name| name.to_ascii_uppercase()).as_deref() {
+        None | Some("UTF-8" | "US-ASCII") => Ok(()),
+        Some(_) => Err(Failure::no(Code::BadCharset, "unsupported charset; use UTF-8")),
+    }
+}
+
+fn has_set(search: &Search, by_uid: bool) -> bool {
+    search.key.any(&|key| matches!(key, Key::Set(set) if set.by_uid == by_uid))
+}
+
+fn matches_all(key: &Key) -> bool {
+    matches!(key, Key::AllOf(keys) if keys.iter().all(matches_all))
 }
 
 fn condition(selected: &Selected, key: &Key, ranges: &mut usize) -> Result<Condition> {

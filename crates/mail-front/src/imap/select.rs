@@ -8,8 +8,7 @@ use super::command::Select;
 use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
 use super::write;
-use crate::account::{Pages, ranges};
-use crate::folders;
+use crate::account::{Opened, Pages, ranges};
 
 /// Unseen messages are usually among so many of the newest.
 const NEWEST_MESSAGES: usize = 1_000;
@@ -27,10 +26,9 @@ impl Session<'_> {
 
     async fn open(&mut self, select: Select) -> Result {
         let path = self.path(&select.name);
-        let along = self.account.folders_along(&path).await?;
-        let (stored_path, folder) = folders::find(&along, &path)
-            .ok_or_else(|| Failure::no(Code::NonExistent, "there is no such folder"))?;
-        let state = self.account.sync(folder, 0).await?;
+        let opened = self.account.open_folder(&path, !self.is_rev2).await?;
+        let Opened { state, has_first_unseen } =
+            opened.ok_or_else(|| Failure::no(Code::NonExistent, "there is no such folder"))?;
         let (folder, read_only) = (
             state.folder.clone().unwrap_or_default(),
             select.read_only || self.account.read.is_some(),
@@ -46,11 +44,14 @@ impl Session<'_> {
         let exists = selected.view.update(&update(&state)).unwrap_or(0);
         (self.selected, self.is_current) = (Some(selected), true);
         self.has_condstore |= select.condstore;
-        let first_unseen = self.first_unseen(&folder).await?;
+        let first_unseen = match has_first_unseen {
+            true => self.selected()?.view.number(state.first_unseen_uid),
+            false => self.first_unseen(&folder).await?,
+        };
         self.follow_keywords(&state).await?;
         self.connection.line(format!("* {exists} EXISTS"));
         self.connection.line(if self.is_rev2 {
-            self.listed(stored_path, &path)
+            self.listed(&state.path, &path)
         } else {
             "* 0 RECENT".into()
         });
@@ -86,8 +87,8 @@ impl Session<'_> {
         Ok(Some(if read_only { Code::ReadOnly } else { Code::ReadWrite }))
     }
 
-    /// The number of the first unseen message, which only IMAP4rev1 reports (RFC 3501 6.3.1). To keep the cost of a
-    /// SELECT bounded, only the newest and the oldest messages of a large folder are searched.
+    /// The number of the first unseen message, which only IMAP4rev1 reports (RFC 3501 6.3.1), from a node that does
+    /// not know it. To keep the cost of a SELECT bounded, only the newest and the oldest messages of a large folder are searched.
     async fn first_unseen(&mut self, folder: &Folder) -> Result<Option<u32>> {
         if self.is_rev2 || folder.unseen == 0 {
             return Ok(None);

@@ -7,11 +7,13 @@ use super::code::Code;
 use super::command::Set;
 use super::failure::{Failure, Result};
 use super::keywords::Keywords;
+use super::read_ahead::ReadAhead;
 use super::write;
 use crate::account::Account;
 use crate::connection::Connection;
 use crate::folders::INBOX;
 use crate::gateway::Gateway;
+use crate::probe;
 
 pub struct Session<'a> {
     pub gateway: &'a Gateway,
@@ -26,6 +28,8 @@ pub struct Session<'a> {
     pub has_changed: bool,
     /// This command has seen that the folder has no news.
     pub is_current: bool,
+    /// The connection's count of arrivals when a barrier was last required.
+    barrier_arrivals: Option<u64>,
 }
 
 #[derive(Default)]
@@ -44,6 +48,7 @@ pub struct Selected {
     pub keywords: Keywords,
     /// `$` (RFC 5182).
     pub saved: Ranges,
+    pub read_ahead: ReadAhead,
 }
 
 impl<'a> Session<'a> {
@@ -59,7 +64,35 @@ impl<'a> Session<'a> {
             is_compressed: false,
             has_changed: false,
             is_current: false,
+            barrier_arrivals: None,
         }
+    }
+
+    /// Ensures that the command which has just been read sees everything that was acknowledged before it was sent.
+    /// Pipelined commands share the barrier of an earlier one if they had arrived before that one started.
+    pub fn start_command(&mut self) {
+        (self.has_changed, self.is_current) = (false, false);
+        let arrivals = Some(self.connection.arrivals());
+        if std::mem::replace(&mut self.barrier_arrivals, arrivals) != arrivals {
+            self.account.require_barrier();
+        }
+    }
+
+    /// Adds the barriers since the last call to the metrics.
+    pub fn count_barriers(&self) {
+        let count = self.account.client.take_barrier_count();
+        if !probe::is_place(self.account.place) {
+            self.gateway.metrics.read_barriers.inc_by(count);
+        }
+    }
+
+    /// Saves the call for news if a listing shows that the selected folder has not changed.
+    pub fn note_listed(&mut self, folder: &Folder) {
+        let state = |it: &Folder| (it.uid_validity, it.highest_modseq);
+        self.is_current |= self.selected.as_ref().is_some_and(|selected| {
+            selected.folder.folder_id == folder.folder_id
+                && state(&selected.folder) == state(folder)
+        });
     }
 
     pub fn selected(&mut self) -> Result<&mut Selected> {

@@ -1,57 +1,82 @@
-//! The order of SORT (RFC 5256), with DISPLAYFROM and DISPLAYTO (RFC 5957).
+//! SORT (RFC 5256, RFC 5957). The node sorts. If it declines or is of an earlier release, the gateway reads the header
+//! fields in pages and applies the same rules.
 
-use dag_client::v1::{MessageMeta, MessageView, SectionRequest};
+use dag_client::v1::query::Condition;
+use dag_client::v1::{self as api, MessageMeta, MessageView, SectionRequest, SortKey};
 use imap_state::Ranges;
-use mail_mime::address::Address;
-use mail_mime::{decode_text, fields};
+use mail_mime::order::{self, Sorter};
 
-use super::collation;
 use super::failure::Result;
 use super::session::Session;
-use crate::account::{Pages, header_fields};
+use crate::account::{self, Pages, header_fields, uid_set};
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Value {
-    Number(i64),
-    Text(String),
-}
+/// More ranges might not fit into one request together with a query.
+pub const RANGES_MAX: usize = 100_000;
 
 impl Session<'_> {
-    pub async fn sort(&mut self, uids: Ranges, order: &[(&'static str, bool)]) -> Result<Vec<u32>> {
-        let keys = order.iter().map(|it| it.0).filter(|key| !matches!(*key, "ARRIVAL" | "SIZE"));
-        let names: Vec<&str> = keys.map(field_of).collect();
-        let mut rows = Vec::new();
-        self.read_fields(uids, &names, |message, header| {
-            let values: Vec<_> = order.iter().map(|(key, _)| value(key, message, header)).collect();
-            rows.push((message.uid, values));
+    /// Orders those of the messages that meet the condition.
+    pub async fn sort(
+        &mut self,
+        uids: Ranges,
+        condition: Option<Condition>,
+        order: &[(&'static str, bool)],
+    ) -> Result<Vec<u32>> {
+        let criteria: Vec<_> = order.iter().map(|&(name, reverse)| (key(name), reverse)).collect();
+        if uids.ranges().len() <= RANGES_MAX {
+            let folder = &self.selected()?.folder;
+            let criterion =
+                |&(key, reverse): &(SortKey, bool)| api::SortCriterion { key: key.into(), reverse };
+            let request = api::SortMessagesRequest {
+                mailbox: None,
+                folder_id: folder.folder_id.clone(),
+                expected_uid_validity: folder.uid_validity,
+                uids: Some(uid_set(&uids)),
+                query: condition.clone().map(|it| api::Query { condition: Some(it) }),
+                criteria: criteria.iter().map(criterion).collect(),
+                read: self.account.read.clone(),
+            };
+            let response = self.account.client.sort_messages(self.account.place.mailbox, request);
+            if let Some(sorted) = if_implemented(response.await)?.filter(|it| !it.declined) {
+                return Ok(sorted.uids);
+            }
+        }
+        let names: Vec<&str> = criteria.iter().filter_map(|it| order::field_of(it.0)).collect();
+        let mut sorter = Sorter::default();
+        self.read_fields(uids, condition, &names, |message, header| {
+            let arrival = message.internal_date.unwrap_or_default().seconds;
+            for &(key, reverse) in &criteria {
+                match key {
+                    SortKey::Arrival => sorter.number(arrival, reverse),
+                    SortKey::Date => sorter.number(order::sent_date(arrival, header), reverse),
+                    SortKey::Size => sorter.number(message.size.cast_signed(), reverse),
+                    SortKey::Subject => {
+                        sorter.text(order::subject(header).base.as_bytes(), reverse)
+                    }
+                    _ => sorter.text(order::address_key(key, header).as_bytes(), reverse),
+                }
+            }
+            sorter.end_message(message.uid);
             Ok(())
         })
         .await?;
-        tokio::task::block_in_place(|| {
-            rows.sort_by(|one, other| {
-                let pairs = one.1.iter().zip(&other.1).zip(order);
-                let mut orders =
-                    pairs.map(
-                        |((one, other), (_, is_reversed))| {
-                            if *is_reversed { other.cmp(one) } else { one.cmp(other) }
-                        },
-                    );
-                orders.find(|it| it.is_ne()).unwrap_or(one.0.cmp(&other.0))
-            })
-        });
-        Ok(rows.into_iter().map(|(uid, _)| uid).collect())
+        Ok(tokio::task::block_in_place(|| sorter.finish()))
     }
 
-    /// Shows each of these messages to `each`, in the order of their UIDs, with some header fields in UTF-8.
+    /// Shows each of these messages that meets the condition to `each`, with some header fields in UTF-8.
     pub async fn read_fields(
         &mut self,
-        uids: Ranges,
+        mut uids: Ranges,
+        condition: Option<Condition>,
         names: &[&str],
         mut each: impl FnMut(&MessageMeta, &[u8]) -> Result<()>,
     ) -> Result<()> {
+        let folder = self.selected()?.folder.clone();
+        if let Some(condition) = condition {
+            uids = self.account.query(&folder, condition).await?.uids.intersection(&uids);
+        }
         let section = SectionRequest { utf8: true, ..header_fields(names) };
         let sections = if names.is_empty() { Vec::new() } else { vec![section] };
-        let mut pages = Pages::new(&self.selected()?.folder, uids, MessageView::Basic, sections);
+        let mut pages = Pages::new(&folder, uids, MessageView::Basic, sections);
         while let Some(page) = self.account.next_page(&mut pages).await? {
             for mut found in page.messages {
                 let header = found.sections.pop().unwrap_or_default().data;
@@ -63,50 +88,27 @@ impl Session<'_> {
     }
 }
 
-fn field_of(key: &str) -> &str {
-    key.strip_prefix("DISPLAY").unwrap_or(key)
-}
-
-fn value(key: &str, message: &MessageMeta, header: &[u8]) -> Value {
-    match key {
-        "ARRIVAL" => Value::Number(message.internal_date.unwrap_or_default().seconds),
-        "SIZE" => Value::Number(message.size as i64),
-        "DATE" => Value::Number(collation::sent_date(message, header)),
-        "SUBJECT" => Value::Text(collation::subject(header).base),
-        _ => Value::Text(collation::key(&first_address(key, header))),
+/// The response, unless the node is of a release that does not have the call.
+pub fn if_implemented<T>(
+    response: std::result::Result<T, dag_client::Error>,
+) -> account::Result<Option<T>> {
+    match response {
+        Err(error) if error.is_unimplemented() => Ok(None),
+        other => other.map(Some).map_err(account::Error::of_read),
     }
 }
 
-fn first_address(key: &str, header: &[u8]) -> String {
-    match fields::first(header, field_of(key)).unwrap_or_default().addresses().next() {
-        Some(Address::Mailbox(mailbox)) if key.starts_with("DISPLAY") => {
-            let name = mailbox.display_name();
-            if name.is_empty() { mailbox.address() } else { name }
-        }
-        Some(Address::Mailbox(mailbox)) => String::from_utf8_lossy(&mailbox.local).into_owned(),
-        Some(Address::GroupStart(name)) => decode_text(&name),
-        Some(Address::GroupEnd) | None => String::new(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// RFC 5256 3 sorts by the local part, RFC 5957 3 by the display name or else the address.
-    #[test]
-    fn addresses_sort_by_their_first_mailbox() {
-        for (field, from, displayed) in [
-            ("Zoe <ann@b>, c@d", "ann", "Zoe"),
-            ("=?utf-8?q?J=C3=B6rg?= <j@b>", "j", "Jörg"),
-            ("\"a.b\"@c", "a.b", "a.b@c"),
-            ("root", "root", "root"),
-            ("team: a@b;", "team", "team"),
-            ("", "", ""),
-        ] {
-            let header = format!("From: {field}\r\n");
-            assert_eq!(first_address("FROM", header.as_bytes()), from);
-            assert_eq!(first_address("DISPLAYFROM", header.as_bytes()), displayed);
-        }
+fn key(name: &str) -> SortKey {
+    match name {
+        "ARRIVAL" => SortKey::Arrival,
+        "CC" => SortKey::Cc,
+        "DATE" => SortKey::Date,
+        "DISPLAYFROM" => SortKey::DisplayFrom,
+        "DISPLAYTO" => SortKey::DisplayTo,
+        "FROM" => SortKey::From,
+        "SIZE" => SortKey::Size,
+        "SUBJECT" => SortKey::Subject,
+        "TO" => SortKey::To,
+        _ => SortKey::Unspecified,
     }
 }

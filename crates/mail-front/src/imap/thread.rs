@@ -1,48 +1,84 @@
-//! THREAD (RFC 5256 3). Nothing here is recursive, because a thread can be as deep as its folder is large.
+//! THREAD (RFC 5256 3), with the same division of work between node and gateway as SORT.
 
-mod forest;
-mod references;
-
+use dag_client::v1::query::Condition;
+use dag_client::v1::{self as api, ThreadAlgorithm};
 use imap_state::Ranges;
+use mail_mime::order::{Threader, Threads, TooComplex};
 
 use super::code::Code;
-use super::collation;
 use super::command::Threading;
 use super::failure::{Failure, Result};
 use super::session::Session;
+use super::sort::{RANGES_MAX, if_implemented};
 use super::write::Output as _;
-use forest::{Forest, Message};
-use references::{Links, TooComplex};
+use crate::account::uid_set;
 
 impl Session<'_> {
-    pub async fn thread(&mut self, uids: Ranges, by: Threading, by_uid: bool) -> Result<()> {
-        let names = ["Date", "Subject", "Message-ID", "References", "In-Reply-To"];
-        let names = if by == Threading::References { &names[..] } else { &names[..2] };
-        let (mut messages, mut links) = (Vec::new(), Links::default());
-        self.read_fields(uids, names, |message, header| {
-            let (date, subject) =
-                (collation::sent_date(message, header), collation::subject(header));
-            messages.push(Message { uid: message.uid, date, subject });
-            links.add(header).map_err(|TooComplex| {
-                Failure::no(Code::Limit, "these messages have too many references; thread fewer")
-            })
-        })
-        .await?;
+    /// Threads those of the messages that meet the condition.
+    pub async fn thread(
+        &mut self,
+        uids: Ranges,
+        condition: Option<Condition>,
+        by: Threading,
+        by_uid: bool,
+    ) -> Result<()> {
+        let algorithm = match by {
+            Threading::References => ThreadAlgorithm::References,
+            Threading::OrderedSubject => ThreadAlgorithm::OrderedSubject,
+        };
+        let threads = match self.thread_on_node(&uids, condition.clone(), algorithm).await? {
+            Some(threads) => threads,
+            None => self.thread_here(uids, condition, algorithm).await?,
+        };
         let view = &self.selected()?.view;
-        let shown = |uid| view.number(uid).filter(|_| !by_uid).unwrap_or(uid);
-        let lists = tokio::task::block_in_place(|| {
-            let forest = match by {
-                Threading::References => Forest::by_references(&messages, links.parents()),
-                Threading::OrderedSubject => Forest::by_subject(&messages),
-            };
-            forest.write(shown)
-        });
+        let lists = threads.write(|uid| if by_uid { uid } else { view.number(uid).unwrap_or(uid) });
         self.connection.output.put(if lists.is_empty() { "* THREAD" } else { "* THREAD " });
         self.connection.line(lists);
         Ok(())
     }
+
+    async fn thread_on_node(
+        &mut self,
+        uids: &Ranges,
+        condition: Option<Condition>,
+        algorithm: ThreadAlgorithm,
+    ) -> Result<Option<Threads>> {
+        if uids.ranges().len() > RANGES_MAX {
+            return Ok(None);
+        }
+        let folder = &self.selected()?.folder;
+        let request = api::ThreadMessagesRequest {
+            mailbox: None,
+            folder_id: folder.folder_id.clone(),
+            expected_uid_validity: folder.uid_validity,
+            uids: Some(uid_set(uids)),
+            query: condition.map(|it| api::Query { condition: Some(it) }),
+            algorithm: algorithm.into(),
+            read: self.account.read.clone(),
+        };
+        let response = self.account.client.thread_messages(self.account.place.mailbox, request);
+        let response = if_implemented(response.await)?.filter(|it| !it.declined);
+        Ok(response.map(|it| Threads { uids: it.uids, children: it.children }))
+    }
+
+    async fn thread_here(
+        &mut self,
+        uids: Ranges,
+        condition: Option<Condition>,
+        algorithm: ThreadAlgorithm,
+    ) -> Result<Threads> {
+        let names = ["Date", "Subject", "Message-ID", "References", "In-Reply-To"];
+        let names = if algorithm == ThreadAlgorithm::References { &names[..] } else { &names[..2] };
+        let mut threader = Threader::default();
+        self.read_fields(uids, condition, names, |message, header| {
+            let arrival = message.internal_date.unwrap_or_default().seconds;
+            threader.add_header(message.uid, arrival, header).map_err(too_complex)
+        })
+        .await?;
+        tokio::task::block_in_place(|| threader.finish(algorithm)).map_err(too_complex)
+    }
 }
 
-#[cfg(test)]
-#[path = "thread/thread_test.rs"]
-mod tests;
+fn too_complex(_: TooComplex) -> Failure {
+    Failure::no(Code::Limit, "these messages have too many references; thread fewer")
+}

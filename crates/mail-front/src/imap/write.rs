@@ -28,6 +28,9 @@ const KEYWORDS: [&str; 13] = [
 /// Adds to an answer.
 pub trait Output {
     fn put(&mut self, text: impl Display) -> &mut Self;
+    /// The same without the cost of formatting.
+    fn raw(&mut self, text: &str) -> &mut Self;
+    fn number(&mut self, number: u64) -> &mut Self;
     /// Quoted, or as a literal where it cannot be.
     fn string(&mut self, text: impl AsRef<[u8]>) -> &mut Self;
     /// NIL where it is empty.
@@ -39,6 +42,21 @@ pub trait Output {
 impl Output for Vec<u8> {
     fn put(&mut self, text: impl Display) -> &mut Self {
         write!(self, "{text}").expect("a vector takes all");
+        self
+    }
+
+    fn raw(&mut self, text: &str) -> &mut Self {
+        self.extend_from_slice(text.as_bytes());
+        self
+    }
+
+    fn number(&mut self, mut number: u64) -> &mut Self {
+        let start = self.len();
+        while self.len() == start || number > 0 {
+            self.push(b'0' + (number % 10) as u8);
+            number /= 10;
+        }
+        self[start..].reverse();
         self
     }
 
@@ -109,6 +127,16 @@ pub fn flags(system: u32, keywords: &[String]) -> String {
     system.chain(keywords.iter().map(spelled)).collect::<Vec<_>>().join(" ")
 }
 
+/// With the brackets. `keywords` is the result of [`flags`] without system flags.
+pub fn flag_list<'a>(out: &'a mut Vec<u8>, system: u32, keywords: &str) -> &'a mut Vec<u8> {
+    let mut gap = "";
+    out.push(b'(');
+    for (_, name) in SYSTEM_FLAGS.iter().enumerate().filter(|(bit, _)| system >> bit & 1 == 1) {
+        out.raw(std::mem::replace(&mut gap, " ")).raw("\\").raw(name);
+    }
+    out.raw(if keywords.is_empty() { "" } else { gap }).raw(keywords).raw(")")
+}
+
 /// Numbers in their order, with ascending runs as ranges (RFC 5267 3.2).
 pub fn sequence(numbers: &[u32]) -> String {
     let run = |run: &[u32]| match run {
@@ -120,8 +148,12 @@ pub fn sequence(numbers: &[u32]) -> String {
 }
 
 pub fn date(time: Option<Timestamp>) -> impl Display {
-    let time = jiff::Timestamp::from_second(time.unwrap_or_default().seconds)
-        .unwrap_or(jiff::Timestamp::MAX);
+    date_of(time.unwrap_or_default().seconds)
+}
+
+/// From seconds since 1970.
+pub fn date_of(seconds: i64) -> impl Display {
+    let time = jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX);
     time.strftime("\"%d-%b-%Y %H:%M:%S +0000\"")
 }
 
