@@ -29,7 +29,7 @@ pub struct Arena {
     pub databases: Vec<Target>,
     bins: PathBuf,
     // Removed after the cluster's processes are gone: fields are dropped in their order.
-    _folder: TempDir,
+    _folder: Option<TempDir>,
 }
 
 /// A database to deliver into.
@@ -73,6 +73,14 @@ impl Layout<'_> {
             self.settings.push(setting.parse()?);
         }
         Ok(self)
+    }
+
+    /// Writes the cluster's files. `lifetime` says whether the cluster is forgotten with this process.
+    fn make(self, folder: &Path, lifetime: Lifetime) -> anyhow::Result<LocalCluster> {
+        let Self { bins, shape, mut settings, tls, .. } = self;
+        settings.insert(0, "log_level=warn".parse()?);
+        let (folder, timeouts) = (folder.to_path_buf(), None);
+        LocalCluster::make(&UpOptions { shape, folder, bins, lifetime, settings, timeouts, tls })
     }
 
     fn timeouts(mut self, timeouts: Timeouts) -> Self {
@@ -144,16 +152,49 @@ impl Arena {
     ) -> anyhow::Result<Self> {
         let Layout { databases, mailboxes, copies, .. } = layout;
         let mut arena = Self::empty(folder, layout, prepare).await?;
-        arena.dagctl(&["dag", "create"])?;
+        arena.form(databases, copies).await?;
+        arena.make_mailboxes(mailboxes).await?;
+        Ok(arena)
+    }
+
+    /// A cluster whose files stay in `folder` when its nodes have ended. If the folder already holds one,
+    /// it starts again with the layout's programs. Otherwise it is created, and `populate` is called in
+    /// place of creating the layout's mailboxes.
+    pub async fn kept(
+        folder: &Path,
+        layout: Layout<'_>,
+        populate: impl FnOnce(&Self) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Self> {
+        let (bins, databases, copies) = (layout.bins.clone(), layout.databases, layout.copies);
+        let exists = folder.join(testkit::record::FILE).exists();
+        let mut cluster = if exists {
+            LocalCluster::open(folder)?
+        } else {
+            layout.make(folder, Lifetime::Detached)?
+        };
+        let is_running = |node: &String| cluster.is_running(node).unwrap_or(true);
+        ensure!(!cluster.names().iter().any(is_running), "{} is in use", folder.display());
+        cluster.use_daemons(&bins)?;
+        cluster.start_all(&cluster.names(), Lifetime::WithParent).await?;
+        let arena = Self { cluster, databases: Vec::new(), bins, _folder: None };
+        if !exists {
+            arena.form(databases, copies).await?;
+            populate(&arena)?;
+        }
+        arena.dagctl(&["status", "--wait-healthy", "--timeout", "120"])?;
+        Ok(arena)
+    }
+
+    /// Creates the DAG and its databases.
+    async fn form(&self, databases: usize, copies: Option<&str>) -> anyhow::Result<()> {
+        self.dagctl(&["dag", "create"])?;
         let names: Vec<String> = (1..=databases).map(|number| format!("DB{number}")).collect();
         for name in &names {
             let words = ["db", "create", name.as_str()].into_iter();
             let placed = copies.into_iter().flat_map(|copies| ["--copies", copies]);
-            arena.dagctl(&words.chain(placed).collect::<Vec<_>>())?;
+            self.dagctl(&words.chain(placed).collect::<Vec<_>>())?;
         }
-        arena.wait_mounted(databases, Duration::from_secs(120)).await?;
-        arena.make_mailboxes(mailboxes).await?;
-        Ok(arena)
+        self.wait_mounted(databases, Duration::from_secs(120)).await.map(drop)
     }
 
     /// Running nodes that belong to no DAG yet. The layout's databases and mailboxes are not created.
@@ -162,18 +203,9 @@ impl Arena {
         layout: Layout<'_>,
         prepare: impl FnOnce(&LocalCluster) -> anyhow::Result<()>,
     ) -> anyhow::Result<Self> {
-        let Layout { bins, shape, mut settings, tls, .. } = layout;
+        let (bins, tls) = (layout.bins.clone(), layout.tls);
         let scratch = tempfile::Builder::new().prefix("cluster-").tempdir_in(folder)?;
-        settings.insert(0, "log_level=warn".parse()?);
-        let cluster = LocalCluster::make(&UpOptions {
-            shape,
-            folder: scratch.path().to_path_buf(),
-            bins: bins.clone(),
-            lifetime: Lifetime::WithParent,
-            settings,
-            timeouts: None,
-            tls,
-        })?;
+        let cluster = layout.make(scratch.path(), Lifetime::WithParent)?;
         prepare(&cluster)?;
         if tls {
             let certificates = cluster.folder().join(FOLDER);
@@ -182,7 +214,7 @@ impl Arena {
         }
         testkit::scratch::take_out_what_is_new(&cluster)?;
         let cluster = cluster.started(Lifetime::WithParent).await?;
-        Ok(Self { cluster, databases: Vec::new(), bins, _folder: scratch })
+        Ok(Self { cluster, databases: Vec::new(), bins, _folder: Some(scratch) })
     }
 
     /// Runs `dagctl` against the cluster.

@@ -1,4 +1,4 @@
-//! The disk space that files take, and the space that is free.
+//! The disk space that files take, the space that is free, and the page cache.
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -40,6 +40,27 @@ pub fn free(folder: &Path) -> io::Result<u64> {
 /// Writes out the file system's dirty pages, so that the next measurement does not pay for them.
 pub fn settle(folder: &Path) -> io::Result<()> {
     Ok(rustix::fs::syncfs(fs::File::open(folder)?)?)
+}
+
+/// Removes the files below a directory from the page cache, except pages that a process has mapped.
+pub fn evict(folder: &Path) -> io::Result<()> {
+    // Dirty pages would stay.
+    settle(folder)?;
+    let mut open = vec![fs::read_dir(folder)?];
+    while let Some(entries) = open.pop() {
+        for entry in entries {
+            let entry = entry?;
+            let Some(kind) = unless_gone(entry.file_type())? else { continue };
+            if kind.is_dir() {
+                open.extend(unless_gone(fs::read_dir(entry.path()))?);
+            } else if kind.is_file()
+                && let Some(file) = unless_gone(fs::File::open(entry.path()))?
+            {
+                rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -93,7 +93,8 @@ pub struct Gateway {
     process: Child,
     /// Its LMTP address.
     pub lmtp: SocketAddr,
-    imap: SocketAddr,
+    /// Its IMAP address.
+    pub imap: SocketAddr,
     imaps: SocketAddr,
 }
 

@@ -21,6 +21,7 @@
 //! | [`watching`] | from a change to its notification; memory with many watchers |
 //! | [`witness`], [`slow_link`] | two servers and a witness: pauses after kills, and what it costs |
 //! | [`front`], [`front_client`] | LMTP and IMAP, beside other servers |
+//! | [`read`] | listing, sorting and searching real mail over IMAP, beside Dovecot |
 //! | [`scale`] | large stores, disk space, distant nodes and idle databases, as ratios |
 //! | [`scale::backup`] | the age, cost and size of backups, and the speed of restores, beside restic |
 //! | [`sync`] | `dagctl user sync` with many accounts |
@@ -43,6 +44,7 @@ mod load;
 mod mailboxes;
 mod moves;
 mod outages;
+mod read;
 mod report;
 mod scale;
 mod seeds;
@@ -195,6 +197,8 @@ enum What {
     Watch(watching::Wanted),
     /// LMTP and IMAP through the gateway; no part of `all`
     Front(front::Options),
+    /// Listing, sorting and searching real mail, beside Dovecot; no part of `all`
+    Read(read::Options),
     /// Two servers and a witness, in a network namespace; no part of `all`
     Witness {
         /// What of it
@@ -312,6 +316,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         What::Sync { accounts, rounds } => sync::run(folder, accounts, rounds, report).await,
         What::Console(options) => console::run(folder, &options, seconds, report).await,
         What::Front(options) => front::run(folder, &options, seconds, report).await,
+        What::Read(options) => read::run(folder, &options, report).await,
         What::Scale(options) => scale::run(folder, &options, report).await,
         What::Backup(options) => scale::backup::run(folder, options, report).await,
         What::Flat { rate, size } => flat::run(folder, size, rate, seconds, report).await,

@@ -5,13 +5,13 @@
 
 pub mod backup;
 mod bytes;
-mod corpus;
+pub mod corpus;
 mod deliveries;
-mod distance;
+pub mod distance;
 pub mod dovecot;
-mod fill;
+pub mod fill;
 mod idle;
-mod proxy;
+pub mod proxy;
 mod results;
 mod rows;
 
@@ -207,7 +207,7 @@ impl Run<'_> {
 }
 
 /// The order of `count` contenders in a round. They take turns at going first.
-fn turns(round: usize, count: usize) -> impl Iterator<Item = usize> {
+pub fn turns(round: usize, count: usize) -> impl Iterator<Item = usize> {
     (0..count).map(move |turn| (round + turn) % count)
 }
 
@@ -226,11 +226,12 @@ fn stored_bytes(arena: &Arena, node: &str, except: &[&str]) -> anyhow::Result<u6
 }
 
 /// Stops a node cleanly, which flushes its copies.
-fn stop(arena: &mut Arena, node: &str) -> anyhow::Result<()> {
+pub fn stop(arena: &mut Arena, node: &str) -> anyhow::Result<()> {
     ensure!(arena.cluster.stop(node)?, "{node} did not stop in time after SIGTERM, and was killed");
     Ok(())
 }
 
-fn megabytes(bytes: u64) -> f64 {
+/// Converts bytes to millions of bytes.
+pub fn megabytes(bytes: u64) -> f64 {
     bytes as f64 / 1e6
 }

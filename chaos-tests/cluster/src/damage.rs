@@ -1,20 +1,27 @@
 //! What disks do to files: a flipped bit, a cut end.
 
 use std::fs::{self, OpenOptions};
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 
-/// All files below a folder, the largest first.
+/// All files below a folder, the largest first. A running node may delete some of them meanwhile.
 pub fn files_below(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_path_buf()];
     while let Some(next) = folders.pop() {
-        let entries = fs::read_dir(&next).with_context(|| format!("read {}", next.display()))?;
+        let entries = match fs::read_dir(&next) {
+            Err(error) if error.kind() == ErrorKind::NotFound && next != folder => continue,
+            entries => entries.with_context(|| format!("read {}", next.display()))?,
+        };
         for entry in entries {
             let entry = entry?;
-            let facts = entry.metadata()?;
+            let facts = match entry.metadata() {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                facts => facts?,
+            };
             if facts.is_dir() {
                 folders.push(entry.path());
             } else {

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 
 use crate::check::{Evidence, Rule, Violation};
 use crate::history::History;
-use crate::op::Op;
 
 /// The smallest part found, with the run's promises, phases and faults kept.
 pub fn minimise(history: &History, violation: &Violation) -> History {
@@ -58,9 +57,7 @@ fn fixed(history: &History, violation: &Violation) -> BTreeSet<Evidence> {
         .evidence
         .iter()
         .filter(|part| match part {
-            Evidence::Operation(id) => {
-                history.operation(*id).is_some_and(|o| !matches!(o.op, Op::Read { .. }))
-            }
+            Evidence::Operation(id) => history.operation(*id).is_some_and(|o| !o.op.is_read()),
             Evidence::Journal(_) | Evidence::Digest(_) => false,
         })
         .copied()

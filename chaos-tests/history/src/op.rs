@@ -74,21 +74,29 @@ pub enum Op {
         /// What the answer must be.
         mode: ReadMode,
     },
+    /// An IMAP command, which shows only a part of a place. That part must be as fresh as a linearizable read.
+    Observe {
+        /// Where.
+        place: Place,
+        /// The command and its gateway, for people.
+        command: String,
+    },
 }
 
 impl Op {
     /// Whether the operation only looks.
     pub fn is_read(&self) -> bool {
-        matches!(self, Self::Read { .. })
+        matches!(self, Self::Read { .. } | Self::Observe { .. })
     }
 
     /// The places it touches.
     pub fn places(&self) -> &[Place] {
         match self {
             Self::Append { places, .. } => places,
-            Self::Store { place, .. } | Self::Expunge { place, .. } | Self::Read { place, .. } => {
-                std::slice::from_ref(place)
-            }
+            Self::Store { place, .. }
+            | Self::Expunge { place, .. }
+            | Self::Read { place, .. }
+            | Self::Observe { place, .. } => std::slice::from_ref(place),
         }
     }
 }
@@ -145,6 +153,8 @@ pub enum Answer {
     },
     /// To [`Op::Read`].
     Seen(Seen),
+    /// To [`Op::Observe`].
+    Observed(Observed),
 }
 
 /// What became of a store of flags.
@@ -190,6 +200,35 @@ impl Seen {
     pub fn message(&self, uid: u64) -> Option<&SeenMessage> {
         self.messages.iter().find(|message| message.uid == uid)
     }
+}
+
+/// What an IMAP session knows after a command. Whatever the command does not show is absent.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Observed {
+    /// The number of messages.
+    pub count: Option<u64>,
+    /// The folder's next UID.
+    pub uid_next: Option<u64>,
+    /// The folder's highest MODSEQ.
+    pub highest_modseq: Option<u64>,
+    /// The result of a command that asks for all messages.
+    pub uids: Vec<u64>,
+    /// `uids` must be complete below this UID. A result need not have the messages that its session
+    /// had not been told of; those must be in `count`.
+    pub complete_below: u64,
+    /// The flags that were shown, in the order of their UIDs.
+    pub flags: Vec<ObservedFlags>,
+}
+
+/// The flags of one message in a FETCH response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObservedFlags {
+    /// Its UID.
+    pub uid: u64,
+    /// Its MODSEQ.
+    pub modseq: u64,
+    /// Its flags.
+    pub flags: Flags,
 }
 
 /// One message in a read.

@@ -159,6 +159,7 @@ pub fn sentence(operation: &Operation) -> String {
         }
         Op::Expunge { place, uids } => format!("expunge {uids:?} from {place}"),
         Op::Read { place, mode } => format!("{mode:?} read of {place}"),
+        Op::Observe { place, command } => format!("{command} in {place}"),
     };
     let end = match &operation.outcome {
         Outcome::Ok { answer, .. } => answer_text(answer),
@@ -185,6 +186,10 @@ fn answer_text(answer: &Answer) -> String {
         }
         Answer::Stored { result, .. } => format!("{result:?}"),
         Answer::Expunged { uids, .. } => format!("gone: {uids:?}"),
+        Answer::Observed(seen) => format!(
+            "count {:?}, UIDNEXT {:?}, HIGHESTMODSEQ {:?}, {:?}",
+            seen.count, seen.uid_next, seen.highest_modseq, seen.uids
+        ),
         Answer::Seen(seen) => {
             let uids: Vec<u64> = seen.messages.iter().map(|message| message.uid).collect();
             format!("UIDNEXT {}, HIGHESTMODSEQ {}, {uids:?}", seen.uid_next, seen.highest_modseq)

@@ -66,6 +66,7 @@ impl Folder {
                 Answer::Expunged { uids: gone, modseq }
             }
             Op::Read { .. } => Answer::Seen(self.seen()),
+            Op::Observe { .. } => unreachable!("these histories have no IMAP commands"),
         }
     }
 

@@ -36,7 +36,8 @@ impl Atlas {
             let text = path.to_string_lossy();
             text.contains("/copies/") && !text.ends_with("LOCK") && !text.contains("/trash/")
         });
-        files.retain(|path| self.spares(path));
+        // A corrupt index harms no copy, and has a scene of its own.
+        files.retain(|path| self.spares(path) && !is_index_file(path));
         let Some(path) = chosen(&files, draw) else { return false };
         let Ok(bytes) = disk.content(path).map(|content| content.len() as u64) else {
             return false;
@@ -132,6 +133,11 @@ fn chosen(paths: &[PathBuf], draw: u64) -> Option<&PathBuf> {
 
 fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "seg")
+}
+
+/// Whether a file belongs to the index of a copy.
+pub fn is_index_file(path: &Path) -> bool {
+    path.components().any(|name| name.as_os_str() == "index")
 }
 
 fn is_body_file(path: &Path) -> bool {

@@ -21,6 +21,7 @@
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`clock_jumps`] | wall clocks that jump on some or all nodes, with restarts and failovers |
+//! | [`indexing`], [`index_check`] | a mailbox whose index meets power cuts, corruption and moves; searches compared with the scan |
 //! | [`minimise`] | a failing schedule made small |
 //!
 //! Why it has an executor of its own: `docs/design.md`.
@@ -36,6 +37,8 @@ pub mod flip;
 pub mod gates;
 pub mod heal;
 pub mod host;
+pub mod index_check;
+pub mod indexing;
 pub mod leases;
 pub mod lost_site;
 pub mod minimise;

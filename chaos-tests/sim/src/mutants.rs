@@ -34,7 +34,7 @@ fn hunted() -> impl Iterator<Item = Mutant> {
         .chain([Mutant::ChosenBranchStaysBelow])
         .chain(Mutant::SEEDS)
         .chain(Mutant::WITNESS)
-        .chain([Mutant::ExpiryByOneClock])
+        .chain([Mutant::ExpiryByOneClock, Mutant::TailNotScanned])
 }
 
 /// How a mutant fared.
@@ -87,6 +87,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::SickLeaderStays => return sick::leader(seed),
         Mutant::ChosenBranchStaysBelow => return lost_site::fork(seed),
         Mutant::ExpiryByOneClock => return crate::clock_jumps::run(seed),
+        Mutant::TailNotScanned => return crate::indexing::run(seed).findings,
         Mutant::SeedUnchecked => return flip::run(seed),
         Mutant::ColdStartUnconfirmed | Mutant::ConfirmationNeverLapses => {
             return leases::silent_site(seed);

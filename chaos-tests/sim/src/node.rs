@@ -312,6 +312,7 @@ fn settings(id: u64, weather: &Weather) -> NodeSettings {
         scrub,
         erasure,
         drift: Default::default(),
+        index: Default::default(),
         compression: weather.compresses,
         hooks: Some("/hooks".into()),
         attempt: Duration::from_secs(2),

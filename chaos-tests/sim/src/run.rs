@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dag_api::admin::v1 as api;
+use dag_api::mailbox::v1::query::Condition;
 use dag_node::store::machine::View;
 use dag_types::DatabaseId;
 use history::event::{CopyDigest, ExpectedCopies, Phase, Run};
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use crate::calls::AdminClient;
 use crate::faults::UnderWay;
 use crate::heal::{databases, heal, is_level, repeat, standing};
+use crate::index_check::{self, INDEX_HELPED, query_for};
 use crate::nemesis::{FAULTS_MIN, Planned};
 use crate::operator::{self, MOVE_BLOCK_MS};
 use crate::panics;
@@ -179,7 +181,28 @@ fn phases(world: &mut World, record: &mut Record) -> bool {
     let mut compare = |world: &mut World, mark| {
         (world.failed.is_empty() || heal(world)) && compare_copies(world, record, mark)
     };
-    read_everything(world) && compare(world, 1) && (world.failed.is_empty() || compare(world, 2))
+    let is_complete = read_everything(world)
+        && compare(world, 1)
+        && (world.failed.is_empty() || compare(world, 2));
+    if is_complete {
+        compare_searches(world);
+    }
+    is_complete
+}
+
+/// Whatever the faults have done to the copies' indexes, their searches agree with the scan.
+fn compare_searches(world: &mut World) {
+    // Some of the keys in the headers have this, and the longer bodies have the other.
+    let queries = [Condition::Text("7".into()), Condition::Body("x".repeat(200))].map(query_for);
+    for database in mailbox_databases() {
+        let place = (database, mailbox_id(database, 1));
+        for node in 1..=DATA_NODES {
+            // A harmed disk may have left a corrupt body in a passive copy, which is not the index's doing.
+            let compared = index_check::compare(world, node, place, &queries).unwrap_or_default();
+            let helped = compared.iter().filter(|it| it.indexed.read < it.scanned.read).count();
+            *world.operations.done.entry(INDEX_HELPED.to_owned()).or_default() += helped as u64;
+        }
+    }
 }
 
 /// Starts all nodes, and makes the databases and their mailboxes; false where that fails.

@@ -17,7 +17,7 @@ use crate::front_client::{Wire, dial};
 const REPEATS: u64 = 10;
 
 /// Stores the corpus in both servers.
-pub async fn measure(run: &mut Run<'_>) -> anyhow::Result<()> {
+pub(super) async fn measure(run: &mut Run<'_>) -> anyhow::Result<()> {
     let Some(corpus) = &run.options.corpus else { return run.skip("it needs --corpus") };
     let messages = read(corpus)?;
     let count = run.scaled(REPEATS * messages.len() as u64) as usize;

@@ -16,15 +16,17 @@ use super::{Ratio, Run, megabytes, stop, stored_bytes, turns};
 use crate::arena::{Arena, Layout};
 use crate::{disk, seeds};
 
-const ROUND_TRIP: Duration = Duration::from_millis(35);
+/// The round trip between two sites.
+pub const ROUND_TRIP: Duration = Duration::from_millis(35);
 const MESSAGE_BYTES: usize = 102_400;
 const COPIES: &str = "n1,n2,n3";
 
 /// Three nodes with one database, which reach each other and are reached through proxies.
-struct Sites {
-    arena: Arena,
+pub struct Sites {
+    /// The nodes.
+    pub arena: Arena,
     /// Carries all traffic between the nodes.
-    peers: Link,
+    pub peers: Link,
     /// Carries the traffic of front ends that use the addresses in the DAG's definition.
     clients: Link,
 }
@@ -32,7 +34,7 @@ struct Sites {
 impl Sites {
     /// A node may be defined by a host name if the port is the one that it listens on. So each
     /// listener takes the port of its proxy, and the definition says `localhost`.
-    async fn up(folder: &Path, settings: &[&str]) -> anyhow::Result<Self> {
+    pub async fn up(folder: &Path, settings: &[&str]) -> anyhow::Result<Self> {
         let mut layout = Layout::new("three-node", 1, 16)?.set(settings)?;
         layout.copies = Some(COPIES);
         let mut entries = Vec::new();
@@ -87,7 +89,7 @@ impl Sites {
 }
 
 /// Rebuilds a whole copy with and without the delay.
-pub async fn seed(run: &mut Run<'_>) -> anyhow::Result<()> {
+pub(super) async fn seed(run: &mut Run<'_>) -> anyhow::Result<()> {
     let capacity = proxy::capacity(ROUND_TRIP, run.scaled(1 << 30))? / 1e6;
     run.series("MB/s that the proxy alone carries with a round trip of 35 ms", vec![capacity])?;
     let sites = Sites::up(run.folder, &[]).await?;
@@ -112,7 +114,7 @@ pub async fn seed(run: &mut Run<'_>) -> anyhow::Result<()> {
 }
 
 /// A migration: many accounts at once, each with a few folders.
-pub async fn import_accounts(run: &mut Run<'_>) -> anyhow::Result<()> {
+pub(super) async fn import_accounts(run: &mut Run<'_>) -> anyhow::Result<()> {
     let source = Source { accounts: 16, folders: 4, messages: run.scaled(50) };
     for ratio in import(run, "16 accounts", source).await? {
         run.ratio(ratio.target(0.6, 0.8))?;
@@ -121,7 +123,7 @@ pub async fn import_accounts(run: &mut Run<'_>) -> anyhow::Result<()> {
 }
 
 /// The worst case: a folder has one batch in flight, so that its UIDs keep the source's order.
-pub async fn import_folder(run: &mut Run<'_>) -> anyhow::Result<()> {
+pub(super) async fn import_folder(run: &mut Run<'_>) -> anyhow::Result<()> {
     let source = Source { accounts: 1, folders: 1, messages: run.scaled(600) };
     import(run, "one folder", source).await?.into_iter().try_for_each(|ratio| run.ratio(ratio))
 }
@@ -203,7 +205,7 @@ async fn import(run: &Run<'_>, what: &str, source: Source) -> anyhow::Result<[Ra
 }
 
 /// A node misses the last fifth of a store, and returns after the others have purged their logs.
-pub async fn catch_up(run: &mut Run<'_>) -> anyhow::Result<()> {
+pub(super) async fn catch_up(run: &mut Run<'_>) -> anyhow::Result<()> {
     let settings = ["budget.memory=8MiB", "budget.log=64KiB", "log_level=info,openraft=error"];
     let mut sites = Sites::up(run.folder, &settings).await?;
     let (present, all) = (run.scaled(12_800), run.scaled(16_000));

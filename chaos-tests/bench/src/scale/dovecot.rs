@@ -18,6 +18,15 @@ use crate::front_client::{PASSWORD, free_addresses, wait_listening};
 /// Dovecot does not store mail as root.
 const UNPRIVILEGED: &str = "nobody";
 
+/// The settings that the README of fts-xapian recommends. Searches never fall back to a scan.
+const XAPIAN: &str = "mail_plugins = zlib fts fts_xapian
+plugin {
+  fts = xapian
+  fts_xapian = partial=3 full=20
+  fts_enforced = yes
+}
+";
+
 /// The server. It ends with this value.
 pub struct Dovecot {
     process: Child,
@@ -36,8 +45,23 @@ pub fn find() -> Option<PathBuf> {
 impl Dovecot {
     /// Starts it on a loopback address that belongs to the caller. It accepts any user.
     pub async fn start(program: &Path, parent: &Path, host: IpAddr) -> anyhow::Result<Self> {
-        let logins = format!("passdb {{\n  driver = static\n  args = password={PASSWORD}\n}}\n");
-        Self::with_logins(program, parent, host, |_| Ok(logins)).await
+        Self::with_logins(program, parent, host, |_| Ok(any_user())).await
+    }
+
+    /// The same with the mail in `store`, which outlives the server, and optionally with fts-xapian.
+    pub async fn on_store(
+        program: &Path,
+        parent: &Path,
+        host: IpAddr,
+        store: &Path,
+        xapian: bool,
+    ) -> anyhow::Result<Self> {
+        fs::create_dir_all(store)?;
+        std::os::unix::fs::chown(store, Some(id("-u")?.parse()?), Some(id("-g")?.parse()?))?;
+        let (store, search) = (store.display(), if xapian { XAPIAN } else { "" });
+        let more =
+            format!("mail_location = mdbox:{store}/%n/mdbox\ndefault_vsz_limit = 0\n{search}");
+        Self::with_logins(program, parent, host, |_| Ok(any_user() + &more)).await
     }
 
     /// The same with other settings for logins. `logins` returns them, and may create files in the server's directory.
@@ -70,14 +94,24 @@ impl Dovecot {
         Ok(disk::allocated(&self.folder.path().join("home"), &[])?)
     }
 
+    /// Adds to the full-text index whatever it lacks of a user's INBOX.
+    pub fn index(&self, user: &str) -> anyhow::Result<()> {
+        self.doveadm(&["index", "-u", user, "INBOX"]).map(drop)
+    }
+
+    fn doveadm(&self, words: &[&str]) -> anyhow::Result<String> {
+        let mut command = Command::new("doveadm");
+        command.arg("-c").arg(self.folder.path().join("conf")).args(words);
+        let output = command.output().context("doveadm")?;
+        ensure!(output.status.success(), "doveadm: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
     /// Empties its auth cache, and returns the number of entries that it had.
     pub fn flush_auth_cache(&self) -> anyhow::Result<usize> {
-        let mut command = Command::new("doveadm");
-        command.arg("-c").arg(self.folder.path().join("conf")).args(["auth", "cache", "flush"]);
-        let output = command.output().context("doveadm")?;
-        let text = String::from_utf8_lossy(&output.stdout);
+        let text = self.doveadm(&["auth", "cache", "flush"])?;
         let count = text.split(' ').next().and_then(|count| count.parse().ok());
-        count.with_context(|| format!("doveadm: {output:?}"))
+        count.with_context(|| format!("doveadm: {text}"))
     }
 
     /// Its warnings and errors, to explain a failure.
@@ -94,6 +128,10 @@ impl Drop for Dovecot {
         let _ = kill_process(Pid::from_child(&self.process), Signal::TERM);
         let _ = self.process.wait();
     }
+}
+
+fn any_user() -> String {
+    format!("passdb {{\n  driver = static\n  args = password={PASSWORD}\n}}\n")
 }
 
 /// Asks `id` about the user that Dovecot runs as.

@@ -68,16 +68,17 @@ impl Ratio {
         Self { target: Some(Target { required, aim }), ..self }
     }
 
-    fn row(&self) -> String {
+    /// Its line in the table.
+    pub fn row(&self) -> String {
         let Self { name, ratio, unit, .. } = self;
         let [measured, baseline] = [&self.measured, &self.baseline].map(|it| median(it.clone()));
         let target = self.target.map_or_else(
             || "| |".to_owned(),
             |it| format!("{} | {} | {}", it.required, it.aim, it.verdict(*ratio)),
         );
-        let rounds = self.measured.len();
+        let (rounds, digits) = (self.measured.len(), if *ratio < 0.1 { 4 } else { 2 });
         format!(
-            "| {name} | {measured:.2} | {baseline:.2} | {unit} | {rounds} | {ratio:.2} | {target} |"
+            "| {name} | {measured:.2} | {baseline:.2} | {unit} | {rounds} | {ratio:.digits$} | {target} |"
         )
     }
 }

@@ -1,5 +1,6 @@
 //! IMAP through `holdfast-front`.
 
+mod barriers;
 mod extensions;
 mod fidelity;
 mod raw;

@@ -14,7 +14,7 @@ const COPY: &str = "database:string node:string status:string voter:bool \
     activation_preference:number copy_queue_length:number? replay_queue_length:number? \
     copy_queue_ms:number? replay_queue_ms:number? last_log_index:number applied_index:number \
     term:number generation:number replica_id:number age_ms:number message:string seed:object? \
-    scrub:object? folder:string? erasure:object?";
+    scrub:object? folder:string? erasure:object? index:object?";
 const DATABASE: &str = "database_id:number name:string active:string copies:array voters:array \
     generation:number survive:string?";
 
@@ -79,6 +79,15 @@ const ERASURE: [Fields; 4] = [
     ),
     ("/databases/0/nodes/0", "node:string state:string detail:string trash_copies:number?"),
 ];
+const REINDEXING: [Fields; 3] = [
+    ("", "database:string complete:bool"),
+    ("/copies/0", "node:string state:string problem:string?"),
+    (
+        "/copies/0/index",
+        "words_enabled:bool backlog_messages:number? word_bytes:number summary_bytes:number \
+         corrupt_files:number obstacle:string?",
+    ),
+];
 const EVENT: &str = "index:number time:string? who:string from:string action:string \
     object:string accepted:bool reason:string who_named:string object_named:string role:string \
     change:string outcome_unknown:bool";
@@ -118,7 +127,7 @@ async fn the_json_of_the_overviews_keeps_its_fields() -> anyhow::Result<()> {
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     cluster.dagctl(["db", "move", "DB1", "--to", &ask::passive(&cluster, "DB1")?])?;
     expect_fields("status", &ask::wait_healthy(&cluster, Duration::from_secs(60))?, &STATUS)?;
-    let commands: [(&str, &[Fields]); 7] = [
+    let commands: [(&str, &[Fields]); 8] = [
         ("copies", &[("/0", COPY)]),
         ("db list", &[("/0", DATABASE)]),
         ("site status", &SITES),
@@ -126,6 +135,7 @@ async fn the_json_of_the_overviews_keeps_its_fields() -> anyhow::Result<()> {
         ("events", &[("/0", EVENT)]),
         ("db compress", &COMPRESSION),
         ("db erase DB1 --apply", &ERASURE),
+        ("db reindex DB1", &REINDEXING),
     ];
     for (command, objects) in commands {
         expect_fields(command, &ask::json(&cluster, command)?, objects)?;

@@ -153,6 +153,9 @@ const IN_ORDER: &[Case] = &[
     ("db compress DB1 DB2", true),
     ("db erase DB77", false),
     ("db erase DB1", true),
+    ("db reindex DB77", false),
+    ("db reindex DB1 --node w", false),
+    ("db reindex DB1", true),
     ("db create DB4 --copies b2", true),
     ("db set DB1 --survive node", true),
     ("node limit b2 --maximum-active 9", true),
@@ -523,6 +526,9 @@ async fn with_old_nodes_a_plan_says_what_is_not_checked() -> anyhow::Result<()> 
         ensure!(checks.any(|check| check["not_checked"] == true), "{command}: {plan:#}");
     }
     ask::refused_by_check(&cluster, "db create DB1 --plan", "name-free")?;
+    for command in ["db reindex DB1 --plan", "db reindex DB1"] {
+        ask::refused_by_check(&cluster, command, "node-release")?;
+    }
     ensure!(ask::json(&cluster, "db list")?[1].is_null(), "a plan was executed");
     ensure!(ask::json(&cluster, "mailbox list")?[0].is_null(), "a plan was executed");
     Ok(())

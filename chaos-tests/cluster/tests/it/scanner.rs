@@ -73,10 +73,11 @@ fn scan_existing(path: &Path) -> io::Result<BTreeSet<Finding>> {
 }
 
 fn search(bytes: &[u8], encoding: Encoding, found: &mut dyn FnMut(String, Encoding)) {
-    for at in memmem::find_iter(bytes, MARK) {
+    // The index keeps words in upper case.
+    for at in memmem::find_iter(bytes, MARK).chain(memmem::find_iter(bytes, &MARK.to_uppercase())) {
         let word = bytes.get(at..at + WORD_BYTES);
-        if let Some(word) = word.filter(|word| word.iter().all(u8::is_ascii_lowercase)) {
-            found(String::from_utf8_lossy(word).into_owned(), encoding);
+        if let Some(word) = word.filter(|word| word.iter().all(u8::is_ascii_alphabetic)) {
+            found(String::from_utf8_lossy(word).to_lowercase(), encoding);
         }
     }
     for at in memmem::find_iter(bytes, &ZSTD_MAGIC) {

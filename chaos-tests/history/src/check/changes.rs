@@ -19,7 +19,7 @@ pub(super) fn check(looking: &mut Looking<'_>, history: &History) -> Step {
 }
 
 /// The MODSEQ of the change that an operation made in this place, if it made one.
-fn change_of(operation: &Operation, place: &Place) -> Option<u64> {
+pub(super) fn change_of(operation: &Operation, place: &Place) -> Option<u64> {
     match (operation.answer()?, &operation.op) {
         (Answer::Appended { .. }, _) => appended_at(operation, place).map(|at| at.modseq),
         (Answer::Stored { result: StoreResult::Changed, modseq, .. }, _) => *modseq,

@@ -234,6 +234,11 @@ impl Folder<'_> {
                 let message = self.seen.get(&operation.id)?.get(&uid);
                 Some(Call::Saw(message.map(|message| (message.flags.clone(), message.modseq))))
             }
+            (Op::Observe { .. }, Some(Answer::Observed(observed))) => {
+                let at = observed.flags.binary_search_by_key(&uid, |message| message.uid).ok()?;
+                let message = &observed.flags[at];
+                Some(Call::Saw(Some((message.flags.clone(), message.modseq))))
+            }
             _ => None,
         }
     }

@@ -4,14 +4,17 @@
 //! before the read was called (its append was acknowledged, or an earlier read showed it), and no
 //! expunge of it was called before the read ended. Whether it may show one: no expunge of it was
 //! acknowledged before the read was called.
+//!
+//! The same two times bound what an IMAP command may show: its list, its count and its marks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::changes::change_of;
 use super::messages::{appended_at, reads};
 use super::{Evidence, Looking, Step};
 use crate::Nanos;
 use crate::history::History;
-use crate::op::{Answer, Op, Operation, Place, ReadMode, Seen};
+use crate::op::{Answer, Observed, Op, Operation, Place, ReadMode, Seen};
 
 /// M6.
 pub(super) fn check(looking: &mut Looking<'_>, history: &History) -> Step {
@@ -19,8 +22,18 @@ pub(super) fn check(looking: &mut Looking<'_>, history: &History) -> Step {
         let operations: Vec<&Operation> = history.at(place).collect();
         let known = Known::gather(&operations, place);
         reads(&operations).try_for_each(|(read, seen, mode)| match mode {
-            ReadMode::Linearizable => known.fits(looking, read, seen, place),
+            ReadMode::Linearizable => {
+                let shown = seen.messages.iter().map(|message| message.uid).collect();
+                known.fits(looking, read, &shown, u64::MAX, place)
+            }
             ReadMode::Labelled => known.is_a_beginning(looking, read, seen, place),
+        })?;
+        operations.iter().try_for_each(|read| {
+            let Some(Answer::Observed(seen)) = read.answer() else { return Ok(()) };
+            let shown = seen.uids.iter().copied().collect();
+            known.fits(looking, read, &shown, seen.complete_below, place)?;
+            known.count_fits(looking, read, seen, &operations, place)?;
+            marks_fit(looking, read, seen, &operations, place)
         })
     })
 }
@@ -70,12 +83,12 @@ impl Known {
         &self,
         looking: &mut Looking<'_>,
         read: &Operation,
-        seen: &Seen,
+        shown: &BTreeSet<u64>,
+        complete_below: u64,
         place: &Place,
     ) -> Step {
-        let shown: BTreeSet<u64> = seen.messages.iter().map(|message| message.uid).collect();
         let ended = read.returned.unwrap_or(Nanos::MAX);
-        for (&uid, &(when, by)) in &self.there {
+        for (&uid, &(when, by)) in self.there.range(..complete_below) {
             looking.one();
             let may_be_gone = self.may_go.get(&uid).is_some_and(|called| *called <= ended);
             if when < read.invoked && !shown.contains(&uid) && !may_be_gone {
@@ -88,7 +101,7 @@ impl Known {
                 )?;
             }
         }
-        for uid in shown {
+        for &uid in shown {
             if let Some(&(when, by)) = self.gone.get(&uid)
                 && when < read.invoked
             {
@@ -100,6 +113,39 @@ impl Known {
             }
         }
         Ok(())
+    }
+
+    /// A count includes every message that was certainly there, and none that was certainly gone.
+    fn count_fits(
+        &self,
+        looking: &mut Looking<'_>,
+        read: &Operation,
+        seen: &Observed,
+        operations: &[&Operation],
+        place: &Place,
+    ) -> Step {
+        let Some(count) = seen.count else { return Ok(()) };
+        looking.one();
+        let ended = read.returned.unwrap_or(Nanos::MAX);
+        let stays = |uid: &u64| self.may_go.get(uid).is_none_or(|called| *called > ended);
+        let there = self.there.iter().filter(|(uid, (when, _))| *when < read.invoked && stays(uid));
+        let may_be_added = |operation: &&&Operation| {
+            let is_append = matches!(operation.op, Op::Append { .. });
+            is_append && operation.may_have_happened() && operation.invoked <= ended
+        };
+        let gone = self.gone.values().filter(|(when, _)| *when < read.invoked).count();
+        let (least, added) = (there.count(), operations.iter().filter(may_be_added).count());
+        let most = added.saturating_sub(gone);
+        if (least as u64..=most as u64).contains(&count) {
+            return Ok(());
+        }
+        // Without the other changes of the place, any count would be wrong.
+        let changes = operations.iter().filter(|it| !it.op.is_read() && it.invoked <= ended);
+        looking.breach(
+            format!("stale count {place} {} {least} {most}", read.id),
+            format!("{place}: a command shows {count} messages, but there were {least} to {most}"),
+            changes.chain([&read]).map(|operation| Evidence::Operation(operation.id)).collect(),
+        )
     }
 
     /// A labelled read shows some beginning of the log: below its UIDNEXT nothing known is missing.
@@ -124,6 +170,34 @@ impl Known {
             vec![Evidence::Operation(by), Evidence::Operation(read.id)],
         )
     }
+}
+
+/// UIDNEXT and HIGHESTMODSEQ cover every change that was acknowledged before the command began.
+fn marks_fit(
+    looking: &mut Looking<'_>,
+    read: &Operation,
+    seen: &Observed,
+    operations: &[&Operation],
+    place: &Place,
+) -> Step {
+    for change in operations.iter().filter(|change| change.precedes(read)) {
+        let uid_next = appended_at(change, place).map(|at| at.uid + 1);
+        for (mark, shown, least) in [
+            ("UIDNEXT", seen.uid_next, uid_next),
+            ("HIGHESTMODSEQ", seen.highest_modseq, change_of(change, place)),
+        ] {
+            let (Some(shown), Some(least)) = (shown, least) else { continue };
+            looking.one();
+            if shown < least {
+                looking.breach(
+                    format!("stale {mark} {place} {} {}", change.id, read.id),
+                    format!("{place}: a command shows {mark} {shown}, but it was already {least}"),
+                    vec![Evidence::Operation(change.id), Evidence::Operation(read.id)],
+                )?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn earliest<T: Ord + Copy>(map: &mut BTreeMap<u64, T>, uid: u64, value: T) {

@@ -195,6 +195,49 @@ fn a_sound_history_holds_every_rule_and_each_rule_looked_at_something() {
     }
 }
 
+/// The sound history, followed by an IMAP command that shows everything, with one change to its answer.
+fn observing(change: impl FnOnce(&mut Observed)) -> Story {
+    let mut seen = Observed {
+        count: Some(2),
+        uid_next: Some(4),
+        highest_modseq: Some(7),
+        uids: vec![3, 1],
+        complete_below: 4,
+        flags: vec![ObservedFlags { uid: 1, modseq: 5, flags: flags(&["seen"]) }],
+    };
+    change(&mut seen);
+    let mut story = sound();
+    let op = Op::Observe { place: place(), command: "UID SORT".into() };
+    story.add(op, Some(Answer::Observed(seen)));
+    story
+}
+
+#[test]
+fn every_stale_part_of_an_imap_answer_is_found() {
+    assert!(judge(&observing(|_| {}).history).is_good());
+    breaks(&observing(|seen| seen.uids = vec![1]), Rule::M6, "stale read");
+    breaks(&observing(|seen| seen.uids.push(2)), Rule::M6, "expunged message read");
+    breaks(&observing(|seen| seen.count = Some(1)), Rule::M6, "stale count");
+    breaks(&observing(|seen| seen.count = Some(3)), Rule::M6, "stale count");
+    breaks(&observing(|seen| seen.uid_next = Some(2)), Rule::M6, "stale UIDNEXT");
+    breaks(&observing(|seen| seen.highest_modseq = Some(6)), Rule::M6, "stale HIGHESTMODSEQ");
+    let unseen = ObservedFlags { uid: 1, modseq: 2, flags: Flags::new() };
+    breaks(&observing(|seen| seen.flags = vec![unseen]), Rule::M5, "");
+}
+
+#[test]
+fn an_imap_answer_may_lack_what_is_concurrent_or_new_to_its_session() {
+    let unannounced = observing(|seen| (seen.uids, seen.complete_below) = (vec![1], 3));
+    assert!(unannounced.verdict(Rule::M6).is_good());
+    let mut concurrent = observing(|seen| {
+        (seen.count, seen.highest_modseq, seen.uids) = (Some(3), Some(6), vec![1, 2, 3]);
+    });
+    let operations = &mut concurrent.history.operations;
+    let expunge = operations.iter_mut().find(|it| matches!(it.op, Op::Expunge { .. }));
+    expunge.expect("there is one").returned = Some(concurrent.clock);
+    assert!(concurrent.verdict(Rule::M6).is_good());
+}
+
 #[test]
 fn m1_finds_an_acknowledged_message_that_is_gone() {
     let mut story = sound();

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use sim::index_check::INDEX_HELPED;
 use sim::panics;
 use sim::run::run;
 use sim::schedule::Schedule;
@@ -36,6 +37,8 @@ struct Runs {
     seeds: Counts,
     /// How often a copy with both forms of bodies caught up by difference.
     caught_up: u64,
+    /// How many runs ended with an index that spared a search some reads.
+    indexed: u64,
 }
 
 fn play(first: u64, count: u64) -> Runs {
@@ -44,6 +47,7 @@ fn play(first: u64, count: u64) -> Runs {
     let short = AtomicU64::new(0);
     let lapsed = AtomicU64::new(0);
     let caught_up = AtomicU64::new(0);
+    let indexed = AtomicU64::new(0);
     let found = Mutex::new(Vec::new());
     let seeds = Mutex::new(Counts::default());
     std::thread::scope(|scope| {
@@ -58,6 +62,8 @@ fn play(first: u64, count: u64) -> Runs {
                     let outcome = run(&schedule, false);
                     let count = outcome.done.get(CAUGHT_UP).filter(|_| schedule.weather.compresses);
                     caught_up.fetch_add(count.copied().unwrap_or(0), Ordering::Relaxed);
+                    let helped = outcome.done.get(INDEX_HELPED).is_some_and(|count| *count > 0);
+                    indexed.fetch_add(u64::from(helped), Ordering::Relaxed);
                     let long = outcome.simulated_ms >= SIMULATED_MS_MIN;
                     assert!(long, "seed {} is over too early", first + number);
                     lapsed.fetch_add(u64::from(outcome.gates.0 > 0), Ordering::Relaxed);
@@ -77,15 +83,23 @@ fn play(first: u64, count: u64) -> Runs {
     });
     let (short, lapsed) = (short.into_inner(), lapsed.into_inner());
     let (found, seeds) = (found.into_inner().unwrap(), seeds.into_inner().unwrap());
-    Runs { found, short, lapsed, seeds, caught_up: caught_up.into_inner() }
+    Runs {
+        found,
+        short,
+        lapsed,
+        seeds,
+        caught_up: caught_up.into_inner(),
+        indexed: indexed.into_inner(),
+    }
 }
 
 #[test]
 fn no_schedule_breaks_a_promise() {
     let (first, count) = (number("SIM_SEED", 1), number("SIM_SCHEDULES", 40));
-    let Runs { mut found, short, lapsed, seeds, caught_up } = play(first, count);
+    let Runs { mut found, short, lapsed, seeds, caught_up, indexed } = play(first, count);
     eprintln!("copies caught up by difference {caught_up} times");
     assert!(caught_up * 10 >= count, "too few catch-ups by difference in {count} runs");
+    assert!(indexed * 2 >= count, "only {indexed} of {count} runs searched through an index");
     assert!(short <= count.div_ceil(50), "{short} of {count} runs proved too little");
     assert!(lapsed * 3 >= count, "a lease ended in {lapsed} of {count} runs only");
     // Faults that hit no copy in its middle prove nothing about it.
@@ -209,6 +223,17 @@ fn wall_clocks_that_jump_expire_nothing_and_leave_no_wrong_dates() {
     for seed in 1..=2 {
         assert_eq!(sim::clock_jumps::run(seed), Vec::<String>::new(), "seed {seed}");
     }
+}
+
+#[test]
+fn searches_agree_with_the_scan_through_power_cuts_corruption_and_moves() {
+    panics::keep();
+    let played = [1, 2, 3, 4].map(sim::indexing::run);
+    println!("{played:#?}");
+    assert!(played.iter().all(|run| run.findings.is_empty()));
+    assert!(played.iter().all(|run| run.helped > 0 && run.with_tail > 0 && run.merges > 0));
+    assert!(played.iter().any(|run| run.corrupt_files > 0));
+    assert_eq!(sim::indexing::run(2).trace, played[1].trace, "the scene is not deterministic");
 }
 
 #[test]
