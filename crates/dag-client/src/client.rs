@@ -137,6 +137,15 @@ impl Client {
         ScopedCall::new(self.scope.clone().filter(|_| is_scoped))
     }
 
+    /// The id of a change: the caller's own, which it may have used before, or else a new one.
+    pub(crate) fn change_id(&self, given: Option<&str>) -> String {
+        let Some(given) = given else { return new_id() };
+        if let Some(scope) = &self.scope {
+            scope.allow_repeated_changes();
+        }
+        given.to_owned()
+    }
+
     /// A question with this client's reason.
     pub(crate) fn question(&self, whom: Whom, subject: Subject) -> Question {
         Question { reason: self.reason.clone(), ..Question::new(whom, subject) }
@@ -372,7 +381,7 @@ impl Client {
         };
         let result = self.follow_mailbox(name, prepare, &mut trial, call).await;
         if let Some(scope) = &self.scope {
-            scope.note(result.as_ref().ok().and_then(|(_, token)| token.as_ref()));
+            scope.note_change(result.as_ref().ok().and_then(|(_, token)| token.as_ref()));
         }
         let error = match result {
             Ok((value, _)) => return Ok(value),

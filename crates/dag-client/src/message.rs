@@ -17,7 +17,7 @@ use tonic::{Status, Streaming};
 
 use crate::ask::{Answer, Attempt};
 use crate::chunks::{digest, fits_one_frame};
-use crate::client::{Client, new_id};
+use crate::client::Client;
 use crate::deliver::check_size;
 use crate::error::Error;
 use crate::places::{MailboxName, Place};
@@ -126,7 +126,7 @@ impl Client {
     ) -> Result<Appended, Error> {
         check_size(&append.content)?;
         let blake3 = digest(&append.content);
-        let request_id = append.request_id.clone().unwrap_or_else(new_id);
+        let request_id = self.change_id(append.request_id.as_deref());
         let call = |attempt: Attempt, place: Place| {
             let header = AppendHeader {
                 mailbox: self.reference(None, place),
@@ -156,7 +156,7 @@ impl Client {
     ) -> Result<Appended, Error> {
         check_size(&append.content)?;
         let (size, blake3) = (append.content.len(), digest(&append.content));
-        let request_id = append.request_id.clone().unwrap_or_else(new_id);
+        let request_id = self.change_id(append.request_id.as_deref());
         let call = |attempt: Attempt, place: Place| {
             let header = AppendHeader {
                 mailbox: self.reference(None, place),
@@ -281,7 +281,7 @@ impl Client {
         name: impl Into<MailboxName>,
         change: FlagChange,
     ) -> Result<StoreFlagsResponse, Error> {
-        let request_id = change.request_id.clone().unwrap_or_else(new_id);
+        let request_id = self.change_id(change.request_id.as_deref());
         let call = |attempt: Attempt, place: Place| {
             let message = StoreFlagsRequest {
                 mailbox: self.reference(None, place),
@@ -312,7 +312,7 @@ impl Client {
         name: impl Into<MailboxName>,
         expunge: Expunge,
     ) -> Result<ExpungeMessagesResponse, Error> {
-        let request_id = expunge.request_id.clone().unwrap_or_else(new_id);
+        let request_id = self.change_id(expunge.request_id.as_deref());
         let call = |attempt: Attempt, place: Place| {
             let message = ExpungeMessagesRequest {
                 mailbox: self.reference(None, place),

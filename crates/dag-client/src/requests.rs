@@ -28,7 +28,7 @@ use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_types::DatabaseId;
 
 use crate::ask::Attempt;
-use crate::client::{Client, new_id};
+use crate::client::Client;
 use crate::error::{Error, Stop};
 use crate::nodes::Whom;
 use crate::places::{MailboxName, Place};
@@ -103,9 +103,8 @@ macro_rules! changes {
                 name: impl Into<MailboxName>,
                 mut request: $request,
             ) -> Result<$response, Error> {
-                if request.request_id.is_empty() {
-                    request.request_id = new_id();
-                }
+                let given = Some(request.request_id.as_str()).filter(|id| !id.is_empty());
+                request.request_id = self.change_id(given);
                 ask!(self, change_mailbox, name, $method, request)
             }
         )*}
@@ -202,9 +201,8 @@ impl Client {
         name: impl Into<MailboxName>,
         mut request: AppendBatchRequest,
     ) -> Result<AppendBatchResponse, Error> {
-        if request.request_id.is_empty() {
-            request.request_id = new_id();
-        }
+        let given = Some(request.request_id.as_str()).filter(|id| !id.is_empty());
+        request.request_id = self.change_id(given);
         let bytes = request.messages.iter().map(|message| message.content.len()).sum();
         ask!(self, upload, name, append_batch, request, bytes)
     }

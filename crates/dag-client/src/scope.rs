@@ -17,6 +17,7 @@ pub(crate) struct Scope {
     /// The newest that they have received.
     token: Mutex<Option<CommitToken>>,
     barriers: AtomicU64,
+    may_repeat_changes: AtomicBool,
 }
 
 /// One call of a client, with all its attempts.
@@ -38,6 +39,16 @@ impl Scope {
         if !is_older {
             *known = token.cloned();
         }
+    }
+
+    /// Takes the token of a change's first attempt. That of a repeated change is the position of the original.
+    pub(crate) fn note_change(&self, token: Option<&CommitToken>) {
+        self.note(token.filter(|_| !self.may_repeat_changes.load(Ordering::Relaxed)));
+    }
+
+    /// From now on, a change may repeat one from before the series.
+    pub(crate) fn allow_repeated_changes(&self) {
+        self.may_repeat_changes.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn take_barriers(&self) -> u64 {
@@ -107,6 +118,16 @@ mod tests {
         assert_eq!(call.options(DatabaseId(16)).unwrap().min_token, Some(token(16, 1, 7)));
         assert_eq!(call.options(DatabaseId(16)), None);
         scope.note(None);
+        assert_eq!(floor(&scope, 16), None);
+    }
+
+    #[test]
+    fn a_change_that_may_be_a_repetition_is_no_barrier() {
+        let scope = Arc::new(Scope::default());
+        scope.note_change(Some(&token(16, 1, 7)));
+        assert_eq!(floor(&scope, 16), Some(token(16, 1, 7)));
+        scope.allow_repeated_changes();
+        scope.note_change(Some(&token(16, 1, 9)));
         assert_eq!(floor(&scope, 16), None);
     }
 
