@@ -13,9 +13,9 @@ use crate::damage::files_of;
 use crate::sent::{ANN, CALM, Sent};
 
 /// The messages that are examined. More follow, so that these are not among the newest, which may have no summary.
-const MESSAGES: u32 = 300;
+pub const MESSAGES: u32 = 300;
 const LISTED: [&str; 5] = ["Date", "From", "Subject", "To", "X-Absent"];
-const COMMANDS: [&str; 11] = [
+pub const COMMANDS: [&str; 11] = [
     "SORT (REVERSE DATE) UTF-8 ALL",
     "UID SORT (SUBJECT REVERSE FROM) UTF-8 UNSEEN",
     "UID SORT (DISPLAYFROM CC TO DISPLAYTO REVERSE SIZE) UTF-8 UID 3,40:90,200:*",
@@ -30,7 +30,7 @@ const COMMANDS: [&str; 11] = [
 ];
 
 /// Some have bare line feeds or an embedded message, because their records do not have the whole BODYSTRUCTURE.
-fn message(number: u32) -> Vec<u8> {
+pub fn message(number: u32) -> Vec<u8> {
     let mut text = format!(
         "Received: by host{number}\nSubject: {}topic {}\nFrom: \"Name {}\" <sender{}@example.net>\n\
          Date: {} May 2020 10:00 +0000\nMessage-ID: <{number}@x>\nReferences: <{}@x>\n <{}@x>\n",
@@ -53,8 +53,8 @@ fn message(number: u32) -> Vec<u8> {
     if number.is_multiple_of(3) { text } else { text.replace('\n', "\r\n") }.into_bytes()
 }
 
-async fn inbox(messages: Vec<Vec<u8>>) -> anyhow::Result<(Front, Sent, Wire)> {
-    let cluster = Scratch::shape("single-node").formed().await?;
+async fn inbox(shape: &str, messages: Vec<Vec<u8>>) -> anyhow::Result<(Front, Sent, Wire)> {
+    let cluster = Scratch::shape(shape).formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     sent.deliver_all(messages, 16).await?;
     let front = Front::before(cluster, "")?;
@@ -112,7 +112,7 @@ async fn bodies_read(sent: &Sent, field: &str) -> anyhow::Result<Option<[u32; 4]
     Ok(is_complete.then_some(read))
 }
 
-async fn await_bodies_read(sent: &Sent, field: &str, expected: [u32; 4]) -> anyhow::Result<()> {
+pub async fn await_bodies_read(sent: &Sent, field: &str, expected: [u32; 4]) -> anyhow::Result<()> {
     let end = Instant::now() + CALM;
     loop {
         let read = bodies_read(sent, field).await?;
@@ -138,7 +138,8 @@ fn responses(imap: &mut Wire) -> anyhow::Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_body_is_read_with_summaries_and_nothing_differs_without_them() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let (front, mut sent, mut imap) = inbox((1..=MESSAGES).map(message).collect()).await?;
+    let (front, mut sent, mut imap) =
+        inbox("single-node", (1..=MESSAGES).map(message).collect()).await?;
     sent.deliver_all((1..=70).map(|number| message(MESSAGES + number)), 16).await?;
     imap.ok("NOOP")?;
     imap.ok("STORE 20:29 +FLAGS.SILENT (\\Seen Work)")?;
@@ -185,7 +186,8 @@ async fn the_gateway_does_what_is_too_large_for_one_call() -> anyhow::Result<()>
         let addresses = ["From", "To", "Cc"].map(|name| format!("{name}: {text}@example.net\r\n"));
         format!("Subject: {text}\r\n{}\r\ntext\r\n", addresses.concat()).into_bytes()
     };
-    let (_front, mut sent, mut imap) = inbox((0..MESSAGES).map(long_keys).collect()).await?;
+    let (_front, mut sent, mut imap) =
+        inbox("single-node", (0..MESSAGES).map(long_keys).collect()).await?;
     let mut messages = sent.messages.clone();
     messages.sort_by_key(|message| message.content.clone());
     let expected: String = messages[1..].iter().map(|it| format!(" {}", it.uid)).collect();
@@ -219,5 +221,35 @@ async fn the_gateway_does_what_is_too_large_for_one_call() -> anyhow::Result<()>
     ensure!(listed.len() == last as usize + 1, "{} responses", listed.len());
     ensure!(listed[reply as usize - 1].ends_with(&format!("}}\r\n{references}\r\n)")));
     ensure!(listed[last as usize - 1].ends_with("References: <b@x>\r\n\r\n)"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sort_a_thread_and_a_listing_outlive_their_node() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let messages = (1..=MESSAGES).map(message).collect();
+    let (mut front, _sent, _imap) = inbox("two-servers", messages).await?;
+    // With sequence numbers there is no call for news first, so the call that is lost is the one that does the work.
+    let commands = ["SORT (REVERSE DATE) UTF-8 1:*", "THREAD REFERENCES UTF-8 1:*", COMMANDS[6]];
+    let mut sessions = Vec::new();
+    for command in commands {
+        let mut imap = front.login("ann")?;
+        imap.ok("SELECT INBOX")?;
+        let expected = imap.command(command)?;
+        ensure!(expected.concat().len() > 3 * MESSAGES as usize, "{command}: {expected:?}");
+        sessions.push((command, imap, expected));
+    }
+    let active = ask::active(&front.cluster, "DB1")?;
+    front.cluster.pause(&active)?;
+    for (command, imap, _) in &mut sessions {
+        imap.send(&format!("t {command}"))?;
+    }
+    front.cluster.kill(&active)?;
+    for (command, imap, expected) in &mut sessions {
+        for line in expected {
+            let said = imap.line()?;
+            ensure!(said.strip_prefix("t ").unwrap_or(&said) == line, "{command}: {said:.300}");
+        }
+    }
     Ok(())
 }
