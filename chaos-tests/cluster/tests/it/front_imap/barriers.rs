@@ -1,6 +1,6 @@
 //! What a command costs in read barriers and calls, and what it sees in return.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -211,7 +211,7 @@ async fn a_sequential_reader_is_read_ahead() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The node remembers the outline of a large folder, and the gateway lists it from columns.
+/// The node remembers the outline and the rows of a large folder, and the gateway lists it from columns.
 #[tokio::test(flavor = "multi_thread")]
 async fn select_and_listings_follow_random_changes() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
@@ -258,6 +258,19 @@ async fn select_and_listings_follow_random_changes() -> anyhow::Result<()> {
         };
         let wanted = model.iter().enumerate().map(line).chain(["OK done".to_owned()]);
         ensure!(wanted.eq(ann.command("UID FETCH 1:* FLAGS")?), "round {round}");
+        let sorted = ann.command("UID SORT (SIZE) UTF-8 ALL")?.remove(0);
+        let sorted =
+            sorted.split(' ').skip(2).map(str::parse).collect::<Result<BTreeSet<u32>, _>>()?;
+        ensure!(sorted.iter().eq(model.keys()), "round {round}");
+    }
+
+    // More changes than the feed lists at once.
+    ann.ok("COPY 1:* INBOX")?;
+    for (sign, count) in [('+', 2 * model.len()), ('-', 0)] {
+        ann.ok("FETCH 1:* FLAGS")?;
+        ann.ok(&format!("STORE 1:* {sign}FLAGS.SILENT Everywhere"))?;
+        let listed = ann.command("FETCH 1:* FLAGS")?;
+        ensure!(listed.iter().filter(|it| it.ends_with("Everywhere))")).count() == count);
     }
 
     // One message is not listed from columns, so the two ways can be compared.
@@ -269,6 +282,8 @@ async fn select_and_listings_follow_random_changes() -> anyhow::Result<()> {
     for number in 1..=30 {
         singly.push(ann.command(&format!("FETCH {number} {items}"))?.remove(0));
     }
-    ensure!(ann.command(&format!("FETCH 1:30 {items}"))?[..30] == singly);
+    for set in ["1:30", "1:*"] {
+        ensure!(ann.command(&format!("FETCH {set} {items}"))?[..30] == singly);
+    }
     Ok(())
 }

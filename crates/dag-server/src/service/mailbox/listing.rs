@@ -2,5 +2,6 @@
 
 mod facts;
 mod order;
+mod rows;
 mod scan;
 mod selection;

@@ -11,9 +11,10 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::folder::{along, api_folder};
+use super::folder_cache::FolderState;
 use super::meta::{flags_of, in_both_spellings, readable};
 use super::{Found, MailboxServer, Place, Seen, live_mailbox};
-use outline::{Source, is_present};
+use outline::is_present;
 
 /// Bytes of the changes that are listed one by one.
 const BYTES_MAX: usize = 1 << 20;
@@ -30,7 +31,7 @@ impl MailboxServer {
         let options = request.read.take();
         let read =
             self.read_at(place.database, options.as_ref(), deadline, move |view, token, _| {
-                find_and_sync(view, Token { log_index: 0, ..token }, place, id, &request)
+                find_and_sync(view, token, place, id, &request)
             });
         let Seen { value, token, staleness } = read.await?;
         Ok(api::SyncFolderResponse { token, staleness, ..value })
@@ -39,15 +40,14 @@ impl MailboxServer {
 
 fn find_and_sync(
     view: View<'_>,
-    history: Token,
+    token: Token,
     place: Place,
     id: Option<u32>,
     request: &api::SyncFolderRequest,
 ) -> Found<api::SyncFolderResponse> {
-    let modseq = match live_mailbox(view, place)? {
-        Ok(mailbox) => mailbox.highest_modseq,
-        Err(problem) => return Ok(Err(problem)),
-    };
+    if let Err(problem) = live_mailbox(view, place)? {
+        return Ok(Err(problem));
+    }
     let found = match id {
         Some(id) => Some((id, String::new())),
         None => at_path(view, place, &request.path)?,
@@ -62,7 +62,7 @@ fn find_and_sync(
         }
         Err(problem) => return Ok(Err(problem)),
     };
-    let source = Source { view, history, mailbox: place.mailbox, modseq, folder: &folder };
+    let source = FolderState::new(view, token, place.mailbox, &folder)?;
     Ok(Ok(api::SyncFolderResponse { path, ..since(&source, place, request)? }))
 }
 
@@ -79,7 +79,7 @@ fn no_path(place: Place) -> Problem {
 }
 
 fn since(
-    source: &Source<'_>,
+    source: &FolderState<'_>,
     place: Place,
     request: &api::SyncFolderRequest,
 ) -> Result<api::SyncFolderResponse, ReadFault> {

@@ -14,7 +14,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::facts::Facts;
+use super::rows::FolderRows;
 use super::selection::Selection;
+use crate::service::mailbox::folder_cache::FolderState;
 use crate::service::mailbox::meta::readable;
 use crate::service::mailbox::{MailboxServer, Seen, actor};
 
@@ -26,7 +28,6 @@ const UNSUMMARIZED_MAX: usize = 5_000;
 const KEY_BYTES: usize = 160;
 const SPARE_KEY_BYTES: usize = 1 << 20;
 const CRITERIA_MAX: usize = 32;
-const BATCH_ROWS: usize = 4_096;
 
 /// One permit for each message that this process is ordering.
 static MESSAGES_IN_PROGRESS: Semaphore = Semaphore::const_new(1_000_000);
@@ -166,7 +167,8 @@ impl MailboxServer {
                 }
                 let permits = MESSAGES_IN_PROGRESS.try_acquire_many(count as u32);
                 let _permits = permits.map_err(|_| Stop::Declined)?;
-                let messages = by_email(&search, walked, &selected, end)?;
+                let state = FolderState::new(view, at, mailbox, &folder)?;
+                let messages = by_email(&state, walked, &selected, end)?;
                 let mut facts = Facts::new(view, place, Summaries::open(index, view, mailbox)?);
                 let result = apply(method, &mut facts, &messages, end)?;
                 Ok((result, searched + facts.messages_read()))
@@ -202,15 +204,14 @@ fn matching(search: &Search<'_>, plan: &Plan, end: Instant) -> Result<(Selection
 
 /// The email id and the UID of each message that is in both selections, in the order of the summaries.
 fn by_email(
-    search: &Search<'_>,
+    state: &FolderState<'_>,
     walked: &Selection,
     selected: &Selection,
     end: Instant,
 ) -> Result<Vec<(u64, u32)>, Stop> {
-    let (mut messages, mut after) = (Vec::new(), 0);
+    let (mut rows, mut messages, mut after) = (FolderRows::open(state)?, Vec::new(), 0);
     loop {
-        let folder = (search.mailbox, search.folder.id);
-        let (batch, next) = walked.batch(search.view, folder, after, BATCH_ROWS)?;
+        let (batch, next) = rows.batch(walked, after)?;
         let batch = batch.iter().filter(|message| selected.contains(message.uid));
         messages.extend(batch.map(|message| (message.email_id, message.uid)));
         if next == 0 {

@@ -1,6 +1,7 @@
 //! `ScanMessages`: flags, dates, sizes and header fields of many messages, in columns.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dag_api::mailbox::v1 as api;
@@ -8,11 +9,12 @@ use dag_api::{BadMessage, Problem};
 use dag_node::request::text::need_folder_id;
 use dag_node::store::machine::ReadFault;
 use dag_node::store::summary::{FieldChoice, Summaries};
-use mailbox::query::Message;
 use tokio::time::Instant;
 
 use super::facts::Facts;
+use super::rows::{FolderRows, Row, keyword_bytes};
 use super::selection::Selection;
+use crate::service::mailbox::folder_cache::FolderState;
 use crate::service::mailbox::meta::readable;
 use crate::service::mailbox::{MailboxServer, Seen, actor};
 
@@ -22,7 +24,6 @@ const PAGE_BYTES: usize = 1 << 20;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// About the most that the numbers of one message take.
 const ROW_BYTES: usize = 48;
-const BATCH_ROWS: usize = 4_096;
 /// Well within an attempt.
 const PAGE_TIME: Duration = Duration::from_millis(200);
 const HEADERS_MAX: usize = 8;
@@ -45,18 +46,19 @@ impl MailboxServer {
         let (node, options) = (self.node.clone(), request.read.take());
         let read = self.read_at(place.database, options.as_ref(), deadline, move |view, at, _| {
             let found = readable(view, place, folder, &actor, request.expected_uid_validity)?;
-            let highest_modseq = match found {
-                Ok(folder) => folder.highest_modseq,
+            let folder = match found {
+                Ok(folder) => folder,
                 Err(problem) => return Ok(Err(problem)),
             };
+            let state = FolderState::new(view, at, place.mailbox, &folder)?;
+            let (mut rows, highest_modseq) = (FolderRows::open(&state)?, folder.highest_modseq);
             let selection = Selection::new(request.uids.take());
             let index = needs_details(&request).then(|| node.index(&at)).flatten();
             let summaries = Summaries::open(index.as_ref(), view, place.mailbox)?;
             let mut page = Page::new(&request, Facts::new(view, place, summaries));
             let mut after = request.after_uid;
             let next_after_uid = loop {
-                let (mut messages, next) =
-                    selection.batch(view, (place.mailbox, folder), after, BATCH_ROWS)?;
+                let (mut messages, next) = rows.batch(&selection, after)?;
                 messages.retain(|message| message.modseq > request.changed_since);
                 if let Some(last) = page.add_batch(messages)? {
                     break last;
@@ -84,7 +86,7 @@ struct Page<'a> {
     columns: api::ScanMessagesResponse,
     /// The data and the lengths of each column of header fields.
     headers: Vec<(Vec<u8>, Vec<u32>)>,
-    keyword_sets: HashMap<Vec<String>, u32>,
+    keyword_sets: HashMap<Arc<Vec<String>>, u32>,
     bytes: usize,
     start: Instant,
 }
@@ -114,7 +116,7 @@ impl<'a> Page<'a> {
     }
 
     /// Returns the last UID of the page, if it ends within the batch.
-    fn add_batch(&mut self, messages: Vec<Message>) -> Result<Option<u32>, ReadFault> {
+    fn add_batch(&mut self, messages: Vec<Row>) -> Result<Option<u32>, ReadFault> {
         let needs_details = needs_details(self.request);
         let ahead = if needs_details { self.details_ahead(&messages)? } else { Vec::new() };
         let mut ahead = ahead.into_iter();
@@ -144,7 +146,7 @@ impl<'a> Page<'a> {
 
     /// Messages that were moved into a folder are in another order than their summaries. As far as half of the page's
     /// time and its size allow, this reads them in the order of the summaries, which expands each block only once.
-    fn details_ahead(&mut self, messages: &[Message]) -> Result<Vec<Option<Details>>, ReadFault> {
+    fn details_ahead(&mut self, messages: &[Row]) -> Result<Vec<Option<Details>>, ReadFault> {
         if messages.is_sorted_by_key(|message| message.email_id) {
             return Ok(Vec::new());
         }
@@ -179,7 +181,7 @@ impl<'a> Page<'a> {
         Ok(details)
     }
 
-    fn add_details(&mut self, message: &Message, details: Details) {
+    fn add_details(&mut self, message: &Row, details: Details) {
         if self.request.with_dates_and_sizes {
             self.columns.internal_dates.push(details.arrival);
             self.columns.save_dates.push((message.saved.0 / 1_000).cast_signed());
@@ -192,13 +194,13 @@ impl<'a> Page<'a> {
         self.bytes += details.header_bytes;
     }
 
-    fn add_flags(&mut self, message: Message) {
+    fn add_flags(&mut self, message: Row) {
         let Self { columns, keyword_sets, bytes, .. } = self;
         let mut set = 0;
-        if !message.keywords.is_empty() {
-            set = *keyword_sets.entry(message.keywords).or_insert_with_key(|keywords| {
-                *bytes += keywords.iter().map(|it| it.len() + size_of_val(it)).sum::<usize>();
-                columns.keyword_sets.push(api::KeywordSet { keywords: keywords.clone() });
+        if let Some(keywords) = message.keywords {
+            set = *keyword_sets.entry(keywords).or_insert_with_key(|keywords| {
+                *bytes += keyword_bytes(keywords);
+                columns.keyword_sets.push(api::KeywordSet { keywords: keywords.to_vec() });
                 columns.keyword_sets.len() as u32 - 1
             });
         }

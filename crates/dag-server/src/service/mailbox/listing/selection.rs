@@ -1,16 +1,19 @@
-//! Reads the rows of the messages in a set of UIDs, however many ranges it has.
+//! A set of UIDs in a request, however many ranges it has.
 
 use dag_api::mailbox::v1 as api;
-use dag_node::store::machine::{ReadFault, View};
-use dag_types::MailboxId;
 use mailbox::command::UidRange;
-use mailbox::query::{self, Message, MessageFilter};
 
 /// Passing over this many rows takes about as long as starting a new scan.
 const GAP_MAX: u32 = 32;
 
-/// Ranges that ascend and do not overlap.
-pub(super) struct Selection(Vec<api::UidRange>);
+/// Ranges of one window.
+const JOINED_MAX: usize = 512;
+
+pub(super) struct Selection {
+    /// They ascend and do not overlap.
+    ranges: Vec<api::UidRange>,
+    count: u64,
+}
 
 impl Selection {
     /// Without a set, all messages are selected.
@@ -28,40 +31,49 @@ impl Selection {
             }
             overlaps
         });
-        Self(ranges)
+        let count = ranges.iter().map(|range| u64::from(range.last - range.first) + 1).sum();
+        Self { ranges, count }
     }
 
     /// The number of UIDs, whether or not they have a message.
     pub fn count(&self) -> u64 {
-        self.0.iter().map(|range| u64::from(range.last - range.first) + 1).sum()
+        self.count
     }
 
     pub fn contains(&self, uid: u32) -> bool {
-        let at = self.0.partition_point(|range| range.last < uid);
-        self.0.get(at).is_some_and(|range| range.first <= uid)
+        let at = self.ranges.partition_point(|range| range.last < uid);
+        self.ranges.get(at).is_some_and(|range| range.first <= uid)
     }
 
-    /// Up to `limit` messages after a UID, and the UID to continue after, which is 0 at the end.
-    pub fn batch(
-        &self,
-        view: View<'_>,
-        (mailbox, folder): (MailboxId, u32),
-        after: u32,
-        limit: usize,
-    ) -> Result<(Vec<Message>, u32), ReadFault> {
-        let left = &self.0[self.0.partition_point(|range| range.last <= after)..];
-        let Some(first) = left.first() else { return Ok((Vec::new(), 0)) };
-        let pairs = left.windows(2).take(limit);
-        let joined = pairs.take_while(|pair| pair[1].first - pair[0].last <= GAP_MAX).count();
-        let last = left[joined].last;
-        let uids = vec![UidRange::new(first.first.max(after + 1), last)];
-        let filter = MessageFilter { uids, ..MessageFilter::default() };
-        let mut page = query::list_messages(&view, mailbox, folder, &filter, None, limit)?;
-        if joined > 0 {
-            page.items.retain(|message| self.contains(message.uid));
-        }
-        let next = page.next.unwrap_or(last);
-        let is_end = left.last().is_some_and(|range| range.last <= next);
-        Ok((page.items, if is_end { 0 } else { next }))
+    /// The range to read next, which starts at the first selected UID after this one. It spans the small gaps that
+    /// follow, or all of them.
+    pub fn window(&self, after: u32, spans_all_gaps: bool) -> Option<UidRange> {
+        let left = &self.ranges[self.ranges.partition_point(|range| range.last <= after)..];
+        let first = left.first()?.first.max(after + 1);
+        let last = if spans_all_gaps {
+            left.len() - 1
+        } else {
+            let pairs = left.windows(2).take(JOINED_MAX);
+            pairs.take_while(|pair| pair[1].first - pair[0].last <= GAP_MAX).count()
+        };
+        Some(UidRange::new(first, left[last].last))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_starts_at_a_selected_uid_and_ends_before_a_wide_gap() {
+        let ranges = [(900, u32::MAX), (20, 10), (15, 30), (40, 41), (0, 0)];
+        let ranges = ranges.map(|(first, last)| api::UidRange { first, last }).into();
+        let selection = Selection::new(Some(api::UidSet { ranges }));
+        let window = |after, all| selection.window(after, all).map(|it| (it.first, it.last));
+        assert_eq!(window(0, false), Some((10, 41)));
+        assert_eq!(window(25, true), Some((26, u32::MAX)));
+        assert_eq!(window(41, false), Some((900, u32::MAX)));
+        assert_eq!(window(u32::MAX, false), None);
+        assert!(selection.contains(30) && !selection.contains(31));
     }
 }

@@ -1,51 +1,25 @@
 //! The UIDs and the unseen messages of large folders, so that selecting one again reads only what has changed.
 //!
-//! An outline is brought up to date from the change feed, like the view of an IMAP session. It holds only numbers, and
-//! only in memory. One that the feed cannot continue, or that disagrees with the folder's counters, is built again.
+//! An outline that disagrees with the folder's counters is built again.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dag_api::Token;
-use dag_node::store::machine::{ReadFault, View};
-use dag_types::MailboxId;
+use dag_node::store::machine::ReadFault;
 use imap_state::Ranges;
-use mailbox::query::{self, Change, ChangeKind, ChangesSince, FeedPosition, Folder, MessageFilter};
-use mailbox::{flags, lost_numbers};
+use mailbox::flags;
+use mailbox::query::{self, Change, ChangeKind, MessageFilter};
+
+use crate::service::mailbox::folder_cache::{FolderCache, FolderState};
 
 /// Smaller folders are read again instead.
 const SMALL_MESSAGES: u32 = 128;
-/// The outlines that were used last are kept, up to these totals. A range takes 8 bytes.
-const OUTLINES_MAX: usize = 1_024;
-const RANGES_MAX: usize = 1 << 20;
-/// Changes that are listed one by one.
-const CHANGES_MAX: usize = 2_000;
 /// Unseen messages are usually among so many of the newest UIDs.
 const NEWEST_UIDS: u32 = 1_000;
 /// How long one call searches for the first unseen message. The next call continues.
 const SEARCH_TIME: Duration = Duration::from_millis(200);
 
-static RECENT: Mutex<VecDeque<(Key, Arc<Outline>)>> = Mutex::new(VecDeque::new());
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Key {
-    mailbox: MailboxId,
-    folder: u32,
-    uid_validity: u32,
-    history: Token,
-}
-
-/// A folder in one view.
-pub(super) struct Source<'a> {
-    pub view: View<'a>,
-    /// The view's token without its position. Within one history, a MODSEQ identifies the state of a mailbox.
-    pub history: Token,
-    pub mailbox: MailboxId,
-    /// The mailbox's MODSEQ.
-    pub modseq: u64,
-    pub folder: &'a Folder,
-}
+static OUTLINES: FolderCache<Outline> = FolderCache::new(8 << 20);
 
 #[derive(Clone)]
 pub(super) struct Outline {
@@ -67,30 +41,14 @@ impl Outline {
         self.first_unseen().is_none() && self.examined_to < u32::MAX
     }
 
-    fn ranges(&self) -> usize {
-        self.uids.ranges().len() + self.unseen.ranges().len()
+    fn bytes(&self) -> usize {
+        size_of_val(self.uids.ranges()) + size_of_val(self.unseen.ranges())
     }
 }
 
-impl Source<'_> {
-    /// The latest change of each message after a MODSEQ; none if there are too many, or they are no longer known.
-    pub fn changes_since(&self, known: u64) -> Result<Option<Vec<Change>>, ReadFault> {
-        // Below the last jump, the caller may have seen lost changes, of which the feed has no record.
-        let floor = lost_numbers::floor(&self.view, self.mailbox)?;
-        if !(floor.max(1)..=self.modseq).contains(&known) {
-            return Ok(None);
-        }
-        let (folder, from) = (Some(self.folder.id), FeedPosition::at(known));
-        Ok(match query::changes_since(&self.view, self.mailbox, folder, from, CHANGES_MAX)? {
-            ChangesSince::Changes(feed) if !feed.more => Some(feed.changes),
-            _ => None,
-        })
-    }
-
-    pub fn outline(&self, with_first_unseen: bool) -> Result<Arc<Outline>, ReadFault> {
-        let (folder, uid_validity) = (self.folder.id, self.folder.uid_validity);
-        let key = Key { mailbox: self.mailbox, folder, uid_validity, history: self.history };
-        let known = recent().iter().find(|(it, _)| *it == key).map(|(_, it)| it.clone());
+impl FolderState<'_> {
+    pub(super) fn outline(&self, with_first_unseen: bool) -> Result<Arc<Outline>, ReadFault> {
+        let known = OUTLINES.get(&self.key);
         let mut outline = match known.map(|known| self.advance(known)).transpose()?.flatten() {
             Some(outline) => outline,
             None => Arc::new(Outline {
@@ -104,7 +62,7 @@ impl Source<'_> {
             self.search_unseen(Arc::make_mut(&mut outline))?;
         }
         if self.folder.exists > SMALL_MESSAGES {
-            keep(key, &outline);
+            OUTLINES.put(self.key, outline.clone(), outline.bytes());
         }
         Ok(outline)
     }
@@ -161,23 +119,4 @@ impl Source<'_> {
 
 pub(super) fn is_present(change: &Change) -> bool {
     matches!(change.kind, ChangeKind::Created | ChangeKind::Updated)
-}
-
-fn keep(key: Key, outline: &Arc<Outline>) {
-    let mut recent = recent();
-    recent.retain(|(it, _)| *it != key);
-    if outline.ranges() <= RANGES_MAX {
-        recent.push_front((key, outline.clone()));
-    }
-    let mut ranges = 0;
-    let fits = |(_, outline): &&(Key, Arc<Outline>)| {
-        ranges += outline.ranges();
-        ranges <= RANGES_MAX
-    };
-    let kept = recent.iter().take(OUTLINES_MAX).take_while(fits).count();
-    recent.truncate(kept);
-}
-
-fn recent() -> MutexGuard<'static, VecDeque<(Key, Arc<Outline>)>> {
-    RECENT.lock().unwrap_or_else(PoisonError::into_inner)
 }
