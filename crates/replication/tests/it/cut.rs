@@ -1,12 +1,13 @@
 //! A network in parts: what the cut-off side may answer.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dag_types::NodeId;
-use replication::{ProposeError, ReadError, Role};
+use replication::{Member, ProposeError, ReadError, Role};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, DB, Ground, options, patience, until};
+use crate::cluster::{Cluster, DB, Ground, options, patience, replica, until};
 use crate::machine::put;
 
 pub fn others(active: u64) -> [u64; 2] {
@@ -103,6 +104,25 @@ async fn a_read_is_not_confirmed_by_the_rounds_that_it_overlaps() {
     let read = group.read_barrier(Instant::now() + Duration::from_secs(2)).await;
     assert!(read.is_err(), "no voter has heard from the leader since the read arrived");
     earlier.iter().for_each(|read| read.abort());
+    cluster.network.heal();
+    cluster.stop().await;
+}
+
+/// The leader's lease still holds, and it reaches three of the five copies.
+#[tokio::test(flavor = "multi_thread")]
+async fn learners_confirm_no_read() {
+    let cluster = Cluster::with_database(5, 3, Ground::Simulated).await;
+    cluster.put("key", b"1").await;
+    let active = cluster.active(DB).await;
+    let learners = BTreeMap::from([4, 5].map(|id| (replica(id), Member::copy(NodeId(id)))));
+    cluster.group(active, DB).add_learners(&learners, patience()).await.expect("they join");
+    cluster.put("key", b"2").await;
+    cluster.has(4, "key", b"2").await;
+    cluster.has(5, "key", b"2").await;
+    let active = cluster.active(DB).await;
+    isolate(&cluster, active);
+    let soon = Instant::now() + Duration::from_secs(2);
+    cluster.group(active, DB).read_barrier(soon).await.expect_err("no other voter is reached");
     cluster.network.heal();
     cluster.stop().await;
 }
