@@ -215,6 +215,21 @@ pub fn digests(cluster: &ScratchCluster, database: &str) -> anyhow::Result<(u64,
     Ok((mark, copies.iter().map(digest).collect()))
 }
 
+/// Waits until every copy of a database has indexed the mail so far, apart from the short tails that are not due.
+/// Afterwards no copy reads a message unless it is asked to.
+pub fn wait_indexed(cluster: &ScratchCluster, database: &str) -> anyhow::Result<()> {
+    let (mark, copies) = digests(cluster, database)?;
+    let is_indexed = |copy: &&Value| {
+        copy["database"] == database
+            && copy["applied_index"].as_u64() >= Some(mark)
+            && copy["index"]["backlog_messages"] == 0
+    };
+    let all = |status: &Value| {
+        status["copies"].as_array().into_iter().flatten().filter(is_indexed).count() >= copies.len()
+    };
+    wait_for(cluster, "every copy is indexed", Duration::from_secs(120), all).map(drop)
+}
+
 /// Fails where the copies of a database are not equal, or are fewer than this.
 pub fn expect_equal(cluster: &ScratchCluster, database: &str, copies: usize) -> anyhow::Result<()> {
     let (mark, digests) = digests(cluster, database)?;

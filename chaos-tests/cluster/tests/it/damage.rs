@@ -155,6 +155,8 @@ async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_anot
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     deliver(&cluster, 0..200).await?;
+    // Otherwise the indexer could find the damage first.
+    ask::wait_indexed(&cluster, "DB1")?;
     let victim = ask::passive(&cluster, "DB1")?;
     // A node that ends in good order has flushed its states.
     ensure!(cluster.stop(&victim)?, "{victim} had to be killed");
@@ -196,6 +198,8 @@ async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow:
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     deliver(&cluster, 0..200).await?;
+    // Otherwise the indexer could find the damage first.
+    ask::wait_indexed(&cluster, "DB1")?;
     let victim = ask::passive(&cluster, "DB1")?;
     // A node that ends in good order has flushed its states.
     ensure!(cluster.stop(&victim)?, "{victim} had to be killed");

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::volume::Volumes;
 use dag_client::v1::query::Condition;
-use dag_client::v1::{MailboxSettings, Query, QueryMessagesRequest, UidSet, UpdateMailboxRequest};
+use dag_client::v1::{MailboxSettings, UidSet, UpdateMailboxRequest};
 use dag_client::{Expunge, FieldMask};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -17,12 +17,11 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use crate::catch_up::differences;
 use crate::damage::files_of;
 use crate::scanner::{scan, word};
+use crate::searched::{self, TAIL};
 use crate::sent::{ANN, CALM, Sent, restart_with, text};
 
 const EVE: &str = "eve@example.org";
 const ERASE: &str = "db erase --apply --timeout 120";
-/// Fewer messages than this may be left without files.
-const TAIL: u32 = 64;
 
 /// Every fourth message has the word "zebra".
 fn message(number: u32) -> Vec<u8> {
@@ -71,23 +70,9 @@ async fn search(sent: &Sent, term: &str) -> anyhow::Result<u32> {
     let has_term = |content: &[u8]| memchr::memmem::find(content, term.as_bytes()).is_some();
     let expected = sent.messages.iter().filter(|it| it.address == ANN && has_term(&it.content));
     let expected: BTreeSet<u32> = expected.map(|message| message.uid).collect();
-    let mut request = QueryMessagesRequest {
-        folder_id: sent.client.inbox(ANN).await?.folder_id,
-        query: Some(Query { condition: Some(Condition::Body(term.into())) }),
-        ..QueryMessagesRequest::default()
-    };
-    let (mut found, mut read) = (BTreeSet::new(), 0);
-    loop {
-        let page = sent.client.query(ANN, request.clone()).await?;
-        let ranges = page.uids.unwrap_or_default().ranges;
-        found.extend(ranges.iter().flat_map(|range| range.first..=range.last));
-        read += page.messages_read;
-        request.after_uid = page.next_after_uid;
-        if request.after_uid == 0 {
-            ensure!(found == expected, "{term}: found {found:?} instead of {expected:?}");
-            return Ok(read);
-        }
-    }
+    let (found, read) = searched::once(&sent.client, Condition::Body(term.into())).await?;
+    ensure!(found.iter().eq(&expected), "{term}: found {found:?} instead of {expected:?}");
+    Ok(read)
 }
 
 /// Removes Ann's messages up to a UID for good.
@@ -196,6 +181,10 @@ async fn indexing_stops_before_mail_is_refused_and_resumes_by_itself() -> anyhow
     let scratch = Scratch::shape("single-node").set("budget.disk_reserve=16MiB");
     let mut cluster = scratch.set("budget.snapshot_floor=256MiB").up().await?;
     let volumes = Volumes::give(&mut cluster).await?;
+    if matches!(volumes, Volumes::Limited) {
+        eprintln!("SKIPPED: this needs a file system for the node");
+        return Ok(());
+    }
     cluster.dagctl(["dag", "create"])?;
     let mut sent = Sent::to_new_database(&cluster)?;
     volumes.leave(&cluster, "n1", 200 << 20)?;
@@ -209,12 +198,30 @@ async fn indexing_stops_before_mail_is_refused_and_resumes_by_itself() -> anyhow
     ensure!(search(&sent, "zebra").await? == 200);
     deliver(&mut sent, 200..210).await?;
 
-    volumes.free(&cluster, "n1")?;
-    ask::wait_for(&cluster, "the backlog is indexed", CALM, |status| {
-        let index = index(status, "n1");
-        index["obstacle"].is_null() && index["backlog_messages"] == 0
+    let resume = async || {
+        volumes.free(&cluster, "n1")?;
+        ask::wait_for(&cluster, "the backlog is indexed", CALM, |status| {
+            let index = index(status, "n1");
+            index["obstacle"].is_null() && index["backlog_messages"] == 0
+        })?;
+        ensure!(search(&sent, "zebra").await? < TAIL);
+        Ok(())
+    };
+    resume().await?;
+
+    // The files are lost, and not one byte is free for their replacements.
+    for file in cluster::damage::files_below(&volumes.copies(&cluster, "n1")?)? {
+        if file.extension().is_some_and(|kind| kind == "words" || kind == "summaries") {
+            fs::remove_file(file)?;
+        }
+    }
+    volumes.fill(&cluster, "n1")?;
+    ensure!(search(&sent, "zebra").await? == 210);
+    ask::wait_for(&cluster, "the index reports the full disk", CALM, |status| {
+        index(status, "n1")["obstacle"].is_string()
     })?;
-    ensure!(search(&sent, "zebra").await? < TAIL);
+    ensure!(search(&sent, "horse").await? == 210);
+    resume().await?;
     ask::wait_healthy(&cluster, CALM)?;
     sent.expect_all().await
 }

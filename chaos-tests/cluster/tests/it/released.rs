@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::{ask, trial};
-use dag_client::v1::SystemFlag;
+use dag_client::v1::query::Condition;
+use dag_client::v1::{FieldText, SystemFlag};
 use dag_client::{Append, Client, Delivery};
 use dag_types::ReadableVersions;
 use futures::future::try_join_all;
@@ -18,6 +19,8 @@ use testkit::cluster::LocalCluster;
 use testkit::mail::{dense_lines, mixed};
 use testkit::process::Lifetime;
 use testkit::scratch::{Scratch, ScratchCluster};
+
+use crate::searched;
 
 use crate::{compression, snapshots};
 
@@ -149,6 +152,7 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
     cluster.restart(&names).await?;
     ask::wait_healthy(&cluster, CALM)?;
     ensure!(self::addresses(&cluster)? == addresses, "other mailboxes than {addresses:?}");
+    old_mail_is_indexed(&client).await?;
     let listed = ask::json(&cluster, "snapshot list")?;
     let id = listed["snapshots"][0]["snapshot_id"].as_str().context("there is a snapshot")?;
     let verified = ask::json(&cluster, &format!("snapshot verify {id}"))?;
@@ -173,6 +177,23 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
     ask::expect_equal(&cluster, "DB1", copies)?;
     // The next sample may have the same addresses.
     cluster.kill_all(&names)
+}
+
+/// The sample has no index, so the copy builds one. Both kinds of files then answer without reading a message.
+async fn old_mail_is_indexed(client: &Client) -> anyhow::Result<()> {
+    let folder_id = client.inbox(ANN).await?.folder_id;
+    let (mut all, mut some) = (Vec::new(), Vec::new());
+    for message in client.list_all(ANN, &folder_id).await? {
+        let content = client.fetch(ANN, &folder_id, message.uid).await?.content;
+        all.push(message.uid);
+        some.extend(memchr::memmem::find(&content, b"Subject: Matter 1").map(|_| message.uid));
+    }
+    ensure!(!some.is_empty() && some != all, "the sample has other subjects");
+    for (name, text, expected) in [("Subject", "matter 1", some), ("To", "", all)] {
+        let field = Condition::Field(FieldText { name: name.into(), text: text.into() });
+        ensure!(searched::until_indexed(client, field, 0).await? == expected, "{name} {text}");
+    }
+    Ok(())
 }
 
 /// Writes the samples of this version: clusters with a little of everything, ended like a power cut.

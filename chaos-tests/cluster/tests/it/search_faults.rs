@@ -2,22 +2,19 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::front::{Front, Wire};
 use dag_client::v1::query::Condition;
-use dag_client::v1::{Query, QueryMessagesRequest};
 use testkit::scratch::Scratch;
 
 use crate::damage::files_of;
+use crate::searched::{self, TAIL};
 use crate::sent::{ANN, CALM, Sent};
 
 /// Enough for several segments.
 const MESSAGES: usize = 200;
-/// The messages that may wait for the next segment.
-const TAIL: u32 = 64;
 /// A search key and its term, in lower case.
 const SEARCHES: [(&str, &str); 12] = [
     ("BODY", "zebra"),
@@ -93,51 +90,26 @@ impl Inbox {
         Ok(())
     }
 
+    /// The searches use the word files, and the sort uses the summaries.
     fn expect_all(&mut self) -> anyhow::Result<()> {
-        SEARCHES.into_iter().try_for_each(|(key, term)| self.expect(key, term))
+        SEARCHES.into_iter().try_for_each(|(key, term)| self.expect(key, term))?;
+        let mut messages = self.sent.messages.clone();
+        messages.sort_by_key(|it| it.content.split(|byte| *byte == b'\n').nth(1).map(Vec::from));
+        let sorted = uids(&self.imap.ok("UID SORT (SUBJECT) UTF-8 ALL")?, "* SORT")?;
+        ensure!(messages.iter().map(|it| &it.uid).eq(&sorted), "sorted as {sorted:?}");
+        Ok(())
     }
 
-    /// The number of messages that the active copy reads to search the bodies for a term.
-    async fn messages_read(&self, term: &str) -> anyhow::Result<u32> {
-        let mut request = QueryMessagesRequest {
-            folder_id: self.sent.client.inbox(ANN).await?.folder_id,
-            query: Some(Query { condition: Some(Condition::Body(term.into())) }),
-            ..QueryMessagesRequest::default()
-        };
-        let mut read = 0;
-        loop {
-            let page = self.sent.client.query(ANN, request.clone()).await?;
-            read += page.messages_read;
-            if page.next_after_uid == 0 {
-                return Ok(read);
-            }
-            request.after_uid = page.next_after_uid;
-        }
-    }
-
-    /// Fails unless the index decides most messages. A busy node may give up on the index for one search.
+    /// Fails unless the index decides most messages.
     async fn expect_index_decides(&self, term: &str) -> anyhow::Result<()> {
-        let end = Instant::now() + CALM;
         let allowed = TAIL + (self.sent.messages.len() - MESSAGES) as u32;
-        loop {
-            match self.messages_read(term).await? {
-                read if read <= allowed => return Ok(()),
-                read if Instant::now() > end => bail!("a search for {term} reads {read} messages"),
-                _ => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
+        let condition = Condition::Body(term.into());
+        searched::until_indexed(&self.sent.client, condition, allowed).await.map(drop)
     }
 
     async fn wait_until_indexed(&mut self) -> anyhow::Result<()> {
         self.expect_index_decides("zebra").await?;
-        ask::wait_for(&self.front.cluster, "every copy is indexed", CALM, |status| {
-            let copies = status["copies"].as_array().into_iter().flatten();
-            copies.filter(|it| it["database"] == "DB1" && it["node"] != "w").all(|copy| {
-                let index = &copy["index"];
-                index["backlog_messages"] == 0 && index["word_bytes"].as_u64() > Some(0)
-            })
-        })
-        .map(drop)
+        ask::wait_indexed(&self.front.cluster, "DB1")
     }
 
     /// The most memory that the only node has used so far, in MiB.
@@ -210,7 +182,7 @@ async fn a_million_distinct_words_are_found_without_being_indexed() -> anyhow::R
     ensure!(bytes < 1 << 20, "the index takes {bytes} bytes");
     let peak = inbox.peak_memory()?;
     eprintln!("The index takes {bytes} bytes, and the node used at most {peak} MiB.");
-    ensure!(peak < 512, "the node used {peak} MiB");
+    ensure!(peak < 320, "the node used {peak} MiB");
     inbox.expect_healthy()
 }
 
@@ -247,13 +219,17 @@ async fn deleted_cut_and_corrupt_files_change_no_result_and_are_replaced() -> an
             let Ok(mut files) = files_of(&inbox.front.cluster, "n1", "index") else {
                 return Ok(false);
             };
-            files.retain(|file| file.extension().is_some_and(|it| it == "words"));
+            files.retain(|file| file.extension().is_some());
             Ok(files.iter().filter(|file| damage(file).is_ok()).count() > 0)
         })?;
         inbox.expect_all().context(name)?;
         inbox.wait_until_indexed().await.context(name)?;
         inbox.expect_all().context(name)?;
     }
+    ask::wait_for(&inbox.front.cluster, "the status counts corrupt files", CALM, |status| {
+        let mut copies = status["copies"].as_array().into_iter().flatten();
+        copies.any(|copy| copy["index"]["corrupt_files"].as_u64() >= Some(damages.len() as u64))
+    })?;
     inbox.expect_healthy()?;
     inbox.sent.expect_all().await
 }

@@ -1,19 +1,16 @@
 //! What IMAP searches match, with the word index and without it.
 
-use std::time::{Duration, Instant};
-
 use anyhow::ensure;
 use cluster::front::{Front, Wire};
+use dag_client::v1::FieldText;
 use dag_client::v1::query::Condition;
-use dag_client::v1::{FieldText, Query, QueryMessagesRequest};
 use testkit::scratch::Scratch;
 
-use crate::sent::{ANN, CALM, Sent, restart_with};
+use crate::searched::{self, TAIL};
+use crate::sent::{ANN, Sent, restart_with};
 
 /// Enough for several segments, and for a rare word to be looked up instead of walking the folder.
 const NUMBERED: u32 = 640;
-/// The messages that may wait for the next segment.
-const TAIL: u32 = 64;
 
 /// Header fields and a body, the keys that find the message, and the keys that find nothing.
 const CASES: [(&str, &str, &[&str], &[&str]); 8] = [
@@ -126,22 +123,6 @@ fn expect(imap: &mut Wire, key: &str, uids: &[u32]) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn messages_read(sent: &Sent, condition: Condition) -> anyhow::Result<u32> {
-    let mut request = QueryMessagesRequest {
-        folder_id: sent.client.inbox(ANN).await?.folder_id,
-        query: Some(Query { condition: Some(condition) }),
-        ..QueryMessagesRequest::default()
-    };
-    let mut read = 0;
-    loop {
-        let page = sent.client.query(ANN, request.clone()).await?;
-        (read, request.after_uid) = (read + page.messages_read, page.next_after_uid);
-        if request.after_uid == 0 {
-            return Ok(read);
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_index_never_changes_what_a_search_finds() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
@@ -158,12 +139,8 @@ async fn the_index_never_changes_what_a_search_finds() -> anyhow::Result<()> {
     }
     let word = Condition::Body("even".into());
     let field = Condition::Field(FieldText { name: "Date".into(), text: "Jan".into() });
-    let end = Instant::now() + CALM;
-    for condition in [&word, &field] {
-        while messages_read(&sent, condition.clone()).await? > TAIL {
-            ensure!(Instant::now() < end, "the index does not decide {condition:?}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+    for condition in [word.clone(), field] {
+        searched::until_indexed(&sent.client, condition, TAIL).await?;
     }
     inbox.add_cases(&mut sent, "\r\n").await?;
 
@@ -181,7 +158,7 @@ async fn the_index_never_changes_what_a_search_finds() -> anyhow::Result<()> {
     inbox.check(&front)?;
 
     restart_with(&mut front.cluster, &["index.words=false"]).await?;
-    let read = messages_read(&sent, word).await?;
+    let (_, read) = searched::once(&sent.client, word).await?;
     ensure!(read > NUMBERED, "only {read} messages were read without the index");
     inbox.check(&front)
 }
