@@ -47,7 +47,7 @@ pub struct Options {
     /// Only these commands, separated by commas [default: all]
     #[arg(long, value_delimiter = ',', value_parser = rows::KEYS)]
     only: Vec<String>,
-    /// Rounds of each measurement. A command gets no further round after ten seconds
+    /// Rounds of each measurement. A command gets no further round after 30 seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     #[command(flatten)]
@@ -157,7 +157,7 @@ impl Run<'_> {
             Part::Disk => self.disk().await?,
             Part::Distance => costs::distance(folder, &self.corpus, small, rounds).await?,
             Part::Deliveries => costs::deliveries(folder, &self.corpus, 2 * small, rounds).await?,
-            Part::Memory => vec![costs::memory(folder, &self.corpus, 3 * small, terms).await?],
+            Part::Memory => costs::memory(folder, &self.corpus, 3 * small, terms).await?,
         };
         ratios.into_iter().try_for_each(|ratio| self.add(ratio))
     }

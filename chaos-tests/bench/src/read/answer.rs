@@ -65,7 +65,7 @@ fn literal_size(line: &[u8]) -> Option<usize> {
 
 impl Expected {
     /// Says how the items of two answers compare, or fails. Xapian's matches are only reported, because
-    /// it does not search for substrings.
+    /// it matches fragments of words by its own rule.
     pub fn check(self, ours: &[u32], theirs: &[u32], xapian: bool) -> anyhow::Result<String> {
         let counts = format!("{} items from Holdfast, {} from Dovecot", ours.len(), theirs.len());
         let unequal = || ours.iter().zip(theirs).filter(|(one, other)| one != other).count();

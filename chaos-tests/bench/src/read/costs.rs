@@ -1,6 +1,7 @@
 //! What distance costs a read, and what the word index costs deliveries and memory.
 
 use std::path::Path;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -90,43 +91,68 @@ pub async fn deliveries(
     ])
 }
 
-/// The largest node's memory after each of 100 databases has been filled, indexed and searched.
+/// The largest node's memory while 100 databases are filled, indexed and searched, and afterwards.
 pub async fn memory(
     folder: &Path,
     corpus: &Corpus,
     messages: u32,
     terms: &Terms,
-) -> anyhow::Result<Ratio> {
-    let (each, search) = (messages as usize / DATABASES, rows::rare_word(terms).commands.remove(0));
-    let (mut mebibytes, mut matches) = (Vec::new(), Vec::new());
+) -> anyhow::Result<Vec<Ratio>> {
+    let (mut ends, mut peaks, mut matches) = (Vec::new(), Vec::new(), Vec::new());
     for settings in SETTINGS {
         let layout = Layout::new("many-databases", DATABASES, 0)?.set(settings)?;
         let arena = Arena::of(folder, layout).await?;
-        let gateway = Gateway::start(&arena, &Authority::new("bench")?).await?;
-        let mut sessions = Vec::new();
-        for user in 0..DATABASES {
-            let (address, database) = (crate::front_client::user(user), format!("DB{}", user + 1));
-            arena.dagctl(&["mailbox", "create", &address, "--db", &database])?;
-            sessions.push(Session::open(gateway.imap, user).await?);
-        }
-        let fills = sessions.iter_mut().enumerate();
-        let fills = fills.map(|(user, it)| it.fill(corpus, user * each..(user + 1) * each));
-        stream::iter(fills).buffer_unordered(4).try_collect::<()>().await?;
-        index::settled(&arena).await?;
-        let mut found = Vec::new();
-        for session in &mut sessions {
-            session.run(SELECT).await?;
-            session.run(SORT).await?;
-            found.push(answer::items(&session.ask(&search).await?)?);
-        }
-        matches.push(found);
-        let mut largest = 0;
-        for node in arena.cluster.names() {
-            largest = largest.max(Figures::of(arena.pid(&node)?)?.anonymous_bytes);
-        }
-        mebibytes.push(largest as f64 / f64::from(1 << 20));
+        let mut work = pin!(fill_and_search(&arena, corpus, messages as usize / DATABASES, terms));
+        let (mut samples, mut peak) = (tokio::time::interval(Duration::from_millis(100)), 0.0_f64);
+        matches.push(loop {
+            tokio::select! {
+                found = &mut work => break found?,
+                _ = samples.tick() => peak = peak.max(largest_mebibytes(&arena)?),
+            }
+        });
+        let end = largest_mebibytes(&arena)?;
+        ends.push(end);
+        peaks.push(peak.max(end));
     }
     ensure!(matches[0] == matches[1], "the word index has changed the result of a search");
     let name = "Memory of a node with 100 databases: with / without the word index";
-    Ratio::of(name, "MiB", mebibytes[0], mebibytes[1])
+    Ok(vec![
+        Ratio::of(&format!("{name}, at the end"), "MiB", ends[0], ends[1])?,
+        Ratio::of(&format!("{name}, at the peak"), "MiB", peaks[0], peaks[1])?,
+    ])
+}
+
+fn largest_mebibytes(arena: &Arena) -> anyhow::Result<f64> {
+    let mut largest = 0;
+    for node in arena.cluster.names() {
+        largest = largest.max(Figures::of(arena.pid(&node)?)?.anonymous_bytes);
+    }
+    Ok(largest as f64 / f64::from(1 << 20))
+}
+
+/// Gives each database a mailbox with `each` messages, and returns the matches of the rare word in each.
+async fn fill_and_search(
+    arena: &Arena,
+    corpus: &Corpus,
+    each: usize,
+    terms: &Terms,
+) -> anyhow::Result<Vec<Vec<u32>>> {
+    let gateway = Gateway::start(arena, &Authority::new("bench")?).await?;
+    let mut sessions = Vec::new();
+    for user in 0..DATABASES {
+        let (address, database) = (crate::front_client::user(user), format!("DB{}", user + 1));
+        arena.dagctl(&["mailbox", "create", &address, "--db", &database])?;
+        sessions.push(Session::open(gateway.imap, user).await?);
+    }
+    let fills = sessions.iter_mut().enumerate();
+    let fills = fills.map(|(user, it)| it.fill(corpus, user * each..(user + 1) * each));
+    stream::iter(fills).buffer_unordered(4).try_collect::<()>().await?;
+    index::settled(arena).await?;
+    let (search, mut found) = (rows::rare_word(terms).commands.remove(0), Vec::new());
+    for session in &mut sessions {
+        session.run(SELECT).await?;
+        session.run(SORT).await?;
+        found.push(answer::items(&session.ask(&search).await?)?);
+    }
+    Ok(found)
 }

@@ -38,7 +38,7 @@ pub struct Terms {
     #[arg(long, default_value = "sequences")]
     subject: String,
     /// A word in about one message of a hundred
-    #[arg(long, default_value = "mortgage")]
+    #[arg(long, default_value = "patent")]
     word: String,
     /// A word in about one message of a thousand
     #[arg(long, default_value = "cathedral")]

@@ -12,7 +12,7 @@ use crate::disk;
 use crate::scale::turns;
 
 /// No further round of a row begins after this time.
-const ENOUGH: Duration = Duration::from_secs(10);
+const ENOUGH: Duration = Duration::from_secs(30);
 
 /// The state of the page cache before each sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Reader {
     pub user: usize,
 }
 
-/// Returns each reader's milliseconds in each round, and the items of its first answer, which is not timed.
+/// Returns each reader's milliseconds in each round, and the items of its first answer, which is in no round.
 /// `files` is the directory that holds the stores.
 pub async fn in_turn(
     row: &Row,
@@ -48,11 +48,17 @@ pub async fn in_turn(
     rounds: usize,
 ) -> anyhow::Result<([Vec<f64>; 2], [Vec<u32>; 2])> {
     let (mut sessions, mut answers) = (Vec::new(), [Vec::new(), Vec::new()]);
+    let mut first_calls = Vec::new();
     for (reader, items) in readers.iter().zip(&mut answers) {
         let mut session = Session::open(reader.address, reader.user).await?;
         session.run(SELECT).await?;
+        let (begin, mut responses) = (Instant::now(), Vec::new());
         for command in &row.commands {
-            items.extend(answer::items(&session.ask(command).await?)?);
+            responses.push(session.ask(command).await?);
+        }
+        first_calls.push(begin.elapsed());
+        for response in responses {
+            items.extend(answer::items(&response)?);
         }
         match cache {
             Cache::Warm => sessions.push(session),
@@ -60,6 +66,7 @@ pub async fn in_turn(
             Cache::Cold => session.close().await?,
         }
     }
+    eprintln!("{}: the first calls took {first_calls:.1?}", row.key);
     let (mut times, begin) = ([Vec::new(), Vec::new()], Instant::now());
     for round in (0..rounds).take_while(|_| begin.elapsed() < ENOUGH) {
         for side in turns(round, 2) {
