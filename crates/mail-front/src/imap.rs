@@ -109,6 +109,7 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
     // RFC 9051 5.5: the next command may be under way, with the numbers of before.
     let keeps_numbers = command.keeps_numbers();
     let adds_messages = matches!(command, Command::Append(_) | Command::Copy(..));
+    let is_read = command.is_read();
     session.start_command();
     if !command.reports_news() {
         return carry_out(session, tag, command).await;
@@ -120,12 +121,17 @@ async fn run(session: &mut Session<'_>, tag: &str, command: Command) -> Result {
         result @ (Ok(_) | Err(Failure::No(Code::ExpungeIssued, _))) => result,
         failed => return failed,
     };
-    if let Err(end) = session.tell_news(!keeps_numbers).await {
-        // Without its response the client would repeat the command, and store the messages twice.
-        if adds_messages && result.is_ok() && matches!(end, Failure::Bye(_)) {
-            failure::answer(session.connection, tag, result)?;
+    match session.tell_news(!keeps_numbers).await {
+        Ok(()) => {}
+        // NO would deny a change that was made. After a read, OK would claim that there is no news.
+        Err(Failure::No(..)) if !is_read || session.has_changed => {}
+        Err(end) => {
+            // Without its response the client would repeat the command, and store the messages twice.
+            if adds_messages && result.is_ok() && matches!(end, Failure::Bye(_)) {
+                failure::answer(session.connection, tag, result)?;
+            }
+            return Err(end);
         }
-        return Err(end);
     }
     match (result, &session.selected) {
         // The messages that this COPY did not find may have been copied by a site that was lost during the command.

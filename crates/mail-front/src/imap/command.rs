@@ -52,6 +52,21 @@ impl Command {
         )
     }
 
+    /// Whether it changes nothing in the store, except that a FETCH may set `\Seen`.
+    pub fn is_read(&self) -> bool {
+        matches!(
+            self,
+            Self::Noop
+                | Self::Select(_)
+                | Self::List(_)
+                | Self::Status(..)
+                | Self::GetQuota(_)
+                | Self::GetQuotaRoot(_)
+                | Self::Fetch(_)
+                | Self::Search(_)
+        )
+    }
+
     /// Whether no EXPUNGE may be sent with its answer (RFC 9051 7.5.1).
     pub fn keeps_numbers(&self) -> bool {
         match self {

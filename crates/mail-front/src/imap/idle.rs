@@ -25,7 +25,10 @@ impl Session<'_> {
                 self.connection.flush().await?;
                 let _turn = timeout(TURN, gateway.wakeups.acquire()).await;
                 self.account.require_barrier();
-                Box::pin(self.tell_news(true)).await?;
+                match Box::pin(self.tell_news(true)).await {
+                    Ok(()) | Err(Failure::No(..)) => {}
+                    Err(end) => return Err(end),
+                }
                 self.count_barriers();
             }
             tokio::select! {

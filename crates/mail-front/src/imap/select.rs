@@ -129,30 +129,30 @@ impl Session<'_> {
         Ok(present)
     }
 
-    /// Tells what has happened in the selected folder. A store that does not answer has no news.
+    /// Tells what has happened in the selected folder. NO means that there may be more.
     pub async fn tell_news(&mut self, may_expunge: bool) -> Result<()> {
         if self.selected.is_none() {
             return Ok(());
         }
-        if !self.is_current {
-            match self.catch_up().await {
-                Err(Failure::No(Code::NonExistent, _)) => {
-                    return Err(Failure::Bye("the selected folder is gone".into()));
-                }
-                Ok(()) | Err(Failure::No(..)) => {}
-                Err(end) => return Err(end),
+        let caught_up = if self.is_current { Ok(()) } else { self.catch_up().await };
+        match caught_up {
+            Err(Failure::No(Code::NonExistent, _)) => {
+                return Err(Failure::Bye("the selected folder is gone".into()));
             }
+            Ok(()) | Err(Failure::No(..)) => {}
+            Err(end) => return Err(end),
         }
         let withholds = !may_expunge && !self.selected()?.view.gone().is_empty();
         if !self.is_current || (withholds && self.has_qresync) {
             self.hold_modseq()?;
         }
         if withholds {
-            return Ok(());
+            return caught_up;
         }
         let selected = self.selected()?;
         selected.told_modseq = selected.folder.highest_modseq.max(1);
-        self.tell_expunges().await
+        self.tell_expunges().await?;
+        caught_up
     }
 
     /// Tells which messages are known to be gone.

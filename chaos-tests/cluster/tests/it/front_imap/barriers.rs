@@ -158,6 +158,29 @@ async fn a_command_continues_after_a_mailbox_move_and_a_failover() -> anyhow::Re
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_barrier_no_read_claims_that_nothing_has_changed() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut front = Front::up("patience_seconds = 2").await?;
+    let mut ann = None;
+    // On a busy machine, so little patience may not suffice for a login.
+    ask::eventually("the folder is selected", PATIENCE, || {
+        ann = front.login("ann").and_then(|mut it| it.ok("SELECT INBOX").map(|_| it)).ok();
+        Ok(ann.is_some())
+    })?;
+    let mut ann = ann.context("it is selected")?;
+    let others = [ask::passive(&front.cluster, "DB1")?, "w".to_owned()];
+    front.cluster.kill_all(&others)?;
+    for command in ["NOOP", "UID SORT (DATE) UTF-8 ALL", "UID FETCH 1:* FLAGS"] {
+        ann.expect(command, "NO [UNAVAILABLE]")?;
+    }
+    ann.ok("CAPABILITY")?;
+    front.cluster.restart(&others).await?;
+    ask::eventually("the session continues", PATIENCE, || {
+        Ok(ann.command("NOOP")?.last().is_some_and(|line| line.starts_with("OK")))
+    })
+}
+
 /// Fetches messages by UID, each of which must be right.
 fn walk(wire: &mut Wire, uids: impl IntoIterator<Item = u32>) -> anyhow::Result<()> {
     uids.into_iter().try_for_each(|uid| {
