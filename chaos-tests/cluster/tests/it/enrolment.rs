@@ -78,7 +78,8 @@ impl Fleet {
         let file = File::options().append(true).open(log.path())?;
         command.stdin(Stdio::piped()).stdout(file.try_clone()?).stderr(file);
         let mut child = start(command, Lifetime::WithParent)?;
-        child.stdin.take().context("a pipe")?.write_all(input.as_bytes())?;
+        // A command that needs no input may have ended already.
+        drop(child.stdin.take().context("a pipe")?.write_all(input.as_bytes()));
         Ok(Run { child, log })
     }
 
@@ -100,7 +101,7 @@ impl Fleet {
         let mut seen: BTreeSet<PathBuf> = names().collect();
         let mut lifetime = Duration::from_millis(20);
         for kills in 0.. {
-            let mut run = self.start(machine, line, "")?;
+            let mut run = self.start(machine, line, PASSWORD)?;
             let begun = Instant::now();
             while names().all(|name| seen.contains(&name)) && begun.elapsed() < lifetime {
                 if run.child.try_wait()?.is_some() {
@@ -172,6 +173,10 @@ impl Fleet {
 
     fn add_ann_and_deliver(&self, operator: &str, gateway: &str) -> Result<()> {
         self.start(operator, &format!("user add {ANN}"), PASSWORD)?.succeeds()?;
+        self.deliver(gateway)
+    }
+
+    fn deliver(&self, gateway: &str) -> Result<()> {
         eventually(|| {
             let mut wire = Wire::connect(self.address(gateway), 24 + OFFSET)?;
             wire.codes("LHLO mx.example.org", 1)?;
@@ -296,18 +301,21 @@ async fn one_machine_is_set_up_despite_kills_and_grows() -> Result<()> {
     let _turn = cluster::turn().await;
     let fleet = Fleet::new()?;
     let init = "init example.org --server n1={n1}";
+    let with_user = format!("{init} --user {ANN}");
+    fleet.refuses("n1", &with_user, "Cannot use this password")?;
     let settings = fleet.root("n1").join("etc/holdfast/holdfast.toml");
     fs::create_dir_all(fleet.root("n1").join("etc/holdfast"))?;
     fs::write(&settings, "# Notes\n")?;
-    let (code, output) = fleet.run_despite_kills("n1", init)?;
+    let (code, output) = fleet.run_despite_kills("n1", &with_user)?;
     ensure!(code == 0 && output.contains("The cluster for example.org"), "{output}");
     ensure!(fs::read(settings.with_added_extension("before-join"))? == b"# Notes\n");
-    ensure!(fleet.run("n1", init)?.contains("nothing was changed"));
+    let repeated = fleet.start("n1", &with_user, "another password")?.succeeds()?;
+    ensure!(repeated.contains("nothing was changed"), "{repeated}");
     fleet.refuses("n1", "init example.net --server n1={n1}", "LAYOUT_FIXED")?;
     fleet.refuses("n2", init, "Address already in use")?;
     fleet.refuses("n2", &format!("{init} --cluster n2"), "use --root")?;
 
-    fleet.add_ann_and_deliver("n1", "n1")?;
+    fleet.deliver("n1")?;
     let authority = fleet.root("n1").join(MAIL_AUTHORITY);
     fleet.serves("n1", &authority)?;
     fleet.lints("n1", &["SINGLE_SITE", "NO_BACKUP"])?;

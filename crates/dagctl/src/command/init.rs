@@ -18,6 +18,7 @@ use testkit::shape::Timeouts;
 
 use crate::admin::Admin;
 use crate::change::typed_command;
+use crate::command::user::FirstUser;
 use crate::command::{dag, postfix};
 use crate::enrol::inspection::{check_system, is_local};
 use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
@@ -29,6 +30,7 @@ use crate::failure::{Failure, Result};
 use crate::names::suggestion;
 use crate::output::Form;
 use crate::profile::Profile;
+use crate::suggestion::quoted;
 use crate::way::TlsArgs;
 
 const LEDGER: &str = "init.state";
@@ -50,6 +52,10 @@ pub struct InitArgs {
     /// The witness, a small machine that votes but holds no database copies
     #[arg(long, value_name = NODE, value_parser = node)]
     witness: Option<Machine>,
+    /// Add this first user, whose address must be in DOMAIN. The command prompts for the password,
+    /// or reads it from the first line of standard input
+    #[arg(long, value_name = "ADDRESS", value_parser = crate::accounts::name)]
+    user: Option<String>,
     #[command(flatten)]
     mail: MailCertificateArgs,
     /// Name in the provisional certificate that the servers use without --mail-cert [default:
@@ -151,6 +157,13 @@ impl InitArgs {
         for name in self.reissue.iter().filter(|name| layout.node(name).is_none()) {
             why.push(format!("--reissue {name}: {}", suggestion(name, &names, "machines")));
         }
+        let domain_of = |user: &str| host_name(user.rsplit_once('@')?.1).ok();
+        if let Some(user) =
+            self.user.as_ref().filter(|it| domain_of(it).as_ref() != Some(&self.domain))
+        {
+            let what = format!("{user} is not an address in {}.", self.domain);
+            return Err(Failure::new(Exit::Usage, what).next("correct or omit --user"));
+        }
         if !why.is_empty() {
             let failure = Failure::new(Exit::Usage, "These machines cannot form a cluster.");
             return Err(Failure { why, ..failure.next("dagctl help init") });
@@ -178,6 +191,8 @@ struct Created {
     database: &'static str,
     servers: Vec<String>,
     witness: Option<String>,
+    /// Null unless this run has added one.
+    user: Option<String>,
     profile: PathBuf,
     ca_keys: PathBuf,
     /// False if an earlier run had finished.
@@ -199,8 +214,9 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
     let _lock = place.lock("inviter", "`init` or `invite`")?;
     let ledger: Ledger = place::load(&file)?.unwrap_or_default();
     if ledger.phase() == Phase::Finished {
-        return repeat(&place, &ledger, &wanted, form);
+        return repeat(args, &place, &ledger, &wanted, form);
     }
+    let user = args.user.as_deref().map(FirstUser::read).transpose()?;
 
     let authorities = place.state(AUTHORITIES);
     make_authorities(&authorities, SystemTime::now() + AUTHORITY_VALIDITY)?;
@@ -222,7 +238,7 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
             None => newcomer::resume(&place).await?,
         };
         inviter.enter(Phase::Creating).await?;
-        let created = create(args, &place, &layout, &own, deadline, form).await;
+        let created = create(args, &place, &layout, &own, user, deadline, form).await;
         created.map_err(|failure| {
             failure.next(format!("correct the cause, then run: {}", typed_command()))
         })?;
@@ -230,7 +246,7 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
         Ok(postfix)
     };
     let postfix = inviter.serve(work).await?;
-    report(&place, &layout, true, form)?;
+    report(args, &place, &layout, true, form)?;
     postfix.map_err(|failure| failure.why("the cluster was created nevertheless"))
 }
 
@@ -247,6 +263,7 @@ async fn create(
     place: &Place,
     layout: &Layout,
     own: &Machine,
+    user: Option<FirstUser>,
     deadline: &Deadline,
     form: Form,
 ) -> Result {
@@ -271,16 +288,20 @@ async fn create(
     dag::create(&file, admin.way(), false, admin.patience(), Form::Quiet).await?;
     let workstation = Some(own).filter(|own| !own.is_node());
     cluster::grant(layout.nodes.iter().chain(workstation), &admin).await?;
-    cluster::furnish(layout, &admin).await
+    cluster::furnish(layout, &admin).await?;
+    match user {
+        Some(user) => user.add(&admin).await,
+        None => Ok(()),
+    }
 }
 
 /// Responds to a run after the one that finished.
-fn repeat(place: &Place, ledger: &Ledger, wanted: &[Terms], form: Form) -> Result {
+fn repeat(args: &InitArgs, place: &Place, ledger: &Ledger, wanted: &[Terms], form: Form) -> Result {
     let own = &wanted[0].machine;
     let is_intact =
         !own.is_node() || fs::read_dir(place.data()).is_ok_and(|mut it| it.next().is_some());
     if ledger.has_terms(wanted) && is_intact {
-        return report(place, &wanted[0].layout, false, form);
+        return report(args, place, &wanted[0].layout, false, form);
     }
     Err(refused(
         Refusal::LayoutFixed,
@@ -290,7 +311,7 @@ fn repeat(place: &Place, ledger: &Ledger, wanted: &[Terms], form: Form) -> Resul
     .next("to give the cluster up instead, see \"Start again\" in docs/enrolment.md"))
 }
 
-fn report(place: &Place, layout: &Layout, changed: bool, form: Form) -> Result {
+fn report(args: &InitArgs, place: &Place, layout: &Layout, changed: bool, form: Form) -> Result {
     // The profile has its own copy of the CAs by now.
     let authorities = place.state(AUTHORITIES);
     if authorities.exists() {
@@ -302,6 +323,7 @@ fn report(place: &Place, layout: &Layout, changed: bool, form: Form) -> Result {
         database: cluster::DATABASE,
         servers: layout.servers().map(|server| server.name.clone()).collect(),
         witness: layout.witness().map(|witness| witness.name.clone()),
+        user: args.user.clone().filter(|_| changed),
         profile: place.profile(),
         ca_keys: place.authorities(),
         changed,
@@ -310,10 +332,10 @@ fn report(place: &Place, layout: &Layout, changed: bool, form: Form) -> Result {
     if form == Form::Json {
         return form.print_line(&created, |_| String::new()).map(drop);
     }
-    form.print(&created, |created| describe(created, place, layout))
+    form.print(&created, |created| describe(created, args, place, layout))
 }
 
-fn describe(created: &Created, place: &Place, layout: &Layout) -> String {
+fn describe(created: &Created, args: &InitArgs, place: &Place, layout: &Layout) -> String {
     let Created { domain, database, .. } = created;
     let state = if created.changed { "is ready" } else { "already exists; nothing was changed" };
     let witness =
@@ -348,7 +370,12 @@ fn describe(created: &Created, place: &Place, layout: &Layout) -> String {
             place.command("invite SERVER --renew --mail-cert FILE --mail-key FILE")
         ));
     }
-    parts.push(format!("Next: {}", place.command(&format!("user add ann@{domain}"))));
+    let add = |address: &str| place.command(&format!("user add {address}"));
+    parts.push(match (&created.user, &args.user) {
+        (Some(user), _) => format!("{user} can log in. To add more users: {}", add("ADDRESS")),
+        (None, Some(user)) => format!("If {user} has no account yet: {}", add(&quoted(user))),
+        (None, None) => format!("Next: {}", add(&format!("ann@{domain}"))),
+    });
     parts.join("\n\n")
 }
 
@@ -369,7 +396,7 @@ mod tests {
 
     #[test]
     fn the_layouts_are_read_as_people_type_them() {
-        let (single, own) = layout("Bücher.Example.").unwrap();
+        let (single, own) = layout("Bücher.Example. --user ann@bücher.example").unwrap();
         assert_eq!((&*single.hostname, &*own.address), ("mail.xn--bcher-kva.example", "127.0.0.1"));
         let line =
             "example.org --server b1=127.0.0.2@beta,a1=127.0.0.3@alpha --witness w=127.0.0.4";
@@ -392,6 +419,8 @@ mod tests {
             ("example.org --witness w=192.0.2.3", "loopback"),
             ("example.org --server n1=203.0.113.77", "WRONG_MACHINE"),
             ("example.org --witness w=127.0.0.3", "at least two servers"),
+            ("example.org --user ann", "not an address in example.org"),
+            ("example.org --user ann@example.net", "not an address in example.org"),
             ("example.org --reissue n7", "--reissue n7"),
         ] {
             let error = layout(line).unwrap_err();

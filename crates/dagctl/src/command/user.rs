@@ -153,19 +153,45 @@ impl UserCommand {
     pub fn read_password(&mut self) -> Result {
         match self {
             Self::Add(AddArgs { address, password, how, .. }) => {
-                Address::parse(address).map_err(|error| {
-                    let what = format!("{address} is not an email address.");
-                    Failure::new(Exit::Usage, what).why(error)
-                })?;
-                if let Some(domain) = address.strip_prefix('*').filter(|it| it.starts_with('@')) {
-                    return Err(Failure::new(Exit::Usage, "A catch-all cannot log in.")
-                        .next(format!("dagctl forward add {} ADDRESS", quoted(domain))));
-                }
+                check_login_name(address)?;
                 password.read(address, how.plan)
             }
             Self::Passwd { address, password, how } => password.read(address, how.plan),
             _ => Ok(()),
         }
+    }
+}
+
+fn check_login_name(address: &str) -> Result {
+    Address::parse(address).map_err(|error| {
+        Failure::new(Exit::Usage, format!("{address} is not an email address.")).why(error)
+    })?;
+    match address.strip_prefix('*').filter(|it| it.starts_with('@')) {
+        Some(domain) => Err(Failure::new(Exit::Usage, "A catch-all cannot log in.")
+            .next(format!("dagctl forward add {} ADDRESS", quoted(domain)))),
+        None => Ok(()),
+    }
+}
+
+/// The account that `dagctl init` adds to a new cluster.
+pub struct FirstUser(AccountChange);
+
+impl FirstUser {
+    /// Reads the password as `user add` does.
+    pub fn read(address: &str) -> Result<Self> {
+        check_login_name(address)?;
+        let mut password = PasswordArgs::default();
+        password.read(address, false)?;
+        let password_hash = Some(password.hash);
+        Ok(Self(AccountChange { user: address.into(), password_hash, ..Default::default() }))
+    }
+
+    /// If an interrupted run has added the account, the password that was entered last applies.
+    pub async fn add(self, admin: &Admin) -> Result {
+        let names = [self.0.user.clone()];
+        let mode = Mode { dry_run: false, add_domains: false };
+        let response = Accounts::connect(admin).await?.set(vec![self.0], mode).await?;
+        Outcome { names: &names, results: &response.results, participle: "added" }.expect_success()
     }
 }
 

@@ -11,7 +11,7 @@ use crate::failure::{Failure, Result};
 const LINE_BYTES_MAX: u64 = 8_192;
 
 /// The source of a password, and what was read from it.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[group(multiple = false)]
 pub struct PasswordArgs {
     /// Generate a random password and print it once
