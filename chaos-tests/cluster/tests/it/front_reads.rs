@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -23,6 +24,8 @@ use testkit::scratch::Scratch;
 
 const TEST: &str = "front_reads::no_imap_answer_is_stale_when_the_active_node_is_cut_off_or_frozen";
 const WITHIN: Duration = Duration::from_secs(90);
+/// Between the commands of a session.
+const PAUSE: Duration = Duration::from_millis(30);
 /// The number of the user that the first gateway runs as.
 const CONFINED: u64 = 90;
 const SELECT: &str = "SELECT INBOX (CONDSTORE)";
@@ -52,6 +55,10 @@ fn fetched_flags(line: &str) -> Option<ObservedFlags> {
 /// A session, and what it has been told about its INBOX.
 struct Session {
     wire: Wire,
+    /// Its name in the history.
+    client: u64,
+    /// The number of its gateway.
+    gateway: usize,
     count: u64,
     /// It has been told of every message below this UID.
     told_below: u64,
@@ -109,33 +116,48 @@ struct Readers<'a> {
 }
 
 impl Readers<'_> {
-    /// Selects the INBOX and runs the commands in turn, from the one at `first`. Reconnects after a failure.
-    fn read(&self, number: usize, gateway: &GatewayProcess, first: usize) -> anyhow::Result<()> {
-        let place = Place { mailbox: "desk0@example.org".into(), folder: "INBOX".into() };
+    /// Logs in and selects the INBOX. Returns `None` if either fails.
+    fn open(&self, number: usize, gateway: &GatewayProcess) -> anyhow::Result<Option<Session>> {
+        let Ok(wire) = gateway.login("desk0") else { return Ok(None) };
         let client = self.recorder.client();
-        while !self.stopped.load(Ordering::Relaxed) {
-            std::thread::sleep(Duration::from_millis(50));
-            let Ok(wire) = gateway.login("desk0") else { continue };
-            let mut session = Session { wire, count: 0, told_below: 0 };
-            let commands = [SELECT].into_iter().chain(COMMANDS.into_iter().cycle().skip(first));
-            for command in commands.take_while(|_| !self.stopped.load(Ordering::Relaxed)) {
-                let named = format!("{command} at gateway {number}");
-                let op = Op::Observe { place: place.clone(), command: named };
-                let called = self.recorder.invoke(client, now(), op)?;
-                let (result, ended) = (session.wire.ok(command), now());
-                let responses = match result {
-                    Ok(responses) => responses,
-                    Err(error) => {
-                        let reason = format!("{error:#}");
-                        self.recorder.finish(called, ended, Outcome::Fail { reason })?;
-                        break;
-                    }
-                };
-                let answer = Answer::Observed(session.observe(command, &responses)?);
-                self.recorder.finish(called, ended, Outcome::Ok { answer, token: None })?;
-                *self.answered.lock().expect("no panic").entry((number, command)).or_default() += 1;
-                std::thread::sleep(Duration::from_millis(30));
+        let mut session = Session { wire, client, gateway: number, count: 0, told_below: 0 };
+        Ok(self.record(&mut session, SELECT)?.then_some(session))
+    }
+
+    /// Runs a command, adds it to the history, and returns whether it succeeded.
+    fn record(&self, session: &mut Session, command: &'static str) -> anyhow::Result<bool> {
+        let place = Place { mailbox: "desk0@example.org".into(), folder: "INBOX".into() };
+        let op =
+            Op::Observe { place, command: format!("{command} at gateway {}", session.gateway) };
+        let called = self.recorder.invoke(session.client, now(), op)?;
+        let (result, ended) = (session.wire.ok(command), now());
+        let responses = match result {
+            Ok(responses) => responses,
+            Err(error) => {
+                let reason = format!("{error:#}");
+                self.recorder.finish(called, ended, Outcome::Fail { reason })?;
+                return Ok(false);
             }
+        };
+        let answer = Answer::Observed(session.observe(command, &responses)?);
+        self.recorder.finish(called, ended, Outcome::Ok { answer, token: None })?;
+        let mut answered = self.answered.lock().expect("no panic");
+        *answered.entry((session.gateway, command)).or_default() += 1;
+        Ok(true)
+    }
+
+    /// Runs the commands in turn, from the one at `first`, until it is stopped. Reconnects after a failure.
+    fn read(&self, number: usize, gateway: &GatewayProcess, first: usize) -> anyhow::Result<()> {
+        let mut session = None;
+        for command in COMMANDS.into_iter().cycle().skip(first) {
+            if self.stopped.load(Ordering::Relaxed) {
+                break;
+            }
+            session = match session {
+                Some(mut session) => self.record(&mut session, command)?.then_some(session),
+                None => self.open(number, gateway)?,
+            };
+            std::thread::sleep(PAUSE);
         }
         Ok(())
     }
@@ -155,10 +177,11 @@ impl Readers<'_> {
 }
 
 fn start_gateway(trial: &Trial, number: usize) -> anyhow::Result<GatewayProcess> {
-    let (cluster, host) = (&trial.cluster, trial.cluster.nodes()[number].peers.ip());
+    // On a node's address, healing a cut to that node could remove a rule for the gateway instead.
+    let (cluster, host) = (&trial.cluster, IpAddr::from([127, 0, 1, 1 + u8::try_from(number)?]));
     let nodes: Vec<_> = cluster.nodes().iter().map(|node| node.clients.to_string()).collect();
     let settings = format!(
-        "nodes = {nodes:?}\ninsecure = true\npatience_seconds = 4\n\
+        "nodes = {nodes:?}\ninsecure = true\npatience_seconds = 2\n\
          auth = {{ passwd_file = 'users', domain = 'example.org' }}\n\
          listen = {{ imap = '{host}:{IMAP}', web = '{host}:{WEB}' }}"
     );
@@ -171,6 +194,7 @@ fn start_gateway(trial: &Trial, number: usize) -> anyhow::Result<GatewayProcess>
 }
 
 /// Cuts off or freezes the active node until another copy has acknowledged changes and has been read.
+/// After those changes, the confined gateway is sent every command.
 fn depose(
     trial: &Trial,
     work: &Work,
@@ -179,6 +203,14 @@ fn depose(
     fault: &str,
 ) -> anyhow::Result<()> {
     let cluster = &trial.cluster;
+    // A session that waits for one command cannot try the next, so each command gets its own session.
+    let mut waiting = Vec::new();
+    ask::eventually("the confined gateway opens sessions", WITHIN, || {
+        for _ in waiting.len()..COMMANDS.len() {
+            waiting.extend(readers.open(0, confined)?);
+        }
+        Ok(waiting.len() == COMMANDS.len())
+    })?;
     let active = ask::active(cluster, "DB1")?;
     let (mut names, mut others) = (Vec::new(), Vec::new());
     for node in cluster.nodes().iter().filter(|node| node.name != active) {
@@ -188,23 +220,29 @@ fn depose(
     }
     let gateway = [Party { number: CONFINED, host: confined.host, ports: (IMAP, IMAP) }];
     let (confinement, from) = (Partition::between(&gateway, &others)?, now());
-    let carry_on = || {
-        // At most one change of each client was under way when the fault began.
-        let goal = work.acknowledged() + 20;
-        ask::eventually("another copy takes over", WITHIN, || Ok(work.acknowledged() >= goal))?;
-        readers.progress(&[1])
-    };
     if fault == "frozen" {
         cluster.pause(&active)?;
-        carry_on()?;
-        cluster.resume(&active)?;
     } else {
         cuts::cut_between(cluster, &[&active], &names)?;
         cuts::cut_between(cluster, &names, &[&active])?;
-        carry_on()?;
-        cuts::heal_between(cluster, &[&active], &names)?;
-        cuts::heal_between(cluster, &names, &[&active])?;
     }
+    // At most one change of each client was under way when the fault began.
+    let goal = work.acknowledged() + 20;
+    ask::eventually("another copy takes over", WITHIN, || Ok(work.acknowledged() >= goal))?;
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (session, command) in waiting.iter_mut().zip(COMMANDS) {
+            threads.push(scope.spawn(move || readers.record(session, command)));
+        }
+        readers.progress(&[1])?;
+        if fault == "frozen" {
+            cluster.resume(&active)?;
+        } else {
+            cuts::heal_between(cluster, &[&active], &names)?;
+            cuts::heal_between(cluster, &names, &[&active])?;
+        }
+        threads.into_iter().try_for_each(|it| it.join().expect("no panic").map(drop))
+    })?;
     trial.fault(fault, &[active], from, Some(now()))?;
     readers.progress(&[1])?;
     confinement.heal()?;
@@ -229,7 +267,7 @@ async fn no_imap_answer_is_stale_when_the_active_node_is_cut_off_or_frozen() -> 
         Readers { recorder: &trial.recorder, answered: Mutex::default(), stopped: false.into() };
     std::thread::scope(|scope| {
         let readers = &readers;
-        let threads = [(0, 1), (0, 3), (0, 5), (1, 1), (1, 4)].map(|(number, first)| {
+        let threads = [(0, 0), (1, 0), (1, 3)].map(|(number, first)| {
             let gateway = &gateways[number];
             scope.spawn(move || readers.read(number, gateway, first))
         });
