@@ -14,6 +14,7 @@ mod fetch;
 mod fetch_many;
 mod flags;
 mod folder;
+mod folder_cache;
 mod layout;
 mod lifecycle;
 mod list;
