@@ -15,6 +15,7 @@
 
 pub(crate) mod acknowledged;
 pub mod bodies;
+pub(crate) mod changes;
 mod close;
 pub mod closed;
 pub(crate) mod control_copy;

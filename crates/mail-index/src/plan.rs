@@ -22,8 +22,6 @@ pub struct Outline {
     pub removed: u64,
     /// The size of the file.
     pub bytes: u64,
-    /// Whether the removed emails must be erased now.
-    pub must_erase: bool,
 }
 
 impl Outline {
@@ -34,12 +32,12 @@ impl Outline {
 
 /// The segments to replace next with a single one, from a list in ascending order.
 ///
-/// A segment is rewritten alone when it must be erased or half of its emails are gone. Otherwise, adjacent
+/// A segment is rewritten alone when half of its emails are gone. Otherwise, adjacent
 /// segments are merged when the result is 3.5 times as large as the largest of them. Four segments of similar
 /// size therefore become one, and an email is rewritten only a logarithmic number of times. A segment
 /// also absorbs the segments of a lower order of magnitude before it, which would otherwise never find partners.
 pub fn next_merge(segments: &[Outline]) -> Option<Range<usize>> {
-    let is_wasteful = |it: &Outline| it.must_erase || (it.removed > 0 && it.removed >= it.live());
+    let is_wasteful = |it: &Outline| it.removed > 0 && it.removed >= it.live();
     if let Some(at) = segments.iter().position(is_wasteful) {
         return Some(at..at + 1);
     }
@@ -104,14 +102,12 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_rewritten_when_half_is_gone_or_erasure_is_due() {
+    fn a_segment_is_rewritten_when_half_is_gone() {
         let mut segments = outlines(&[1000, 100]);
         segments[1].removed = 49;
         assert_eq!(next_merge(&segments), None);
         segments[1].removed = 50;
         assert_eq!(next_merge(&segments), Some(1..2));
-        segments[0].must_erase = true;
-        assert_eq!(next_merge(&segments), Some(0..1));
     }
 
     #[test]

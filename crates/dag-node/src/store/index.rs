@@ -15,9 +15,7 @@
 //! | `segment` | opens a file and checks it against its name |
 //! | [`summary_format`] | the version and the compression of summaries |
 //! | `ledger` | the pending work and the statistics of a copy |
-//! | `changes` | the mailboxes that applied commands have changed |
 
-pub(crate) mod changes;
 pub(crate) mod coverage;
 pub(crate) mod ledger;
 pub(crate) mod name;

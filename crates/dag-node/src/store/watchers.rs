@@ -13,7 +13,7 @@ use dag_types::{DatabaseId, MailboxId, Write};
 use mailbox::keys::table;
 use tokio::sync::Notify;
 
-use crate::store::index::changes::Changes;
+use crate::store::changes::Changes;
 
 /// Mailboxes that one node's watches may name together.
 pub const WATCHED_MAX: usize = 100_000;

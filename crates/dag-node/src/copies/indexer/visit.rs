@@ -69,9 +69,10 @@ impl Visit<'_> {
                 if self.is_stopped() {
                     return Err(error);
                 }
-                let (db, mailbox) = (self.database, self.mailbox);
-                tracing::info!(%db, %mailbox, %error, "deleting an index file instead of rewriting it");
-                remove(disk, &directory.join(name.to_string()))?;
+                let file = directory.join(name.to_string());
+                let (db, path) = (self.database, file.display());
+                tracing::info!(%db, %path, %error, "deleting an index file instead of rewriting it");
+                remove(disk, &file)?;
             }
         }
         self.examine()?;

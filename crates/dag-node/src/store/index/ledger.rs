@@ -11,8 +11,8 @@ use mail_index::Fault;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::changes::Changed;
 use super::name::FileName;
+use crate::store::changes::Changed;
 
 /// How long a copy waits after it could not write a file.
 const RETRY: Duration = Duration::from_secs(2);
