@@ -86,10 +86,11 @@ fn both_ways(
     let view = View(&*rows);
     let record = rows.get(&keys::mailbox(mailbox))?;
     let record = record.and_then(|bytes| MailboxRecord::decode(bytes).ok());
-    let is_whole = record.is_some_and(|record| backup::state_of(&record).is_complete());
-    let Some(folder) = query::get_folder(&view, mailbox, INBOX)?.filter(|_| is_whole) else {
+    // A mailbox that is arriving or being purged lacks some of its rows, and no request reads it.
+    if !record.is_some_and(|record| backup::state_of(&record).is_complete()) {
         return Ok(Vec::new());
-    };
+    }
+    let Some(folder) = query::get_folder(&view, mailbox, INBOX)? else { return Ok(Vec::new()) };
     let handle = node.index_of(database, group.spec().generation);
     let check = || Ok(());
     let search = |index| Search { view, mailbox, folder: &folder, index, check: &check };

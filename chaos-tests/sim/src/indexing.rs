@@ -41,6 +41,8 @@ const HOMES: [DatabaseId; 2] = [DatabaseId(FIRST_DATABASE), DatabaseId(FIRST_DAT
 /// Some are parts of others, and some match only after folding.
 const WORDS: [&str; 10] =
     ["invoice", "voice", "Müller", "muller", "report", "port", "東京都", "京都", "zebra", "a"];
+/// A quarter of the real size, which gives as many files for fewer deliveries.
+const SEGMENT_EMAILS: u64 = 16;
 /// How long anything may take that needs no repair.
 const LIMIT_MS: u64 = 60_000;
 
@@ -86,6 +88,7 @@ struct Scene<'a> {
 pub fn run(seed: u64) -> Played {
     let mut schedule = calm(seed);
     (schedule.weather.raised, schedule.weather.pair) = (seed.is_multiple_of(2), false);
+    schedule.weather.segment_emails = Some(SEGMENT_EMAILS);
     let mut played = Played::default();
     let findings = play(&schedule, |world| {
         if !setup(world) {
@@ -102,12 +105,12 @@ impl Scene<'_> {
     fn play(&mut self) -> Result<(), Missing> {
         use Disturbance::{Corruption, Expunge, Move, PowerCut, Rebuild};
         self.create()?;
-        self.deliver(70);
+        self.deliver(SEGMENT_EMAILS + 2);
         self.settle()?;
         let mut left =
             vec![PowerCut, PowerCut, Corruption, Corruption, Expunge, Rebuild, Move, Move];
         while !left.is_empty() && self.world.findings.is_empty() {
-            let count = self.dice.between(40, 90);
+            let count = self.dice.between(12, 24);
             self.deliver(count);
             self.world.advance(self.dice.between(0, 1_500));
             let at = self.dice.below(left.len() as u64) as usize;
@@ -115,7 +118,7 @@ impl Scene<'_> {
             self.search_everywhere();
             self.settle()?;
             // A few more, which stay unindexed.
-            self.deliver(3);
+            self.deliver(2);
             self.settle()?;
             self.search_everywhere();
         }
@@ -193,8 +196,8 @@ impl Scene<'_> {
             Disturbance::PowerCut => self.cut_power(node),
             Disturbance::Corruption => (1..=DATA_NODES).for_each(|node| self.corrupt(node)),
             Disturbance::Expunge => {
-                let first = self.dice.between(1, 30) as u32;
-                let uids = vec![UidRange::new(first, first + self.dice.between(5, 80) as u32)];
+                let first = self.dice.between(1, 10) as u32;
+                let uids = vec![UidRange::new(first, first + self.dice.between(2, 20) as u32)];
                 let (mailbox_id, beyond_recovery) = (id_bytes(self.mailbox), self.dice.chance(500));
                 let rest = Expunge::default();
                 self.write(Expunge { mailbox_id, folder: INBOX, uids, beyond_recovery, ..rest });
@@ -268,7 +271,7 @@ impl Scene<'_> {
         };
         let text = match self.dice.below(3) {
             0 => format!("{two} {three}"),
-            1 => format!("n{}", self.dice.between(1, 60)),
+            1 => format!("n{}", self.dice.between(1, 20)),
             _ => two.chars().skip(usize::from(two.len() > 1)).collect(),
         };
         let word = *self.dice.pick(&["invoice", "voic", "MULLER", "port"]);

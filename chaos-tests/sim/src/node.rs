@@ -13,7 +13,7 @@ use dag_node::cluster::gate::NodeGate;
 use dag_node::formation::Stage;
 use dag_node::journal::Event;
 use dag_node::node::Node as DagNode;
-use dag_node::settings::{Budget, Erasure, Listen, NodeSettings, Scrubbing, Size};
+use dag_node::settings::{Budget, Erasure, Indexing, Listen, NodeSettings, Scrubbing, Size};
 use dag_node::store::{Store, StoreParts, start_root};
 use dag_node::tasks;
 use dag_types::{DatabaseId, Millis, NodeId};
@@ -297,6 +297,8 @@ fn settings(id: u64, weather: &Weather) -> NodeSettings {
     }
     let [peers, clients, admin] =
         addresses(id).map(|address| address.parse::<SocketAddr>().expect("an address"));
+    let mut index = Indexing::default();
+    index.segment_emails = weather.segment_emails.unwrap_or(index.segment_emails);
     NodeSettings {
         node: NodeId(id),
         name: format!("node{id}"),
@@ -312,7 +314,7 @@ fn settings(id: u64, weather: &Weather) -> NodeSettings {
         scrub,
         erasure,
         drift: Default::default(),
-        index: Default::default(),
+        index,
         compression: weather.compresses,
         hooks: Some("/hooks".into()),
         attempt: Duration::from_secs(2),

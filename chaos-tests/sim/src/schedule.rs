@@ -89,6 +89,9 @@ pub struct Weather {
     /// Every copy is erased every few seconds, which purges its whole log and rewrites its body files.
     #[serde(default)]
     pub erases: bool,
+    /// How many unindexed messages of a mailbox get index files; none: as many as in production.
+    #[serde(default)]
+    pub segment_emails: Option<u64>,
 }
 
 impl Schedule {
@@ -164,6 +167,7 @@ impl Weather {
             witness_votes: false,
             compresses: false,
             erases: dice.fork("erases").chance(300),
+            segment_emails: None,
         };
         weather.compresses = weather.raised && dice.fork("compresses").chance(700);
         weather.between_sites_ms = weather.between_sites_ms.min(weather.distance_max());

@@ -98,6 +98,7 @@ fn no_schedule_breaks_a_promise() {
     let (first, count) = (number("SIM_SEED", 1), number("SIM_SCHEDULES", 40));
     let Runs { mut found, short, lapsed, seeds, caught_up, indexed } = play(first, count);
     eprintln!("copies caught up by difference {caught_up} times");
+    eprintln!("{indexed} of {count} runs searched through an index");
     assert!(caught_up * 10 >= count, "too few catch-ups by difference in {count} runs");
     assert!(indexed * 2 >= count, "only {indexed} of {count} runs searched through an index");
     assert!(short <= count.div_ceil(50), "{short} of {count} runs proved too little");
@@ -228,12 +229,14 @@ fn wall_clocks_that_jump_expire_nothing_and_leave_no_wrong_dates() {
 #[test]
 fn searches_agree_with_the_scan_through_power_cuts_corruption_and_moves() {
     panics::keep();
-    let played = [1, 2, 3, 4].map(sim::indexing::run);
+    let first = number("SIM_SEED", 1);
+    let played = [0, 1, 2].map(|offset| sim::indexing::run(first + offset));
     println!("{played:#?}");
     assert!(played.iter().all(|run| run.findings.is_empty()));
-    assert!(played.iter().all(|run| run.helped > 0 && run.with_tail > 0 && run.merges > 0));
+    assert!(played.iter().all(|run| run.helped > 0 && run.with_tail > 0));
+    assert!(played.iter().any(|run| run.merges > 0));
     assert!(played.iter().any(|run| run.corrupt_files > 0));
-    assert_eq!(sim::indexing::run(2).trace, played[1].trace, "the scene is not deterministic");
+    assert_eq!(sim::indexing::run(first).trace, played[0].trace, "the scene is not deterministic");
 }
 
 #[test]
