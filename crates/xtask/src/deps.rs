@@ -147,6 +147,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-api",
             "dag-format",
             "dag-types",
+            "imap-state",
             "mail-index",
             "mail-mime",
             "mailbox",

@@ -174,6 +174,10 @@ async fn a_million_distinct_words_are_found_without_being_indexed() -> anyhow::R
     for term in ["w0y0", "w99999y9", "w99999y8 w99999y9"] {
         ensure!(inbox.search(&format!("BODY \"{term}\""))? == [1], "{term}");
     }
+    // The message has the start of both long terms.
+    let either =
+        |end: &str| format!("OR BODY absent BODY \"w0y0 w0y1 w0y2 w0y3 w0y4 w0y5 w0y6 {end}\"");
+    ensure!(inbox.search(&either("w0y7"))? == [1] && inbox.search(&either("w0y8"))?.is_empty());
     inbox.expect("BODY", "zebra")?;
     inbox.expect("FROM", "verbose@")?;
 

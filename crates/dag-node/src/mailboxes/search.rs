@@ -9,10 +9,12 @@
 //! | `verdicts` | asks the word segments |
 //! | `shortlist` | finds the few messages that can match without walking the folder |
 //! | `candidate` | decides whether one message matches, from its summary if that is enough |
+//! | `term_set` | looks for many terms in one pass over a message |
 
 mod candidate;
 mod plan;
 mod shortlist;
+mod term_set;
 mod verdicts;
 
 use std::ops::ControlFlow;
@@ -60,7 +62,8 @@ impl Search<'_> {
     ) -> Result<api::QueryMessagesResponse, ReadFault> {
         let has_time = || elapsed() < STEP_TIME;
         let index = self.index.filter(|_| !plan.terms.is_empty());
-        let segments = index.map(|index| index.segments(self.view, self.mailbox)).transpose()?;
+        let segments =
+            index.map(|index| index.segments(self.view, self.mailbox, 0..=u64::MAX)).transpose()?;
         let verdicts = Verdicts::ask(segments.unwrap_or_default(), plan, &has_time);
         // Later pages walk the folder, so that no page repeats the reads of the first one.
         let shortlist = match after_uid {

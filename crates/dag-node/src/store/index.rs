@@ -24,6 +24,7 @@ pub(crate) mod segment;
 pub mod summary_format;
 
 use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -123,8 +124,8 @@ pub struct CopyIndex {
 }
 
 impl CopyIndex {
-    /// The segments of a mailbox that are valid for this view, in ascending order. There may be gaps between them.
-    /// Each contains every email that the view has in its range. Blocks.
+    /// The segments of a mailbox that are valid for this view and overlap `emails`, in ascending order. There may be
+    /// gaps between them. Each contains every email that the view has in its range. Blocks.
     ///
     /// If emails are waiting to be indexed, the mailbox moves to the front of the queue. Only a fault of the view is
     /// an error: a file that cannot be used is left out.
@@ -132,6 +133,7 @@ impl CopyIndex {
         &self,
         view: View<'_>,
         mailbox: MailboxId,
+        emails: RangeInclusive<u64>,
     ) -> Result<Vec<S>, ReadFault> {
         let mut segments = Vec::new();
         if !S::KIND.is_enabled(&self.settings) {
@@ -148,7 +150,8 @@ impl CopyIndex {
                 self.folder.ledger.notify(|ledger| ledger.want(mailbox));
             }
             let mut is_complete = true;
-            for name in coverage.files(S::KIND) {
+            let overlaps = |it: &&FileName| it.first <= *emails.end() && *emails.start() <= it.last;
+            for name in coverage.files(S::KIND).iter().filter(overlaps) {
                 match self.folder.open(mailbox, *name) {
                     Ok(file) => segments.extend(file.checked::<S>()),
                     Err(error) => is_complete &= error.kind() != ErrorKind::NotFound,

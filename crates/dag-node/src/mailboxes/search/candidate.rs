@@ -1,5 +1,6 @@
 //! Decides whether one message matches, and reads no more of it than that takes.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use mailbox::query::{self, Email, Message};
 
 use super::Search;
 use super::plan::{Node, Plan, Scope, Term};
+use super::term_set::Pass;
 use super::verdicts::Verdicts;
 use crate::request::text::{email_id, thread_id};
 use crate::store::bodies::{damaged, read_body, read_stretch};
@@ -17,8 +19,6 @@ use crate::store::machine::ReadFault;
 use crate::store::parsed;
 use crate::store::summary::{self, FieldChoice, Summaries};
 
-/// Folded text of one message that is kept between conditions. Any more is searched in pieces each time.
-const KEPT_TEXT_BYTES: usize = 4 << 20;
 /// The start of a message in which its header is expected.
 const START_BYTES: u64 = 64 << 10;
 
@@ -33,8 +33,8 @@ pub(super) struct Candidate<'c, 's> {
     email: Option<Email>,
     start: Option<Bytes>,
     whole: Option<Bytes>,
-    /// The text of each scope that has been searched, unless it was too long.
-    texts: Vec<(&'c Scope, Option<String>)>,
+    /// The finished passes, by the position of their set in the plan.
+    passes: BTreeMap<usize, Pass<'c>>,
 }
 
 impl<'c, 's> Candidate<'c, 's> {
@@ -45,8 +45,8 @@ impl<'c, 's> Candidate<'c, 's> {
         summaries: &'c mut Option<Summaries>,
         message: &'c Message,
     ) -> Self {
-        let (email, start, whole, texts) = (None, None, None, Vec::new());
-        Self { search, plan, verdicts, summaries, message, email, start, whole, texts }
+        let (email, start, whole, passes) = (None, None, None, BTreeMap::new());
+        Self { search, plan, verdicts, summaries, message, email, start, whole, passes }
     }
 
     /// Whether any of its bytes have been read.
@@ -62,10 +62,7 @@ impl<'c, 's> Candidate<'c, 's> {
             Node::All(nodes) => return Node::combine(nodes, false, |it| self.meets(it, may_read)),
             Node::Any(nodes) => return Node::combine(nodes, true, |it| self.meets(it, may_read)),
             Node::Not(node) => return Ok(self.meets(node, may_read)?.map(|value| !value)),
-            Node::Uids(ranges) => {
-                let at = ranges.partition_point(|range| range.last < message.uid);
-                ranges.get(at).is_some_and(|range| range.first <= message.uid)
-            }
+            Node::Uids(uids) => uids.contains(message.uid),
             Node::Flags(flags) => message.system_flags & flags == *flags,
             Node::Keyword(name) => message.keywords.iter().any(|it| it.eq_ignore_ascii_case(name)),
             Node::ChangedSince(modseq) => message.modseq > *modseq,
@@ -95,34 +92,26 @@ impl<'c, 's> Candidate<'c, 's> {
         }))
     }
 
-    fn has(&mut self, term: &'c Term) -> Result<bool, ReadFault> {
-        (self.search.check)()?;
-        if self.plan.terms.len() > 1
-            && let Some(text) = self.kept_text(&term.scope)?
+    fn has(&mut self, term: &Term) -> Result<bool, ReadFault> {
+        if let Some((set, position)) = term.in_set
+            && let Some(has) = self.pass(set, &term.scope)?.contains(position)
         {
-            // An empty term matches any field that is present, whose text is at least a line feed.
-            return Ok(!text.is_empty() && term.finder.find(text.as_bytes()).is_some());
+            return Ok(has);
         }
         let mut search = PieceSearch::new(&term.finder);
         Ok(self.visit(&term.scope, &mut |piece| search.add(piece))?.is_break())
     }
 
-    fn kept_text(&mut self, scope: &'c Scope) -> Result<Option<&str>, ReadFault> {
-        let known = self.texts.iter().position(|(known, _)| *known == scope);
-        let at = known.unwrap_or(self.texts.len());
-        if known.is_none() {
-            let kept: usize = self.texts.iter().flat_map(|(_, text)| text).map(String::len).sum();
-            let mut text = String::new();
-            let end = self.visit(scope, &mut |piece| {
-                text.push_str(piece);
-                match kept + text.len() <= KEPT_TEXT_BYTES {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                }
+    fn pass(&mut self, set: usize, scope: &Scope) -> Result<&Pass<'c>, ReadFault> {
+        if !self.passes.contains_key(&set) {
+            let mut pass = self.plan.sets[set].start();
+            let _never_breaks = self.visit(scope, &mut |piece| {
+                pass.add(piece);
+                ControlFlow::Continue(())
             })?;
-            self.texts.push((scope, end.is_continue().then_some(text)));
+            self.passes.insert(set, pass);
         }
-        Ok(self.texts[at].1.as_deref())
+        Ok(&self.passes[&set])
     }
 
     fn visit(
@@ -131,6 +120,7 @@ impl<'c, 's> Candidate<'c, 's> {
         visit: &mut Visitor<'_>,
     ) -> Result<ControlFlow<()>, ReadFault> {
         let check = self.search.check;
+        check()?;
         let mut visit = |piece: &str| match check() {
             Ok(()) => visit(piece),
             Err(_) => ControlFlow::Break(()),

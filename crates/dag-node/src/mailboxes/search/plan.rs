@@ -1,11 +1,16 @@
 //! A query in the form in which it is evaluated: texts folded, and cheap conditions first.
 
+use std::collections::BTreeMap;
+
 use dag_api::BadMessage;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::query::Condition;
+use imap_state::Ranges;
 use mail_mime::search::fold;
 use mailbox::command::UidRange;
 use memchr::memmem::Finder;
+
+use super::term_set::TermSet;
 
 const CONDITIONS_MAX: usize = 10_000;
 
@@ -14,6 +19,8 @@ pub struct Plan {
     pub(super) root: Node,
     /// The text conditions, which [`Node::Term`] refers to by position.
     pub(super) terms: Vec<Term>,
+    /// The terms of each scope that has several.
+    pub(super) sets: Vec<TermSet>,
 }
 
 /// A condition on a message.
@@ -21,8 +28,7 @@ pub(super) enum Node {
     All(Vec<Node>),
     Any(Vec<Node>),
     Not(Box<Node>),
-    /// Ascending ranges that do not overlap.
-    Uids(Vec<UidRange>),
+    Uids(Ranges),
     Flags(u32),
     Keyword(String),
     ChangedSince(u64),
@@ -40,10 +46,12 @@ pub(super) struct Term {
     pub scope: Scope,
     pub text: String,
     pub finder: Finder<'static>,
+    /// The position of its set in the plan, and its own position in that set.
+    pub in_set: Option<(usize, usize)>,
 }
 
 /// Where a term is looked for.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scope {
     /// The fields with this name, which is in lower case.
     Field(String),
@@ -59,7 +67,7 @@ impl Plan {
             return Err(BadMessage { field: "query", wanted: "at most 10,000 conditions" });
         }
         let mut terms = Vec::new();
-        Ok(Self { root: node(query, &mut terms), terms })
+        Ok(Self { root: node(query, &mut terms), sets: sets(&mut terms), terms })
     }
 }
 
@@ -70,7 +78,7 @@ impl Node {
             Self::All(nodes) => {
                 nodes.iter().filter_map(Self::bounds).min_by_key(|range| range.last - range.first)
             }
-            Self::Uids(ranges) => Some(UidRange::new(ranges.first()?.first, ranges.last()?.last)),
+            Self::Uids(uids) => Some(UidRange::new(uids.iter().next()?, uids.iter().next_back()?)),
             _ => None,
         }
     }
@@ -99,7 +107,9 @@ fn node(query: api::Query, terms: &mut Vec<Term>) -> Node {
         Condition::AllOf(list) => Node::All(nodes(list, terms)),
         Condition::AnyOf(list) => Node::Any(nodes(list, terms)),
         Condition::NoneOf(list) => Node::Not(Box::new(Node::Any(nodes(list, terms)))),
-        Condition::Uids(set) => Node::Uids(sorted(&set)),
+        Condition::Uids(set) => {
+            Node::Uids(Ranges::new(set.ranges.iter().map(|it| (it.first, it.last))))
+        }
         Condition::Flags(flags) => Node::Flags(flags),
         Condition::Keyword(keyword) => Node::Keyword(keyword),
         Condition::ChangedSince(modseq) => Node::ChangedSince(modseq),
@@ -128,23 +138,23 @@ fn term(scope: Scope, text: &str, terms: &mut Vec<Term>) -> Node {
     if text.is_empty() && !matches!(scope, Scope::Field(_)) {
         return Node::All(Vec::new());
     }
-    terms.push(Term { scope, finder: Finder::new(&text).into_owned(), text });
+    terms.push(Term { scope, finder: Finder::new(&text).into_owned(), text, in_set: None });
     Node::Term(terms.len() - 1)
 }
 
-fn sorted(set: &api::UidSet) -> Vec<UidRange> {
-    let ascending =
-        |it: &api::UidRange| UidRange::new(it.first.min(it.last), it.first.max(it.last));
-    let mut ranges: Vec<UidRange> = set.ranges.iter().map(ascending).collect();
-    ranges.sort_unstable_by_key(|range| range.first);
-    ranges.dedup_by(|next, kept| {
-        let overlaps = next.first <= kept.last;
-        if overlaps {
-            kept.last = kept.last.max(next.last);
+fn sets(terms: &mut [Term]) -> Vec<TermSet> {
+    let mut scopes: BTreeMap<Scope, Vec<&mut Term>> = BTreeMap::new();
+    for term in terms {
+        scopes.entry(term.scope.clone()).or_default().push(term);
+    }
+    let mut sets = Vec::new();
+    for mut members in scopes.into_values().filter(|members| members.len() > 1) {
+        for (position, term) in members.iter_mut().enumerate() {
+            term.in_set = Some((sets.len(), position));
         }
-        overlaps
-    });
-    ranges
+        sets.push(TermSet::new(members.iter().map(|term| term.text.as_str())));
+    }
+    sets
 }
 
 fn operands(query: &api::Query) -> &[api::Query] {

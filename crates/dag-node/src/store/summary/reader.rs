@@ -32,7 +32,17 @@ impl Summaries {
         view: View<'_>,
         mailbox: MailboxId,
     ) -> Result<Self, ReadFault> {
-        let segments = index.map(|index| index.segments(view, mailbox)).transpose()?;
+        Self::open_range(index, view, mailbox, 0..=u64::MAX)
+    }
+
+    /// Opens only those that can have these emails.
+    pub fn open_range(
+        index: Option<&CopyIndex>,
+        view: View<'_>,
+        mailbox: MailboxId,
+        emails: RangeInclusive<u64>,
+    ) -> Result<Self, ReadFault> {
+        let segments = index.map(|index| index.segments(view, mailbox, emails)).transpose()?;
         Ok(Self::new(segments.unwrap_or_default(), |file, fault| file.report_damage(fault)))
     }
 }
@@ -85,9 +95,14 @@ impl<S: Source + Clone> Summaries<S> {
         self.value(email, if differs { Column::FieldsInUtf8 } else { Column::Fields })
     }
 
-    /// The result of [`super::described_parts`], for an email without [`super::recorded_parts`].
+    /// The result of [`super::described_parts`].
     pub fn parts(&mut self, email: u64) -> Option<BodyPart> {
-        BodyPart::decode(self.value(email, Column::Structure)?).ok()
+        BodyPart::decode(self.encoded_parts(email)?).ok()
+    }
+
+    /// The same as it is stored.
+    pub fn encoded_parts(&mut self, email: u64) -> Option<&[u8]> {
+        self.value(email, Column::Structure)
     }
 
     fn position(&self, email: u64) -> Option<usize> {

@@ -1,6 +1,7 @@
 //! A set of UIDs in a request, however many ranges it has.
 
 use dag_api::mailbox::v1 as api;
+use imap_state::Ranges;
 use mailbox::command::UidRange;
 
 /// Passing over this many rows takes about as long as starting a new scan.
@@ -10,29 +11,16 @@ const GAP_MAX: u32 = 32;
 const JOINED_MAX: usize = 512;
 
 pub(super) struct Selection {
-    /// They ascend and do not overlap.
-    ranges: Vec<api::UidRange>,
+    uids: Ranges,
     count: u64,
 }
 
 impl Selection {
     /// Without a set, all messages are selected.
     pub fn new(uids: Option<api::UidSet>) -> Self {
-        let all = || vec![api::UidRange { first: 1, last: u32::MAX }];
-        let mut ranges = uids.map_or_else(all, |set| set.ranges);
-        for range in &mut ranges {
-            (range.first, range.last) = (range.first.min(range.last), range.first.max(range.last));
-        }
-        ranges.sort_unstable_by_key(|range| range.first);
-        ranges.dedup_by(|next, kept| {
-            let overlaps = next.first <= kept.last;
-            if overlaps {
-                kept.last = kept.last.max(next.last);
-            }
-            overlaps
-        });
-        let count = ranges.iter().map(|range| u64::from(range.last - range.first) + 1).sum();
-        Self { ranges, count }
+        let set = uids.unwrap_or_else(|| api::UidSet::range(1, u32::MAX));
+        let uids = Ranges::new(set.ranges.iter().map(|it| (it.first, it.last)));
+        Self { count: uids.len(), uids }
     }
 
     /// The number of UIDs, whether or not they have a message.
@@ -41,22 +29,22 @@ impl Selection {
     }
 
     pub fn contains(&self, uid: u32) -> bool {
-        let at = self.ranges.partition_point(|range| range.last < uid);
-        self.ranges.get(at).is_some_and(|range| range.first <= uid)
+        self.uids.contains(uid)
     }
 
     /// The range to read next, which starts at the first selected UID after this one. It spans the small gaps that
     /// follow, or all of them.
     pub fn window(&self, after: u32, spans_all_gaps: bool) -> Option<UidRange> {
-        let left = &self.ranges[self.ranges.partition_point(|range| range.last <= after)..];
-        let first = left.first()?.first.max(after + 1);
+        let ranges = self.uids.ranges();
+        let left = &ranges[ranges.partition_point(|(_, last)| *last <= after)..];
+        let first = left.first()?.0.max(after + 1);
         let last = if spans_all_gaps {
             left.len() - 1
         } else {
             let pairs = left.windows(2).take(JOINED_MAX);
-            pairs.take_while(|pair| pair[1].first - pair[0].last <= GAP_MAX).count()
+            pairs.take_while(|pair| pair[1].0 - pair[0].1 <= GAP_MAX).count()
         };
-        Some(UidRange::new(first, left[last].last))
+        Some(UidRange::new(first, left[last].1))
     }
 }
 
