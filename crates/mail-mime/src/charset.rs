@@ -8,7 +8,7 @@ use memchr::memmem;
 use crate::limits::LOOK_AHEAD_BYTES;
 
 /// What text is in that says nothing of it and is not UTF-8, most of the time.
-const LIKELIEST: &[u8] = b"windows-1252";
+pub(crate) const LIKELIEST: &[u8] = b"windows-1252";
 /// Names that mail programs use and the WHATWG Encoding Standard lacks.
 const ALIASES: [(&str, &str); 5] = [
     ("cp932", "shift_jis"),

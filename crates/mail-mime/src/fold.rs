@@ -29,6 +29,18 @@ pub fn fold(text: &str) -> String {
     folding.finish()
 }
 
+/// What people type for the letters with a stroke and the apostrophe, which Unicode does not decompose.
+fn as_typed(character: char) -> char {
+    match character {
+        'Đ' | 'đ' => 'D',
+        'Ħ' | 'ħ' => 'H',
+        'Ł' | 'ł' => 'L',
+        'Ø' | 'ø' => 'O',
+        '‘' | '’' => '\'',
+        other => other,
+    }
+}
+
 /// A text that is folded as it arrives. The result does not depend on where the text is cut.
 #[derive(Default)]
 pub(crate) struct Folding {
@@ -49,7 +61,7 @@ impl Folding {
             self.add_ascii(&text.as_bytes()[..length]);
             let mut rest = text[length..].chars();
             if let Some(character) = rest.next() {
-                decompose_compatible(character, |part| self.add_decomposed(part));
+                decompose_compatible(character, |part| self.add_decomposed(as_typed(part)));
             }
             text = rest.as_str();
         }

@@ -19,7 +19,7 @@ use crate::text::{self, PIECE_BYTES};
 use crate::{charset, lines};
 
 /// Increase this whenever the sections of any message change, also through an update of `mail-parser`.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 /// Identifies the rule, including the parser and the Unicode tables. An index of another rule must not be used.
 pub const RULE: u32 = VERSION << 24
@@ -53,7 +53,8 @@ pub enum Section {
     To,
     /// The message's `Cc` fields.
     Cc,
-    /// The names and values of all fields of the message and its parts, except for signatures.
+    /// The names and values of all fields of the message and its parts, except for signatures, and the decoded
+    /// file names.
     Headers,
 }
 
@@ -138,6 +139,11 @@ impl<'t> PieceSearch<'t> {
 }
 
 fn visit_part_headers(message: &[u8], part: &BodyPart, visit: &mut Visitor<'_>) -> ControlFlow<()> {
+    // In the field itself, a file name may be encoded or split (RFC 2231).
+    let parameters = part.parameters.iter().chain(&part.disposition_parameters);
+    for file in parameters.filter(|it| matches!(&*it.name, "name" | "filename")) {
+        visit(&(fold(&file.value) + "\n"))?;
+    }
     part.parts.iter().try_for_each(|inner| {
         Header::of(message, inner).visit_lines(visit)?;
         visit_part_headers(message, inner, visit)

@@ -65,6 +65,27 @@ fn a_search_matches_the_text_that_a_reader_sees() {
 }
 
 #[test]
+fn mail_as_programs_send_it_is_found_by_what_people_type() {
+    let cases: [(&str, &[u8], &str); 8] = [
+        ("charset=us-ascii", "Grüße".as_bytes(), "grüße"),
+        ("charset=latin-1", b"Gr\xfc\xdfe", "grüße"),
+        ("format=fixed", b"Gr\xfc\xdfe \r\naus K\xc3\xb6ln", "grüße aus köln"),
+        ("charset=utf-8", b"Gr\xc3\xbc\xc3\x9fe \xff", "grüße"),
+        ("charset=utf-8; format=flowed; DelSp=Yes", "東京 \r\n都庁".as_bytes(), "東京都庁"),
+        ("format=flowed; delsp=yes", b"annual  \r\nre \nport\r\nnow", "annual report now"),
+        ("charset=utf-8", "Łódź, Ørsted, Đường".as_bytes(), "lodz, orsted, duong"),
+        ("charset=utf-8", "it’s".as_bytes(), "it's"),
+    ];
+    for (parameters, body, term) in cases {
+        let header = format!("Content-Type: text/plain; {parameters}\r\n\r\n");
+        assert!(body_has(&[header.as_bytes(), body].concat(), term), "{parameters}: {term}");
+    }
+    let attached =
+        b"Content-Disposition: attachment;\r\n filename*=utf-8''M%C3%A4rz%201.pdf\r\n\r\n";
+    assert!(sections(attached)[Section::Headers as usize].contains("MARZ 1.PDF\n"));
+}
+
+#[test]
 fn the_rule_holds_wherever_a_piece_ends() {
     for (subtype, body, term, is_found) in CASES {
         for overlap in 0..=body.len() {

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use dag_api::mailbox::v1::BodyPart;
 
-use crate::{preview, transfer};
+use crate::{charset, preview, transfer};
 
 /// Encoded bytes that are decoded at a time.
 pub(crate) const PIECE_BYTES: usize = 64 << 10;
@@ -35,11 +35,35 @@ pub(crate) fn visit(
             if is_utf16 && waiting.starts_with(&BIG_ENDIAN_MARK) {
                 rest.splice(..0, BIG_ENDIAN_MARK);
             }
-            visit(&preview::in_unicode(part, std::mem::replace(&mut waiting, rest)))?;
+            visit(&in_unicode(part, std::mem::replace(&mut waiting, rest)))?;
         }
         waiting.extend_from_slice(&decode(piece));
     }
-    visit(&preview::in_unicode(part, waiting))
+    visit(&in_unicode(part, waiting))
+}
+
+/// Whole lines as a mail client shows them.
+fn in_unicode(part: &BodyPart, lines: Vec<u8>) -> String {
+    let name = parameter(part, "charset").to_ascii_lowercase();
+    let is_unknown = || !name.starts_with("utf") && charset::decode(name.as_bytes(), b"").is_none();
+    let text = if !lines.is_ascii() && (name == "us-ascii" || is_unknown()) {
+        charset::lines_in_utf8(charset::LIKELIEST, &lines)
+    } else {
+        preview::in_unicode(part, lines)
+    };
+    // The sender may have wrapped a line within a word, and marked that with a space (RFC 3676 4.2).
+    let has = |name, value: &str| parameter(part, name).eq_ignore_ascii_case(value);
+    if has("format", "flowed") && has("delsp", "yes") {
+        let lines = text.split_inclusive('\n');
+        return lines
+            .map(|it| it.strip_suffix(" \r\n").or(it.strip_suffix(" \n")).unwrap_or(it))
+            .collect();
+    }
+    text
+}
+
+fn parameter<'p>(part: &'p BodyPart, name: &str) -> &'p str {
+    part.parameters.iter().find(|it| it.name == name).map_or("", |it| &it.value)
 }
 
 /// The length of the start that can be converted without what follows; 0 to wait for more.
@@ -66,11 +90,9 @@ fn utf16_length(bytes: &[u8]) -> usize {
 }
 
 fn is_utf16(part: &BodyPart) -> bool {
-    part.parameters.iter().find(|parameter| parameter.name == "charset").is_some_and(|charset| {
-        let name = charset.value.to_ascii_lowercase();
-        // The digits exclude ISO-8859-16 and names such as `unicode-1-1-utf-8`.
-        ["16", "ucs", "unicode"].iter().any(|it| name.contains(it)) && !name.contains(['7', '8'])
-    })
+    let name = parameter(part, "charset").to_ascii_lowercase();
+    // The digits exclude ISO-8859-16 and names such as `unicode-1-1-utf-8`.
+    ["16", "ucs", "unicode"].iter().any(|it| name.contains(it)) && !name.contains(['7', '8'])
 }
 
 #[cfg(test)]
