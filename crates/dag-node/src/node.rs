@@ -547,16 +547,31 @@ impl Node {
 
     /// A linearizable view.
     pub async fn read(&self, database: DatabaseId, deadline: Instant) -> Result<Reading, Problem> {
+        let (reading, ()) = self.read_with(database, deadline, |_, _| async {}).await?;
+        Ok(reading)
+    }
+
+    /// The same, with `work` done on the view while the voters are being asked. Its result is discarded unless they
+    /// confirm the read, so it must have no other effect that depends on the view being current.
+    pub async fn read_with<F: Future>(
+        &self,
+        database: DatabaseId,
+        deadline: Instant,
+        work: impl FnOnce(Arc<dyn StateRead>, Token) -> F,
+    ) -> Result<(Reading, F::Output), Problem> {
         let group = match self.group(database) {
             Ok(group) => group,
             Err(problem) => return Err(self.without_copy(database, problem, deadline).await),
         };
-        let confirmed = calls::spend(Part::Confirm, group.confirm_read(deadline)).await;
-        let confirmed =
-            confirmed.map_err(|error| status::read(&error, database, self.hint(database)))?;
+        let refused = |error| status::read(&error, database, self.hint(database));
+        let read =
+            calls::spend(Part::Confirm, group.begin_read(deadline)).await.map_err(refused)?;
         self.check_jumped(database, &group)?;
-        let token = self.token(&group, confirmed.at.index);
-        Ok(Reading { view: group.view(), token, confirmed: Some((group, confirmed)) })
+        let (view, token) = (group.view(), self.token(&group, read.at().index));
+        let result = work(view.clone(), token).await;
+        let confirmed =
+            calls::spend(Part::Confirm, group.finish_read(read)).await.map_err(refused)?;
+        Ok((Reading { view, token, confirmed: Some((group, confirmed)) }, result))
     }
 
     /// Where an answer belongs.

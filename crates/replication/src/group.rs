@@ -73,7 +73,7 @@ use crate::witness::Metrics;
 
 pub use handle::Group;
 pub use members::MembersError;
-pub use reads::{Confirmed, ReadError};
+pub use reads::{Confirmed, ReadError, Unconfirmed};
 pub use retention::{LogLimit, Retention};
 pub use status::{FollowerStatus, GroupStatus, MemberStatus};
 pub use transfer::TransferError;
@@ -380,7 +380,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             offload,
             standing: Mutex::new(Standing::new(spec.candidacy, options.timeouts, Instant::now())),
             gate: gate.clone(),
-            reads_waiting: 0.into(),
+            reads_waiting: Arc::default(),
             checksums: Checksums::default(),
             copy: state.clone(),
             released: Mutex::default(),

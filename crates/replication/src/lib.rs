@@ -105,7 +105,7 @@ pub use gate::{BootClock, Leave, LockedGate, ServingGate};
 pub use group::{
     Committed, Confirmed, FollowerStatus, Group, GroupSpec, GroupStatus, InitializeError,
     LeaderHint, LogLimit, MemberStatus, MembersError, NotActive, ProposeError, ReadError,
-    Retention, Serving, StartError, TransferError, WitnessStatus,
+    Retention, Serving, StartError, TransferError, Unconfirmed, WitnessStatus,
 };
 pub use machine::{Effect, Machine, MachineFault};
 pub use offload::Offload;

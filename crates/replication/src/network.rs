@@ -57,7 +57,7 @@ pub(crate) struct GroupLink {
     /// Whether it may at all, now; none for a group that is not gated.
     pub gate: Option<Arc<dyn ServingGate>>,
     /// Reads that wait for a round of heartbeats, so that these are not held back.
-    pub reads_waiting: AtomicUsize,
+    pub reads_waiting: Arc<AtomicUsize>,
     pub checksums: wire::Checksums,
     pub copy: Arc<CopyState>,
     /// On a witness: the last index whose body it is known not to owe anybody.

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::{
     Committed, Confirmed, GroupSpec, GroupStatus, InitializeError, LeaderHint, MembersError,
-    NotActive, ProposeError, RaftGroup, ReadError, Serving, StartError, TransferError,
+    NotActive, ProposeError, RaftGroup, ReadError, Serving, StartError, TransferError, Unconfirmed,
     WitnessStatus,
 };
 use crate::command::Command;
@@ -207,7 +207,17 @@ impl Group {
     /// The same for an answer that leaves later: what is given is shown to [`Group::still_read`]
     /// right before.
     pub async fn confirm_read(&self, deadline: Instant) -> Result<Confirmed, ReadError> {
-        self.0.confirm_read(deadline).await
+        self.finish_read(self.begin_read(deadline).await?).await
+    }
+
+    /// The first half of [`Group::confirm_read`]: the view may now be read, while the voters are asked.
+    pub async fn begin_read(&self, deadline: Instant) -> Result<Unconfirmed, ReadError> {
+        self.0.begin_read(deadline).await
+    }
+
+    /// The second half: waits until the voters have confirmed that what was read may be answered.
+    pub async fn finish_read(&self, read: Unconfirmed) -> Result<Confirmed, ReadError> {
+        self.0.finish_read(read).await
     }
 
     /// Whether a confirmed read may still be answered.
@@ -324,7 +334,8 @@ trait Calls: Send + Sync {
     fn role(&self) -> (Role, u64);
     fn propose(&self, command: Command, by: Instant) -> Future<'_, Committed, ProposeError>;
     fn mark_digest(&self, mark: u64, by: Instant) -> Future<'_, DigestAt, ProposeError>;
-    fn confirm_read(&self, by: Instant) -> Future<'_, Confirmed, ReadError>;
+    fn begin_read(&self, by: Instant) -> Future<'_, Unconfirmed, ReadError>;
+    fn finish_read(&self, read: Unconfirmed) -> Future<'_, Confirmed, ReadError>;
     fn still_read(&self, read: &Confirmed) -> Result<(), ReadError>;
     fn initialize<'a>(&'a self, voters: &'a Members) -> Future<'a, (), InitializeError>;
     fn add_learners<'a>(&'a self, who: &'a Members, by: Instant) -> Future<'a, (), MembersError>;
@@ -445,8 +456,12 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
         Box::pin(Self::mark_digest(self, mark, by))
     }
 
-    fn confirm_read(&self, by: Instant) -> Future<'_, Confirmed, ReadError> {
-        Box::pin(Self::confirm_read(self, by))
+    fn begin_read(&self, by: Instant) -> Future<'_, Unconfirmed, ReadError> {
+        Box::pin(Self::begin_read(self, by))
+    }
+
+    fn finish_read(&self, read: Unconfirmed) -> Future<'_, Confirmed, ReadError> {
+        Box::pin(Self::finish_read(self, read))
     }
 
     fn still_read(&self, read: &Confirmed) -> Result<(), ReadError> {

@@ -5,9 +5,13 @@
 //! answered a heartbeat that was sent **after** the read arrived, and until everything committed
 //! before is applied. A read never joins a round that has started. Rounds overlap, so that it waits
 //! for about one round trip, however many others there are.
+//!
+//! The position to read at is known before the heartbeats leave, so the reader may do its work while
+//! they travel. It must discard the result unless they confirm the leader.
 
 mod quorum;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -62,37 +66,65 @@ pub struct Confirmed {
     under: Under,
 }
 
-/// Counts a read while it waits, also one that is given up: heartbeats hurry while there is one.
-struct Waits<'a>(&'a AtomicUsize);
+/// A read that knows its position. Nothing may be answered from it before [`super::Group::finish_read`].
+#[derive(Debug)]
+#[must_use]
+pub struct Unconfirmed {
+    read: Confirmed,
+    verdict: oneshot::Receiver<Result<(), ReadError>>,
+    deadline: Instant,
+    _waits: Waits,
+}
 
-impl<'a> Waits<'a> {
-    fn begin(waiting: &'a AtomicUsize) -> Self {
-        waiting.fetch_add(1, Ordering::Relaxed);
-        Self(waiting)
+impl Unconfirmed {
+    /// The view that is taken now has at least this position.
+    pub fn at(&self) -> LogId {
+        self.read.at
     }
 }
 
-impl Drop for Waits<'_> {
+/// Counts a read while it waits, also one that is given up: heartbeats hurry while there is one.
+#[derive(Debug)]
+struct Waits(Arc<AtomicUsize>);
+
+impl Waits {
+    fn begin(waiting: &Arc<AtomicUsize>) -> Self {
+        waiting.fetch_add(1, Ordering::Relaxed);
+        Self(waiting.clone())
+    }
+}
+
+impl Drop for Waits {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// A read that waits for a round.
-pub(super) type Waiting = oneshot::Sender<Result<LogId, ReadError>>;
+pub(super) struct Waiting {
+    position: oneshot::Sender<Result<LogId, ReadError>>,
+    verdict: oneshot::Sender<Result<(), ReadError>>,
+}
 
 impl<R: AsyncRuntime> RaftGroup<R> {
-    pub async fn confirm_read(&self, deadline: Instant) -> Result<Confirmed, ReadError> {
+    pub async fn begin_read(&self, deadline: Instant) -> Result<Unconfirmed, ReadError> {
         let serving = self.serving()?;
         let (under, deadline) = self.enter(serving, deadline)?;
-        let (waiting, confirmed) = oneshot::channel();
-        let waits = Waits::begin(&self.inner.link.reads_waiting);
-        let at = self.wait_for_round(waiting, confirmed, deadline).await?;
-        drop(waits);
+        let ((tell_position, position), (tell_verdict, verdict)) =
+            (oneshot::channel(), oneshot::channel());
+        let _waits = Waits::begin(&self.inner.link.reads_waiting);
+        let waiting = Waiting { position: tell_position, verdict: tell_verdict };
+        self.inner.reads.send(waiting).map_err(|_| ReadError::NotRunning)?;
+        let at = receive(position, deadline).await?;
         self.wait_applied(at, deadline).await?;
-        let read = Confirmed { at, serving, under };
-        self.still_read(&read)?;
-        Ok(read)
+        Ok(Unconfirmed { read: Confirmed { at, serving, under }, verdict, deadline, _waits })
+    }
+
+    pub async fn finish_read(&self, read: Unconfirmed) -> Result<Confirmed, ReadError> {
+        receive(read.verdict, read.deadline).await?;
+        // This also rejects a confirmation for a later term than that of the position.
+        self.still_read(&read.read)?;
+        Ok(read.read)
     }
 
     pub fn still_read(&self, read: &Confirmed) -> Result<(), ReadError> {
@@ -100,19 +132,6 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             return Ok(());
         }
         Err(self.not_active().into())
-    }
-
-    async fn wait_for_round(
-        &self,
-        waiting: Waiting,
-        confirmed: oneshot::Receiver<Result<LogId, ReadError>>,
-        deadline: Instant,
-    ) -> Result<LogId, ReadError> {
-        self.inner.reads.send(waiting).map_err(|_| ReadError::NotRunning)?;
-        match tokio::time::timeout_at(deadline, confirmed).await {
-            Err(_) => Err(ReadError::Deadline),
-            Ok(answer) => answer.unwrap_or(Err(ReadError::NotRunning)),
-        }
     }
 
     async fn wait_applied(&self, at: LogId, deadline: Instant) -> Result<(), ReadError> {
@@ -128,22 +147,22 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     /// Responds to reads that all arrived before this call.
     async fn serve_round(&self, quorum: &QuorumCheck, reads: Vec<Waiting>) {
-        let result = self.round(quorum).await;
-        for read in reads {
-            let _ = read.send(result.clone());
-        }
-    }
-
-    async fn round(&self, quorum: &QuorumCheck) -> Result<LogId, ReadError> {
-        let instance = self.instance().ok_or(ReadError::NotRunning)?;
+        // A read whose channels are dropped learns that the copy is not running.
+        let Some(instance) = self.instance() else { return };
+        let (positions, verdicts): (Vec<_>, Vec<_>) =
+            reads.into_iter().map(|read| (read.position, read.verdict)).unzip();
         // This gives the position to read at, and proves nothing: the majority is asked afterwards. It fails for a
         // leader that is handing over or has lost its quorum, which must send only the heartbeats that openraft allows.
-        if let Ok(at) = self.read_position(&instance, ReadPolicy::LeaseRead).await
-            && (Mutant::LeaseRead.planted() || quorum.confirms(&instance, at.term).await)
-        {
-            return Ok(at);
+        let Ok(at) = self.read_position(&instance, ReadPolicy::LeaseRead).await else {
+            let confirmed = self.read_position(&instance, ReadPolicy::ReadIndex).await;
+            tell(positions, &confirmed);
+            return tell(verdicts, &confirmed.map(drop));
+        };
+        tell(positions, &Ok(at));
+        if Mutant::LeaseRead.planted() || quorum.confirms(&instance, at.term).await {
+            return tell(verdicts, &Ok(()));
         }
-        self.read_position(&instance, ReadPolicy::ReadIndex).await
+        tell(verdicts, &self.read_position(&instance, ReadPolicy::ReadIndex).await.map(drop));
     }
 
     /// What is committed, and at least the first entry of this leader's term.
@@ -162,6 +181,22 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             }
             Err(RaftError::Fatal(_)) => Err(ReadError::NotRunning),
         }
+    }
+}
+
+fn tell<T: Clone>(reads: Vec<oneshot::Sender<T>>, result: &T) {
+    for read in reads {
+        let _ = read.send(result.clone());
+    }
+}
+
+async fn receive<T>(
+    result: oneshot::Receiver<Result<T, ReadError>>,
+    deadline: Instant,
+) -> Result<T, ReadError> {
+    match tokio::time::timeout_at(deadline, result).await {
+        Err(_) => Err(ReadError::Deadline),
+        Ok(result) => result.unwrap_or(Err(ReadError::NotRunning)),
     }
 }
 
@@ -196,7 +231,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_that_is_given_up_hurries_no_heartbeats() {
-        let waiting = AtomicUsize::new(0);
+        let waiting = Arc::new(AtomicUsize::new(0));
         let read = async {
             let _waits = Waits::begin(&waiting);
             std::future::pending::<()>().await;

@@ -108,6 +108,25 @@ async fn a_read_is_not_confirmed_by_the_rounds_that_it_overlaps() {
     cluster.stop().await;
 }
 
+/// The earlier reads make the leader ask a single voter first.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_is_confirmed_whichever_voter_stalls_but_not_if_both_do() {
+    let cluster = Cluster::with_database(3, 3, Ground::Simulated).await;
+    cluster.put("key", b"1").await;
+    let active = cluster.active(DB).await;
+    let (group, voters) = (cluster.group(active, DB), others(active));
+    for stalled in [&voters[..1], &voters[1..], &voters[..]] {
+        for _ in 0..5 {
+            group.read_barrier(patience()).await.expect("all voters answer");
+        }
+        stalled.iter().for_each(|other| cluster.network.stall(NodeId(active), NodeId(*other)));
+        let read = async { group.finish_read(group.begin_read(patience()).await?).await };
+        assert_eq!(read.await.is_ok(), stalled.len() == 1, "{stalled:?} are stalled");
+        cluster.network.heal();
+    }
+    cluster.stop().await;
+}
+
 /// The leader's lease still holds, and it reaches three of the five copies.
 #[tokio::test(flavor = "multi_thread")]
 async fn learners_confirm_no_read() {

@@ -3,6 +3,8 @@
 //! openraft has one heartbeat in progress for each follower. Its own read round therefore waits for the previous
 //! round, or for a periodic heartbeat that is being held back, before its round trip even starts. The heartbeats here
 //! are the same messages, sent independently. They can only confirm a leader: every other outcome is left to openraft.
+//!
+//! While a majority answers promptly, the other voters are spared: they are asked only if it fails to do so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +19,7 @@ use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::group::Instance;
 use crate::mux::control::Pace;
@@ -27,17 +29,21 @@ use crate::wire;
 
 /// Unanswered heartbeats for one voter. This bounds what a distant or stalled voter is sent.
 const UNANSWERED_MAX: usize = 32;
+/// A majority that confirms within this time is asked alone in the next round, for as long again.
+const PROMPT: Duration = Duration::from_millis(2);
 
 /// Sends the heartbeats of one copy's read rounds.
 pub(super) struct QuorumCheck {
     link: Arc<GroupLink>,
     /// By replica.
     room: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
+    /// The voters that confirmed the last round, if they were prompt.
+    prompt: Mutex<Option<BTreeSet<u64>>>,
 }
 
 impl QuorumCheck {
     pub fn new(link: Arc<GroupLink>) -> Self {
-        Self { link, room: Mutex::default() }
+        Self { link, room: Mutex::default(), prompt: Mutex::default() }
     }
 
     /// Whether a majority has accepted this copy as the leader of `term` after this call started.
@@ -49,7 +55,8 @@ impl QuorumCheck {
             (*state.vote_ref() == vote).then(|| state.membership_state.effective().clone())
         });
         let Some(Ok(Some(members))) = instance.unless_ended(members).await else { return false };
-        let (answers, mut confirmations) = mpsc::unbounded_channel();
+        self.room().retain(|replica, _| members.get_node(replica).is_some());
+        let mut heartbeats = Vec::new();
         {
             let metrics = instance.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -57,7 +64,6 @@ impl QuorumCheck {
             else {
                 return false;
             };
-            self.room().retain(|replica, _| members.get_node(replica).is_some());
             for voter in members.voter_ids().filter(|voter| *voter != own) {
                 let Some(member) = members.get_node(&voter) else { continue };
                 let heartbeat = wire::heartbeat_to_wire(&AppendEntriesRequest::<Types<R>> {
@@ -66,24 +72,43 @@ impl QuorumCheck {
                     leader_commit: metrics.cluster_committed,
                     entries: Vec::new(),
                 });
-                let Some(permit) = self.permit(voter) else { continue };
-                let (link, node, answers) = (self.link.clone(), member.node, answers.clone());
-                // It outlives the round, so that it counts as unanswered for as long as it is.
-                let _task = R::spawn(async move {
-                    if follows(&link, voter, node, heartbeat).await {
-                        let _ = answers.send(voter);
-                    }
-                    drop(permit);
-                });
+                heartbeats.push((voter, member.node, heartbeat));
             }
         }
-        drop(answers);
-        let mut confirmed = BTreeSet::from([own]);
-        while !is_quorum(members.get_joint_config(), &confirmed) {
-            let Some(voter) = confirmations.recv().await else { return false };
-            confirmed.insert(voter);
+        let prompt = self.prompt().take();
+        let (first, others): (Vec<_>, Vec<_>) = heartbeats
+            .into_iter()
+            .partition(|(voter, ..)| prompt.as_ref().is_none_or(|prompt| prompt.contains(voter)));
+        let (answers, mut confirmations) = mpsc::unbounded_channel();
+        let (mut confirmed, end) = (BTreeSet::from([own]), Instant::now() + PROMPT);
+        let sets = members.get_joint_config();
+        self.ask::<R>(first, answers.clone());
+        let gathered = timeout_at(end, gather(sets, &mut confirmed, &mut confirmations)).await;
+        if gathered == Ok(true) {
+            *self.prompt() = Some(confirmed);
+            return true;
         }
-        true
+        self.ask::<R>(others, answers);
+        gather(sets, &mut confirmed, &mut confirmations).await
+    }
+
+    /// Sends each voter its heartbeat, and reports those that accept it.
+    fn ask<R: AsyncRuntime>(
+        &self,
+        heartbeats: Vec<(u64, NodeId, pb::Heartbeat)>,
+        answers: mpsc::UnboundedSender<u64>,
+    ) {
+        for (voter, node, heartbeat) in heartbeats {
+            let Some(permit) = self.permit(voter) else { continue };
+            let (link, answers) = (self.link.clone(), answers.clone());
+            // It outlives the round, so that it counts as unanswered for as long as it is.
+            let _task = R::spawn(async move {
+                if follows(&link, voter, node, heartbeat).await {
+                    let _ = answers.send(voter);
+                }
+                drop(permit);
+            });
+        }
     }
 
     fn permit(&self, voter: u64) -> Option<OwnedSemaphorePermit> {
@@ -94,6 +119,23 @@ impl QuorumCheck {
     fn room(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Arc<Semaphore>>> {
         self.room.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    fn prompt(&self) -> std::sync::MutexGuard<'_, Option<BTreeSet<u64>>> {
+        self.prompt.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Adds confirmations until they are a quorum. Returns false if no more can arrive before that.
+async fn gather(
+    voter_sets: &[BTreeSet<u64>],
+    confirmed: &mut BTreeSet<u64>,
+    confirmations: &mut mpsc::UnboundedReceiver<u64>,
+) -> bool {
+    while !is_quorum(voter_sets, confirmed) {
+        let Some(voter) = confirmations.recv().await else { return false };
+        confirmed.insert(voter);
+    }
+    true
 }
 
 /// Whether the voter accepts the heartbeat within the time that openraft allows its own.
