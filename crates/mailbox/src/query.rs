@@ -172,6 +172,13 @@ pub fn get_mailbox<V: MailboxView>(view: &V, id: MailboxId) -> Result<Option<Mai
     Ok(Some(Mailbox { addresses, ..mailbox_of(id, &record) }))
 }
 
+/// Whether this database has the mailbox's current mail; none if it does not know the mailbox. Once a mailbox is
+/// sealed for a move, another database may have accepted changes to it.
+pub fn is_served<V: MailboxView>(view: &V, id: MailboxId) -> Result<Option<bool>, V::Error> {
+    let record = read::<MailboxRecord, V>(view, &keys::mailbox(id))?;
+    Ok(record.map(|record| record.deleted_ms.is_none() && record.moving_to == 0))
+}
+
 /// Mailboxes in the order of their ids, deleted ones too, without their addresses. The probe mailbox is skipped.
 pub fn list_mailboxes<V: MailboxView>(
     view: &V,

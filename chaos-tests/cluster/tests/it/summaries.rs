@@ -90,6 +90,7 @@ async fn bodies_read(sent: &Sent, field: &str) -> anyhow::Result<Option<[u32; 4]
         folder_id: folder_id.clone(),
         uids: uids.clone(),
         with_dates_and_sizes: true,
+        with_structures: true,
         headers: vec![api::FieldNames { names: names.clone() }],
         ..Default::default()
     };
@@ -169,6 +170,13 @@ async fn no_body_is_read_with_summaries_and_nothing_differs_without_them() -> an
         Ok(fs::write(index, "").is_ok())
     })?;
     await_bodies_read(&sent, "References", [MESSAGES; 4]).await?;
+    // A single message is not read as a listing.
+    let one_by_one =
+        (1..=12).map(|number| imap.ok(&format!("FETCH {number} (BODY BODYSTRUCTURE)")));
+    let one_by_one: Vec<String> = one_by_one.collect::<anyhow::Result<_>>()?;
+    let listed = imap.ok("FETCH 1:12 (BODY BODYSTRUCTURE)")?;
+    let fetches = |text: &str| text.lines().filter(|it| it.starts_with('*')).collect::<String>();
+    ensure!(fetches(&listed) == fetches(&one_by_one.join("\n")), "{listed}");
     let commands = COMMANDS.iter().cycle();
     for ((with, without), command) in with_summaries.iter().zip(responses(&mut imap)?).zip(commands)
     {
@@ -222,6 +230,46 @@ async fn the_gateway_does_what_is_too_large_for_one_call() -> anyhow::Result<()>
     ensure!(listed[reply as usize - 1].ends_with(&format!("}}\r\n{references}\r\n)")));
     ensure!(listed[last as usize - 1].ends_with("References: <b@x>\r\n\r\n)"));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_uid_fetch_returns_a_message_that_the_session_has_not_been_told_of() -> anyhow::Result<()>
+{
+    let _turn = cluster::turn().await;
+    let (_front, mut sent, mut imap) = inbox("single-node", vec![message(1)]).await?;
+    for (uid, set) in [(2, "2"), (3, "3:*")] {
+        sent.deliver(ANN, message(uid)).await?;
+        imap.expect(&format!("UID FETCH {set} UID"), &format!("* {uid} FETCH (UID {uid})"))?;
+    }
+    Ok(())
+}
+
+/// Each session has located the mailbox before the move, and its first command afterwards has to notice.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_command_reads_what_a_moved_mailbox_has_left_behind() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let (front, _sent, _imap) = inbox("single-node", (1..=3).map(message).collect()).await?;
+    front.cluster.dagctl(["db", "create", "DB2"])?;
+    ask::wait_healthy(&front.cluster, CALM)?;
+    let mut sessions = Vec::new();
+    for (command, expected) in [
+        ("UID SEARCH FLAGGED", "* SEARCH 2\n"),
+        ("SORT (DATE) UTF-8 1:3 FLAGGED", "* SORT 2\n"),
+        ("THREAD REFERENCES UTF-8 1:3 FLAGGED", "* THREAD (2)\n"),
+        ("FETCH 1:* (FLAGS ENVELOPE)", "\\Flagged"),
+        ("FETCH 2 (FLAGS BODY.PEEK[])", "\\Flagged"),
+    ] {
+        let mut imap = front.login("ann")?;
+        imap.ok("SELECT INBOX")?;
+        sessions.push((imap, command, expected));
+    }
+    front.cluster.dagctl(["mailbox", "move", ANN, "--to", "DB2"])?;
+    let mut writer = front.login("ann")?;
+    writer.ok("SELECT INBOX")?;
+    writer.ok("STORE 2 +FLAGS \\Flagged")?;
+    sessions
+        .into_iter()
+        .try_for_each(|(mut imap, command, expected)| imap.expect(command, expected))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -96,9 +96,7 @@ pub fn summarize(email: &Email, stored: &[u8]) -> Values {
         values.set(column, order::address_key(key, &header).into_bytes());
     }
     values.set(Column::Links, order::linking_ids(&header));
-    if recorded_parts(email).is_none()
-        && let Some(parts) = parts_in_body(email, stored, size)
-    {
+    if let Some(parts) = recorded_parts(email).or_else(|| parts_in_body(email, stored, size)) {
         values.set(Column::Structure, parts.encode_to_vec());
     }
     values

@@ -60,7 +60,7 @@ use futures::Stream;
 use mailbox::{Command, Operation, Outcome, query};
 use prost::Message as _;
 use replication::ProposeError;
-use storage::state::StateError;
+use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -252,18 +252,24 @@ impl MailboxServer {
         let consistency = weak::consistency(options)?;
         let permit = self.node.admit(database, Kind::Read, 0)?;
         deadline::check(deadline)?;
-        let (reading, staleness) = match consistency {
-            Consistency::Linearizable => (self.node.read(database, deadline).await?, None),
-            weaker => self.read_weakly(database, weaker, deadline).await?,
+        let work = |view: Arc<dyn StateRead>, at: Token| {
+            let work = cancellation::run(move |cancellation| {
+                // The read counts against the budget until its thread has stopped and its result has left.
+                (read(View(&cancellation.guard(&*view)), at, cancellation), permit)
+            });
+            calls::spend(Part::Read, work)
+        };
+        let (reading, result, staleness) = if consistency == Consistency::Linearizable {
+            let (reading, result) = self.node.read_with(database, deadline, work).await?;
+            (reading, result, None)
+        } else {
+            let (reading, staleness) = self.read_weakly(database, consistency, deadline).await?;
+            let result = work(reading.view.clone(), reading.token).await;
+            (reading, result, staleness)
         };
         let token = Some(reading.token.into());
-        let (view, at) = (reading.view.clone(), reading.token);
-        let work = cancellation::run(move |cancellation| {
-            // The read counts against the budget until its thread has stopped.
-            let _permit = permit;
-            read(View(&cancellation.guard(&*view)), at, cancellation)
-        });
-        match calls::spend(Part::Read, work).await? {
+        let (found, _permit) = result?;
+        match found {
             Ok(value) => {
                 reading.still()?;
                 self.vouches(database, consistency)?;
@@ -292,12 +298,21 @@ struct Place {
 
 /// The mailbox, unless it is deleted or was never here.
 fn live_mailbox(view: View<'_>, place: Place) -> Found<query::Mailbox> {
-    let mailbox = query::get_mailbox(&view, place.mailbox)?;
-    if mailbox.is_none() && dag_types::probe::is_mailbox(&place.mailbox.0) {
-        return Ok(Err(probe::unused(place)));
-    }
-    let mailbox = mailbox.filter(|mailbox| mailbox.deleted.is_none());
-    Ok(mailbox.ok_or_else(|| moved(place)))
+    let mailbox = query::get_mailbox(&view, place.mailbox)?.ok_or_else(|| unknown(place));
+    Ok(mailbox.and_then(|it| if it.deleted.is_none() { Ok(it) } else { Err(moved(place)) }))
+}
+
+/// Folders and messages are read only where they are current. A mailbox that moves leaves them behind for a while.
+fn check_live(view: View<'_>, place: Place) -> Found<()> {
+    Ok(match query::is_served(&view, place.mailbox)? {
+        Some(true) => Ok(()),
+        Some(false) => Err(moved(place)),
+        None => Err(unknown(place)),
+    })
+}
+
+fn unknown(place: Place) -> Problem {
+    if dag_types::probe::is_mailbox(&place.mailbox.0) { probe::unused(place) } else { moved(place) }
 }
 
 /// What concerns a mailbox as a whole is for its owner alone.

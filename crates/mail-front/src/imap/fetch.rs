@@ -6,7 +6,7 @@ use dag_client::v1::{
     FetchMessagesRequest, FetchMessagesResponse, FetchedMessage, Folder, MessageMeta, MessageView,
     ScanMessagesRequest,
 };
-use imap_state::Ranges;
+use imap_state::{LAST, Ranges};
 
 use super::code::Code;
 use super::command::{Fetch, Item, Section};
@@ -23,6 +23,12 @@ impl Session<'_> {
     pub async fn fetch(&mut self, mut fetch: Fetch) -> Result<()> {
         if fetch.vanished && !self.has_qresync {
             return Err(Failure::bad("send ENABLE QRESYNC first"));
+        }
+        // The client may have learnt of a new UID elsewhere, or be asking for new mail with `*`.
+        let next = self.selected()?.folder.uid_next;
+        let is_new = |uid: u32| uid == LAST || uid >= next;
+        if fetch.set.by_uid && fetch.set.ranges.iter().any(|it| is_new(it.0) || is_new(it.1)) {
+            self.tell_news(false).await?;
         }
         let mut uids = self.resolve(&fetch.set)?;
         if let Some(modseq) = fetch.changed_since {
@@ -114,7 +120,7 @@ impl Session<'_> {
             }
             self.note_modseq(page.highest_modseq)?;
             while let Some(selected) = &self.selected
-                && listing.write(&mut self.connection.output, &selected.view, OUTPUT_BYTES)
+                && listing.write(&mut self.connection.output, &selected.view, OUTPUT_BYTES)?
             {
                 self.connection.flush().await?;
             }

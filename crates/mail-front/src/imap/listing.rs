@@ -1,7 +1,8 @@
-//! FETCH of flags, dates, sizes and header fields of many messages, from pages in columns.
+//! FETCH of flags, dates, sizes, header fields and structures of many messages, from pages in columns.
 
-use dag_client::v1::{FieldNames, Folder, ScanMessagesRequest, ScanMessagesResponse};
+use dag_client::v1::{BodyPart, FieldNames, Folder, ScanMessagesRequest, ScanMessagesResponse};
 use imap_state::FolderView;
+use prost::Message as _;
 
 use super::code::Code;
 use super::command::{Fetch, Item};
@@ -28,9 +29,8 @@ pub fn request(folder: &Folder, fetch: &Fetch) -> Option<ScanMessagesRequest> {
                 let names = mail_mime::ENVELOPE_FIELDS.map(String::from).into();
                 request.headers.push(FieldNames { names });
             }
-            Item::EmailId | Item::ThreadId | Item::Preview | Item::Body | Item::BodyStructure => {
-                return None;
-            }
+            Item::Body | Item::BodyStructure => request.with_structures = true,
+            Item::EmailId | Item::ThreadId | Item::Preview => return None,
         }
     }
     for section in fetch.sections.iter().map(|it| &it.request) {
@@ -52,6 +52,8 @@ pub struct Listing<'a> {
     keywords: Vec<String>,
     /// The part of each header column that has not been written.
     headers: Vec<&'a [u8]>,
+    /// The same for the structures.
+    structures: &'a [u8],
     next: usize,
 }
 
@@ -69,41 +71,51 @@ impl<'a> Listing<'a> {
             && (optional == [count; 3] || !request.with_dates_and_sizes)
             && page.keyword_set_indexes.iter().all(|it| (*it as usize) < page.keyword_sets.len())
             && (page.headers.len() == request.headers.len() || count == 0)
-            && page.headers.iter().all(|column| {
+            && page.structures.is_some() == request.with_structures
+            && page.headers.iter().chain(&page.structures).all(|column| {
                 let bytes: u64 = column.lengths.iter().copied().map(u64::from).sum();
                 column.lengths.len() == count && bytes == column.data.len() as u64
             });
         if !is_complete {
-            let why = "the mail store sent an incomplete listing; try again later";
-            return Err(Failure::no(Code::Unavailable, why));
+            return Err(incomplete());
         }
         Ok(Self {
             fetch,
             page,
             keywords: page.keyword_sets.iter().map(|it| write::flags(0, &it.keywords)).collect(),
             headers: page.headers.iter().map(|column| &column.data[..]).collect(),
+            structures: page.structures.as_ref().map_or(&[], |column| &column.data),
             next: 0,
         })
     }
 
     /// Writes until `out` has so many bytes. Returns whether messages are left.
-    pub fn write(&mut self, out: &mut Vec<u8>, view: &FolderView, bytes: usize) -> bool {
+    pub fn write(&mut self, out: &mut Vec<u8>, view: &FolderView, bytes: usize) -> Result<bool> {
         while let Some(&uid) = self.page.uids.get(self.next) {
             if out.len() >= bytes {
-                return true;
+                return Ok(true);
             }
+            let body = self.take_structure()?;
             if let Some(number) = view.number(uid) {
-                self.write_message(out.raw("* ").number(number.into()).raw(" FETCH ("));
+                self.write_message(out.raw("* ").number(number.into()).raw(" FETCH ("), &body);
             }
             for (rest, column) in self.headers.iter_mut().zip(&self.page.headers) {
                 *rest = &rest[column.lengths[self.next] as usize..];
             }
             self.next += 1;
         }
-        false
+        Ok(false)
     }
 
-    fn write_message(&self, out: &mut Vec<u8>) {
+    /// That of the next message, or an empty one if none was requested.
+    fn take_structure(&mut self) -> Result<BodyPart> {
+        let Some(column) = &self.page.structures else { return Ok(BodyPart::default()) };
+        let encoded;
+        (encoded, self.structures) = self.structures.split_at(column.lengths[self.next] as usize);
+        BodyPart::decode(encoded).map_err(|_| incomplete())
+    }
+
+    fn write_message(&self, out: &mut Vec<u8>, body: &BodyPart) {
         let (page, at, mut gap) = (self.page, self.next, "");
         let columns = self.headers.iter().zip(&page.headers);
         let mut headers = columns.map(|(rest, column)| &rest[..column.lengths[at] as usize]);
@@ -124,6 +136,8 @@ impl<'a> Listing<'a> {
                 Item::Envelope => {
                     structure::envelope(out.raw("ENVELOPE "), headers.next().unwrap_or_default())
                 }
+                Item::Body => structure::body(out.raw("BODY "), body, false),
+                Item::BodyStructure => structure::body(out.raw("BODYSTRUCTURE "), body, true),
                 other => unreachable!("no listing is requested for {other:?}"),
             };
         }
@@ -133,6 +147,10 @@ impl<'a> Listing<'a> {
         }
         out.raw(")\r\n");
     }
+}
+
+fn incomplete() -> Failure {
+    Failure::no(Code::Unavailable, "the mail store sent an incomplete listing; try again later")
 }
 
 #[cfg(test)]
@@ -174,8 +192,8 @@ mod tests {
         let (mut view, mut out) = (FolderView::default(), Vec::new());
         view.update(&Update::Whole(Ranges::new([(3, 3), (9, 9)])));
         let mut listing = Listing::new(&fetch, &request, &page).unwrap();
-        assert!(listing.write(&mut out, &view, 1));
-        assert!(!listing.write(&mut out, &view, 1_000));
+        assert!(listing.write(&mut out, &view, 1).unwrap());
+        assert!(!listing.write(&mut out, &view, 1_000).unwrap());
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "* 1 FETCH (UID 3 FLAGS ($Forwarded x) BODY[HEADER.FIELDS (To)] {9}\r\nTo: a\r\n\r\n)\r\n\
@@ -198,12 +216,14 @@ mod tests {
             change(&mut page);
             assert!(Listing::new(&fetch, &request, &page).is_err());
         }
+        let with_structures = ScanMessagesRequest { with_structures: true, ..request };
+        assert!(Listing::new(&fetch, &with_structures, &page()).is_err());
     }
 
     #[test]
     fn only_whole_choices_of_header_fields_are_listed() {
         for items in [
-            "BODYSTRUCTURE",
+            "PREVIEW",
             "BODY.PEEK[HEADER]",
             "BODY.PEEK[HEADER.FIELDS.NOT (To)]",
             "BODY.PEEK[1.HEADER.FIELDS (To)]",

@@ -1,6 +1,8 @@
 //! ENVELOPE and BODYSTRUCTURE (RFC 9051 7.5.2). An envelope has the bytes of the header. Parameters, which the
 //! store has decoded, are encoded again.
 
+use std::borrow::Cow;
+
 use base64::prelude::*;
 use dag_client::v1::{BodyParameter, BodyPart, EmailAddress, Envelope};
 use mail_mime::address::Address;
@@ -21,33 +23,33 @@ pub fn envelope<'a>(out: &'a mut Vec<u8>, header: &[u8]) -> &'a mut Vec<u8> {
     }
     let [date, subject, parent, id, lists @ ..] = firsts;
     let [date, parent, id] = [date, parent, id].map(|it| it.unwrap_or_default().unfolded());
-    out.put('(').nstring(date).put(' ');
+    out.raw("(").nstring(date).raw(" ");
     match subject {
         Some(subject) => out.string(subject.unfolded()),
-        None => out.put("NIL"),
+        None => out.raw("NIL"),
     };
     let lists = lists.map(|it| it.unwrap_or_default().addresses().collect::<Vec<_>>());
     for (at, list) in lists.iter().enumerate() {
         // Sender and Reply-To default to From.
-        addresses(out.put(' '), if list.is_empty() && at < 3 { &lists[0] } else { list });
+        addresses(out.raw(" "), if list.is_empty() && at < 3 { &lists[0] } else { list });
     }
-    out.put(' ').nstring(parent).put(' ').nstring(id).put(')')
+    out.raw(" ").nstring(parent).raw(" ").nstring(id).raw(")")
 }
 
 fn addresses(out: &mut Vec<u8>, list: &[Address]) {
-    out.put(if list.is_empty() { "NIL" } else { "(" });
+    out.raw(if list.is_empty() { "NIL" } else { "(" });
     for address in list {
         match address {
             Address::Mailbox(it) => {
-                out.put('(').nstring(&it.name).put(' ').nstring(&it.route).put(' ');
+                out.raw("(").nstring(&it.name).raw(" ").nstring(&it.route).raw(" ");
                 // NIL in their place would mark a group.
-                out.string(&it.local).put(' ').string(&it.domain).put(')')
+                out.string(&it.local).raw(" ").string(&it.domain).raw(")")
             }
-            Address::GroupStart(name) => out.put("(NIL NIL ").string(name).put(" NIL)"),
-            Address::GroupEnd => out.put("(NIL NIL NIL NIL)"),
+            Address::GroupStart(name) => out.raw("(NIL NIL ").string(name).raw(" NIL)"),
+            Address::GroupEnd => out.raw("(NIL NIL NIL NIL)"),
         };
     }
-    out.put(if list.is_empty() { "" } else { ")" });
+    out.raw(if list.is_empty() { "" } else { ")" });
 }
 
 /// A header for an attached message of which the node has sent only the decoded envelope.
@@ -91,7 +93,7 @@ fn words(mut text: &str) -> String {
 
 /// BODYSTRUCTURE where it is `extended`, else BODY.
 pub fn body<'a>(out: &'a mut Vec<u8>, part: &BodyPart, extended: bool) -> &'a mut Vec<u8> {
-    out.put('(');
+    out.raw("(");
     if part.r#type == "multipart" {
         for inner in &part.parts {
             body(out, inner, extended);
@@ -100,9 +102,9 @@ pub fn body<'a>(out: &'a mut Vec<u8>, part: &BodyPart, extended: bool) -> &'a mu
             // The grammar wants one.
             body(out, &BodyPart { encoding: "7bit".into(), ..BodyPart::default() }, extended);
         }
-        out.put(' ').string(&part.subtype);
+        out.raw(" ").string(&part.subtype);
         if extended {
-            parameters(out.put(' '), &part.parameters);
+            parameters(out.raw(" "), &part.parameters);
         }
     } else {
         single(out, part, extended);
@@ -110,7 +112,7 @@ pub fn body<'a>(out: &'a mut Vec<u8>, part: &BodyPart, extended: bool) -> &'a mu
     if extended {
         extension(out, part);
     }
-    out.put(')')
+    out.raw(")")
 }
 
 fn single(out: &mut Vec<u8>, part: &BodyPart, extended: bool) {
@@ -120,41 +122,41 @@ fn single(out: &mut Vec<u8>, part: &BodyPart, extended: bool) {
         ("message", "rfc822") if part.parts.is_empty() => ("application", "octet-stream"),
         other => other,
     };
-    let mut all = part.parameters.clone();
+    let mut all = Cow::Borrowed(&part.parameters[..]);
     if kind == "text" && all.iter().all(|it| it.name != "charset") {
-        all.push(BodyParameter { name: "charset".into(), value: "us-ascii".into() });
+        all.to_mut().push(BodyParameter { name: "charset".into(), value: "us-ascii".into() });
     }
-    parameters(out.string(kind).put(' ').string(subtype).put(' '), &all);
+    parameters(out.string(kind).raw(" ").string(subtype).raw(" "), &all);
     let id =
         if part.content_id.is_empty() { String::new() } else { format!("<{}>", part.content_id) };
-    out.put(' ')
+    out.raw(" ")
         .nstring(id)
-        .put(' ')
+        .raw(" ")
         .nstring(words(&part.description))
-        .put(' ')
+        .raw(" ")
         .string(&part.encoding);
-    out.put(' ').put(part.end_offset - part.body_offset);
+    out.raw(" ").number(part.end_offset - part.body_offset);
     let inner = part.parts.first().filter(|_| subtype == "rfc822");
     if let Some(inner) = inner {
         let decoded = || part.envelope.as_ref().map(header_of).unwrap_or_default().into();
-        envelope(out.put(' '), &part.envelope_fields.clone().unwrap_or_else(decoded));
-        body(out.put(' '), inner, extended);
+        envelope(out.raw(" "), &part.envelope_fields.clone().unwrap_or_else(decoded));
+        body(out.raw(" "), inner, extended);
     }
     if kind == "text" || inner.is_some() {
-        out.put(' ').put(part.lines);
+        out.raw(" ").put(part.lines);
     }
-    out.put(if extended { " NIL" } else { "" });
+    out.raw(if extended { " NIL" } else { "" });
 }
 
 fn extension(out: &mut Vec<u8>, part: &BodyPart) {
     if part.disposition.is_empty() {
-        out.put(" NIL");
+        out.raw(" NIL");
     } else {
-        parameters(out.put(" (").string(&part.disposition).put(' '), &part.disposition_parameters);
-        out.put(')');
+        parameters(out.raw(" (").string(&part.disposition).raw(" "), &part.disposition_parameters);
+        out.raw(")");
     }
-    strings(out.put(' '), &part.languages);
-    out.put(' ').nstring(&part.location);
+    strings(out.raw(" "), &part.languages);
+    out.raw(" ").nstring(&part.location);
 }
 
 /// RFC 2231, where a value needs it.
@@ -166,21 +168,23 @@ fn parameters(out: &mut Vec<u8>, all: &[BodyParameter]) {
             format!("%{byte:02X}")
         }
     };
-    let pair = |it: &BodyParameter| match it.value.is_ascii() {
-        true => [it.name.clone(), it.value.clone()],
-        false => [
-            format!("{}*", it.name),
-            format!("utf-8''{}", it.value.bytes().map(escaped).collect::<String>()),
-        ],
-    };
-    strings(out, &all.iter().flat_map(pair).collect::<Vec<_>>());
+    for (at, BodyParameter { name, value }) in all.iter().enumerate() {
+        out.raw(if at == 0 { "(" } else { " " });
+        if value.is_ascii() {
+            out.string(name).raw(" ").string(value);
+        } else {
+            let value: String = value.bytes().map(escaped).collect();
+            out.string(format!("{name}*")).raw(" ").string(format!("utf-8''{value}"));
+        }
+    }
+    out.raw(if all.is_empty() { "NIL" } else { ")" });
 }
 
 fn strings(out: &mut Vec<u8>, all: &[String]) {
     for (at, text) in all.iter().enumerate() {
-        out.put(if at == 0 { '(' } else { ' ' }).string(text);
+        out.raw(if at == 0 { "(" } else { " " }).string(text);
     }
-    out.put(if all.is_empty() { "NIL" } else { ")" });
+    out.raw(if all.is_empty() { "NIL" } else { ")" });
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ impl Output for Vec<u8> {
     }
 
     fn nstring(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
-        if text.as_ref().is_empty() { self.put("NIL") } else { self.string(text) }
+        if text.as_ref().is_empty() { self.raw("NIL") } else { self.string(text) }
     }
 
     fn without_nul(&mut self, bytes: &[u8]) -> &mut Self {

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::meta::{Described, api_message, corrected, readable};
-use super::{Found, Frames, MailboxServer, Place, Seen, parse};
+use super::{Found, Frames, MailboxServer, Place, Seen, check_live, parse};
 
 /// What is asked for.
 struct Wanted {
@@ -141,7 +141,7 @@ fn find(view: View<'_>, place: Place, wanted: &Wanted) -> Found<Fetched> {
             let email = query::get_email(&view, place.mailbox, number)?;
             match email.and_then(|email| email.placements.first().copied()) {
                 Some(at) => (at.folder, at.uid),
-                None => return Ok(Err(no_message(place, number))),
+                None => return Ok(check_live(view, place)?.and(Err(no_message(place, number)))),
             }
         }
     };

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::content::{Content, part_of};
 use super::list::{check_ranges, ranges};
 use super::meta::{api_message, readable};
-use super::{Found, MailboxServer, Place, Seen, live_mailbox};
+use super::{Found, MailboxServer, Place, Seen, check_live};
 use crate::service::cancellation::Cancellation;
 
 /// A page ends with the message that takes it beyond this; one message has no more content either.
@@ -223,7 +223,7 @@ fn resume(
     request: &api::FetchMessagesRequest,
     cancellation: &Cancellation,
 ) -> Found<api::FetchMessagesResponse> {
-    if let Err(problem) = live_mailbox(view, place)? {
+    if let Err(problem) = check_live(view, place)? {
         return Ok(Err(problem));
     }
     let number = request.content_token.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));

@@ -13,7 +13,7 @@ use mailbox::{Outcome, query, rights};
 use tokio::time::Instant;
 
 use super::settings::unknown_field;
-use super::{Carried, MailboxServer, Place, Seen, live_mailbox, unexpected};
+use super::{Carried, MailboxServer, Place, Seen, check_live, unexpected};
 use crate::service::names;
 
 impl MailboxServer {
@@ -27,7 +27,7 @@ impl MailboxServer {
         let page = PageToken::of_query(&["folders", &place.mailbox.to_string()]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
         let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
-            if let Err(problem) = live_mailbox(view, place)? {
+            if let Err(problem) = check_live(view, place)? {
                 return Ok(Err(problem));
             }
             let mut folders = match request.path.as_str() {
@@ -173,7 +173,7 @@ impl MailboxServer {
     ) -> Result<api::ListSubscriptionsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
         let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
-            if let Err(problem) = live_mailbox(view, place)? {
+            if let Err(problem) = check_live(view, place)? {
                 return Ok(Err(problem));
             }
             Ok(Ok(query::list_subscribed_names(&view, place.mailbox)?))

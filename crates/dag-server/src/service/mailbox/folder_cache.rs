@@ -62,9 +62,15 @@ impl<'a> FolderState<'a> {
 
     /// The latest change of each message after a MODSEQ; none if there are too many, or they are no longer known.
     pub fn changes_since(&self, known: u64) -> Result<Option<Vec<Change>>, ReadFault> {
+        if !(1..=self.modseq).contains(&known) {
+            return Ok(None);
+        }
+        // Neither a jump nor the end of the feed lies above the mailbox's MODSEQ.
+        if known == self.modseq {
+            return Ok(Some(Vec::new()));
+        }
         // Below the last jump, the caller may have seen lost changes, of which the feed has no record.
-        let floor = lost_numbers::floor(&self.view, self.mailbox)?;
-        if !(floor.max(1)..=self.modseq).contains(&known) {
+        if known < lost_numbers::floor(&self.view, self.mailbox)? {
             return Ok(None);
         }
         let (folder, from) = (Some(self.folder.id), FeedPosition::at(known));

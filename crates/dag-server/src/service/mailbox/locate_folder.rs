@@ -9,7 +9,7 @@ use mailbox::command::{CreateFolder, UpdateFolder};
 use mailbox::{Outcome, query};
 use tokio::time::Instant;
 
-use super::{MailboxServer, Place, Seen, live_mailbox, missing, unexpected};
+use super::{MailboxServer, Place, Seen, check_live, missing, unexpected};
 use crate::service::names;
 
 const JUNK: &str = "Junk";
@@ -25,12 +25,11 @@ impl MailboxServer {
     ) -> Result<api::LocateFolderResponse, Problem> {
         let place = self.place_of(request.mailbox.as_ref())?;
         let wanted = request.folder.ok_or_else(|| missing("folder"))?;
-        let read = self.read(place.database, None, deadline, move |view| {
-            match live_mailbox(view, place)? {
-                Ok(_) => all_folders(view, place).map(Ok),
+        let read =
+            self.read(place.database, None, deadline, move |view| match check_live(view, place)? {
+                Ok(()) => all_folders(view, place).map(Ok),
                 Err(problem) => Ok(Err(problem)),
-            }
-        });
+            });
         let Seen { value: folders, token, .. } = read.await?;
         let found = match wanted {
             Wanted::Path(path) => at_path(&folders, &path),

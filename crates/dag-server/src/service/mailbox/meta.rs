@@ -8,7 +8,7 @@ use mailbox::query::{self, Email, Folder, Message};
 use mailbox::rights;
 
 use super::content::Content;
-use super::{Place, no_folder, parse};
+use super::{Place, check_live, no_folder, parse};
 
 /// A message with what is known of its content, if that was asked for.
 pub(super) type Described = (Message, Option<Email>);
@@ -58,7 +58,7 @@ pub(super) fn flags_of(
     Ok(found.map(|message| api_message(place, (message, None), api::MessageView::Flags)).collect())
 }
 
-/// The folder, where it is the expected one and the actor may read it.
+/// The folder, if its mailbox is in this database, it is the expected one, and the actor may read it.
 pub(super) fn readable(
     view: View<'_>,
     place: Place,
@@ -66,6 +66,9 @@ pub(super) fn readable(
     actor: &[String],
     expected_uid_validity: u32,
 ) -> Result<Result<Folder, Problem>, ReadFault> {
+    if let Err(problem) = check_live(view, place)? {
+        return Ok(Err(problem));
+    }
     let Some(found) = query::get_folder(&view, place.mailbox, folder)? else {
         return Ok(Err(no_folder(place, folder)));
     };

@@ -8,7 +8,7 @@ use mailbox::{Outcome, query, rights};
 use tokio::time::Instant;
 
 use super::meta::check_rights;
-use super::{Carried, MailboxServer, Seen, no_folder, unexpected};
+use super::{Carried, MailboxServer, Seen, check_live, no_folder, unexpected};
 
 impl MailboxServer {
     pub(super) async fn rights(
@@ -20,6 +20,9 @@ impl MailboxServer {
         let actor = super::actor(request.mailbox.as_ref());
         let folder = need_folder_id(&request.folder_id)?;
         let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
+            if let Err(problem) = check_live(view, place)? {
+                return Ok(Err(problem));
+            }
             if query::get_folder(&view, place.mailbox, folder)?.is_none() {
                 return Ok(Err(no_folder(place, folder)));
             }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::folder::{along, api_folder};
 use super::folder_cache::FolderState;
 use super::meta::{flags_of, in_both_spellings, readable};
-use super::{Found, MailboxServer, Place, Seen, live_mailbox};
+use super::{Found, MailboxServer, Place, Seen, check_live};
 use outline::is_present;
 
 /// Bytes of the changes that are listed one by one.
@@ -45,14 +45,13 @@ fn find_and_sync(
     id: Option<u32>,
     request: &api::SyncFolderRequest,
 ) -> Found<api::SyncFolderResponse> {
-    if let Err(problem) = live_mailbox(view, place)? {
-        return Ok(Err(problem));
-    }
     let found = match id {
         Some(id) => Some((id, String::new())),
         None => at_path(view, place, &request.path)?,
     };
-    let Some((id, path)) = found else { return Ok(Err(no_path(place))) };
+    let Some((id, path)) = found else {
+        return Ok(check_live(view, place)?.and(Err(no_path(place))));
+    };
     let actor = super::actor(request.mailbox.as_ref());
     let folder = match readable(view, place, id, &actor, request.expected_uid_validity)? {
         Ok(folder) => folder,

@@ -9,6 +9,7 @@ use dag_node::store::machine::{ReadFault, View};
 use dag_node::store::summary::{self, FieldChoice, Summaries};
 use mail_index::Source;
 use mail_mime::{fields, order};
+use prost::Message as _;
 
 use crate::service::mailbox::Place;
 use crate::service::mailbox::content::Content;
@@ -89,6 +90,16 @@ impl<'a, S: Source + Clone> Facts<'a, S> {
             Some(stored) => Ok(stored.into()),
             None => Ok(order::linking_ids(&self.emails.header(email)?).into()),
         }
+    }
+
+    /// The encoded tree of parts.
+    pub fn structure(&mut self, email: u64) -> Result<Vec<u8>, ReadFault> {
+        if let Some(stored) = self.summaries.encoded_parts(email) {
+            return Ok(stored.to_vec());
+        }
+        let content = &mut self.emails.open(email)?.content;
+        let recorded = summary::recorded_parts(&content.email);
+        Ok(recorded.map_or_else(|| content.described_parts(), Ok)?.encode_to_vec())
     }
 
     /// The fields with these names, verbatim. `choice` must have been made from the same names.

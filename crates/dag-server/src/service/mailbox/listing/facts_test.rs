@@ -140,6 +140,7 @@ fn answers(file: &Vec<u8>, email: &Email, message: &[u8], names: &[String]) -> (
     for key in [SortKey::From, SortKey::DisplayFrom, SortKey::To, SortKey::DisplayTo, SortKey::Cc] {
         all += &format!("{:?}", facts.address_key(id, key).unwrap());
     }
+    all += &format!("{:?}", facts.structure(id).unwrap());
     let chosen = facts.fields(id, names, &FieldChoice::new(names, false)).unwrap();
     (format!("{all} {}", chosen.escape_ascii()), facts.messages_read())
 }
@@ -177,12 +178,13 @@ fn summaries_and_bodies_give_the_same_answers() {
             let parts: BodyPart = content.described_parts().unwrap();
             let stored = summaries.parts(email.id);
             stored_trees += u32::from(stored.is_some());
-            match summary::recorded_parts(email).or(stored) {
+            assert!(summary::recorded_parts(email).is_none_or(|it| it == parts), "{case}");
+            match stored {
                 Some(ready) => assert_eq!(ready, parts, "{case}"),
                 None => assert!(message.len() > 16 << 10, "{case}: its parts are not ready"),
             }
         }
     }
     assert!(without_body > 1_000 && with_body > 100, "{without_body} and {with_body}");
-    assert!(stored_trees > 500, "{stored_trees}");
+    assert!(stored_trees > 1_500, "{stored_trees}");
 }

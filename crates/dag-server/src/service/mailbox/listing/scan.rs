@@ -1,6 +1,7 @@
-//! `ScanMessages`: flags, dates, sizes and header fields of many messages, in columns.
+//! `ScanMessages`: flags, dates, sizes, header fields and structures of many messages, in columns.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::service::mailbox::{MailboxServer, Seen, actor};
 
 /// No further batch is started once a page has this size. One that reaches twice the size ends within its batch.
 const PAGE_BYTES: usize = 1 << 20;
-/// Of the header fields of one message.
+/// Of the header fields and the structure of one message.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// About the most that the numbers of one message take.
 const ROW_BYTES: usize = 48;
@@ -53,12 +54,12 @@ impl MailboxServer {
             let state = FolderState::new(view, at, place.mailbox, &folder)?;
             let (mut rows, highest_modseq) = (FolderRows::open(&state)?, folder.highest_modseq);
             let selection = Selection::new(request.uids.take());
+            let (mut messages, mut next) = rows.batch(&selection, request.after_uid)?;
             let index = needs_details(&request).then(|| node.index(&at)).flatten();
-            let summaries = Summaries::open(index.as_ref(), view, place.mailbox)?;
+            let emails = if next == 0 { email_range(&messages) } else { 0..=u64::MAX };
+            let summaries = Summaries::open_range(index.as_ref(), view, place.mailbox, emails)?;
             let mut page = Page::new(&request, Facts::new(view, place, summaries));
-            let mut after = request.after_uid;
             let next_after_uid = loop {
-                let (mut messages, next) = rows.batch(&selection, after)?;
                 messages.retain(|message| message.modseq > request.changed_since);
                 if let Some(last) = page.add_batch(messages)? {
                     break last;
@@ -66,7 +67,7 @@ impl MailboxServer {
                 if next == 0 || page.bytes >= PAGE_BYTES || page.start.elapsed() >= PAGE_TIME {
                     break next;
                 }
-                after = next;
+                (messages, next) = rows.batch(&selection, next)?;
             };
             Ok(Ok(api::ScanMessagesResponse { next_after_uid, highest_modseq, ..page.finish() }))
         });
@@ -76,7 +77,12 @@ impl MailboxServer {
 }
 
 fn needs_details(request: &api::ScanMessagesRequest) -> bool {
-    request.with_dates_and_sizes || !request.headers.is_empty()
+    request.with_dates_and_sizes || request.with_structures || !request.headers.is_empty()
+}
+
+fn email_range(messages: &[Row]) -> RangeInclusive<u64> {
+    let emails = messages.iter().map(|message| message.email_id);
+    emails.clone().min().unwrap_or(0)..=emails.max().unwrap_or(0)
 }
 
 struct Page<'a> {
@@ -84,7 +90,7 @@ struct Page<'a> {
     choices: Vec<FieldChoice>,
     facts: Facts<'a>,
     columns: api::ScanMessagesResponse,
-    /// The data and the lengths of each column of header fields.
+    /// The data and the lengths of each column of header fields, and then of the structures.
     headers: Vec<(Vec<u8>, Vec<u32>)>,
     keyword_sets: HashMap<Arc<Vec<String>>, u32>,
     bytes: usize,
@@ -96,6 +102,7 @@ struct Page<'a> {
 struct Details {
     arrival: i64,
     size: u64,
+    /// In the order of [`Page::headers`].
     headers: Vec<Vec<u8>>,
     header_bytes: usize,
 }
@@ -108,7 +115,10 @@ impl<'a> Page<'a> {
             choices: request.headers.iter().map(|it| FieldChoice::new(&it.names, false)).collect(),
             facts,
             columns: api::ScanMessagesResponse { keyword_sets, ..Default::default() },
-            headers: vec![Default::default(); request.headers.len()],
+            headers: vec![
+                Default::default();
+                request.headers.len() + usize::from(request.with_structures)
+            ],
             keyword_sets: HashMap::new(),
             bytes: 0,
             start: Instant::now(),
@@ -178,6 +188,11 @@ impl<'a> Page<'a> {
             }
             details.headers.push(fields);
         }
+        if self.request.with_structures {
+            let structure = self.facts.structure(email)?;
+            details.header_bytes += structure.len();
+            details.headers.push(structure);
+        }
         Ok(details)
     }
 
@@ -211,10 +226,11 @@ impl<'a> Page<'a> {
         *bytes += ROW_BYTES;
     }
 
-    fn finish(self) -> api::ScanMessagesResponse {
+    fn finish(mut self) -> api::ScanMessagesResponse {
         let column =
             |(data, lengths): (Vec<u8>, Vec<u32>)| api::HeaderColumn { data: data.into(), lengths };
         api::ScanMessagesResponse {
+            structures: self.headers.pop_if(|_| self.request.with_structures).map(column),
             headers: self.headers.into_iter().map(column).collect(),
             messages_read: self.facts.messages_read(),
             ..self.columns
