@@ -118,8 +118,8 @@ sample: build ## Small stores of this version, for the test that every later ver
 	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- --ignored make_the_sample --nocapture
 
 .PHONY: recording
-recording: prepare ## At a release: what the commands of its DAG version write, for the test that this never changes: VERSION=3
-	@test -n "$(VERSION)" || { echo "Give the DAG version that is released: make recording VERSION=3"; exit 2; }
+recording: prepare ## At a release: what the commands of its DAG version write, for the test that this never changes: VERSION=4
+	@test -n "$(VERSION)" || { echo "Give the DAG version that is released: make recording VERSION=4"; exit 2; }
 	@! test -e chaos-tests/recorded/version-$(VERSION).gz || { echo "Version $(VERSION) is recorded already, and is frozen."; exit 2; }
 	rm -rf target/recording && mkdir -p target/recording
 	HOLDFAST_RECORD=$(CURDIR)/target/recording $(BUILD) test --locked -p mailbox -p active-manager --lib --test it 9>&2

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read as _;
+use std::iter::repeat;
 use std::ops::Bound;
 use std::path::Path;
 
@@ -16,8 +17,9 @@ use prost::Message as _;
 use recorded::{Machine, RowChange, Rows, Step, digest};
 
 /// Each released version of the DAG, and the newest version of mailbox commands that its nodes read.
-const RELEASED: [(u32, u32); 2] = [(1, 4), (2, LAST_RELEASED)];
-const LAST_RELEASED: u32 = 10;
+const RELEASED: [(u32, u32); 3] = [(1, 4), (2, 10), (3, 11)];
+/// The releases that were recorded. Version 2 also wrote every command of version 1, so its recording holds both.
+const RECORDED: &[(u32, u32)] = RELEASED.split_at(1).1;
 
 #[derive(Default)]
 struct State(Rows);
@@ -52,9 +54,9 @@ macro_rules! view {
 view!(StateView, Infallible);
 view!(MailboxView, Fault);
 
-/// Version 2 also wrote every command of version 1, so its recording holds both.
-fn steps() -> Vec<Step> {
-    let file = File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join("version-2.gz")).unwrap();
+fn steps(version: u32) -> Vec<Step> {
+    let name = format!("version-{version}.gz");
+    let file = File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).unwrap();
     let mut bytes = Vec::new();
     flate2::read::GzDecoder::new(file).read_to_end(&mut bytes).unwrap();
     let mut bytes = Bytes::from(bytes);
@@ -86,7 +88,11 @@ fn apply(state: &State, step: &Step) -> (String, Vec<u8>, Vec<Write>) {
 
 #[test]
 fn a_command_of_a_released_version_writes_the_rows_that_it_wrote_then() {
-    let steps = steps();
+    RECORDED.iter().for_each(|(version, _)| replay(*version));
+}
+
+fn replay(version: u32) {
+    let steps = steps(version);
     let machines: BTreeSet<Machine> = steps.iter().map(Step::machine).collect();
     assert!(steps.len() > 1_000 && machines.len() == 3, "{} steps of {machines:?}", steps.len());
     for test in steps.chunk_by(|one, next| one.test == next.test) {
@@ -94,7 +100,7 @@ fn a_command_of_a_released_version_writes_the_rows_that_it_wrote_then() {
         for (number, step) in test.iter().enumerate() {
             step.prepared.iter().for_each(|change| change.clone().apply_to(&mut state.0));
             let (command, encoded, writes) = apply(&state, step);
-            let place = format!("step {number} of {}", step.test);
+            let place = format!("version {version}, step {number} of {}", step.test);
             assert!(encoded == step.command, "{place}: {command} is now encoded differently");
             assert!(
                 digest(&writes) == step.written,
@@ -111,13 +117,15 @@ fn a_dag_of_a_released_version_gets_no_newer_mailbox_command() {
     for (dag, readable) in RELEASED {
         assert_eq!(version_in(DagVersion(dag)), readable, "DAG version {dag}");
     }
-    for step in steps().into_iter().filter(|step| step.machine() == Machine::Mailbox) {
+    let steps =
+        RECORDED.iter().flat_map(|&(dag, newest)| steps(dag).into_iter().zip(repeat(newest)));
+    for (step, newest) in steps.filter(|(step, _)| step.machine() == Machine::Mailbox) {
         let recorded = mailbox::Command::decode_from(step.command).unwrap();
         let Some(operation) = recorded.operation else { continue };
         let plain = mailbox::Command::new("id", dag_types::Millis(1), operation).traced();
         // What the operation itself needs; the node rejects it where the DAG is older.
         let needed = plain.clone().by_rules_of(|| 0).version;
-        assert!(needed <= LAST_RELEASED, "{plain:?} needs a newer version now");
+        assert!(needed <= newest, "{plain:?} needs a newer version now");
         for (dag, readable) in RELEASED {
             let proposed = plain.clone().by_rules_of(|| version_in(DagVersion(dag)));
             assert!(proposed.version <= readable.max(needed), "DAG {dag} gets {proposed:?}");

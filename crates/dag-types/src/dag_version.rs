@@ -8,10 +8,11 @@
 //! | --- | --- |
 //! | 1 | the release 0.1 |
 //! | 2 | mailbox commands up to version 8: mailboxes are deleted, moved and get other addresses, folders take over numbers; databases are removed and restored; hooks wait for health codes; sites are activated, and their old copies merged; body files, rounds, a witness that votes in databases; grants, and an audit with roles |
-//! | 3 | unreleased, so every new command, field, rule and format belongs here: single nodes are recorded as lost; a database goes on from an old copy; counters jump above those of abandoned branches, and the merge takes over permanent expunges; a database's time is corrected; probe mailboxes; the role `delegate`; accounts, domains and forwards |
+//! | 3 | single nodes are recorded as lost; a database goes on from an old copy; counters jump above those of abandoned branches, and the merge takes over permanent expunges; a database's time is corrected; probe mailboxes; the role `delegate`; accounts, domains and forwards |
 //!
-//! Versions 1 and 2 are released and frozen: `chaos-tests/recorded` fails when a command of theirs writes other
-//! rows, and the `upgrade` test when a node writes something before the raise that the last release cannot open.
+//! All three are released and frozen, so a new command, field, rule or format needs version 4.
+//! `chaos-tests/recorded` fails when a command of theirs writes other rows, and the `upgrade` test when a node
+//! writes something before the raise that the last release cannot open.
 
 use core::fmt;
 

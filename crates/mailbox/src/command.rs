@@ -81,8 +81,9 @@ pub const QUOTA_WARNINGS: u32 = 11;
 pub fn version_in(dag: DagVersion) -> u32 {
     match dag.0 {
         0 | 1 if !Mutant::VersionNotAsked.planted() => 4,
-        // Released: its nodes read nothing newer, whatever this program can write.
+        // Released: their nodes read nothing newer, whatever this program can write.
         0..=2 => 10,
+        3 => 11,
         _ => COMMAND_VERSION,
     }
 }

@@ -12,7 +12,7 @@ use cluster::{ask, trial};
 use dag_client::v1::query::Condition;
 use dag_client::v1::{FieldText, SystemFlag};
 use dag_client::{Append, Client, Delivery};
-use dag_types::ReadableVersions;
+use dag_types::{DagVersion, ReadableVersions};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use testkit::cluster::LocalCluster;
@@ -167,19 +167,22 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
         ask::expect_equal(&cluster, database["name"].as_str().unwrap_or_default(), copies)?;
     }
     let before = shown(&client, &addresses).await?;
+    let version = ask::json(&cluster, "dag version")?["dag_version"].as_u64();
+    let is_compressed = version.context("a version")? >= u64::from(DagVersion::COMPRESSION.0);
     let raised = ask::json(&cluster, "dag version --raise")?;
     ensure!(raised["dag_version"] == ReadableVersions::OURS.newest.0, "{raised}");
     cluster.kill_all(&names)?;
     cluster.restart(&names).await?;
     ensure!(shown(&client, &addresses).await? == before, "the raise changed what is shown");
-    ensure!(compression::compress(&cluster, "")? > 0, "no message was compressed");
+    let compressed = compression::compress(&cluster, "")?;
+    ensure!(is_compressed || compressed > 0, "no message was compressed");
     ensure!(shown(&client, &addresses).await? == before, "compression changed what is shown");
     ask::expect_equal(&cluster, "DB1", copies)?;
     // The next sample may have the same addresses.
     cluster.kill_all(&names)
 }
 
-/// The sample has no index, so the copy builds one. Both kinds of files then answer without reading a message.
+/// The copy builds whatever index the sample lacks. Both kinds of files then answer without reading a message.
 async fn old_mail_is_indexed(client: &Client) -> anyhow::Result<()> {
     let folder_id = client.inbox(ANN).await?.folder_id;
     let (mut all, mut some) = (Vec::new(), Vec::new());
@@ -264,6 +267,8 @@ fn write(
     let copied = Command::new("cp").arg("-a").arg(&folder).arg(home.join("cluster")).status()?;
     ensure!(copied.success(), "copy the cluster's folder");
     replace(&home.join("cluster"), folder.to_str().unwrap_or_default(), "@HOME@/cluster")?;
+    // Whoever opens the sample supplies the programs.
+    replace(&home.join("cluster"), cluster.bins().to_str().context("a plain name")?, "@PROGRAMS@")?;
     fs::write(home.join("shown.json"), serde_json::to_vec(shown)?)?;
     late.iter().try_for_each(|node| fs::write(home.join(LATE), node))?;
     let archive = releases().join(format!("{name}.tar.xz"));
