@@ -75,6 +75,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("mail-imap", &["mail-files"]),
     ("mail-mime", &["dag-api"]),
     ("enrolment", &[]),
+    ("fair-queue", &[]),
     ("host-port", &[]),
     ("imap-state", &[]),
     ("server-tls", &[]),
