@@ -4,6 +4,7 @@ mod upload;
 
 use std::collections::HashSet;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use crate::nodes::{Node, Nodes, Whom};
 use crate::options::Options;
 use crate::person::PersonChannel;
 use crate::places::Places;
+use crate::queue::Demand;
 use crate::tls::Trouble;
 use crate::trial::{Sent, Trial};
 use upload::{Progress, Upload};
@@ -137,6 +139,10 @@ enum Next {
     Hint(Node),
     /// Ask again after a pause of at least this.
     Pause(Option<Duration>),
+    /// The same at another node, but sooner during a failover.
+    Search(Option<Duration>),
+    /// The same for a node that is too busy.
+    Backoff(Option<Duration>),
 }
 
 impl Shared {
@@ -151,6 +157,19 @@ impl Shared {
         F: Fn(Attempt) -> Fut,
         Fut: Future<Output = Answer<T>>,
     {
+        let (Subject::Address(mailbox) | Subject::MailboxId(mailbox)) = &question.subject.clone();
+        let demand =
+            Demand { whom: question.whom, mailbox, recipients: 1, bytes: question.upload_bytes };
+        let ticket = trial.ticket();
+        ticket.run(demand, pin!(self.attempts(question, trial, call))).await
+    }
+
+    async fn attempts<T, Fut: Future<Output = Answer<T>>>(
+        &self,
+        question: Question,
+        trial: &mut Trial,
+        call: impl Fn(Attempt) -> Fut,
+    ) -> Result<T, Stop> {
         let mut hint: Option<Node> = None;
         let mut hints = 0;
         let mut without_dag = HashSet::new();
@@ -197,17 +216,19 @@ impl Shared {
                     Next::Pause(None)
                 }
             };
-            match next {
+            let wait = match next {
                 Next::Hint(node) if hints < HINTS_IN_A_ROW => {
                     hints += 1;
                     hint = Some(node);
+                    continue;
                 }
-                Next::Hint(_) => {
-                    hints = 0;
-                    trial.pause(None).await;
-                }
-                Next::Pause(asked) => trial.pause(asked).await,
-            }
+                Next::Hint(_) => self.nodes.search_pause(trial.next_pause(None)),
+                Next::Pause(asked) => trial.next_pause(asked),
+                Next::Search(asked) => self.nodes.search_pause(trial.next_pause(asked)),
+                Next::Backoff(asked) => trial.next_backoff(asked),
+            };
+            hints = 0;
+            trial.wait(wait).await;
         }
         Err(Stop::Failed(trial.timed_out()))
     }
@@ -291,12 +312,14 @@ impl Shared {
             }
             Retry::Relocate => return Err(Stop::Relocate(problem)),
             Retry::SameId => trial.maybe_done(why),
-            Retry::Later => trial.not_done(why),
+            Retry::Later => {
+                trial.not_done(why);
+                return Ok(Next::Backoff(problem.retry_after));
+            }
             Retry::Elsewhere => {
                 trial.not_done(why);
-                if let Some(named) = self.follow(question.whom, node, &problem) {
-                    return Ok(Next::Hint(named));
-                }
+                let named = self.follow(question.whom, node, &problem);
+                return Ok(named.map_or(Next::Search(problem.retry_after), Next::Hint));
             }
         }
         Ok(Next::Pause(problem.retry_after))
@@ -315,13 +338,14 @@ impl Shared {
             let status = Box::new(status);
             return Err(Stop::Failed(crate::Error::Foreign { endpoint, status }));
         }
-        self.nodes.failed(whom, node);
-        if was_never_sent(&status) || Trouble::of(&status).is_some_and(Trouble::came_first) {
+        let was_refused = was_never_sent(&status);
+        self.nodes.lost(whom, node, was_refused);
+        if was_refused || Trouble::of(&status).is_some_and(Trouble::came_first) {
             trial.not_done(why);
         } else {
             trial.maybe_done(why);
         }
-        Ok(Next::Pause(None))
+        Ok(if was_refused { Next::Search(None) } else { Next::Pause(None) })
     }
 
     /// The node that a refusal names, if it is another one than has just been asked.

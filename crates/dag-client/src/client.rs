@@ -20,6 +20,7 @@ use crate::lineage::{LineageMemory, NodeLineages};
 use crate::nodes::{Nodes, Whom};
 use crate::options::Options;
 use crate::places::{MailboxName, Place, Places};
+use crate::queue::Queue;
 use crate::scope::{Scope, ScopedCall};
 use crate::session::Session;
 use crate::trial::Trial;
@@ -79,6 +80,7 @@ pub struct Client {
     reason: Option<Arc<str>>,
     awaits_restore: bool,
     scope: Option<Arc<Scope>>,
+    queue: Option<Queue>,
 }
 
 impl Client {
@@ -98,6 +100,7 @@ impl Client {
             reason: None,
             awaits_restore: true,
             scope: None,
+            queue: None,
         })
     }
 
@@ -116,6 +119,16 @@ impl Client {
     /// By default they wait for it within their patience, for at most 30 seconds.
     pub fn without_awaiting_restore(&self) -> Self {
         Self { awaits_restore: false, ..self.clone() }
+    }
+
+    /// A clone whose deliveries, lookups and calls to a mailbox wait for their turn in this queue. The wait counts
+    /// against the patience, but not against an attempt.
+    pub fn with_queue(&self, queue: &Queue) -> Self {
+        Self { queue: Some(queue.clone()), ..self.clone() }
+    }
+
+    pub(crate) fn trial(&self) -> Trial {
+        Trial::new(&self.shared.options).with_queue(self.queue.clone())
     }
 
     /// A clone for one unit of work, such as an IMAP command, whose reads share one barrier.
@@ -195,13 +208,13 @@ impl Client {
 
     /// Where a mailbox is, by the directory; whatever this client knew is renewed.
     pub async fn locate(&self, name: impl Into<MailboxName>) -> Result<Place, Error> {
-        let mut trial = Trial::new(&self.shared.options);
+        let mut trial = self.trial();
         self.shared.locate(&name.into(), true, &mut trial).await
     }
 
     /// Where a mailbox was when this client heard of it last; asks any node where it never has.
     pub async fn locate_cached(&self, name: impl Into<MailboxName>) -> Result<Place, Error> {
-        self.shared.locate(&name.into(), false, &mut Trial::new(&self.shared.options)).await
+        self.shared.locate(&name.into(), false, &mut self.trial()).await
     }
 
     /// Where a mailbox is by any node's copy of the directory, for when none is active.
@@ -300,7 +313,7 @@ impl Client {
 
     /// Delivers one message; each recipient has its own result.
     pub async fn deliver(&self, delivery: Delivery) -> Result<DeliveryReport, Error> {
-        crate::deliver::deliver(&self.shared, delivery, None, Way::Calls).await
+        crate::deliver::deliver(self, delivery, None, Way::Calls).await
     }
 
     /// The same into a folder, with flags, or behind a prefix.
@@ -309,12 +322,12 @@ impl Client {
         delivery: Delivery,
         filing: Filing,
     ) -> Result<DeliveryReport, Error> {
-        crate::deliver::deliver(&self.shared, delivery, Some(filing), Way::Calls).await
+        crate::deliver::deliver(self, delivery, Some(filing), Way::Calls).await
     }
 
     /// A session for many deliveries at once.
     pub fn session(&self) -> Session {
-        Session::new(self.shared.clone())
+        Session::new(self.clone())
     }
 
     /// Asks the node where a mailbox is active, and follows the mailbox when it moved.
@@ -342,7 +355,7 @@ impl Client {
         Fut: Future<Output = Answer<T>>,
     {
         let prepare = |question: &mut Question| question.extra = extra;
-        self.follow_mailbox(name, prepare, &mut Trial::new(&self.shared.options), call).await
+        self.follow_mailbox(name, prepare, &mut self.trial(), call).await
     }
 
     /// As [`ask_mailbox`](Self::ask_mailbox), for a call that changes something.
@@ -369,7 +382,7 @@ impl Client {
         F: Fn(Attempt, Place) -> Fut,
         Fut: Future<Output = Answer<T>>,
     {
-        let mut trial = Trial::new(&self.shared.options);
+        let mut trial = self.trial();
         let prepare = |question: &mut Question| question.change(bytes, &self.shared.options);
         let attempts = AtomicUsize::new(0);
         let call = |attempt, place| {

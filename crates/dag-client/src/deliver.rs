@@ -24,6 +24,7 @@ use tonic::Status;
 
 use crate::ask::{Answer, Attempt, Question, Shared};
 use crate::chunks::{digest, fits_one_frame};
+use crate::client::Client;
 use crate::error::{Error, Stop};
 use crate::nodes::Whom;
 use crate::places::{MailboxName, Place};
@@ -131,7 +132,7 @@ struct Share {
 }
 
 pub(crate) async fn deliver(
-    shared: &Shared,
+    client: &Client,
     delivery: Delivery,
     filing: Option<Filing>,
     way: Way<'_>,
@@ -142,7 +143,7 @@ pub(crate) async fn deliver(
         Way::Session(_) if !large => Bytes::new(),
         Way::Session(_) | Way::Calls => digest(&delivery.content),
     };
-    let trial = Trial::new(&shared.options);
+    let (shared, trial) = (&*client.shared, client.trial());
     let results = delivery.recipients.iter().map(|_| None).collect();
     let sent = vec![None; delivery.recipients.len()];
     let mut work = Work { shared, delivery, filing, blake3, way, trial, results, sent };

@@ -31,6 +31,7 @@
 //! | `deliver.rs` | one message to many recipients, grouped by database |
 //! | `session.rs`, `stream.rs` | many deliveries in flight on one stream per database |
 //! | `ask.rs`, `ask/upload.rs` | the series of attempts; those that carry a large message |
+//! | `queue.rs` | requests that wait for their turn |
 //! | `tls.rs` | certificates, and why they were not taken |
 //! | `lineage.rs` | which answers come too late by a whole site |
 
@@ -49,6 +50,7 @@ mod notifications;
 mod options;
 mod person;
 mod places;
+mod queue;
 mod requests;
 mod scope;
 mod session;
@@ -70,6 +72,7 @@ pub use options::{Jitter, Options};
 pub use person::PersonChannel;
 pub use places::{MailboxName, Place};
 pub use prost_types::{FieldMask, Timestamp};
+pub use queue::Queue;
 pub use session::Session;
 pub use spool::Spool;
 pub use tls::Tls;

@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dag_types::DatabaseId;
+use tokio::time::Instant;
 use tonic::transport::Endpoint;
 
 use crate::client::InvalidEndpoint;
-use crate::options::Options;
+use crate::options::{Jitter, Options};
 use crate::person::PersonChannel;
 use crate::tls::Tls;
 
@@ -18,9 +19,15 @@ const NODES_MAX: usize = 256;
 const FRAME_BYTES: u32 = 256 << 10;
 /// The files of certificates are not read more often.
 const READ_AGAIN: Duration = Duration::from_secs(1);
+/// A node that has refused a connection is passed over for this long, even if the others still name it.
+const REFUSAL_MEMORY: Duration = Duration::from_millis(250);
+/// For this long after a node was lost, its databases are expected to appear elsewhere at any moment.
+const FAILOVER: Duration = Duration::from_secs(2);
+/// Meanwhile a pause lasts this long, or a quarter of the time since the loss if that is more.
+const FAILOVER_PAUSE: Duration = Duration::from_millis(20);
 
 /// Who is asked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Whom {
     /// Any node.
     Anyone,
@@ -37,6 +44,7 @@ pub(crate) struct Node {
 
 pub(crate) struct Nodes {
     connect: Duration,
+    jitter: Jitter,
     state: Mutex<State>,
 }
 
@@ -45,9 +53,29 @@ struct State {
     active: HashMap<DatabaseId, usize>,
     /// Who is asked when nothing better is known.
     favourite: usize,
+    /// The nodes that have not responded since a call to them failed.
+    losses: HashMap<usize, Loss>,
     tls: Option<Tls>,
     /// When its files were read again last.
     read_at: Option<Instant>,
+}
+
+struct Loss {
+    since: Instant,
+    refused_at: Option<Instant>,
+}
+
+impl State {
+    fn is_refusing(&self, number: usize) -> bool {
+        let refused_at = self.losses.get(&number).and_then(|loss| loss.refused_at);
+        refused_at.is_some_and(|at| at.elapsed() < REFUSAL_MEMORY)
+    }
+
+    /// This node, or the next one if this one refuses connections.
+    fn first_listening(&self, from: usize) -> usize {
+        let mut numbers = (from..self.nodes.len()).chain(0..from);
+        numbers.find(|number| !self.is_refusing(*number)).unwrap_or(from)
+    }
 }
 
 impl Nodes {
@@ -59,10 +87,15 @@ impl Nodes {
             nodes: Vec::new(),
             active: HashMap::new(),
             favourite: 0,
+            losses: HashMap::new(),
             tls: options.tls.clone(),
             read_at: None,
         };
-        let nodes = Self { connect: options.connect, state: Mutex::new(state) };
+        let nodes = Self {
+            connect: options.connect,
+            jitter: options.jitter.clone(),
+            state: Mutex::new(state),
+        };
         for endpoint in endpoints {
             nodes.learn(&endpoint)?;
         }
@@ -76,7 +109,8 @@ impl Nodes {
             Whom::Anyone => None,
             Whom::Active(database) => state.active.get(&database),
         };
-        state.nodes[active.copied().unwrap_or(state.favourite)].clone()
+        let active = active.copied().filter(|number| !state.is_refusing(*number));
+        state.nodes[active.unwrap_or_else(|| state.first_listening(state.favourite))].clone()
     }
 
     /// How many are known.
@@ -88,6 +122,7 @@ impl Nodes {
     pub(crate) fn worked(&self, whom: Whom, node: &Node) {
         let mut state = self.state();
         state.favourite = node.number;
+        state.losses.remove(&node.number);
         if let Whom::Active(database) = whom {
             state.active.insert(database, node.number);
         }
@@ -101,10 +136,27 @@ impl Nodes {
         {
             state.active.remove(&database);
         }
-        if state.favourite == node.number {
+        if [state.favourite, state.first_listening(state.favourite)].contains(&node.number) {
             state.favourite = (node.number + 1) % state.nodes.len();
         }
         self.renew(&mut state);
+    }
+
+    /// A call ended without a response, so the node may have died.
+    pub(crate) fn lost(&self, whom: Whom, node: &Node, was_refused: bool) {
+        self.failed(whom, node);
+        let (mut state, now) = (self.state(), Instant::now());
+        let loss = state.losses.entry(node.number).or_insert(Loss { since: now, refused_at: None });
+        loss.refused_at = was_refused.then_some(now);
+    }
+
+    /// Shortens a pause in the search for an active copy if a node has just been lost.
+    pub(crate) fn search_pause(&self, usual: Duration) -> Duration {
+        let age = self.state().losses.values().map(|loss| loss.since.elapsed()).min();
+        match age.filter(|age| *age < FAILOVER) {
+            Some(age) => usual.min(self.jitter.spread(FAILOVER_PAUSE.max(age / 4))),
+            None => usual,
+        }
     }
 
     /// A node refused the certificate's name, and the files may have another by now.
@@ -112,11 +164,12 @@ impl Nodes {
         self.renew(&mut self.state());
     }
 
-    /// Somebody says where a database is active. `None` where that is no endpoint.
+    /// Somebody says where a database is active. `None` if that is no endpoint, or refuses connections.
     pub(crate) fn hint(&self, database: DatabaseId, endpoint: &str) -> Option<Node> {
         let node = self.learn(endpoint).ok()?;
-        self.state().active.insert(database, node.number);
-        Some(node)
+        let mut state = self.state();
+        state.active.insert(database, node.number);
+        (!state.is_refusing(node.number)).then_some(node)
     }
 
     /// The same node on a connection of its own, without pings. It closes with the last clone.
@@ -189,4 +242,48 @@ fn secure(endpoint: Endpoint, tls: Option<&Tls>) -> Result<Endpoint, InvalidEndp
     let Some(tls) = tls else { return Ok(endpoint) };
     let certificates = |problem| InvalidEndpoint::Certificates { endpoint: name(), problem };
     tls.secure(endpoint.clone()).map_err(certificates)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const DATABASE: DatabaseId = DatabaseId(16);
+    const WHOM: Whom = Whom::Active(DATABASE);
+
+    /// Three nodes that are never dialled, and the first one, which has just refused a connection.
+    fn after_crash() -> (Nodes, Node) {
+        let endpoints = (0..3).map(|number| format!("http://n{number}.invalid"));
+        let nodes = Nodes::new(endpoints, &Options::default()).unwrap();
+        let dead = nodes.choose(WHOM);
+        nodes.lost(WHOM, &dead, true);
+        (nodes, dead)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_survivors_are_asked_in_turn_although_they_name_the_dead_node() {
+        let (nodes, dead) = after_crash();
+        for expected in [1, 2, 1, 2] {
+            let node = nodes.choose(WHOM);
+            assert_eq!(node.number, expected);
+            nodes.failed(WHOM, &node);
+            assert!(nodes.hint(DATABASE, &dead.endpoint).is_none());
+        }
+        advance(REFUSAL_MEMORY).await;
+        assert!(nodes.hint(DATABASE, &dead.endpoint).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pauses_are_short_after_a_crash_but_not_throughout_an_outage() {
+        let ((nodes, dead), usual) = (after_crash(), Duration::from_secs(1));
+        assert!(nodes.search_pause(usual) <= FAILOVER_PAUSE);
+        advance(FAILOVER).await;
+        nodes.lost(WHOM, &dead, true);
+        assert_eq!(nodes.search_pause(usual), usual);
+        nodes.worked(WHOM, &dead);
+        nodes.lost(WHOM, &dead, false);
+        assert!(nodes.search_pause(usual) <= FAILOVER_PAUSE);
+    }
 }

@@ -49,7 +49,7 @@ pub struct Options {
     pub connect: Duration,
     /// The first pause between attempts; it doubles with each.
     pub pause_first: Duration,
-    /// The longest pause between attempts.
+    /// The longest pause between attempts. After `OVERLOADED`, pauses grow to the length of an attempt.
     pub pause_max: Duration,
     /// Spreads pauses, so that clients do not come back all at once.
     pub jitter: Jitter,

@@ -5,6 +5,7 @@
 //! is sent again, to wherever the database is active by then.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -13,9 +14,11 @@ use dag_types::DatabaseId;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout_at;
 
-use crate::ask::Shared;
+use crate::client::Client;
 use crate::deliver::{Delivery, DeliveryReport, Way, deliver};
 use crate::error::{Error, Stop};
+use crate::nodes::Whom;
+use crate::queue::Demand;
 use crate::stream::{DatabaseStream, Job};
 use crate::trial::Trial;
 
@@ -28,17 +31,18 @@ const WEIGHT_UNIT: usize = 1 << 10;
 /// gone and everything is answered.
 #[derive(Clone)]
 pub struct Session {
-    shared: Arc<Shared>,
+    client: Client,
     streams: Arc<Mutex<HashMap<DatabaseId, mpsc::Sender<Job>>>>,
     room: Arc<Semaphore>,
     units: u32,
 }
 
 impl Session {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        let units = (shared.options.session_bytes.max(WEIGHT_MIN) / WEIGHT_UNIT) as u32;
+    pub(crate) fn new(client: Client) -> Self {
+        let units = client.shared.options.session_bytes.max(WEIGHT_MIN) / WEIGHT_UNIT;
+        let units = u32::try_from(units).unwrap_or(u32::MAX);
         let room = Arc::new(Semaphore::new(units as usize));
-        Self { shared, streams: Arc::default(), room, units }
+        Self { client, streams: Arc::default(), room, units }
     }
 
     /// Delivers one message among others; waits for room first, then for the answer. Run many of
@@ -64,10 +68,25 @@ impl Session {
         let weight = delivery.content.len().max(WEIGHT_MIN).div_ceil(WEIGHT_UNIT) as u32;
         let room = self.room.acquire_many(weight.min(self.units)).await;
         let _room = room.expect("the room is never closed");
-        deliver(&self.shared, delivery, filing, Way::Session(self)).await
+        deliver(&self.client, delivery, filing, Way::Session(self)).await
     }
 
     pub(crate) async fn submit(
+        &self,
+        database: DatabaseId,
+        header: DeliverHeader,
+        content: Bytes,
+        trial: Trial,
+    ) -> Result<Delivered, Stop> {
+        let mailbox =
+            &header.recipients.first().map(|it| it.mailbox_id.clone()).unwrap_or_default();
+        let (recipients, bytes) = (header.recipients.len(), content.len());
+        let demand = Demand { whom: Whom::Active(database), mailbox, recipients, bytes };
+        let ticket = trial.ticket();
+        ticket.run(demand, pin!(self.send(database, header, content, trial))).await
+    }
+
+    async fn send(
         &self,
         database: DatabaseId,
         header: DeliverHeader,
@@ -81,7 +100,7 @@ impl Session {
             return Err(Stop::Failed(unsent.0.trial.timed_out()));
         }
         // The stream keeps the deadline; waiting here too guards against a stream that is stuck.
-        let until = stuck.deadline() + self.shared.options.attempt;
+        let until = stuck.deadline() + self.client.shared.options.attempt;
         match timeout_at(until, answered).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => {
@@ -98,7 +117,7 @@ impl Session {
             return jobs.clone();
         }
         let (sender, jobs) = mpsc::channel(64);
-        let stream = DatabaseStream::new(self.shared.clone(), database, jobs);
+        let stream = DatabaseStream::new(self.client.shared.clone(), database, jobs);
         tokio::spawn(stream.run());
         streams.insert(database, sender.clone());
         sender

@@ -3,8 +3,11 @@
 //!
 //! A message is in one of four states: queued for sending, sent and awaited, paused (the node asked
 //! to come back), or held back because another one of the same delivery id is under way.
+//!
+//! A response does not say which attempt it belongs to. An overdue message is therefore sent again only after its late
+//! response has arrived and been discarded, which also keeps a slow node from getting the same work twice at once.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +35,8 @@ use crate::trial::Trial;
 const TICK: Duration = Duration::from_millis(20);
 /// Frames handed to the transport ahead of what it has sent.
 const FRAMES_AHEAD: usize = 16;
+/// After the time of so many attempts, a response counts as lost.
+const LOST_AFTER: u32 = 4;
 
 /// One message for one database.
 pub(crate) struct Job {
@@ -77,6 +82,8 @@ struct Wire {
     outbox: VecDeque<DeliverMessagesRequest>,
     /// The last answer, or the beginning.
     heard: Instant,
+    /// The delivery ids that were given up while their responses were still due.
+    abandoned: HashSet<String>,
 }
 
 impl DatabaseStream {
@@ -122,7 +129,7 @@ impl DatabaseStream {
     /// Waits before the next stream, longer each time until an answer counts.
     async fn rest(&mut self) {
         let options = &self.shared.options;
-        tokio::time::sleep(options.jitter.spread(self.pause)).await;
+        tokio::time::sleep(self.shared.nodes.search_pause(options.jitter.spread(self.pause))).await;
         self.pause = (self.pause * 2).min(options.pause_max);
     }
 
@@ -142,7 +149,12 @@ impl DatabaseStream {
     /// Runs one stream, first with everything that is still unanswered.
     async fn serve(&mut self, node: Node) -> End {
         let (sender, receiver) = mpsc::channel(FRAMES_AHEAD);
-        let mut wire = Wire { node, outbox: VecDeque::new(), heard: Instant::now() };
+        let mut wire = Wire {
+            node,
+            outbox: VecDeque::new(),
+            heard: Instant::now(),
+            abandoned: HashSet::new(),
+        };
         for (job, flight) in self.flights.values_mut() {
             if !matches!(flight, Flight::Paused(_)) {
                 *flight = Flight::Queued;
@@ -160,13 +172,16 @@ impl DatabaseStream {
                 return End::Finished;
             }
             let busy = !self.flights.is_empty();
+            // If the call fails to open, its own error tells whether the connection was refused.
+            let can_send = answers.is_some() || !sender.is_closed();
             let end = tokio::select! {
                 opened = &mut opening, if answers.is_none() => match opened {
                     Ok(stream) => { answers = Some(stream.into_inner()); None }
                     Err(status) => Some(self.broken(&wire, &status)),
                 },
-                slot = sender.reserve(), if !wire.outbox.is_empty() => match slot {
+                slot = sender.reserve(), if can_send && !wire.outbox.is_empty() => match slot {
                     Ok(slot) => { slot.send(self.next_frame(&mut wire)); None }
+                    Err(_) if answers.is_none() => None,
                     Err(_) => Some(self.broken(&wire, &Status::unavailable("the stream broke"))),
                 },
                 answer = next_answer(&mut answers) => match answer {
@@ -204,6 +219,9 @@ impl DatabaseStream {
     async fn answered(&mut self, wire: &mut Wire, answer: DeliverMessagesResponse) -> Option<End> {
         wire.heard = Instant::now();
         let id = answer.delivery_id;
+        if wire.abandoned.remove(&id) && self.flights.contains_key(&id) {
+            return Some(self.replace(wire));
+        }
         // An answer to something that was already settled: sent twice, answered twice.
         let (_, flight) = self.flights.get(&id)?;
         let flight = *flight;
@@ -236,7 +254,11 @@ impl DatabaseStream {
         }
         match flight {
             Flight::Sent(at) if Instant::now() <= at + attempt => {}
-            Flight::Sent(_) => return Some(self.late(wire)),
+            Flight::Sent(_) => {
+                let why = format!("{} responded after the deadline", wire.node.endpoint);
+                self.again(id, None, &why);
+                return None;
+            }
             // Nothing of this id is awaited on this stream.
             Flight::Queued | Flight::Paused(_) => return None,
         }
@@ -250,7 +272,7 @@ impl DatabaseStream {
         let problem = match Problem::from_failure(failure) {
             Ok(problem) => problem,
             Err(status) if is_passing(&status) => {
-                self.again(id, self.shared.options.pause_max, status.message());
+                self.again(id, Some(self.shared.options.pause_max), status.message());
                 return None;
             }
             Err(status) => {
@@ -260,7 +282,7 @@ impl DatabaseStream {
                 return None;
             }
         };
-        let wait = problem.retry_after.unwrap_or(self.shared.options.pause_first);
+        let wait = problem.retry_after;
         match problem.reason.retry() {
             Retry::Never => self.settle(wire, id, Err(Stop::Failed(problem.into()))),
             Retry::Relocate => self.settle(wire, id, Err(Stop::Relocate(problem))),
@@ -268,7 +290,7 @@ impl DatabaseStream {
             Retry::Later => {
                 let (job, flight) = self.flights.get_mut(id).expect("looked up by the caller");
                 job.trial.not_done(problem.to_string());
-                *flight = Flight::Paused(Instant::now() + wait);
+                *flight = Flight::Paused(Instant::now() + job.trial.next_backoff(wait));
             }
             Retry::Elsewhere => return Some(self.elsewhere(wire, Some(id), &problem)),
         }
@@ -306,7 +328,7 @@ impl DatabaseStream {
                 job.trial.not_done(why.clone());
             }
         }
-        self.shared.nodes.failed(self.whom(), &wire.node);
+        self.shared.nodes.lost(self.whom(), &wire.node, !sent);
         End::Broken
     }
 
@@ -321,10 +343,10 @@ impl DatabaseStream {
     }
 
     /// Sends one message again after a while: it may have been carried out.
-    fn again(&mut self, id: &str, wait: Duration, why: &str) {
+    fn again(&mut self, id: &str, wait: Option<Duration>, why: &str) {
         let (job, flight) = self.flights.get_mut(id).expect("looked up by the caller");
         job.trial.maybe_done(why.to_owned());
-        *flight = Flight::Paused(Instant::now() + wait);
+        *flight = Flight::Paused(Instant::now() + job.trial.next_backoff(wait));
     }
 
     fn settle(&mut self, wire: &mut Wire, id: &str, outcome: Result<Delivered, Stop>) {
@@ -342,10 +364,10 @@ impl DatabaseStream {
     fn tick(&mut self, wire: &mut Wire) -> Option<End> {
         self.expire(Some(wire));
         let (now, attempt) = (Instant::now(), self.shared.options.attempt);
-        let mut overdue = false;
+        let mut oldest = now;
         for (job, flight) in self.flights.values_mut() {
             match *flight {
-                Flight::Sent(at) => overdue |= now > at + attempt,
+                Flight::Sent(at) => oldest = oldest.min(at),
                 Flight::Paused(due) if now >= due => {
                     *flight = Flight::Queued;
                     wire.outbox.extend(frames(job.header.clone(), chunks(&job.content)));
@@ -353,16 +375,14 @@ impl DatabaseStream {
                 Flight::Queued | Flight::Paused(_) => {}
             }
         }
-        overdue.then(|| self.late(wire))
+        if now > oldest.max(wire.heard) + attempt {
+            return Some(self.broken(wire, &Status::unavailable("the node stopped responding")));
+        }
+        (now > oldest + attempt * LOST_AFTER).then(|| self.replace(wire))
     }
 
-    /// An answer is overdue. The stream is given up, because an answer carries no number of its
-    /// attempt: on the same stream the late one would pass for the answer to the next attempt. The
-    /// node is given up only where it has been silent altogether.
-    fn late(&mut self, wire: &Wire) -> End {
-        if Instant::now() > wire.heard + self.shared.options.attempt {
-            return self.broken(wire, &Status::unavailable("the node stopped responding"));
-        }
+    /// Gives up the stream but not its node, because an old response could pass for that of a new attempt.
+    fn replace(&mut self, wire: &Wire) -> End {
         for (job, flight) in self.flights.values_mut() {
             if matches!(flight, Flight::Sent(_)) {
                 job.trial.maybe_done(format!("{} did not respond in time", wire.node.endpoint));
@@ -376,9 +396,12 @@ impl DatabaseStream {
         let now = Instant::now();
         let over = |job: &Job| now >= job.trial.deadline() || job.answer.is_closed();
         let ended =
-            self.flights.extract_if(|_, (job, _)| over(job)).map(|(_, (mut job, flight))| {
+            self.flights.extract_if(|_, (job, _)| over(job)).map(|(id, (mut job, flight))| {
                 if matches!(flight, Flight::Sent(_)) {
                     job.trial.maybe_done("timed out waiting for a response".into());
+                    if let Some(wire) = &mut wire {
+                        wire.abandoned.insert(id);
+                    }
                 }
                 job
             });

@@ -1,5 +1,6 @@
 //! One operation's series of attempts: what is left of its patience, and what it has seen.
 
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -7,9 +8,10 @@ use dag_api::{Problem, Reason};
 use dag_types::Lineage;
 use tokio::time::{Instant, sleep};
 
-use crate::error::{Error, Outcome};
+use crate::error::{Error, Outcome, Stop};
 use crate::nodes::Node;
 use crate::options::Options;
+use crate::queue::{Demand, Queue};
 
 /// The longest wait for a mailbox that is being restored. Mail clients give up on a login after about a minute.
 const RESTORE_WAIT: Duration = Duration::from_secs(30);
@@ -37,7 +39,10 @@ pub(crate) enum Sent {
 pub(crate) struct Trial {
     options: Options,
     deadline: Instant,
+    queue: Option<Queue>,
     pause: Duration,
+    /// The span of the last pause for a node that was too busy.
+    backoff: Duration,
     maybe_done: bool,
     last: String,
     sent: Sent,
@@ -45,17 +50,53 @@ pub(crate) struct Trial {
     doubts: Arc<Mutex<Doubts>>,
 }
 
+/// What a request needs in order to wait for its turn while it has the trial.
+pub(crate) struct Ticket {
+    queue: Option<Queue>,
+    deadline: Instant,
+    patience: Duration,
+    outcome: Outcome,
+}
+
+impl Ticket {
+    pub(crate) async fn run<T>(
+        self,
+        demand: Demand<'_>,
+        request: Pin<&mut impl Future<Output = Result<T, Stop>>>,
+    ) -> Result<T, Stop> {
+        let Self { queue: Some(queue), deadline, patience, outcome } = self else {
+            return request.await;
+        };
+        queue.run(demand, deadline, request).await.unwrap_or_else(|| {
+            let last = "earlier requests were still waiting for the database, which is overloaded \
+                        or unavailable (see `dagctl status`)";
+            Err(Stop::Failed(Error::TimedOut { patience, outcome, last: last.into() }))
+        })
+    }
+}
+
 impl Trial {
     pub(crate) fn new(options: &Options) -> Self {
         Self {
             options: options.clone(),
             deadline: Instant::now() + options.patience,
+            queue: None,
             pause: options.pause_first,
+            backoff: options.pause_first,
             maybe_done: false,
             last: "no node was contacted".into(),
             sent: Sent::Read,
             doubts: Arc::default(),
         }
+    }
+
+    pub(crate) fn with_queue(self, queue: Option<Queue>) -> Self {
+        Self { queue, ..self }
+    }
+
+    pub(crate) fn ticket(&self) -> Ticket {
+        let Self { deadline, options: Options { patience, .. }, .. } = *self;
+        Ticket { queue: self.queue.clone(), deadline, patience, outcome: self.outcome() }
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -115,10 +156,27 @@ impl Trial {
 
     /// Waits before the next attempt, at least as long as the node asked for.
     pub(crate) async fn pause(&mut self, asked: Option<Duration>) {
+        let wait = self.next_pause(asked);
+        self.wait(wait).await;
+    }
+
+    pub(crate) fn next_pause(&mut self, asked: Option<Duration>) -> Duration {
         let jitter = &self.options.jitter;
         let asked = asked.map_or(Duration::ZERO, |asked| asked + jitter.spread(asked / 4));
         let wait = jitter.spread(self.pause).max(asked);
         self.pause = (self.pause * 2).min(self.options.pause_max);
+        wait
+    }
+
+    /// The pause for a node that is too busy. It starts at what the node asked for, and doubles each time.
+    pub(crate) fn next_backoff(&mut self, asked: Option<Duration>) -> Duration {
+        let last = self.backoff.max(asked.unwrap_or_default());
+        self.backoff = last.saturating_mul(2).min(self.options.attempt);
+        self.next_pause(asked).max(self.options.jitter.spread(self.backoff))
+    }
+
+    /// Waits so long, or until the patience is over.
+    pub(crate) async fn wait(&self, wait: Duration) {
         let left = self.deadline.saturating_duration_since(Instant::now());
         sleep(wait.min(left)).await;
     }
@@ -142,8 +200,12 @@ impl Trial {
         if self.lock().lineages.is_empty() { problem.into() } else { outcome_unknown(problem) }
     }
 
+    fn outcome(&self) -> Outcome {
+        if self.maybe_done { Outcome::Unknown } else { Outcome::NotCarriedOut }
+    }
+
     pub(crate) fn timed_out(&self) -> Error {
-        let outcome = if self.maybe_done { Outcome::Unknown } else { Outcome::NotCarriedOut };
+        let outcome = self.outcome();
         Error::TimedOut { patience: self.options.patience, outcome, last: self.last.clone() }
     }
 }

@@ -101,7 +101,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("storage", &["dag-format", "dag-types"]),
     ("seeding", &["dag-format", "dag-types", "storage"]),
     ("replication", &["dac", "dag-api", "dag-format", "dag-types", "seeding", "storage"]),
-    ("dag-client", &["dag-api", "dag-types"]),
+    ("dag-client", &["dag-api", "dag-types", "fair-queue"]),
     ("dag-admin", &["active-manager", "dag-api", "dag-client", "dag-types", "host-port", "units"]),
     (
         "dag-console",

@@ -4,6 +4,7 @@ mod calls;
 mod deliveries;
 mod doubts;
 mod fake;
+mod overload;
 mod sessions;
 mod uploads;
 
