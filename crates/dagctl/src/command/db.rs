@@ -237,7 +237,7 @@ async fn create(
 }
 
 /// The nodes that get a copy: those that are named, or as many as one number says, the least loaded of each
-/// site in turn.
+/// site in turn. A site begins with the node that the fewest databases prefer, so that the active copies are spread.
 fn places(copies: &[String], status: &GetStatusResponse) -> Result<Vec<u64>> {
     let known = Names::of(status);
     let named = || copies.iter().map(|node| known.number(node)).collect();
@@ -250,7 +250,13 @@ fn places(copies: &[String], status: &GetStatusResponse) -> Result<Vec<u64>> {
         let Some(identity) = &node.node else { continue };
         sites.entry(&identity.site).or_default().push((node.copies, identity.node_id));
     }
-    sites.values_mut().for_each(|nodes| nodes.sort_unstable());
+    let preferring = |node: u64| {
+        status.databases.iter().filter(|it| it.copy_nodes.first() == Some(&node)).count()
+    };
+    for nodes in sites.values_mut() {
+        nodes.sort_by_cached_key(|&(copies, node)| (preferring(node), copies, node));
+        nodes[1..].sort_unstable();
+    }
     let rounds = sites.values().map(Vec::len).max().unwrap_or(0);
     let in_turn = (0..rounds).flat_map(|round| sites.values().filter_map(move |it| it.get(round)));
     let nodes: Vec<u64> = in_turn.map(|(_, node)| *node).collect();
