@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use dag_client::{Client, Error, Notifications, Options, Place, Reason, Tls};
+use dag_client::{Client, Error, Notifications, Options, Place, Queue, Reason, Tls};
 use server_tls::ServerCertificate;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::{Authenticator, Origin};
 use crate::budget::Budget;
+use crate::imap;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::quota_warning::QuotaWarnings;
@@ -24,6 +25,10 @@ pub struct Gateway {
     pub settings: Settings,
     pub client: Client,
     pub deliveries: dag_client::Session,
+    /// For large messages. They have a queue of their own, because one may take minutes on a slow link.
+    pub large_deliveries: Client,
+    imap_queues: imap::Queues,
+    reading_room_queues: imap::Queues,
     pub outages: Outages,
     pub notifications: Notifications,
     pub certificate: Option<ServerCertificate>,
@@ -49,7 +54,8 @@ impl Gateway {
         let options = Options {
             patience: settings.patience_seconds,
             pause_max: Duration::from_millis(100),
-            session_bytes: 256 << 20,
+            // The queue limits the deliveries instead.
+            session_bytes: usize::MAX,
             tls: tls.transpose().context("[nodes_tls]")?,
             ..Options::default()
         };
@@ -58,9 +64,13 @@ impl Gateway {
         let client =
             Client::connect(settings.nodes.iter().map(endpoint), options).context("nodes")?;
         let metrics = Metrics::new();
+        let for_deliveries = || client.with_queue(&Queue::new(256, 128, 32));
         Ok(Self {
             outages: Outages::new(client.clone(), metrics.unavailable_databases.clone()),
-            deliveries: client.session(),
+            deliveries: for_deliveries().session(),
+            large_deliveries: for_deliveries(),
+            imap_queues: imap::Queues::default(),
+            reading_room_queues: imap::Queues::default(),
             notifications: Notifications::new(client.clone()),
             certificate: settings.tls.as_ref().map(KeyPair::open).transpose()?,
             authenticator: Authenticator::new(&settings, &client)?,
@@ -75,6 +85,11 @@ impl Gateway {
             stopping: CancellationToken::new(),
             settings,
         })
+    }
+
+    /// The reading room must not wait behind the calls that wait for an active copy.
+    pub fn queues(&self, is_reading_room: bool) -> &imap::Queues {
+        if is_reading_room { &self.reading_room_queues } else { &self.imap_queues }
     }
 
     /// Creates a mailbox, unless another session, possibly on another gateway, is quicker.

@@ -11,6 +11,7 @@
 //! | [`fetch`], [`change`], [`upload`], [`append`] | messages |
 //! | [`listing`], [`read_ahead`] | FETCH of many messages, and of one after another |
 //! | [`search`], [`sort`], [`thread`] | finding and ordering them |
+//! | [`queues`], [`departure`] | when a call to the nodes starts, and when it is cancelled |
 //! | [`write`], [`structure`], [`compress`] | from values to bytes |
 
 mod append;
@@ -18,6 +19,7 @@ mod change;
 mod code;
 mod command;
 mod compress;
+mod departure;
 mod failure;
 mod fetch;
 mod idle;
@@ -27,6 +29,7 @@ mod listing;
 mod login;
 mod manage;
 mod parse;
+mod queues;
 mod read_ahead;
 mod reader;
 mod search;
@@ -47,6 +50,7 @@ use crate::probe;
 use code::Code;
 use command::{Command, Enable};
 use failure::{Failure, Result};
+pub use queues::Queues;
 use session::Session;
 
 pub async fn serve(
@@ -78,6 +82,8 @@ async fn converse(
     let mut session = Session::new(gateway, connection, account);
     loop {
         let (tag, command) = reader::next(gateway, session.connection, true).await?;
+        let queue = gateway.queues(is_reading_room).of(&command);
+        session.account.client = session.account.client.with_queue(queue);
         let compresses = matches!(command, Command::Compress) && !session.is_compressed;
         let result = match command {
             Command::Logout => return login::log_out(session.connection, &tag),

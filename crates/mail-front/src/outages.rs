@@ -3,11 +3,13 @@
 //! A mail server has only a few connections to the gateway, and a delivery that waits occupies one. Deliveries
 //! therefore wait through a failover, but fail immediately once their database has been unavailable for [`LIMIT`].
 //!
-//! A read every second shows whether a database is available, because a slow delivery may just be a large one. A
-//! database that can be read but stores nothing, as with a full disk, is *stalled*: one delivery at a time keeps
-//! waiting for it, and the others get only a brief attempt.
+//! While a request is overdue, a read every second shows whether its database is available, because a slow delivery
+//! may just be a large one. The reads continue until an outage is over; an idle database gets none. A database that
+//! can be read but stores nothing, as with a full disk, is *stalled*: one delivery at a time keeps waiting for it, and
+//! the others get only a brief attempt.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -16,13 +18,14 @@ use dag_client::v1::LocateFolderRequest;
 use dag_client::v1::locate_folder_request::Folder;
 use dag_client::{Client, Error, Place};
 use prometheus_client::metrics::gauge::Gauge;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::probe;
 
 /// Longer than an ordinary failover.
 const LIMIT: Duration = Duration::from_secs(10);
+const OVERDUE: Duration = Duration::from_millis(500);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Enough for a request that can succeed.
 const BRIEF: Duration = Duration::from_millis(300);
@@ -67,6 +70,9 @@ struct Monitor {
     subject: Subject,
     state: watch::Sender<State>,
     last_response: Mutex<Instant>,
+    /// The mailbox that probes read, which is the one that was last asked for. The directory has none.
+    sample: Mutex<Option<Place>>,
+    probe_wanted: Notify,
     /// Held by the delivery that waits for a stalled database.
     trial: Semaphore,
     unavailable: Gauge,
@@ -80,10 +86,6 @@ impl Outages {
 
     /// Fails if the mailbox's database is down.
     pub fn check(&self, place: Place) -> Result<(), Outage> {
-        if !probe::is_place(place) {
-            return self.monitor(Some(place)).check();
-        }
-        // The console's probes see what users see, but start no monitor, whose reads would keep an idle database busy.
         self.monitors().get(&Subject::Database(place.database.0)).map_or(Ok(()), |it| it.check())
     }
 
@@ -122,26 +124,33 @@ impl Outages {
             return self.monitor(Some(place)).deliver(bytes, delivery).await;
         }
         let subject = Subject::Database(place.database.0);
-        let result = timeout(probe::PATIENCE, delivery).await;
+        // The console's probes start no monitor, but reveal an outage of a database that users' mail has gone to.
+        let monitor = self.monitors().get(&subject).cloned();
+        let overdue = async { Some(monitor?.request_probes().await) };
+        let result = tokio::select! {
+            result = timeout(probe::PATIENCE, delivery) => result,
+            Some(never) = overdue => match never {},
+        };
         result
             .map(|(result, _)| result)
             .map_err(|_| Outage { subject, has_interrupted_delivery: true })
     }
 
-    /// The monitor of a mailbox's database, or of the directory. Its first use starts the probes.
+    /// The monitor of a mailbox's database, or of the directory.
     fn monitor(&self, place: Option<Place>) -> Arc<Monitor> {
         let subject = place.map_or(Subject::Directory, |it| Subject::Database(it.database.0));
         let start = || {
             let monitor = Arc::new(Monitor::new(subject, self.unavailable.clone()));
-            tokio::spawn(self.clone().run(monitor.clone(), place));
+            tokio::spawn(self.clone().run(monitor.clone()));
             monitor
         };
-        self.monitors().entry(subject).or_insert_with(start).clone()
+        let monitor = self.monitors().entry(subject).or_insert_with(start).clone();
+        *monitor.sample() = place;
+        monitor
     }
 
-    async fn run(self, monitor: Arc<Monitor>, sample: Option<Place>) {
-        monitor.follow(|| self.probe(sample)).await;
-        self.monitors().remove(&monitor.subject);
+    async fn run(self, monitor: Arc<Monitor>) {
+        monitor.follow(|| self.probe(*monitor.sample())).await;
     }
 
     /// Waits until the database responds. Returns false if the sample no longer leads to it, because the mailbox was
@@ -182,14 +191,19 @@ impl Monitor {
             subject,
             state: watch::Sender::new(State::Up),
             last_response: Mutex::new(Instant::now()),
+            sample: Mutex::default(),
+            probe_wanted: Notify::new(),
             trial: Semaphore::new(1),
             unavailable,
         }
     }
 
-    /// Probes until a probe returns false.
+    /// Probes on request, and for as long as the database is not up.
     async fn follow<F: Future<Output = bool>>(&self, probe: impl Fn() -> F) {
         loop {
+            if self.state() == State::Up {
+                self.probe_wanted.notified().await;
+            }
             let mut response = std::pin::pin!(probe());
             let is_usable = match timeout(LIMIT, &mut response).await {
                 Ok(is_usable) => is_usable,
@@ -202,9 +216,19 @@ impl Monitor {
                 }
             };
             if !is_usable {
-                return self.change(|_| State::Up);
+                self.change(|_| State::Up);
             }
             sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    /// Runs beside a request. A database that is responding to other deliveries needs no probe.
+    async fn request_probes(&self) -> Infallible {
+        loop {
+            sleep(OVERDUE).await;
+            if self.last_response().elapsed() >= OVERDUE {
+                self.probe_wanted.notify_one();
+            }
         }
     }
 
@@ -216,6 +240,7 @@ impl Monitor {
         tokio::select! {
             biased;
             result = read => Ok(result),
+            never = self.request_probes() => match never {},
             () = self.lasting(|state| state != State::Up) => Err(self.outage(false)),
         }
     }
@@ -241,6 +266,7 @@ impl Monitor {
                 }
                 return Ok(result);
             }
+            never = self.request_probes() => match never {},
             () = self.lasting(is_hopeless) => {}
             () = self.silence(), if is_small => {
                 self.change(|state| if state == State::Up { State::Stalled } else { state });
@@ -296,6 +322,10 @@ impl Monitor {
         *self.state.borrow()
     }
 
+    fn sample(&self) -> MutexGuard<'_, Option<Place>> {
+        self.sample.lock().expect("no panic while held")
+    }
+
     fn last_response(&self) -> MutexGuard<'_, Instant> {
         self.last_response.lock().expect("no panic while held")
     }
@@ -327,6 +357,7 @@ impl fmt::Display for Outage {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::future::pending;
 
     use super::*;
@@ -378,11 +409,32 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_outage_is_noticed_without_deliveries() {
+    async fn a_database_is_probed_only_while_a_request_is_overdue() {
+        let (monitor, probes) =
+            (Monitor::new(Subject::Database(16), Gauge::default()), Cell::new(0));
+        let probe = || {
+            probes.set(probes.get() + 1);
+            async { true }
+        };
+        let requests = async {
+            for (seconds, expected) in [(0, 0..=0), (5, 5..=6)] {
+                assert_eq!(deliver(&monitor, 1, Some(seconds)).await, (seconds, Ok(())));
+                sleep(10 * LIMIT).await;
+                assert!(expected.contains(&probes.get()), "{probes:?}");
+            }
+        };
+        tokio::select! {
+            () = monitor.follow(probe) => unreachable!("a monitor never ends"),
+            () = requests => {}
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_is_noticed_although_the_overdue_request_was_given_up() {
         let (monitor, is_readable) = monitor();
-        sleep(LIMIT).await;
         is_readable.send_replace(false);
-        sleep(LIMIT + PROBE_INTERVAL + BRIEF).await;
+        assert!(timeout(2 * OVERDUE, monitor.read(pending::<()>())).await.is_err());
+        sleep(LIMIT).await;
         assert_eq!(deliver(&monitor, 1, None).await, (0, Err(false)));
         assert_eq!(monitor.read(async { "cached" }).await, Ok("cached"));
         assert!(monitor.read(pending::<()>()).await.is_err());

@@ -48,6 +48,7 @@ mod foreign_text;
 mod front_failover;
 mod front_imap;
 mod front_lmtp;
+mod front_load;
 mod front_logins;
 mod front_reads;
 mod front_releases;

@@ -30,7 +30,8 @@ impl<'a> Account<'a> {
         identity: Identity,
         is_reading_room: bool,
     ) -> Result<Self> {
-        let (client, settings) = (&gateway.client, &gateway.settings);
+        let client = gateway.client.with_queue(&gateway.queues(is_reading_room).logins);
+        let settings = &gateway.settings;
         let address = identity.user;
         let slot = gateway
             .users

@@ -75,7 +75,7 @@ impl Copies<'_> {
             self.gateway.deliveries.deliver_filed(delivery, self.filing.clone()).await
         } else {
             // On the common stream it would hold up the small ones, and get too little time on a slow link.
-            self.gateway.client.deliver_filed(delivery, self.filing.clone()).await
+            self.gateway.large_deliveries.deliver_filed(delivery, self.filing.clone()).await
         }
     }
 

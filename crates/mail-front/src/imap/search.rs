@@ -6,6 +6,7 @@ use imap_state::Ranges;
 
 use super::code::Code;
 use super::command::{Key, Search};
+use super::departure::while_connected;
 use super::failure::{Failure, Result};
 use super::session::{Selected, Session};
 use super::write::{self, Output as _};
@@ -129,7 +130,8 @@ impl Session<'_> {
         let selected = self.selected()?;
         let (folder, condition) =
             (selected.folder.clone(), condition(selected, &search.key, &mut 0)?);
-        let found = self.account.query(&folder, condition).await?.uids;
+        let query = Box::pin(self.account.query(&folder, condition));
+        let found = while_connected(self.connection, query).await??.uids;
         if !has_uids && !has_numbers && found.iter().next_back() >= Some(folder.uid_next) {
             self.tell_news(false).await?;
         }
@@ -139,16 +141,19 @@ impl Session<'_> {
     async fn highest_modseq(&mut self, uids: Ranges) -> Result<Option<u64>> {
         let (mut pages, mut highest) =
             (Pages::new(&self.selected()?.folder, uids, MessageView::Flags, Vec::new()), None);
-        while let Some(page) = self.account.next_page(&mut pages).await? {
-            highest = page
-                .messages
-                .iter()
-                .flat_map(|it| &it.message)
-                .map(|it| it.modseq)
-                .chain(highest)
-                .max();
-        }
-        Ok(highest)
+        let read = Box::pin(async {
+            while let Some(page) = self.account.next_page(&mut pages).await? {
+                highest = page
+                    .messages
+                    .iter()
+                    .flat_map(|it| &it.message)
+                    .map(|it| it.modseq)
+                    .chain(highest)
+                    .max();
+            }
+            Ok(highest)
+        });
+        while_connected(self.connection, read).await?
     }
 }
 

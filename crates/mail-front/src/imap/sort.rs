@@ -6,6 +6,7 @@ use dag_client::v1::{self as api, MessageMeta, MessageView, SectionRequest, Sort
 use imap_state::Ranges;
 use mail_mime::order::{self, Sorter};
 
+use super::departure::while_connected;
 use super::failure::Result;
 use super::session::Session;
 use crate::account::{self, Pages, header_fields, uid_set};
@@ -36,7 +37,8 @@ impl Session<'_> {
                 read: self.account.read.clone(),
             };
             let response = self.account.client.sort_messages(self.account.place.mailbox, request);
-            if let Some(sorted) = if_implemented(response.await)?.filter(|it| !it.declined) {
+            let response = while_connected(self.connection, Box::pin(response)).await?;
+            if let Some(sorted) = if_implemented(response)?.filter(|it| !it.declined) {
                 return Ok(sorted.uids);
             }
         }
@@ -71,20 +73,23 @@ impl Session<'_> {
         mut each: impl FnMut(&MessageMeta, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let folder = self.selected()?.folder.clone();
-        if let Some(condition) = condition {
-            uids = self.account.query(&folder, condition).await?.uids.intersection(&uids);
-        }
-        let section = SectionRequest { utf8: true, ..header_fields(names) };
-        let sections = if names.is_empty() { Vec::new() } else { vec![section] };
-        let mut pages = Pages::new(&folder, uids, MessageView::Basic, sections);
-        while let Some(page) = self.account.next_page(&mut pages).await? {
-            for mut found in page.messages {
-                let header = found.sections.pop().unwrap_or_default().data;
-                each(&found.message.unwrap_or_default(), &header)?;
-                tokio::task::consume_budget().await;
+        let read = Box::pin(async {
+            if let Some(condition) = condition {
+                uids = self.account.query(&folder, condition).await?.uids.intersection(&uids);
             }
-        }
-        Ok(())
+            let section = SectionRequest { utf8: true, ..header_fields(names) };
+            let sections = if names.is_empty() { Vec::new() } else { vec![section] };
+            let mut pages = Pages::new(&folder, uids, MessageView::Basic, sections);
+            while let Some(page) = self.account.next_page(&mut pages).await? {
+                for mut found in page.messages {
+                    let header = found.sections.pop().unwrap_or_default().data;
+                    each(&found.message.unwrap_or_default(), &header)?;
+                    tokio::task::consume_budget().await;
+                }
+            }
+            Ok(())
+        });
+        while_connected(self.connection, read).await?
     }
 }
 

@@ -7,6 +7,7 @@ use mail_mime::order::{Threader, Threads, TooComplex};
 
 use super::code::Code;
 use super::command::Threading;
+use super::departure::while_connected;
 use super::failure::{Failure, Result};
 use super::session::Session;
 use super::sort::{RANGES_MAX, if_implemented};
@@ -57,7 +58,8 @@ impl Session<'_> {
             read: self.account.read.clone(),
         };
         let response = self.account.client.thread_messages(self.account.place.mailbox, request);
-        let response = if_implemented(response.await)?.filter(|it| !it.declined);
+        let response = while_connected(self.connection, Box::pin(response)).await?;
+        let response = if_implemented(response)?.filter(|it| !it.declined);
         Ok(response.map(|it| Threads { uids: it.uids, children: it.children }))
     }
 
