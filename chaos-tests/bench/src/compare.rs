@@ -2,7 +2,7 @@
 //!
 //! Every sample has a new cluster, and the systems take turns at going first: a disk is slower after heavy use.
 
-mod etcd;
+pub mod etcd;
 mod postgres;
 mod servers;
 mod table;

@@ -105,7 +105,7 @@ impl Gateway {
     }
 
     /// The same with this setting for the source of its users.
-    async fn with_users(
+    pub async fn with_users(
         arena: &Arena,
         authority: &Authority,
         source: &str,
@@ -137,6 +137,11 @@ impl Gateway {
         wait_listening(gateway.lmtp).await.context("holdfast-front did not start")?;
         wait_listening(gateway.imap).await.context("holdfast-front did not start")?;
         Ok(gateway)
+    }
+
+    /// Its process ID.
+    pub fn pid(&self) -> i32 {
+        self.process.id() as i32
     }
 }
 
@@ -289,7 +294,7 @@ impl Bench {
     }
 
     async fn idle(&mut self, authority: &Authority, gateway: &Gateway) -> anyhow::Result<()> {
-        let (imaps, gateway) = (gateway.imaps, gateway.process.id() as i32);
+        let (imaps, gateway) = (gateway.imaps, gateway.pid());
         let (mut roots, host) = (RootCertStore::empty(), self.imap.ip());
         roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;
         let tls = TlsConnector::from(Arc::new(

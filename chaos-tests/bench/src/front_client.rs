@@ -80,6 +80,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.ask(&[mail, b"\r\n.\r\n"].concat(), "250").await.map(drop)
     }
 
+    /// The same for several addresses, which may be deferred. Returns for how many the mail was stored.
+    pub async fn offer(&mut self, addresses: &[&str], mail: &[u8]) -> anyhow::Result<usize> {
+        let recipients = addresses.join(">\r\nRCPT TO:<");
+        let envelope = format!("RSET\r\nMAIL FROM:<z@example.net>\r\nRCPT TO:<{recipients}>\r\n");
+        let accepted = self.successes(envelope.as_bytes(), 2 + addresses.len()).await?;
+        if accepted <= 2 {
+            return Ok(0);
+        }
+        let command = format!("BDAT {} LAST\r\n", mail.len());
+        self.successes(&[command.as_bytes(), mail].concat(), accepted - 2).await
+    }
+
+    async fn successes(&mut self, bytes: &[u8], replies: usize) -> anyhow::Result<usize> {
+        self.0.write_all(bytes).await?;
+        let mut count = 0;
+        for _ in 0..replies {
+            let mut line = String::new();
+            self.0.read_line(&mut line).await?;
+            ensure!(line.starts_with(['2', '4']), "unexpected LMTP reply: {line:?}");
+            count += usize::from(line.starts_with('2'));
+        }
+        Ok(count)
+    }
+
     /// Gives how many literals came.
     pub async fn command(&mut self, command: &str) -> anyhow::Result<u64> {
         self.ask(format!("t {command}\r\n").as_bytes(), "t OK").await

@@ -16,6 +16,7 @@
 //! | [`mailboxes`] | a mailbox of a million messages beside one of a thousand, change feed, fetch |
 //! | [`moves`] | planned switchovers and drains: the longest wait of a client's delivery |
 //! | [`outages`] | power off and back, a silent site, failovers under full load for a long time |
+//! | [`overload`] | floods, pauses, distance and crashes, through the gateway |
 //! | [`seeds`] | a large copy built beside `cp`, clients meanwhile, path moves, a long log replayed |
 //! | [`site_loss`] | the active site killed, the other one activated, and the way back |
 //! | [`watching`] | from a change to its notification; memory with many watchers |
@@ -44,6 +45,7 @@ mod load;
 mod mailboxes;
 mod moves;
 mod outages;
+mod overload;
 mod read;
 mod report;
 mod scale;
@@ -197,6 +199,8 @@ enum What {
     Watch(watching::Wanted),
     /// LMTP and IMAP through the gateway; no part of `all`
     Front(front::Options),
+    /// Floods, pauses, distance and crashes, through the gateway; no part of `all`
+    Overload(overload::Options),
     /// Listing, sorting and searching real mail, beside Dovecot; no part of `all`
     Read(read::Options),
     /// Two servers and a witness, in a network namespace; no part of `all`
@@ -316,6 +320,7 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
         What::Sync { accounts, rounds } => sync::run(folder, accounts, rounds, report).await,
         What::Console(options) => console::run(folder, &options, seconds, report).await,
         What::Front(options) => front::run(folder, &options, seconds, report).await,
+        What::Overload(options) => overload::run(folder, &options, seconds, report).await,
         What::Read(options) => read::run(folder, &options, report).await,
         What::Scale(options) => scale::run(folder, &options, report).await,
         What::Backup(options) => scale::backup::run(folder, options, report).await,

@@ -68,11 +68,15 @@ pub fn start(program: &Path, folder: &Path) -> anyhow::Result<Servers> {
 pub struct Connection(Channel);
 
 impl Connection {
+    /// Connects to one member.
+    pub async fn to(servers: &Servers, number: usize) -> anyhow::Result<Self> {
+        Ok(Self(Endpoint::from_shared(url(servers, number, CLIENT_PORT))?.connect().await?))
+    }
+
     /// Connects to the leader, and gives its number.
     pub async fn to_leader(servers: &Servers) -> anyhow::Result<(usize, Self)> {
         for number in 0..COUNT {
-            let endpoint = Endpoint::from_shared(url(servers, number, CLIENT_PORT))?;
-            let connection = Self(endpoint.connect().await?);
+            let connection = Self::to(servers, number).await?;
             let status: StatusResponse =
                 connection.call("/etcdserverpb.Maintenance/Status", ()).await?;
             if status.leader == status.header.member_id {

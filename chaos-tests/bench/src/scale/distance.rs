@@ -28,7 +28,7 @@ pub struct Sites {
     /// Carries all traffic between the nodes.
     pub peers: Link,
     /// Carries the traffic of front ends that use the addresses in the DAG's definition.
-    clients: Link,
+    pub clients: Link,
 }
 
 impl Sites {
