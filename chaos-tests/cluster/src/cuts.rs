@@ -10,7 +10,7 @@
 use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
 use testkit::cluster::LocalCluster;
@@ -19,25 +19,33 @@ use testkit::scratch::{Scratch, ScratchCluster};
 /// Set where a test runs in a network of its own.
 const OWN: &str = "HOLDFAST_OWN_NETWORK";
 
-/// Whether this process has a network of its own. Where it has not, the test of this name has run to
+/// Whether this process has a network of its own. Where it has not, the calling test has run to
 /// its end in a process that has, and nothing is left to be done.
-pub fn in_own_network(test: &str) -> anyhow::Result<bool> {
+pub fn in_own_network(_test: &str) -> anyhow::Result<bool> {
     if std::env::var_os(OWN).is_some() {
         ip(&["link", "set", "lo", "up"])?;
         return Ok(true);
     }
+    let thread = std::thread::current();
+    let test = thread.name().context("call this on the test's own thread, which has its name")?;
     let mut inner = Command::new("unshare");
     if !rustix::process::geteuid().is_root() {
         inner.args(["--user", "--map-root-user"]);
     }
     inner.args(["--net", "--"]).arg(std::env::current_exe()?);
-    inner.args(["--exact", test, "--nocapture", "--test-threads", "1"]).env(OWN, "1");
-    let status = inner.status().context("`unshare` of util-linux is needed")?;
+    inner
+        .args(["--exact", test, "--nocapture", "--include-ignored", "--color=never"])
+        .env(OWN, "1");
+    let output =
+        inner.stderr(Stdio::inherit()).output().context("`unshare` of util-linux is needed")?;
+    let report = String::from_utf8_lossy(&output.stdout);
+    print!("{report}");
     ensure!(
-        status.success(),
+        output.status.success(),
         "the test failed in a network namespace of its own, or could not make one (user namespaces \
          must be allowed, or the test run as root)"
     );
+    ensure!(report.contains("test result: ok. 1 passed;"), "no test named {test} ran");
     Ok(false)
 }
 
@@ -54,14 +62,12 @@ pub fn heal(cluster: &LocalCluster, node: &str) -> anyhow::Result<()> {
 /// The device that leads nowhere, and its table of routes.
 const NOWHERE: (&str, &str) = ("nowhere", "66");
 
-/// Prepares cuts both ways; says whether they are possible. The nodes have to be started through
+/// Prepares cuts both ways, which needs root. The nodes have to be started through
 /// [`own_user`].
-pub fn prepare_both_ways() -> anyhow::Result<bool> {
+pub fn prepare_both_ways() -> anyhow::Result<()> {
     let users = std::fs::read_to_string("/proc/self/uid_map")?;
     let all_users = users.split_whitespace().eq(["0", "0", "4294967295"]);
-    if !all_users {
-        return Ok(false);
-    }
+    ensure!(all_users, "only root can run each node as a user of its own");
     let (device, table) = NOWHERE;
     ip(&["link", "add", device, "type", "veth", "peer", "name", "drain"])?;
     ip(&["link", "set", device, "arp", "off", "up"])?;
@@ -71,14 +77,13 @@ pub fn prepare_both_ways() -> anyhow::Result<bool> {
     ip(&["route", "add", "default", "dev", device, "table", table])?;
     // The rule for local addresses stands before all others; now there is room before it.
     ip(&["rule", "add", "pref", "100", "lookup", "local"])?;
-    ip(&["rule", "del", "pref", "0"])?;
-    Ok(true)
+    ip(&["rule", "del", "pref", "0"])
 }
 
 /// Starts a cluster in a network of its own, with each node as its own user, so that links can be cut
 /// in either direction. The nodes do not belong to a DAG yet. `test` is the test's full name.
 ///
-/// Returns `None` if the test has already run in another process, or cannot run without root.
+/// Returns `None` if the test has already run in another process.
 pub async fn separable_cluster(
     test: &str,
     scratch: Scratch,
@@ -86,10 +91,7 @@ pub async fn separable_cluster(
     if !in_own_network(test)? {
         return Ok(None);
     }
-    if !prepare_both_ways()? {
-        eprintln!("NOT RUN, for root only: {test}");
-        return Ok(None);
-    }
+    prepare_both_ways()?;
     let mut cluster = scratch.up().await?;
     let names = cluster.names();
     cluster.kill_all(&names)?;

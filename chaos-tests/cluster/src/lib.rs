@@ -66,3 +66,12 @@ pub fn number(variable: &str, default: u64) -> u64 {
         Err(_) => default,
     }
 }
+
+/// Whether an election, a lost attempt or an incident without an injected fault fails a test. This holds for
+/// optimised programs, and for the much slower development build with `HOLDFAST_STRICT=1`.
+pub fn is_strict() -> anyhow::Result<bool> {
+    let node = testkit::scratch::bins()?.join("holdfastd");
+    let version = std::process::Command::new(node).arg("--version").output()?.stdout;
+    let is_optimised = !String::from_utf8_lossy(&version).contains("(development)");
+    Ok(is_optimised || number("HOLDFAST_STRICT", 0) > 0)
+}

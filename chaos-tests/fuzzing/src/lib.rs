@@ -12,7 +12,7 @@
 //!
 //! Everything follows from the seed, the target's name and the number of the input, so a failure
 //! happens again. `HOLDFAST_FUZZ_INPUTS` says how many inputs each target gets (otherwise as many
-//! as fit into some seconds, at most [`SHORT_INPUTS`]), `HOLDFAST_FUZZ_SEED` which.
+//! as fit into 0.3 seconds, at most [`SHORT_INPUTS`]), `HOLDFAST_FUZZ_SEED` which.
 
 mod dice;
 mod mutate;
@@ -27,7 +27,7 @@ pub use dice::Dice;
 /// Inputs of a run that nobody asked for more of.
 pub const SHORT_INPUTS: u64 = 100_000;
 /// How long such a run may take.
-const SHORT_TIME: Duration = Duration::from_secs(3);
+const SHORT_TIME: Duration = Duration::from_millis(300);
 /// How long any single input may take, on a machine that is busy with other things as well.
 const LONGEST_INPUT: Duration = Duration::from_secs(20);
 /// Inputs of a new kind that are kept as samples.
@@ -47,6 +47,10 @@ pub struct Target<'a> {
 
 /// Feeds a target. `read` tells how far an input came; what it must never do is panic.
 pub fn run(target: Target<'_>, read: impl FnMut(&[u8]) -> u64) {
+    // A test's thread has the test's name.
+    if let Some(test) = std::thread::current().name().filter(|name| name.contains("::")) {
+        assert!(test.contains("fuzz"), "`make fuzz` would miss {test}: put `fuzz` into its name");
+    }
     let asked = number("HOLDFAST_FUZZ_INPUTS");
     let end = if asked.is_some() { None } else { Some(Instant::now() + SHORT_TIME) };
     let seed = number("HOLDFAST_FUZZ_SEED").unwrap_or(1);

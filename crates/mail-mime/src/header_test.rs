@@ -40,7 +40,7 @@ fn compare(bytes: &[u8]) -> u64 {
 }
 
 #[test]
-fn any_header_is_read_as_the_oracle_reads_it() {
+fn fuzz_any_header_is_read_as_the_oracle_reads_it() {
     let fields = FIELDS.map(|(name, ..)| format!("{name}: A b <c@d>; e=f\r\n"));
     let odd: [&[u8]; 8] = [b"\n", b"\r\n\t", b":", b" :", b"\x0c", b"=?utf-8?Q?a", b"?=", b"\""];
     let words: Vec<&[u8]> = fields.iter().map(String::as_bytes).chain(odd).collect();
@@ -49,7 +49,7 @@ fn any_header_is_read_as_the_oracle_reads_it() {
 }
 
 #[test]
-#[ignore = "needs MAIL_CORPUS, a folder of mails"]
+#[ignore = "needs mail-corpus"]
 fn real_headers_are_read_as_the_oracle_reads_them() {
     fn compare_all(path: &Path) -> u64 {
         match std::fs::read_dir(path) {

@@ -276,10 +276,9 @@ fn seconds(time: &str) -> u64 {
 
 /// The directory has series as `NAME.csv`, and the rows at which warnings start in `expected.json`.
 #[test]
+#[ignore = "needs baseline-data"]
 fn outside_series_give_their_expected_results() {
-    let Some(directory) = std::env::var_os("HOLDFAST_BASELINE_DATA") else {
-        return eprintln!("skipped: HOLDFAST_BASELINE_DATA is not set");
-    };
+    let directory = std::env::var_os("HOLDFAST_BASELINE_DATA").expect("HOLDFAST_BASELINE_DATA");
     let read = |name: &str| std::fs::read_to_string(Path::new(&directory).join(name)).unwrap();
     let expected = read("expected.json");
     let expected: Vec<&str> = expected.split('"').skip(1).step_by(2).collect();

@@ -1,7 +1,7 @@
 //! Power loss for real: two logs that are written in the same rounds, on file systems that lose their power
 //! in the middle of that.
 //!
-//! It needs root, a loop device and the tool that makes the file system; without them a test says so.
+//! It needs root, a loop device and the tool that makes the file system.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -202,28 +202,25 @@ fn work(log: &CopyLog, told: &Arc<Told>, term: u64, over: &AtomicBool) {
 }
 
 #[test]
+#[ignore = "needs ext4"]
 fn what_was_told_to_be_durable_survives_a_real_power_loss() {
     survives_power_loss(Kind::Ext4);
 }
 
 #[test]
+#[ignore = "needs xfs"]
 fn nothing_is_lost_where_a_copy_shares_the_extents_of_a_log() {
     survives_power_loss(Kind::Xfs);
 }
 
 #[test]
+#[ignore = "needs btrfs"]
 fn nothing_is_lost_on_a_file_system_that_copies_on_write() {
     survives_power_loss(Kind::Btrfs);
 }
 
 fn survives_power_loss(kind: Kind) {
-    let mount = match LoopMount::make(kind) {
-        Ok(mount) => mount,
-        Err(why) => {
-            println!("SKIPPED (needs: root, a loop device, and what makes the file system): {why}");
-            return;
-        }
-    };
+    let mount = LoopMount::make(kind).expect("a file system on a loop device");
     let folders = ["one", "two"].map(|name| mount.at.join(name));
     let told = [(); 2].map(|()| Arc::new(Told::default()));
     for round in 1..=ROUNDS {

@@ -114,6 +114,7 @@ async fn names_come_from_certificates_alone() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs injected-bugs"]
 async fn planted_faults_are_found() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     for (fault, sign) in [

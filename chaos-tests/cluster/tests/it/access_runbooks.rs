@@ -175,6 +175,7 @@ async fn the_gateway_files_mail_with_the_role_delivery() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-5eecefc"]
 async fn a_released_dag_gets_its_first_grants_under_load() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut cluster = Secured::up(

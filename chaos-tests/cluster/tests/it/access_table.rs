@@ -288,6 +288,7 @@ async fn so_it_is_where_front_ends_need_no_certificate() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs injected-bugs"]
 async fn a_method_that_lets_everybody_in_is_found() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let found = compare(Secured::single("MethodWithoutRole").await?, &[])

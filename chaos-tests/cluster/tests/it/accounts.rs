@@ -287,10 +287,7 @@ async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     ensure!(resolve(&beta, NEW).await?.domain_hosted);
     ensure!(resolve(&beta, "gone@example.org").await?.targets.is_empty());
     ensure!(resolve(&beta, "both@example.org").await?.targets == ["far@example.net"]);
-    // Eve's account is a conflict only if the merge has created her mailbox again, which it does if it cannot tell
-    // when the loss began.
-    let mut conflicts = merged["conflicts"].as_object().context("conflicts")?.clone();
-    conflicts.remove(EVE);
-    ensure!(Value::from(conflicts) == json!({ ANNA: 1, BOB: 1, DAN: 1 }), "{merged:#} {plan:#}");
+    // Eve would be among them if the merge had created her purged mailbox again.
+    ensure!(merged["conflicts"] == json!({ ANNA: 1, BOB: 1, DAN: 1 }), "{merged:#} {plan:#}");
     ask::expect_equal(&cluster, "directory", 4)
 }

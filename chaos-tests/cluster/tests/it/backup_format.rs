@@ -58,6 +58,7 @@ fn unpacked(folder: &Path, message: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs age"]
 async fn the_manual_recovers_what_the_agent_saved_without_holdfast() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
@@ -84,6 +85,7 @@ async fn the_manual_recovers_what_the_agent_saved_without_holdfast() -> anyhow::
 }
 
 #[test]
+#[ignore = "needs age"]
 fn the_manual_recovers_the_sample_repository_whose_base_has_several_parts() -> anyhow::Result<()> {
     let sample =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/backup/tests/samples/format-1");

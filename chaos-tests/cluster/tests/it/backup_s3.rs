@@ -112,6 +112,7 @@ async fn keeps_the_contract(target: &dyn Target) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs seaweedfs"]
 async fn seaweedfs_lists_every_version_and_init_judges_each_lock() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let server = S3Server::seaweed()?;
@@ -152,6 +153,7 @@ async fn seaweedfs_lists_every_version_and_init_judges_each_lock() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs garage"]
 async fn garage_lists_every_object_and_is_reported_as_not_locked() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let server = S3Server::garage()?;
@@ -212,6 +214,7 @@ fn attack(server: &S3Server, objects: &[Version]) -> anyhow::Result<()> {
 
 /// Includes schedule 11: every object is overwritten, and then hidden by a delete marker.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs seaweedfs"]
 async fn seaweedfs_keeps_a_point_from_the_agents_credentials_and_an_operator() -> anyhow::Result<()>
 {
     let _turn = cluster::turn().await;
@@ -265,6 +268,7 @@ async fn seaweedfs_keeps_a_point_from_the_agents_credentials_and_an_operator() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs seaweedfs"]
 async fn seaweedfs_locks_a_hold_and_status_notices_a_shortened_default() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let server = S3Server::seaweed()?;
@@ -299,6 +303,7 @@ async fn seaweedfs_locks_a_hold_and_status_notices_a_shortened_default() -> anyh
 
 /// Schedule 15. Ten minutes are within the tolerance of a signature, and a year would expire every point.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs faketime, garage"]
 async fn garage_is_left_alone_by_an_agent_with_a_wrong_clock() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let server = S3Server::garage()?;
@@ -327,6 +332,7 @@ async fn garage_is_left_alone_by_an_agent_with_a_wrong_clock() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs garage"]
 async fn garage_that_is_full_down_or_frozen_delays_the_backup_only() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut server = S3Server::garage()?;

@@ -116,6 +116,7 @@ async fn each_mail_of_a_round_has_its_own_position_and_trace_and_outlasts_reseed
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-5eecefc"]
 async fn a_released_store_changes_to_body_files_under_load() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let (mut cluster, client) =

@@ -162,6 +162,7 @@ async fn a_node_whose_entries_were_purged_is_sent_only_the_difference() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn a_crash_in_the_middle_of_a_difference_costs_no_whole_transfer() -> anyhow::Result<()> {
     const TEST: &str = "catch_up::a_crash_in_the_middle_of_a_difference_costs_no_whole_transfer";
     let _turn = cluster::turn().await;
@@ -216,6 +217,7 @@ async fn a_slow_seed_is_not_overtaken_by_the_log() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs namespaces"]
 async fn a_nearly_full_volume_gives_up_the_log_and_mail_continues() -> anyhow::Result<()> {
     /// A message of this size that arrives alone is written to the log, and again to the state.
     const SMALL: usize = 60_000;
@@ -224,10 +226,7 @@ async fn a_nearly_full_volume_gives_up_the_log_and_mail_continues() -> anyhow::R
     let scratch = flushing_often().set(&format!("budget.disk_reserve={RESERVE_MIB}MiB"));
     let mut cluster = scratch.up().await?;
     let volumes = Volumes::give(&mut cluster).await?;
-    if matches!(volumes, Volumes::Limited) {
-        eprintln!("SKIPPED: no file system may be mounted here");
-        return Ok(());
-    }
+    ensure!(!matches!(volumes, Volumes::Limited), "no file system may be mounted here");
     ask::json(&cluster, "dag create")?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let away = Absentee::leave(&mut cluster, &sent)?;
@@ -245,6 +244,7 @@ async fn a_nearly_full_volume_gives_up_the_log_and_mail_continues() -> anyhow::R
 
 /// Whatever is in flight when a connection is given up is sent again, which the link's counter shows.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn large_messages_and_a_seed_cross_a_slow_link_once() -> anyhow::Result<()> {
     const TEST: &str = "catch_up::large_messages_and_a_seed_cross_a_slow_link_once";
     let _turn = cluster::turn().await;

@@ -135,6 +135,7 @@ fn deliver_with_real_date(front: &Front, id: &str) -> anyhow::Result<()> {
 
 /// Two servers and a witness, with one, two and all clocks wrong.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs faketime"]
 async fn clock_wrong() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let (cluster, started) = with_fake_clocks("two-servers").await?;
@@ -193,6 +194,7 @@ async fn clock_wrong() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs faketime"]
 async fn a_single_node_expires_by_a_new_time_only_once_it_is_accepted() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let (mut cluster, _) = with_fake_clocks("single-node").await?;

@@ -106,6 +106,7 @@ fn be_refused(browser: &mut Chromium, cluster: &ScratchCluster, to: &str) -> any
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn an_operator_signs_in_moves_a_database_and_finds_a_message() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut browser = Chromium::start()?;
@@ -159,6 +160,7 @@ async fn two_sites(databases: u64) -> anyhow::Result<(Secured, Console)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn under_load_a_lost_site_is_replaced_and_its_mail_is_found() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut browser = Chromium::start()?;
@@ -314,6 +316,7 @@ impl Inspection {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn every_page_is_accessible_when_healthy_and_in_an_outage() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut inspection = Inspection { browser: Chromium::start()?, pictures: None, faults: vec![] };

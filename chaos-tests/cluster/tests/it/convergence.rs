@@ -13,7 +13,7 @@ const ANN: &str = "ann@example.org";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A gateway that uses alpha, and an INBOX with the messages 1 to 3 on every copy. None: the test has run in another
-/// process, or cannot run.
+/// process.
 async fn start(test: &str) -> anyhow::Result<Option<Front>> {
     let test = format!("convergence::{test}");
     let Some(cluster) = cuts::separable_cluster(&test, Scratch::shape("two-site")).await? else {
@@ -111,6 +111,7 @@ fn wait_until_merged(front: &Front, serving: Site, other: Site) -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn caches_converge_after_a_site_is_destroyed() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let Some(mut front) = start("caches_converge_after_a_site_is_destroyed").await? else {
@@ -152,6 +153,7 @@ async fn caches_converge_after_a_site_is_destroyed() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn numbers_do_not_go_back_when_the_original_site_is_chosen() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let test = "numbers_do_not_go_back_when_the_original_site_is_chosen";
@@ -194,6 +196,7 @@ async fn numbers_do_not_go_back_when_the_original_site_is_chosen() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn an_append_that_the_merge_stores_is_not_rejected() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let Some(mut front) = start("an_append_that_the_merge_stores_is_not_rejected").await? else {
@@ -225,6 +228,7 @@ async fn an_append_that_the_merge_stores_is_not_rejected() -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn the_merge_does_not_restore_expunged_mail() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let Some(mut front) = start("the_merge_does_not_restore_expunged_mail").await? else {

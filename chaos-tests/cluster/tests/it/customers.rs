@@ -378,6 +378,7 @@ async fn answers_depend_on_the_domain_alone_and_survive_the_nodes() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn in_a_browser_the_form_the_link_and_the_report_are_accessible() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut browser = Chromium::start()?;

@@ -102,6 +102,7 @@ const UNREACHED: &str = "cut_off::a_node_that_leads_everything_and_that_nobody_r
 /// It still reaches all others, so it would lead the control group and its databases for ever, and no
 /// other gate would get more time.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs namespaces"]
 async fn a_node_that_leads_everything_and_that_nobody_reaches_is_replaced() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     if !cuts::in_own_network(UNREACHED)? {

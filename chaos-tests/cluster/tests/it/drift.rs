@@ -260,6 +260,7 @@ async fn differences_between_nodes_are_named_accepted_and_remembered() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs two-cores"]
 async fn a_site_with_fewer_cores_and_without_a_rehearsal_is_named() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let scratch = Scratch::shape("two-site-witness").set("drift.grace=\"0s\"");
@@ -267,10 +268,7 @@ async fn a_site_with_fewer_cores_and_without_a_rehearsal_is_named() -> anyhow::R
     cluster.dagctl(["db", "create", "DB1"])?;
     let unrehearsed = "REHEARSAL_OLD site beta: no rehearsal";
     expect(&cluster, &[unrehearsed])?;
-    if std::thread::available_parallelism()?.get() == 1 {
-        eprintln!("skipped the rest: this machine has only one core");
-        return Ok(());
-    }
+    ensure!(std::thread::available_parallelism()?.get() > 1, "this machine has only one core");
     let allowed = rustix::thread::sched_getaffinity(None)?;
     let core =
         (0..rustix::thread::CpuSet::MAX_CPU).find(|it| allowed.is_set(*it)).context("a core")?;
@@ -382,6 +380,7 @@ async fn differences_between_gateways_are_named_without_their_secrets() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-6445618"]
 async fn a_node_of_the_last_release_is_unknown_and_nothing_is_stored_before_the_raise()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;

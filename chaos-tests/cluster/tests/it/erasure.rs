@@ -328,11 +328,13 @@ async fn a_crash_during_an_erasure_under_load_loses_nothing() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-5eecefc"]
 async fn blob_files_of_the_first_release_are_erased() -> anyhow::Result<()> {
     erase_after_upgrade_from(FIRST_RELEASE).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-6445618"]
 async fn blob_files_of_the_last_release_are_erased() -> anyhow::Result<()> {
     erase_after_upgrade_from(LAST_RELEASE).await
 }

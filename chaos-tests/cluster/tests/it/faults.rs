@@ -23,7 +23,7 @@ const HEALED: Duration = Duration::from_secs(150);
 /// Longer than a lease, so that a frozen node wakes with a closed gate.
 const FROZEN: Duration = Duration::from_secs(9);
 
-/// What happens, as the history calls it. The last three need root.
+/// What happens, as the history calls it.
 const KINDS: [&str; 13] = [
     "passive node killed",
     "active node killed",
@@ -39,27 +39,22 @@ const KINDS: [&str; 13] = [
     "disk fails",
     "power of all disks cut",
 ];
-const FOR_ROOT: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces, ext4"]
 async fn nothing_acknowledged_is_lost_or_doubled_by_any_kind_of_fault() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     if !cuts::in_own_network(TEST)? {
         return Ok(());
     }
-    let both_ways = cuts::prepare_both_ways()?;
+    cuts::prepare_both_ways()?;
     // Nothing is refused in time: the disk itself says that it is full.
     let scratch = Scratch::shape("two-site-witness").set("budget.disk_reserve=0B");
     let mut cluster = scratch.up().await?;
-    let user = |node| if both_ways { cuts::own_user(node) } else { Vec::new() };
-    let volumes = Volumes::give_through(&mut cluster, user).await?;
+    let volumes = Volumes::give_through(&mut cluster, cuts::own_user).await?;
     cluster.dagctl(["dag", "create"])?;
-    let possible = both_ways && volumes.can_fail();
-    let kinds = if possible { &KINDS[..] } else { &KINDS[..KINDS.len() - FOR_ROOT] };
-    if !possible {
-        eprintln!("NOT RUN, for root only: {}", KINDS[kinds.len()..].join(", "));
-    }
-    let promise = Promise { reproduce: "make faults", faults: kinds, acknowledged_min: 100 };
+    ensure!(volumes.can_fail(), "no ext4 can be mounted on a loop device here");
+    let promise = Promise { reproduce: "make faults", faults: &KINDS, acknowledged_min: 100 };
     let trial = Trial::with(cluster, &DATABASES, promise)?;
     trial.cluster.dagctl(["dag", "set", "--move-block", "1s", "--auto-balance", "false"])?;
     // So slow that a quick machine does not fill the disks by itself.
@@ -68,7 +63,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_by_any_kind_of_fault() -> anyho
     work.progress(200, CALM).await?;
     trial.phase(Phase::Faults)?;
     let mut world = World { trial, work, volumes };
-    for kind in kinds {
+    for kind in &KINDS {
         let (begun, from) = (Instant::now(), now());
         let nodes = world.happen(kind).await.with_context(|| (*kind).to_owned())?;
         world.work.progress(30, CALM).await.with_context(|| format!("after {kind}"))?;

@@ -213,14 +213,12 @@ async fn a_witness_without_its_files_does_not_acknowledge() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs namespaces"]
 async fn nothing_is_rebuilt_on_the_volume_under_an_unmounted_one() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").up().await?;
     let volumes = Volumes::give(&mut cluster).await?;
-    if matches!(volumes, Volumes::Limited) {
-        eprintln!("SKIPPED: no file system may be mounted here");
-        return Ok(());
-    }
+    ensure!(!matches!(volumes, Volumes::Limited), "no file system may be mounted here");
     cluster.dagctl(["dag", "create"])?;
     let mut mail = Correspondent::before(cluster)?;
     let cluster = &mail.front.cluster;

@@ -61,6 +61,7 @@ async fn upgrade(cluster: &mut ScratchCluster, node: &str) -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-6445618"]
 async fn old_and_new_gateways_read_from_old_and_new_nodes() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let programs = released(LAST_RELEASE)?;

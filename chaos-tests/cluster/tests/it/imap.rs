@@ -106,6 +106,7 @@ fn with_mail(account: Account) -> Account {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs dovecot"]
 async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
@@ -216,6 +217,7 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
 
 /// Dovecot closes the connection when it cannot open a message, even in a listing of sizes.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs dovecot"]
 async fn an_unreadable_message_is_named_and_keeps_no_other_out() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;

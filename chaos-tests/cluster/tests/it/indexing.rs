@@ -176,15 +176,13 @@ async fn a_copy_that_catches_up_by_difference_updates_its_index() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs namespaces"]
 async fn indexing_stops_before_mail_is_refused_and_resumes_by_itself() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let scratch = Scratch::shape("single-node").set("budget.disk_reserve=16MiB");
     let mut cluster = scratch.set("budget.snapshot_floor=256MiB").up().await?;
     let volumes = Volumes::give(&mut cluster).await?;
-    if matches!(volumes, Volumes::Limited) {
-        eprintln!("SKIPPED: this needs a file system for the node");
-        return Ok(());
-    }
+    ensure!(!matches!(volumes, Volumes::Limited), "no file system may be mounted here");
     cluster.dagctl(["dag", "create"])?;
     let mut sent = Sent::to_new_database(&cluster)?;
     volumes.leave(&cluster, "n1", 200 << 20)?;

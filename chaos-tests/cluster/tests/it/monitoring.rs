@@ -95,6 +95,7 @@ async fn slow_down(cluster: &ScratchCluster, prometheus: &Prometheus) -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs prometheus"]
 async fn each_alert_fires_by_its_fault_and_the_dashboard_is_answered() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let folder = tempfile::tempdir()?;
@@ -209,6 +210,7 @@ fn has_rule_test(alert: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
 fn each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test() -> anyhow::Result<()> {
     let tests = prometheus::test_rules()?;
     let alerts = RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
@@ -223,6 +225,7 @@ fn each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test() -> any
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs prometheus"]
 async fn the_page_of_metrics_pleases_promtool() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let folder = tempfile::tempdir()?;

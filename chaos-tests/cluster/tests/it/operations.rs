@@ -380,6 +380,7 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
 
 /// The node that `dagctl` asks first keeps reporting the operation as running, because it hears nobody.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off()
 -> anyhow::Result<()> {
     use cluster::cuts;

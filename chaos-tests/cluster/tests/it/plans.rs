@@ -145,6 +145,9 @@ const INDEPENDENT: &[&[Case]] = &[
     ],
 ];
 
+/// Has an effect only after an election that no fault has caused.
+const UNDO_ELECTION: &str = "db move DB3 --to a2 --skip move-block-time";
+
 /// These change where databases are, so they run afterwards and one at a time.
 const IN_ORDER: &[Case] = &[
     ("copy reseed DB1@b2 --follow", true),
@@ -162,8 +165,7 @@ const IN_ORDER: &[Case] = &[
     ("node block b2", true),
     ("db move DB2 --to b2", false),
     ("node allow b2", true),
-    // On a busy machine, an election may have moved it.
-    ("db move DB3 --to a2 --skip move-block-time", true),
+    (UNDO_ELECTION, true),
     ("copy suspend DB3@b1", true),
     ("copy resume DB3@b1", true),
     ("copy remove DB3@a2", false),
@@ -261,6 +263,9 @@ impl Trial {
     }
 
     fn compare_once(&self, (line, is_accepted): Case, plan: &Output) -> anyhow::Result<()> {
+        if line == UNDO_ELECTION && self.state == State::Healthy && cluster::is_strict()? {
+            ensure!(ask::active(&self.stage.cluster, "DB3")? == "a2", "an election has moved DB3");
+        }
         let is_approved = matches!(plan.status.code(), Some(0 | 10));
         let real = match plan.status.code() {
             Some(10) => suggested(plan)?,
@@ -283,7 +288,11 @@ impl Trial {
             let told = told(plan);
             matches!(plan.status.code(), Some(5 | 6)) || told.contains("did not respond in time")
         };
-        if is_unjudged(plan) && run.status.success() && self.state != State::Healthy {
+        if is_unjudged(plan)
+            && run.status.success()
+            && self.state != State::Healthy
+            && !cluster::is_strict()?
+        {
             // The short timeout of an outage may end a plan on a busy machine. With more time, it must be judged.
             let again = self.run(&format!("{} --plan", self.filled(line)), true)?;
             ensure!(!is_unjudged(&again), "only the plan gets no answer\n{}", both());
@@ -300,7 +309,11 @@ impl Trial {
             let is_same = reason_in(plan).is_none_or(|it| Some(it) == reason_in(&run));
             // A rejection after a lost attempt cannot rule out that the attempt was executed.
             let is_doubted = told(&run).contains("an earlier attempt may have succeeded");
-            ensure!(is_same || is_doubted, "their reasons differ\n{}", both());
+            ensure!(
+                is_same || (is_doubted && !cluster::is_strict()?),
+                "their reasons differ\n{}",
+                both()
+            );
         }
         Ok(())
     }
@@ -407,13 +420,15 @@ async fn no_plan_changes_anything() -> anyhow::Result<()> {
         let is_read = |it: &Value| it["action"].as_str().is_some_and(|it| it.starts_with("read "));
         let is_typed = |it: &Value| it["who"] == "operator" && !is_read(it);
         events.as_array_mut().context("a list")?.retain(is_typed);
-        // An election can change the active copy at any time. A move would be among the events.
         let mut databases = ask::json(cluster, "db list")?;
-        databases
-            .as_array_mut()
-            .context("a list")?
-            .iter_mut()
-            .for_each(|it| it["active"] = Value::Null);
+        if !cluster::is_strict()? {
+            // An election may change the active copy. A move would be among the events.
+            databases
+                .as_array_mut()
+                .context("a list")?
+                .iter_mut()
+                .for_each(|it| it["active"] = Value::Null);
+        }
         let shown = [
             "mailbox list",
             "mailbox show cat@example.org",
@@ -515,6 +530,7 @@ async fn without_a_majority_recovery_plans_and_the_trace_still_answer() -> anyho
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-6445618"]
 async fn with_old_nodes_a_plan_says_what_is_not_checked() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let old = crate::upgrade::released(crate::upgrade::LAST_RELEASE)?;

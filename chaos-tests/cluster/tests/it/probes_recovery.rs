@@ -107,6 +107,7 @@ async fn they_follow_the_restore_of_the_whole_dag() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-6445618"]
 async fn they_are_refused_before_the_raise_and_need_no_restart_of_a_gateway_after_it()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;

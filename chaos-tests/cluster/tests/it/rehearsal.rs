@@ -170,16 +170,18 @@ impl Places {
         Ok(Self(layout(cluster)?, failovers))
     }
 
-    /// Waits until everything is as it was, except for databases that have had a failover since. A node that a busy
-    /// machine stalls loses its databases by an election, and they stay away for `move-block-time`.
+    /// Waits until everything is as it was. Unless the run is strict, databases that have had a failover since are
+    /// excused, because they stay away for `move-block-time`.
     fn expect_again(&self, cluster: &Secured) -> anyhow::Result<()> {
         let Self(before, failovers) = self;
+        let is_strict = cluster::is_strict()?;
         let is_restored = || {
             let events = cluster.events("failover", 0)?.split_off(*failovers);
             let elected: Vec<String> =
                 events.iter().map(|it| it["object_named"].to_string()).collect();
-            let is_excused =
-                |name: &str| elected.iter().any(|it| it.contains(name.trim_matches('"')));
+            let is_excused = |name: &str| {
+                !is_strict && elected.iter().any(|it| it.contains(name.trim_matches('"')))
+            };
             let now = layout(cluster)?;
             Ok(now.keys().eq(before.keys())
                 && now.iter().all(|(name, place)| before[name] == *place || is_excused(name)))

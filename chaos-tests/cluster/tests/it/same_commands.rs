@@ -680,7 +680,8 @@ async fn disturb(cluster: &mut ScratchCluster, done: &AtomicBool) -> anyhow::Res
             cluster.kill(&victim)?;
             tokio::time::sleep(Duration::from_secs(1)).await;
             cluster.restart(std::slice::from_ref(&victim)).await?;
-        } else if !cluster.try_dagctl(["db", "move", DATABASE])?.status.success() {
+        } else if let Err(error) = cluster.dagctl(["db", "move", DATABASE]) {
+            ensure!(!cluster::is_strict()?, error);
             // On a busy machine, an election can get in the way. Only a move that succeeded counts.
             ask::wait_healthy(cluster, Duration::from_secs(90))?;
             continue;

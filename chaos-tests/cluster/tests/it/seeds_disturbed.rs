@@ -40,6 +40,7 @@ const KINDS: [&str; 7] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs namespaces"]
 async fn copies_are_built_whatever_node_dies_falls_silent_or_is_cut_off_at_whatever_moment()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;

@@ -190,6 +190,7 @@ async fn writes_stalled() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, nft, namespaces"]
 async fn a_wrong_mtu_causes_one_failover() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let test = "sick_nodes::a_wrong_mtu_causes_one_failover";

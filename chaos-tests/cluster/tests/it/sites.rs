@@ -257,6 +257,7 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-5eecefc"]
 async fn a_lost_site_with_the_released_program_stays_closed_until_it_is_upgraded()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;

@@ -6,7 +6,7 @@ use cluster::sites::{ALPHA, BETA, expect_whole, fill};
 use cluster::{ask, cuts};
 use testkit::scratch::{Scratch, ScratchCluster};
 
-/// None: the test has run in another process, or cannot run.
+/// None: the test has run in another process.
 async fn apart(test: &str) -> anyhow::Result<Option<ScratchCluster>> {
     let test = format!("sites_apart::{test}");
     let Some(cluster) = cuts::separable_cluster(&test, Scratch::shape("two-site")).await? else {
@@ -20,6 +20,7 @@ async fn apart(test: &str) -> anyhow::Result<Option<ScratchCluster>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn a_site_that_served_on_closes_at_first_contact() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let Some(cluster) = apart("a_site_that_served_on_closes_at_first_contact").await? else {
@@ -42,6 +43,7 @@ async fn a_site_that_served_on_closes_at_first_contact() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn both_activated_go_on_until_one_is_chosen() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let Some(cluster) = apart("both_activated_go_on_until_one_is_chosen").await? else {
@@ -64,6 +66,7 @@ async fn both_activated_go_on_until_one_is_chosen() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn a_node_that_answers_on_its_admin_port_is_not_lost() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let Some(cluster) = apart("a_node_that_answers_on_its_admin_port_is_not_lost").await? else {

@@ -104,6 +104,7 @@ fn openssl(words: &str, directory: &Path) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs dovecot, openssl"]
 async fn dovecots_compressed_files_come_in_and_its_encrypted_ones_by_the_advised_way()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;

@@ -98,6 +98,7 @@ impl Reader {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
@@ -175,6 +176,7 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
     ensure!(entries.len() >= 7 && entries.iter().any(|it| it.starts_with(MARKUP)), "{entries:#?}");
     let past = reader.browser.step("document", json!({"name": "incidents"}))?["incidents"].take();
     ensure!(past[0]["id"] == *incident && past[0]["status"] == "resolved", "{past:#}");
+    ensure!(past[1].is_null() || !cluster::is_strict()?, "an incident without a fault: {past:#}");
     let summary = reader.browser.step("document", json!({"name": "summary"}))?;
     ensure!(
         summary["status"]["indicator"] == "maintenance" && summary["incidents"] == json!([]),
@@ -357,15 +359,13 @@ fn incidents(directory: &Path) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn cut_links_neither_invent_an_outage_nor_double_one() -> anyhow::Result<()> {
     let test = "status_page::cut_links_neither_invent_an_outage_nor_double_one";
     if !cuts::in_own_network(test)? {
         return Ok(());
     }
-    if !cuts::prepare_both_ways()? {
-        eprintln!("NOT RUN, for root only: {test}");
-        return Ok(());
-    }
+    cuts::prepare_both_ways()?;
     let Sites { mut it, beta_console, parties: [alpha, beta] } = Sites::up().await?;
     let pages = [&it.console, &beta_console].map(|console| console.folder().join("public"));
     let both_show = |text| pages.iter().try_for_each(|page| wait_for_page(page, text));

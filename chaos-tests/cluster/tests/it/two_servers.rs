@@ -225,6 +225,7 @@ async fn the_witness_is_no_copy() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-5eecefc"]
 async fn a_released_database_gets_the_witness_by_one_command() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let promise = Promise {

@@ -103,11 +103,13 @@ async fn move_to(cluster: &ScratchCluster, database: &str, node: &str) -> anyhow
 
 /// Run this after every change of what is stored: it proves that the last release still opens it before the raise.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-6445618"]
 async fn upgrade() -> anyhow::Result<()> {
     upgrade_from(LAST_RELEASE).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-5eecefc"]
 async fn upgrade_from_the_first_release() -> anyhow::Result<()> {
     upgrade_from(FIRST_RELEASE).await
 }

@@ -1,6 +1,6 @@
 //! Simulated clusters in `make test`: schedules of seeds, saved schedules, and the same seed twice.
 //!
-//! `SIM_SCHEDULES` sets how many seeds are run (40 without it), `SIM_SEED` the first one.
+//! `SIM_SCHEDULES` sets how many seeds are run (12 without it), `SIM_SEED` the first one.
 
 mod parts;
 
@@ -18,6 +18,8 @@ use sim::seeds::Counts;
 use sim::world::CAUGHT_UP;
 
 const JOBS: u64 = 2;
+/// This many schedules must together reach every rare event. The release check runs them.
+const COVERING_SCHEDULES: u64 = 40;
 /// What each schedule must reach.
 const SIMULATED_MS_MIN: u64 = 60_000;
 
@@ -95,17 +97,19 @@ fn play(first: u64, count: u64) -> Runs {
 
 #[test]
 fn no_schedule_breaks_a_promise() {
-    let (first, count) = (number("SIM_SEED", 1), number("SIM_SCHEDULES", 40));
+    let (first, count) = (number("SIM_SEED", 1), number("SIM_SCHEDULES", 12));
     let Runs { mut found, short, lapsed, seeds, caught_up, indexed } = play(first, count);
     eprintln!("copies caught up by difference {caught_up} times");
     eprintln!("{indexed} of {count} runs searched through an index");
-    assert!(caught_up * 10 >= count, "too few catch-ups by difference in {count} runs");
-    assert!(indexed * 2 >= count, "only {indexed} of {count} runs searched through an index");
-    assert!(short <= count.div_ceil(50), "{short} of {count} runs proved too little");
-    assert!(lapsed * 3 >= count, "a lease ended in {lapsed} of {count} runs only");
-    // Faults that hit no copy in its middle prove nothing about it.
-    assert!(seeds.finished * 2 >= count, "{seeds:?} in {count} runs");
-    assert!(seeds.hit * 5 >= count && seeds.resumed * 10 >= count, "{seeds:?} in {count} runs");
+    if count >= COVERING_SCHEDULES {
+        assert!(caught_up * 10 >= count, "too few catch-ups by difference in {count} runs");
+        assert!(indexed * 2 >= count, "only {indexed} of {count} runs searched through an index");
+        assert!(short <= count.div_ceil(50), "{short} of {count} runs proved too little");
+        assert!(lapsed * 3 >= count, "a lease ended in {lapsed} of {count} runs only");
+        // Faults that hit no copy in its middle prove nothing about it.
+        assert!(seeds.finished * 2 >= count, "{seeds:?} in {count} runs");
+        assert!(seeds.hit * 5 >= count && seeds.resumed * 10 >= count, "{seeds:?} in {count} runs");
+    }
     // A run that proves too little does not count, so another one takes its place.
     let Runs { found: more, short: still_short, .. } = play(first + count, short);
     found.extend(more);

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_request_names_a_file_outside_the_directory() {
+    fn fuzz_no_request_names_a_file_outside_the_directory() {
         let samples = vec![b"/".to_vec(), b"/api/v2/summary.json".to_vec()];
         let words: &[&[u8]] = &[b"..", b"/", b"%2e", b"\\", b"\0", b".html", b"/."];
         fuzzing::run(Target { name: "public paths", samples, words, longest: 300 }, |bytes| {

@@ -69,6 +69,7 @@ fn started_as_the_unit_says_it_tells_when_it_serves_and_when_it_ends() {
 }
 
 #[test]
+#[ignore = "needs systemd"]
 fn systemd_accepts_the_unit() {
     let folder = tempfile::tempdir().unwrap();
     let unit = folder.path().join("holdfastd.service");
@@ -76,10 +77,7 @@ fn systemd_accepts_the_unit() {
     let text = read("holdfastd.service").replace("/usr/bin/holdfastd", program.to_str().unwrap());
     std::fs::write(&unit, text).unwrap();
     let verified = Command::new("systemd-analyze").args(["--man=no", "verify"]).arg(&unit).output();
-    let Ok(verified) = verified else {
-        eprintln!("NOT CHECKED: there is no systemd-analyze here");
-        return;
-    };
+    let verified = verified.expect("systemd-analyze is installed");
     let said = String::from_utf8_lossy(&verified.stderr).into_owned();
     assert!(verified.status.success() && said.is_empty(), "{said}");
 }

@@ -41,6 +41,7 @@ fn succeed(mut command: Command) -> String {
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(text.contains("running 1 test"), "the child ran no test: {text}");
     text
 }
 
