@@ -16,13 +16,21 @@ MINUTES ?= 30
 SECS  ?= 30
 BENCH ?= all
 ONLY  ?=
-SHARD ?=
+JOBS  ?=
 # CI passes --skip-unchanged.
 TEST_OPTIONS :=
+# The programs that process tests and clients run against.
+HOLDFAST_BIN ?= $(BIN)
+XTASK := HOLDFAST_PROGRESS=9 $(BIN)/xtask 9>&2
+PROCESS_TESTS = HOLDFAST_BIN=$(abspath $(HOLDFAST_BIN)) $(XTASK) test --suite process --no-build $(JOBS:%=--jobs %)
+# tools/needs installs outside programs here.
+TOOLS := $(or $(HOLDFAST_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast)/tools
+export PATH := $(PATH):/usr/sbin:$(TOOLS)/bin
+export NODE_PATH ?= $(TOOLS)/node_modules
 
 .PHONY: help
 help: ## What can be made
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1|\2/p' $(MAKEFILE_LIST) | column -t -s '|'
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: prepare
 prepare:
@@ -43,6 +51,10 @@ dist: prepare ## The programs as they are shipped, optimised as a whole: target/
 deb: dist ## Debian packages of them in target/debian: holdfast, and holdfast-client with dagctl alone
 	tools/deb target/dist
 
+.PHONY: tarball
+tarball: dist ## The same programs in target/tarball, with a checksum; they run without Rust or an installation
+	tools/tarball target/dist target/tarball
+
 .PHONY: image
 image: deb ## A container image made from that package and Debian's: target/image/holdfast.tar
 	tools/image
@@ -60,19 +72,24 @@ install-test: prepare ## The documented `cargo install --git` of the last commit
 	CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 tools/install-test --debug
 
 .PHONY: demo
-demo: PROGRAMS := --bin holdfastd --bin dagctl --bin holdfast-front --bin holdfast-console
+demo: PROGRAMS := --bin holdfastd --bin dagctl
 demo: build ## A two-site DAG: mails in, its active node killed, every mail back (MAIL=folder)
 	$(BIN)/dagctl demo $(if $(MAIL),--mail "$(MAIL)")
+	@test -x $(BIN)/holdfast-console || echo "The gateway and the console are not built yet. Build them with: make build"
+
+.PHONY: tests-built
+tests-built: build
+	$(XTASK) test --no-run $(TEST_OPTIONS)
 
 .PHONY: test
 test: build ## Every test of one machine's code; no root, no network, no fixed port
-	HOLDFAST_PROGRESS=9 $(BIN)/xtask test $(TEST_OPTIONS) 9>&2
+	$(XTASK) test $(TEST_OPTIONS) $(JOBS:%=--jobs %) $(ONLY)
 	@tools/no-planted-faults "$(MARKER)" $(BIN)/holdfastd
 
 .PHONY: fuzz
 fuzz: prepare ## Inputs that nobody wrote, for every parser and frame: N=1000000 each
 	HOLDFAST_FUZZ_INPUTS=$(if $(filter file,$(origin N)),1000000,$(N)) \
-		$(BUILD) test --locked --workspace --exclude cluster --tests 9>&2 -- fuzz:: fuzz_test:: --nocapture
+		$(BUILD) test --locked --workspace --tests --no-fail-fast 9>&2 -- fuzz --nocapture
 
 .PHONY: examples
 examples: build ## The example front ends against a local cluster; the Python one where grpcio is
@@ -80,37 +97,42 @@ examples: build ## The example front ends against a local cluster; the Python on
 
 .PHONY: faults-built
 faults-built: build
-	$(BUILD) test --locked --workspace --test cluster --no-run --message-format json-render-diagnostics 9>&2 >target/process-tests.json
-	@ln -sf "$$(sed -n 's/.*"executable":"\([^"]*\/deps\/cluster-[^"]*\)".*/\1/p' target/process-tests.json)" $(BIN)/process-tests
+	$(XTASK) test --suite process --no-run
 
+# Nodes have several threads from four cores on. The other targets keep the default of the machine.
 .PHONY: faults
 faults: faults-built ## Real processes under a dozen kinds of real faults, in a few minutes
-	tools/process-tests faults
-
-.PHONY: shard
-shard: faults-built ## One part of the other tests with real processes, as CI runs it: SHARD=3
-	tools/process-tests shard $(SHARD)
+	HOLDFAST_WORKER_THREADS=$${HOLDFAST_WORKER_THREADS:-4} $(PROCESS_TESTS) $$(grep '^::' chaos-tests/cluster/faults.txt)
 
 .PHONY: chaos
-chaos: faults-built ## Everything with real processes under real faults: an hour (ONLY=part of a test's name)
-	tools/process-tests all $(ONLY)
+chaos: faults-built ## Every test with real processes, which takes hours (ONLY="parts of names" JOBS=3)
+	$(PROCESS_TESTS) $(ONLY)
+
+.PHONY: test-tools
+test-tools: ## Installs the outside programs that tests need, and builds the released versions; as root on a test machine
+	tools/needs install
+
+.PHONY: release-check
+release-check: PROGRAMS := --bin xtask
+release-check: build ## Every check on the shipped programs of this commit, resumable: MINUTES=45 (FAMILY=, OLDEST=, ONLY=)
+	$(XTASK) release-check $(if $(filter file,$(origin MINUTES)),,--minutes $(MINUTES)) $(JOBS:%=--jobs %) \
+		$(FAMILY:%=--family %) $(OLDEST:%=--oldest %) $(EXPLAIN:%=--explain %) $(ONLY)
 
 .PHONY: browser
 browser: faults-built ## The console in Chromium: changes under load, the loss of a site, accessibility
 	tools/browser install
-	tools/process-tests all console_browser::
-	tools/process-tests all status_page::in_a_browser_
+	$(PROCESS_TESTS) ::console_browser:: ::in_a_browser_
 
 .PHONY: screenshots
 screenshots: faults-built ## The README's picture, and every page of the console in target/screenshots (DATABASES=500)
 	tools/browser install
-	cd chaos-tests/cluster && HOLDFAST_BIN=$(BIN) HOLDFAST_DATABASES=$(or $(DATABASES),0) \
-		$(BIN)/process-tests --ignored --nocapture console_browser::screenshots
+	HOLDFAST_BIN=$(BIN) HOLDFAST_DATABASES=$(or $(DATABASES),0) \
+		$(CARGO) test --locked --workspace --test cluster -- --ignored --nocapture console_browser::screenshots
 	cp target/screenshots/readme.png docs/console.png
 
 .PHONY: clients
 clients: build ## Other people's mail programs against the gateway; as root (ONLY=part of a test's name)
-	HOLDFAST_BIN=$(BIN) unshare --net --pid --kill-child --mount-proc \
+	HOLDFAST_BIN=$(HOLDFAST_BIN) unshare --net --pid --kill-child --mount-proc \
 		sh -c 'python3 -B -m unittest discover -v -s chaos-tests/clients -k "*$(ONLY)*"; exit'
 
 .PHONY: sample
@@ -132,6 +154,7 @@ lint: build ## Formatting, clippy, and the rules of ARCHITECTURE.md
 	$(BIN)/xtask docs
 	$(BIN)/xtask logs
 	$(BUILD) clippy --locked --workspace --lib --bins --tests --examples 9>&2 -- -D warnings
+	$(BUILD) clippy --locked --workspace --test cluster 9>&2 -- -D warnings
 
 .PHONY: book
 book: ## The manual as a searchable site in target/book; needs mdBook 0.5 and Python 3

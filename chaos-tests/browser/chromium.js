@@ -4,7 +4,9 @@ import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 import { delimiter, join } from "node:path";
 
-const require = createRequire(new URL("../../target/tools/browser/", import.meta.url));
+const { HOLDFAST_CACHE, XDG_CACHE_HOME, HOME } = process.env;
+const cache = HOLDFAST_CACHE || `${XDG_CACHE_HOME || `${HOME}/.cache`}/holdfast`;
+const require = createRequire(`${cache}/tools/browser/`);
 
 export function load(name) {
   try {

@@ -2,15 +2,20 @@
 //!
 //! `deps` holds the crates to the table in ARCHITECTURE.md; `docs` holds the documents to the files
 //! and commands that they name; `logs` holds the lines of the log to the names of their fields. Each
-//! prints every problem, not the first. `test` builds and runs every test.
+//! prints every problem, not the first. `test` and `release-check` run the tests of the workspace in the
+//! current directory.
 
 mod commands;
 mod deps;
 mod docs;
 mod layers;
 mod logs;
+mod needs;
 mod passed;
-mod tests;
+mod process;
+mod release;
+mod selection;
+mod suite;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -33,15 +38,10 @@ enum Check {
     Docs,
     /// What a node logs has one name each, and shows no mail.
     Logs,
-    /// Every test of one machine's code passes; outputs stay in target/tests.
-    Test {
-        /// Skip the simulation and the model checker if they have passed here with the same inputs.
-        #[arg(long)]
-        skip_unchanged: bool,
-        /// Only build the tests.
-        #[arg(long)]
-        no_run: bool,
-    },
+    /// Build a suite of tests, and run those whose needs this machine meets.
+    Test(selection::Options),
+    /// Run every check of a release on the current commit, and continue where the last call stopped.
+    ReleaseCheck(release::Options),
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -54,13 +54,16 @@ fn main() -> anyhow::Result<ExitCode> {
             ("docs", problems)
         }
         Check::Logs => ("logs", logs::problems(&root)?),
-        Check::Test { skip_unchanged, no_run } => {
-            ("test", tests::failures(&root, tests::Options { skip_unchanged, no_run })?)
-        }
+        Check::Test(options) => return selection::run(&options).map(exit_code),
+        Check::ReleaseCheck(options) => return release::run(&options).map(exit_code),
     };
     for problem in &problems {
         eprintln!("{what}: {problem}");
     }
     println!("{what}: {} problems", problems.len());
-    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(exit_code(problems.is_empty()))
+}
+
+fn exit_code(has_passed: bool) -> ExitCode {
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -19,7 +19,7 @@ const COMMON_INPUTS: [&str; 7] = [
     "Cargo.lock",
     "Cargo.toml",
     "chaos-tests/regress",
-    "crates/xtask/src/tests.rs",
+    "crates/xtask/src/selection.rs",
     "proto",
     "tools/cxx",
 ];
@@ -50,21 +50,23 @@ impl Inputs {
 
     /// Whether the tests have passed with exactly these inputs.
     pub fn have_passed(&self) -> bool {
-        directory().is_some_and(|directory| directory.join(&self.0).exists())
+        cache().is_ok_and(|cache| cache.join("passed").join(&self.0).exists())
     }
 
     /// Remembers that they have.
     pub fn note_passed(&self) -> anyhow::Result<()> {
-        let directory = directory().context("neither HOLDFAST_CACHE nor HOME is set")?;
+        let directory = cache()?.join("passed");
         std::fs::create_dir_all(&directory)?;
         Ok(std::fs::write(directory.join(&self.0), "")?)
     }
 }
 
-fn directory() -> Option<PathBuf> {
+/// The directory that this machine keeps between builds and checks.
+pub fn cache() -> anyhow::Result<PathBuf> {
     let variable = |name| std::env::var_os(name).map(PathBuf::from);
     let caches = || variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-    Some(variable("HOLDFAST_CACHE").or_else(|| Some(caches()?.join("holdfast")))?.join("passed"))
+    let cache = variable("HOLDFAST_CACHE").or_else(|| Some(caches()?.join("holdfast")));
+    cache.context("neither HOLDFAST_CACHE nor HOME is set")
 }
 
 /// Adds the directory of a package of ours, and those of the packages that it is built from.

@@ -1,0 +1,121 @@
+//! Runs units until the time is up, and records each one as it ends.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::time::Instant;
+
+use anyhow::{Context as _, ensure};
+
+use super::ledger::{Entry, Ledger, Outcome};
+use super::plan::Unit;
+use crate::process::command;
+
+/// Variables with these prefixes could shrink a test or point it at other programs, so units do not inherit them.
+const REMOVED: [&str; 9] = [
+    "HOLDFAST_",
+    "SIM_",
+    "NEXTEST",
+    "PROPTEST_",
+    "CARGO_TARGET_DIR",
+    "MAKE",
+    "ONLY",
+    "MINUTES",
+    "JOBS",
+];
+/// The exceptions only say where something is.
+const KEPT: [&str; 3] = ["HOLDFAST_CACHE", "HOLDFAST_CHROMIUM", "HOLDFAST_BASELINE_DATA"];
+const CPU_LINE: &str = "CPU seconds:";
+
+/// A script that ends after its time limit or with this process, and prints its CPU time last.
+pub fn shell(script: &str, minutes: u32, results: &Path) -> Command {
+    let mut shell =
+        command(&format!("setpriv --pdeathsig TERM timeout -v -k 30 {minutes}m bash -c"));
+    shell.arg(format!("TIMEFORMAT='{CPU_LINE} %U %S'; time (set -eo pipefail; {script})"));
+    for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if REMOVED.iter().any(|prefix| name.starts_with(prefix)) && !KEPT.contains(&name.as_str()) {
+            shell.env_remove(name);
+        }
+    }
+    shell.envs([("CARGO_INCREMENTAL", "0"), ("RUST_BACKTRACE", "0"), ("LC_NUMERIC", "C")]);
+    shell.env("RESULTS", results).stdin(Stdio::null());
+    shell
+}
+
+/// Fails if this directory or the temporary one is nearly full, because tests would then fail for that reason.
+pub fn ensure_space(directory: &Path, gib: u64) -> anyhow::Result<()> {
+    for directory in [directory, &std::env::temp_dir()] {
+        let volume = rustix::fs::statvfs(directory)?;
+        let (free, directory) = ((volume.f_bavail * volume.f_frsize) >> 30, directory.display());
+        ensure!(
+            free >= gib,
+            "{directory} has {free} GiB free and needs {gib}; free some space and call again"
+        );
+    }
+    Ok(())
+}
+
+/// The part of the check that one call runs.
+pub struct Slice<'a> {
+    /// The directory of this commit's logs and packages.
+    pub results: &'a Path,
+    pub end: Instant,
+    pub jobs: usize,
+    pub free_gib: u64,
+}
+
+impl Slice<'_> {
+    /// Starts the units in order. One that mostly waits takes one job, and any other takes all of them.
+    pub fn run(&self, units: &[&Unit], ledger: &mut Ledger) -> anyhow::Result<()> {
+        let jobs_of = |unit: &Unit| if unit.waits { 1 } else { self.jobs };
+        let (mut waiting, mut free) = (units.iter().peekable(), self.jobs);
+        let (sender, ended) = mpsc::channel();
+        std::thread::scope(|scope| {
+            loop {
+                while let Some(unit) =
+                    waiting.next_if(|unit| jobs_of(unit) <= free && Instant::now() < self.end)
+                {
+                    free -= jobs_of(unit);
+                    let sender = &sender;
+                    scope.spawn(move || sender.send((unit, self.run_unit(unit))).is_ok());
+                }
+                if free == self.jobs {
+                    return Ok(());
+                }
+                let (unit, entry) = ended.recv()?;
+                free += jobs_of(unit);
+                let entry = entry?;
+                let Entry { outcome, wall_seconds: wall, cpu_seconds: cpu, .. } = entry;
+                ledger.append(entry)?;
+                println!("{outcome:?} in {wall:.0} s ({cpu:.0} s of CPU): {}", unit.name);
+            }
+        })
+    }
+
+    fn run_unit(&self, unit: &Unit) -> anyhow::Result<Entry> {
+        ensure_space(self.results, self.free_gib)?;
+        let logs = self.results.join("logs");
+        fs::create_dir_all(&logs)?;
+        let name = unit.name.replace('/', "-");
+        let mut paths = (1..u32::MAX).map(|attempt| logs.join(format!("{name}.{attempt}.txt")));
+        let path = paths.find(|path| !path.exists()).context("a free name for the log")?;
+        let log =
+            File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        let begun = Instant::now();
+        let mut shell = shell(&unit.run, unit.minutes, self.results);
+        let status = shell.stdout(log.try_clone()?).stderr(log).status()?;
+        let log = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
+        let outcome = match &unit.skipped_if {
+            _ if !status.success() => Outcome::Failed,
+            Some(text) if log.contains(text) => Outcome::Skipped,
+            _ => Outcome::Passed,
+        };
+        let times = log.rsplit_once(CPU_LINE).map_or("", |(_, times)| times).split_whitespace();
+        Ok(Entry {
+            wall_seconds: begun.elapsed().as_secs_f64(),
+            cpu_seconds: times.take(2).filter_map(|seconds| seconds.parse::<f64>().ok()).sum(),
+            ..Entry::new(&unit.name, outcome, &path.to_string_lossy())
+        })
+    }
+}
