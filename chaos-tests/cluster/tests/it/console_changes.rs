@@ -258,7 +258,7 @@ async fn a_lost_site_is_given_up_only_with_its_name_and_a_statement() -> anyhow:
 #[ignore = "needs release-6445618"]
 async fn with_old_nodes_only_what_has_a_token_is_executed() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let old = crate::upgrade::released(crate::upgrade::LAST_RELEASE)?;
+    let old = crate::upgrade::released(crate::upgrade::SECOND_RELEASE)?;
     let cluster = Scratch::shape("three-node").daemons(&old).formed().await?;
     ask::json(&cluster, "db create DB1")?;
     ask::wait_healthy(&cluster, CALM)?;

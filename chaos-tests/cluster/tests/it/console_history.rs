@@ -155,7 +155,7 @@ async fn a_gateway_has_graphs_and_a_wrong_address_is_explained() -> anyhow::Resu
 #[ignore = "needs release-6445618"]
 async fn old_nodes_have_a_timeline_and_say_why_they_have_no_graphs() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let old = crate::upgrade::released(crate::upgrade::LAST_RELEASE)?;
+    let old = crate::upgrade::released(crate::upgrade::SECOND_RELEASE)?;
     let cluster = Scratch::shape("single-node").daemons(&old).formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     let console = Console::personal(&cluster)?;

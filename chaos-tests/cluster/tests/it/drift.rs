@@ -15,7 +15,7 @@ use serde_json::Value;
 use testkit::authority::Authority;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::upgrade::{LAST_RELEASE, released};
+use crate::upgrade::{SECOND_RELEASE, released};
 
 /// The commands whose accepted plans are compared with their execution here.
 pub const ACCEPTED: [&str; 3] = ["lint accept", "lint revoke", "lint forget"];
@@ -381,11 +381,11 @@ async fn differences_between_gateways_are_named_without_their_secrets() -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs release-6445618"]
-async fn a_node_of_the_last_release_is_unknown_and_nothing_is_stored_before_the_raise()
+async fn a_node_of_the_second_release_is_unknown_and_nothing_is_stored_before_the_raise()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut cluster =
-        Scratch::shape("two-servers").daemons(&released(LAST_RELEASE)?).formed().await?;
+        Scratch::shape("two-servers").daemons(&released(SECOND_RELEASE)?).formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ensure!(ask::refused(&cluster, "lint drift")?.contains("earlier release"));
     let names = cluster.names();

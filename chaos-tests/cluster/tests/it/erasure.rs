@@ -16,7 +16,7 @@ use crate::catch_up::differences;
 use crate::scanner::{Encoding, Finding, scan, word};
 use crate::sent::{ANN, CALM, MIB, Sent, insist, restart_with, text};
 use crate::snapshots;
-use crate::upgrade::{FIRST_RELEASE, LAST_RELEASE, released};
+use crate::upgrade::{FIRST_RELEASE, SECOND_RELEASE, released};
 
 const EVE: &str = "eve@example.org";
 const ERASE: &str = "db erase --apply --timeout 120";
@@ -335,8 +335,8 @@ async fn blob_files_of_the_first_release_are_erased() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs release-6445618"]
-async fn blob_files_of_the_last_release_are_erased() -> anyhow::Result<()> {
-    erase_after_upgrade_from(LAST_RELEASE).await
+async fn blob_files_of_the_second_release_are_erased() -> anyhow::Result<()> {
+    erase_after_upgrade_from(SECOND_RELEASE).await
 }
 
 async fn erase_after_upgrade_from(release: &str) -> anyhow::Result<()> {

@@ -11,7 +11,7 @@ use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::sent::{ANN, CALM, Sent, activate};
 use crate::summaries::{COMMANDS, MESSAGES, await_bodies_read, message};
-use crate::upgrade::{LAST_RELEASE, released};
+use crate::upgrade::{LAST_RELEASE, SECOND_RELEASE, released};
 
 const OTHER_COMMANDS: [&str; 6] = [
     "STATUS INBOX (MESSAGES UNSEEN UIDNEXT)",
@@ -61,10 +61,20 @@ async fn upgrade(cluster: &mut ScratchCluster, node: &str) -> anyhow::Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
+#[ignore = "needs release-7755771"]
 async fn old_and_new_gateways_read_from_old_and_new_nodes() -> anyhow::Result<()> {
+    read_across(LAST_RELEASE).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-6445618"]
+async fn gateways_and_nodes_of_the_second_release_work_with_new_ones() -> anyhow::Result<()> {
+    read_across(SECOND_RELEASE).await
+}
+
+async fn read_across(release: &str) -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let programs = released(LAST_RELEASE)?;
+    let programs = released(release)?;
     let cluster = Scratch::shape("two-servers").daemons(&programs).formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     sent.deliver_all((1..=MESSAGES + 70).map(message), 16).await?;
@@ -81,7 +91,8 @@ async fn old_and_new_gateways_read_from_old_and_new_nodes() -> anyhow::Result<()
     ensure!(of_new[1].1.split(' ').count() > MESSAGES as usize, "{:?}", of_new[1]);
     // The node's rule decides what a search matches, whichever gateway asks.
     let search = "UID SEARCH BODY cafe";
-    new.expect(search, "* SEARCH\n")?;
+    let found = format!("* SEARCH {accented}\n");
+    new.expect(search, if release == SECOND_RELEASE { "* SEARCH\n" } else { &found })?;
 
     // The other voters remain old, and confirm the new leader for its reads.
     let (first, second) =
@@ -93,7 +104,7 @@ async fn old_and_new_gateways_read_from_old_and_new_nodes() -> anyhow::Result<()
     expect_responses(&mut old, &of_old).context("the old gateway with a new node")?;
     expect_responses(&mut new, &of_new).context("the new gateway with a new node")?;
     for imap in [&mut old, &mut new] {
-        imap.expect(search, &format!("* SEARCH {accented}\n"))?;
+        imap.expect(search, &found)?;
     }
 
     // The same sessions fall back when an old node becomes active again.

@@ -84,6 +84,7 @@ mod reforming;
 mod rehearsal;
 mod reindex;
 mod released;
+mod released_names;
 mod replay;
 mod restore_calls;
 mod runbooks;

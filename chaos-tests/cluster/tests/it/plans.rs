@@ -533,7 +533,7 @@ async fn without_a_majority_recovery_plans_and_the_trace_still_answer() -> anyho
 #[ignore = "needs release-6445618"]
 async fn with_old_nodes_a_plan_says_what_is_not_checked() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let old = crate::upgrade::released(crate::upgrade::LAST_RELEASE)?;
+    let old = crate::upgrade::released(crate::upgrade::SECOND_RELEASE)?;
     let cluster = Scratch::shape("single-node").daemons(&old).formed().await?;
     ask::json(&cluster, "db create DB1")?;
     for command in ["db create DB2", "mailbox create ann@example.org", "snapshot create DB1"] {

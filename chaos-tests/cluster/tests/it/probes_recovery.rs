@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use testkit::scratch::Scratch;
 
 use crate::reforming::possible;
-use crate::upgrade::{LAST_RELEASE, released};
+use crate::upgrade::{SECOND_RELEASE, released};
 
 fn wait_state(probed: &Probed, database: &str, state: &str) -> anyhow::Result<Value> {
     probed.wait_for(&format!("{database} is {state}"), |service| {
@@ -111,7 +111,7 @@ async fn they_follow_the_restore_of_the_whole_dag() -> anyhow::Result<()> {
 async fn they_are_refused_before_the_raise_and_need_no_restart_of_a_gateway_after_it()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let scratch = Scratch::shape("single-node").daemons(&released(LAST_RELEASE)?);
+    let scratch = Scratch::shape("single-node").daemons(&released(SECOND_RELEASE)?);
     let mut probed = Probed::without_grant(Secured::up(scratch).await?, 1)?;
     probed.cluster.grant("console-1=viewer")?;
     let expect_no_probes = |probed: &mut Probed| {

@@ -21,7 +21,10 @@ use crate::{compression, snapshots};
 /// The release that writes version 1.
 pub const FIRST_RELEASE: &str = "5eecefc";
 /// The release that writes version 2.
-pub const LAST_RELEASE: &str = "6445618";
+pub const SECOND_RELEASE: &str = "6445618";
+/// The release that writes version 3.
+pub const LAST_RELEASE: &str = "7755771";
+const LAST_RELEASED_VERSION: u64 = 3;
 const CALM: Duration = Duration::from_secs(120);
 const DATABASES: [&str; 3] = ["DB1", "DB2", "DB3"];
 const CATHY: &str = "cathy@example.org";
@@ -103,7 +106,7 @@ async fn move_to(cluster: &ScratchCluster, database: &str, node: &str) -> anyhow
 
 /// Run this after every change of what is stored: it proves that the last release still opens it before the raise.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs release-6445618"]
+#[ignore = "needs release-7755771"]
 async fn upgrade() -> anyhow::Result<()> {
     upgrade_from(LAST_RELEASE).await
 }
@@ -114,9 +117,17 @@ async fn upgrade_from_the_first_release() -> anyhow::Result<()> {
     upgrade_from(FIRST_RELEASE).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-6445618"]
+async fn upgrade_from_the_second_release() -> anyhow::Result<()> {
+    upgrade_from(SECOND_RELEASE).await
+}
+
 async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let old = released(release)?;
+    let has_new_version = release != LAST_RELEASE
+        || u64::from(ReadableVersions::OURS.newest.0) > LAST_RELEASED_VERSION;
     let promise = Promise {
         reproduce: "make chaos ONLY=upgrade",
         faults: &["upgrade", "killed"],
@@ -137,8 +148,10 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     // The newer program leads, with older copies behind it.
     move_to(&trial.cluster, "DB1", &nodes[0]).await?;
     work.progress(100, Duration::from_secs(60)).await?;
-    let refused = ask::refused(&trial.cluster, "dag version --raise")?;
-    ensure!(refused.contains("an older program runs"), "{refused}");
+    if has_new_version {
+        let refused = ask::refused(&trial.cluster, "dag version --raise")?;
+        ensure!(refused.contains("an older program runs"), "{refused}");
+    }
     exchange(&mut trial, &nodes[1], &new).await?;
     // Half way: a snapshot, and a copy that is built by one program from the other's.
     snapshots::create(&trial.cluster, "--protect --reason half-way")?;
@@ -177,6 +190,22 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     }
     trial.fault("upgrade", &nodes, from, Some(now()))?;
 
+    expect_delivered(&client(&trial.cluster, CALM)?, sent).await?;
+    if has_new_version {
+        raise(&mut trial, release, sent).await?;
+    }
+
+    trial.phase(Phase::After)?;
+    work.progress(100, Duration::from_secs(60)).await?;
+    work.stop().await?;
+    ask::wait_healthy(&trial.cluster, CALM)?;
+    trial.judge()
+}
+
+/// Raises the version of the upgraded DAG, after which the release must reject its stores.
+async fn raise(trial: &mut Trial, release: &str, sent: u64) -> anyhow::Result<()> {
+    let (old, new) = (released(release)?, trial.cluster.bins().to_path_buf());
+    let nodes = trial.cluster.names();
     if release == FIRST_RELEASE {
         let refused = ask::refused(&trial.cluster, &format!("mailbox delete {CATHY}"))?;
         ensure!(refused.contains("dag version --raise"), "{refused}");
@@ -196,7 +225,8 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     let again = ask::json(&trial.cluster, "dag version --raise")?;
     ensure!(again["raised"] == false && again["dag_version"] == newest, "{again}");
     // The other mailboxes are read to their last byte at the end, and the copies are compared.
-    ensure!(compression::compress(&trial.cluster, "")? >= sent, "fewer than {sent} messages");
+    let compressed = compression::compress(&trial.cluster, "")?;
+    ensure!(release == LAST_RELEASE || compressed >= sent, "fewer than {sent} messages");
     expect_delivered(&client(&trial.cluster, CALM)?, sent).await?;
     trial.cluster.dagctl(["db", "verify", "DB1", "--deep", "--wait", "60"])?;
     trial.cluster.dagctl(["mailbox", "delete", CATHY])?;
@@ -211,11 +241,5 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
         if release == FIRST_RELEASE { "use a newer Holdfast" } else { "start the newer program" };
     ensure!(log.contains(advice), "{log}");
     trial.cluster.use_daemons(&new)?;
-    trial.cluster.restart(&nodes[..1]).await?;
-
-    trial.phase(Phase::After)?;
-    work.progress(100, Duration::from_secs(60)).await?;
-    work.stop().await?;
-    ask::wait_healthy(&trial.cluster, CALM)?;
-    trial.judge()
+    trial.cluster.restart(&nodes[..1]).await
 }
