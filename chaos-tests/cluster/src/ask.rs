@@ -8,6 +8,8 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use testkit::scratch::ScratchCluster;
 
+use crate::wait;
+
 /// Runs a command with `-o json` and reads its answer.
 pub fn json(cluster: &ScratchCluster, command: &str) -> anyhow::Result<Value> {
     let words = command.split_whitespace().chain(["-o", "json"]);
@@ -123,12 +125,9 @@ pub fn eventually(
     within: Duration,
     mut holds: impl FnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    let end = Instant::now() + within;
-    while !holds()? {
-        ensure!(Instant::now() < end, "{what}: not within {within:?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Ok(())
+    wait::until(within, || {
+        if holds()? { Ok(()) } else { wait::not_yet(format!("still waiting for: {what}")) }
+    })
 }
 
 /// Watches for a while that something never comes about; for what must not happen there is no

@@ -1,13 +1,13 @@
 //! A sender that remembers which messages were acknowledged, and checks them over IMAP.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
 use testkit::mail::dense_lines;
 use testkit::scratch::ScratchCluster;
 
-use crate::ask;
 use crate::front::{Front, Wire};
+use crate::{ask, wait};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -32,11 +32,8 @@ impl Correspondent {
     /// Delivers messages, and retries each one as a mail server would.
     pub fn deliver(&mut self, count: usize) -> anyhow::Result<()> {
         for _ in 0..count {
-            let end = Instant::now() + PATIENCE;
-            while let Err(error) = self.attempt() {
-                ensure!(Instant::now() < end, "message {}: {error:#}", self.acknowledged);
-                std::thread::sleep(Duration::from_millis(200));
-            }
+            wait::for_success(PATIENCE, || self.attempt())
+                .map_err(|error| error.context(format!("message {}", self.acknowledged)))?;
         }
         Ok(())
     }

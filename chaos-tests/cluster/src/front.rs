@@ -1,16 +1,19 @@
 //! A `holdfast-front` before a cluster, and plain clients of IMAP and LMTP.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead, BufReader, Read as _, Write};
 use std::net::{IpAddr, Shutdown, TcpStream};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use flate2::Compression;
+use flate2::read::DeflateDecoder;
+use flate2::write::DeflateEncoder;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::ask;
 use crate::gateway::GatewayProcess;
+use crate::{ask, wait};
 
 /// The port of IMAP.
 pub const IMAP: u16 = 1143;
@@ -94,7 +97,10 @@ impl Front {
 }
 
 /// A connection behind its greeting.
-pub struct Wire(BufReader<TcpStream>);
+pub struct Wire {
+    plain: BufReader<TcpStream>,
+    compressed: Option<Box<(BufReader<DeflateDecoder<TcpStream>>, DeflateEncoder<TcpStream>)>>,
+}
 
 impl Wire {
     /// To either protocol.
@@ -108,7 +114,7 @@ impl Wire {
         stream.write_all(first)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(90)))?;
-        let mut wire = Self(BufReader::new(stream));
+        let mut wire = Self { plain: BufReader::new(stream), compressed: None };
         wire.line().map(|_| wire)
     }
 
@@ -120,24 +126,93 @@ impl Wire {
 
     /// Sends text and a line end.
     pub fn send(&mut self, text: &str) -> anyhow::Result<()> {
-        Ok(self.0.get_mut().write_all(format!("{text}\r\n").as_bytes())?)
+        self.send_bytes(text.as_bytes())
+    }
+
+    /// Sends any bytes and a line end.
+    pub fn send_bytes(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        let output: &mut dyn Write = match &mut self.compressed {
+            Some(streams) => &mut streams.1,
+            None => self.plain.get_mut(),
+        };
+        output.write_all(&[bytes, b"\r\n"].concat())?;
+        Ok(output.flush()?)
+    }
+
+    fn input(&mut self) -> &mut dyn BufRead {
+        match &mut self.compressed {
+            Some(streams) => &mut streams.0,
+            None => &mut self.plain,
+        }
+    }
+
+    /// The socket, for bytes that bypass the compression.
+    pub fn socket(&self) -> &TcpStream {
+        self.plain.get_ref()
+    }
+
+    /// Turns on IMAP's compression.
+    pub fn compress(&mut self) -> anyhow::Result<()> {
+        self.ok("COMPRESS DEFLATE")?;
+        let input =
+            BufReader::with_capacity(1 << 20, DeflateDecoder::new(self.socket().try_clone()?));
+        let output = DeflateEncoder::new(self.socket().try_clone()?, Compression::fast());
+        self.compressed = Some(Box::new((input, output)));
+        Ok(())
+    }
+
+    /// One line with its end, and without its literal.
+    pub fn line_bytes(&mut self) -> anyhow::Result<Vec<u8>> {
+        let mut line = Vec::new();
+        ensure!(self.input().read_until(b'\n', &mut line)? > 0, "the connection is closed");
+        Ok(line)
+    }
+
+    /// The literal that this line announces; empty if there is none.
+    pub fn literal(&mut self, line: &[u8]) -> anyhow::Result<Vec<u8>> {
+        let Some(rest) = line.strip_suffix(b"}\r\n") else { return Ok(Vec::new()) };
+        let size = rest.rsplit(|byte| *byte == b'{').next().context("a size")?;
+        let mut literal = vec![0; str::from_utf8(size)?.parse()?];
+        self.input().read_exact(&mut literal)?;
+        Ok(literal)
+    }
+
+    /// Fails unless the responses to a command have these bytes.
+    pub fn expect_bytes(
+        &mut self,
+        command: impl AsRef<[u8]>,
+        wanted: impl AsRef<[u8]>,
+    ) -> anyhow::Result<()> {
+        let (command, wanted, mut said) = (command.as_ref(), wanted.as_ref(), Vec::new());
+        self.send_bytes(&[b"t ", command].concat())?;
+        loop {
+            let line = self.line_bytes()?;
+            said.extend([&line[..], &self.literal(&line)?].concat());
+            if line.starts_with(b"t ") {
+                break;
+            }
+        }
+        let shown = |bytes: &[u8]| bytes[..bytes.len().min(400)].escape_ascii().to_string();
+        let is_found = said.windows(wanted.len()).any(|it| it == wanted);
+        ensure!(is_found, "{}: no `{}` in {}", shown(command), shown(wanted), shown(&said));
+        Ok(())
     }
 
     /// Says that nothing more will be sent.
     pub fn close_half(&self) -> anyhow::Result<()> {
-        Ok(self.0.get_ref().shutdown(Shutdown::Write)?)
+        Ok(self.socket().shutdown(Shutdown::Write)?)
     }
 
     /// A line with its literals, and without its end.
     pub fn line(&mut self) -> anyhow::Result<String> {
         let mut all = String::new();
         loop {
-            ensure!(self.0.read_line(&mut all)? > 0, "the connection is closed");
+            ensure!(self.input().read_line(&mut all)? > 0, "the connection is closed");
             let Some((_, size)) = all.strip_suffix("}\r\n").and_then(|it| it.rsplit_once('{'))
             else {
                 return Ok(all.strip_suffix("\r\n").context("a line ends in CRLF")?.to_owned());
             };
-            (&mut self.0).take(size.parse()?).read_to_string(&mut all)?;
+            self.input().take(size.parse()?).read_to_string(&mut all)?;
         }
     }
 
@@ -179,15 +254,12 @@ impl Wire {
         to: &str,
         mail: &str,
     ) -> anyhow::Result<()> {
-        let end = Instant::now() + Duration::from_secs(10);
-        loop {
-            match Self::lmtp(host)?.deliver(id, to, mail) {
-                Err(codes) if codes.to_string() == "250 250 451 503" && Instant::now() < end => {
-                    std::thread::sleep(Duration::from_millis(200));
-                }
-                result => return result,
+        wait::until(Duration::from_secs(10), || match Self::lmtp(host)?.deliver(id, to, mail) {
+            Err(codes) if codes.to_string() == "250 250 451 503" => {
+                wait::not_yet(codes.to_string())
             }
-        }
+            result => result,
+        })
     }
 
     /// Sends an IMAP command; gives its responses, the last one without its tag. Another implementation reads them too.
@@ -224,4 +296,9 @@ impl Wire {
         ensure!(said.contains(text), "{command:.80}: no `{text:.200}` in {said:.900}");
         Ok(())
     }
+}
+
+/// Text and then a literal that does not wait.
+pub fn with_literal(text: &str, bytes: &[u8]) -> Vec<u8> {
+    [format!("{text}{{{}+}}\r\n", bytes.len()).as_bytes(), bytes].concat()
 }

@@ -1,14 +1,16 @@
 //! Faults against real clusters: real processes, real sockets on loopback, real disks.
 //!
 //! The tests stand in `tests/it`; here is what they share. Each test makes a cluster of its own in
-//! a temporary folder, and nothing of it is left afterwards. They take turns, because a machine of
-//! two cores that runs five clusters at once tests its scheduler.
+//! a temporary folder, and nothing of it is left afterwards. Tests in one process take turns. Under
+//! nextest each has its own process, and `.config/nextest.toml` says which run side by side.
 //!
 //! | module | what it does |
 //! | --- | --- |
 //! | [`trial`] | a cluster with a history: phases, faults, and the verdict at the end |
 //! | [`work`] | clients that append, change flags, read and expunge, and write down what they saw |
 //! | [`ask`] | what `dagctl` says of the cluster |
+//! | [`wait`] | waits for a condition, with a deadline |
+//! | [`mail`] | delivers a message through the API |
 //! | [`backup_agent`] | a backup repository, and the agent that fills it |
 //! | [`chromium`] | a real browser in front of the console |
 //! | [`console`] | `holdfast-console`, and a client that speaks HTTP to it |
@@ -36,6 +38,7 @@ pub mod dovecot;
 pub mod front;
 pub mod gateway;
 pub mod imap_proxy;
+pub mod mail;
 pub mod prometheus;
 pub mod public;
 pub mod s3_server;
@@ -47,6 +50,7 @@ pub mod slow_link;
 pub mod states;
 pub mod trial;
 pub mod volume;
+pub mod wait;
 pub mod work;
 
 use std::sync::OnceLock;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use dag_api::{Problem, Reason};
@@ -15,7 +15,7 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use tonic::Status;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
-use crate::ask;
+use crate::{ask, wait};
 
 /// How long anything may take.
 pub const CALM: Duration = Duration::from_secs(90);
@@ -129,8 +129,7 @@ impl Secured {
 
     /// Waits for events of one action, and gives them.
     pub fn events(&self, action: &str, count: usize) -> anyhow::Result<Vec<Value>> {
-        let end = Instant::now() + CALM;
-        loop {
+        wait::until(CALM, || {
             let all = ask::json(self, "events --last 10000")?;
             let all = all.as_array().context("events are a list")?;
             let found: Vec<Value> =
@@ -138,9 +137,8 @@ impl Secured {
             if found.len() >= count {
                 return Ok(found);
             }
-            ensure!(Instant::now() < end, "fewer than {count} events `{action}`: {found:#?}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            wait::not_yet(format!("fewer than {count} events `{action}`: {found:#?}"))
+        })
     }
 
     /// Whether the status has a warning of this code.

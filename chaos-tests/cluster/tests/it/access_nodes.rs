@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
+use cluster::mail::deliver_one;
 use cluster::secured::{ANN, CALM, Secured, channel, expect_refusal};
 use dag_api::Reason;
 use dag_api::admin::v1 as api;
@@ -198,7 +199,7 @@ async fn no_date_stops_mail() -> anyhow::Result<()> {
     ensure!(cluster.warns("TLS_CERTIFICATE_ENDS")?);
     let (client, mut sent) = (cluster.client_as("mx")?, 0);
     while SystemTime::now() < end + Duration::from_secs(5) {
-        ensure!(client.deliver(Delivery::new(sent.to_string(), [ANN], "x")).await?.all_stored());
+        deliver_one(&client, sent.to_string(), ANN, "x").await?;
         tokio::time::sleep(Duration::from_millis(100)).await;
         sent += 1;
     }

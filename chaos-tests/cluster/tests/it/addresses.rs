@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::ask;
+use cluster::mail::deliver_one;
 use cluster::trial::client;
-use dag_client::Delivery;
 use serde_json::Value;
 use testkit::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -26,8 +26,7 @@ async fn with_mail() -> anyhow::Result<ScratchCluster> {
 async fn deliver(cluster: &ScratchCluster, from: u64) -> anyhow::Result<()> {
     let client = client(cluster, CALM)?;
     for number in from..from + MAILS {
-        let mail = Delivery::new(format!("mail-{number}"), [ADDRESS], mixed(number));
-        client.deliver(mail).await?.recipients.remove(0).result?;
+        deliver_one(&client, format!("mail-{number}"), ADDRESS, mixed(number)).await?;
     }
     let inbox = client.inbox(ADDRESS).await?;
     let listed = client.list_all(ADDRESS, &inbox.folder_id).await?.len() as u64;

@@ -4,9 +4,9 @@ use std::process::Output;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::secured::{ANN, CALM, Secured};
 use cluster::states::{ASKED, FROZEN, Stage, State};
+use cluster::{ask, wait};
 use serde_json::Value;
 use testkit::authority::{Authority, CLIENTS_AUTHORITY};
 use testkit::scratch::Scratch;
@@ -223,8 +223,7 @@ async fn every_node_reports_the_certificates_of_the_witness_and_of_a_gateway() -
     gateway.folders(ANN).await?;
     for node in cluster.nodes() {
         let command = format!("status --nodes {}", node.admin);
-        let end = std::time::Instant::now() + CALM;
-        loop {
+        wait::until(CALM, || {
             let screen = text(&cluster.command_as("operator", &command).output()?);
             let count = |start: &str| {
                 screen.matches(&format!("WARNING TLS_CERTIFICATE_ENDS: {start}")).count()
@@ -232,11 +231,10 @@ async fn every_node_reports_the_certificates_of_the_witness_and_of_a_gateway() -
             if [count("w: "), count("the certificate of the front end clients/gateway at ")]
                 == [1, 1]
             {
-                break;
+                return Ok(());
             }
-            ensure!(std::time::Instant::now() < end, "{}: {screen}", node.name);
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+            wait::not_yet(format!("{}: {screen}", node.name))
+        })?;
     }
     Ok(())
 }

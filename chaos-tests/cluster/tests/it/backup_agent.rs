@@ -8,10 +8,11 @@ use anyhow::{Context as _, ensure};
 use backup::{Key, Repository, Settings};
 use cluster::ask;
 use cluster::backup_agent::Backup;
+use cluster::mail::deliver_one;
 use cluster::secured::{ANN, Secured};
 use cluster::sites::{ALPHA, ANNA, BETA, fill};
 use cluster::trial::{Trial, client};
-use dag_client::{Client, Delivery};
+use dag_client::Client;
 use mailbox::keys::{self, table};
 use mailbox::records::{EmailRecord, MessageRecord};
 use prost::Message as _;
@@ -70,8 +71,7 @@ async fn expect_saved(backup: &Backup, client: &Client, address: &str) -> anyhow
 }
 
 async fn deliver(client: &Client, address: &str, name: &str) -> anyhow::Result<()> {
-    let mail = Delivery::new(name, [address], format!("Subject: {name}\r\n\r\n"));
-    ensure!(client.deliver(mail).await?.all_stored());
+    deliver_one(client, name, address, format!("Subject: {name}\r\n\r\n")).await?;
     Ok(())
 }
 
@@ -105,7 +105,7 @@ async fn it_follows_failovers_reseeds_moves_and_restarts_under_load() -> anyhow:
     let large = format!("Subject: large\r\n\r\n{}", dense_lines(1, 9 << 20));
     trial.cluster.dagctl(["mailbox", "create", ANN, "--db", "DB2"])?;
     backup.wait_complete()?;
-    ensure!(client.deliver(Delivery::new("large", [ANN], large)).await?.all_stored());
+    deliver_one(&client, "large", ANN, large).await?;
 
     for fault in ["failover", "frozen copy", "reseed", "moves"] {
         let cluster = &mut trial.cluster;

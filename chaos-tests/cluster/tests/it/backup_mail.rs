@@ -11,6 +11,7 @@ use cluster::ask;
 use cluster::backup_agent::Backup;
 use cluster::damage::files_below;
 use cluster::front::{Front, Wire};
+use cluster::mail::deliver_one;
 use cluster::trial::client;
 use dag_client::Delivery;
 use serde_json::{Value, json};
@@ -301,8 +302,7 @@ async fn what_a_reform_loses_is_in_the_history_and_comes_back() -> anyhow::Resul
     let mail = client(&cluster, CALM)?;
     let deliver = async |numbers: std::ops::Range<u64>| {
         for number in numbers {
-            let delivery = Delivery::new(format!("d{number}"), [ANN], mixed(number));
-            mail.deliver(delivery).await?.recipients.remove(0).result?;
+            deliver_one(&mail, format!("d{number}"), ANN, mixed(number)).await?;
         }
         anyhow::Ok(())
     };

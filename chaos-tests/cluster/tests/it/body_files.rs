@@ -5,9 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::ensure;
+use cluster::mail::deliver_one;
 use cluster::{ask, trial};
+use dag_client::Client;
 use dag_client::v1::SearchMessageTraceRequest;
-use dag_client::{Client, Delivery};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use testkit::mail::{Template, mixed};
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -35,8 +36,7 @@ fn mail(number: u64) -> Vec<u8> {
 async fn deliver(client: Client, numbers: Range<u64>) -> anyhow::Result<Vec<Stored>> {
     let client = &client;
     let one = |number| async move {
-        let delivery = Delivery::new(format!("mail-{number}"), [ADDRESS], mail(number));
-        let stored = client.deliver(delivery).await?.recipients.remove(0).result?;
+        let stored = deliver_one(client, format!("mail-{number}"), ADDRESS, mail(number)).await?;
         Ok(Stored {
             number,
             uid: stored.result.uid,

@@ -9,9 +9,9 @@ use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::console::{Browser, Console, Page};
 use cluster::front::{Front, WEB, Wire};
+use cluster::mail::deliver_one;
 use cluster::secured::{ANN, CALM, Secured};
 use cluster::sites::{ALPHA, BETA};
-use dag_client::Delivery;
 use testkit::scratch::Scratch;
 
 /// The row of a source in the legend of one graph: its name, its value now, and its extreme.
@@ -69,8 +69,8 @@ async fn the_history_of_a_lost_site_survives_it_and_a_torn_restart() -> anyhow::
 
     let (client, end) = (dag.client_as("operator")?, Instant::now() + CALM);
     for number in 0.. {
-        let mail = Delivery::new(format!("graphed-{number}"), [ANN], "Subject: graphs\r\n\r\ntext");
-        ensure!(client.deliver(mail).await?.all_stored());
+        deliver_one(&client, format!("graphed-{number}"), ANN, "Subject: graphs\r\n\r\ntext")
+            .await?;
         let page = at_beta.get("/graphs")?;
         if ["deliveries", "latency", "sync", "disk"].iter().all(|it| is_measured(&page, it, target))
         {

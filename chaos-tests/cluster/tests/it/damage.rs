@@ -3,10 +3,11 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{cut, files_below, find_mail, flip_bit};
+use cluster::wait;
 use cluster::{ask, trial, work};
 use dag_client::Delivery;
 use dag_types::Write;
@@ -171,15 +172,13 @@ async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_anot
     let status = ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     let before = replica(&status, &victim);
     // Its gate opens a moment after its start, and what the others heard of it is older.
-    let end = Instant::now() + Duration::from_secs(30);
-    loop {
+    wait::until(Duration::from_secs(30), || {
         let moved = cluster.try_dagctl(["db", "move", "DB1", "--to", victim.as_str()])?;
         if moved.status.success() {
-            break;
+            return Ok(());
         }
-        ensure!(Instant::now() < end, "{}", String::from_utf8_lossy(&moved.stderr));
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        wait::not_yet(String::from_utf8_lossy(&moved.stderr))
+    })?;
     expect_mails(&cluster, 200).await?;
     let new =
         |status: &serde_json::Value| status["healthy"] == true && replica(status, &victim) > before;

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, now};
 use cluster::volume::Volumes;
 use cluster::work::{Load, Work};
 use cluster::{ask, trial};
-use dag_client::{Client, Delivery, Reason};
+use dag_client::{Client, Reason};
 use history::event::Phase;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -15,8 +16,7 @@ const ADDRESS: &str = "reader@example.org";
 
 async fn deliver(client: &Client, number: u64, size: usize) -> Result<(), dag_client::Error> {
     let content = testkit::mail::Template::new(number + 1, size).stamped(number);
-    let mail = Delivery::new(format!("mail-{number}"), [ADDRESS], content);
-    client.deliver(mail).await?.recipients.remove(0).result.map(|_| ())
+    deliver_one(client, format!("mail-{number}"), ADDRESS, content).await.map(|_| ())
 }
 
 async fn with_mailbox(scratch: Scratch) -> anyhow::Result<ScratchCluster> {

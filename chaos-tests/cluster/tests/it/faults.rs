@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{flip_bit, in_log};
+use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, now};
 use cluster::volume::Volumes;
 use cluster::work::{Load, Work, database_id};
@@ -228,8 +229,7 @@ impl World {
             }
             ensure!(Instant::now() < end, "a copy without room is not Failed: {status:#}");
             let content = Template::new(number + 1, 1 << 20).stamped(number);
-            let mail = Delivery::new(format!("large-{number}"), [ADDRESS], content);
-            client.deliver(mail).await?.recipients.remove(0).result?;
+            deliver_one(&client, format!("large-{number}"), ADDRESS, content).await?;
         }
         Ok(())
     }
@@ -256,8 +256,8 @@ impl World {
         for number in 0..MAILS * 3 {
             let (client, number) = (self.trial.client(CALM)?, number % MAILS);
             sent.spawn(async move {
-                let mail = Delivery::new(format!("mail-{number}"), [ADDRESS], mixed(number));
-                let stored = client.deliver(mail).await?.recipients.remove(0).result?;
+                let stored =
+                    deliver_one(&client, format!("mail-{number}"), ADDRESS, mixed(number)).await?;
                 anyhow::Ok((number, stored.result.uid))
             });
         }

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use cluster::ask;
 use cluster::front::{Front, READING_ROOM, WEB, Wire};
+use cluster::{ask, wait};
 use testkit::scratch::Scratch;
 
 const ANN: &str = "ann@example.org";
@@ -138,12 +138,13 @@ async fn a_database_that_stays_down_holds_up_no_other() -> anyhow::Result<()> {
     ensure!(lmtp.codes("Subject: 1\r\n.", 2)? == "451 250");
 
     let eventually = |lmtp: &mut Wire, codes: &str| {
-        let end = Instant::now() + Duration::from_secs(90);
-        while lmtp.codes("MAIL FROM:<>\r\nRCPT TO:<bob+x>\r\nRCPT TO:<ann>\r\nRSET", 4)? != codes {
-            ensure!(Instant::now() < end, "never {codes}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        Ok(())
+        wait::until(Duration::from_secs(90), || {
+            if lmtp.codes("MAIL FROM:<>\r\nRCPT TO:<bob+x>\r\nRCPT TO:<ann>\r\nRSET", 4)? != codes {
+                wait::not_yet(format!("never {codes}"))
+            } else {
+                Ok(())
+            }
+        })
     };
     eventually(&mut lmtp, "250 451 250 250")?;
     lmtp.deliver("2", ANN, "Subject: 2")?;

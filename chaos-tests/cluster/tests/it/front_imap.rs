@@ -3,7 +3,6 @@
 mod barriers;
 mod extensions;
 mod fidelity;
-mod raw;
 
 use anyhow::{Context as _, ensure};
 use cluster::front::{Front, IMAP, Wire};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
+use cluster::{ask, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -135,13 +135,11 @@ async fn two_servers_and_a_witness_lack_only_a_backup_as_they_are_created() -> a
     let cluster = Scratch::shape("two-servers").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     // On a busy machine, the first calls to the witness are slow.
-    let end = std::time::Instant::now() + Duration::from_secs(60);
-    loop {
+    wait::until(Duration::from_secs(60), || {
         let found = codes(&cluster, &["--allow", "NO_BACKUP"])?;
         if found.0 == ["SINGLE_SITE", "NO_BACKUP"] && found.1 == Some(0) {
             return Ok(());
         }
-        ensure!(std::time::Instant::now() < end, "{found:?}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        wait::not_yet(format!("{found:?}"))
+    })
 }

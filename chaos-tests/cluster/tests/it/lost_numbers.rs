@@ -5,9 +5,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
+use cluster::mail::deliver_one;
 use cluster::trial::client;
 use dag_client::v1::GetChangesRequest;
-use dag_client::{Client, Delivery, Reason};
+use dag_client::{Client, Reason};
 use testkit::mail::mixed;
 use testkit::scratch::Scratch;
 
@@ -19,8 +20,8 @@ const MAILS: u64 = 20;
 async fn deliver(client: &Client, name: &str) -> anyhow::Result<(u32, BTreeSet<u32>)> {
     let (mut validity, mut uids) = (0, BTreeSet::new());
     for number in 0..MAILS {
-        let mail = Delivery::new(format!("{name}-{number}"), [ADDRESS], mixed(number));
-        let stored = client.deliver(mail).await?.recipients.remove(0).result?.result;
+        let stored =
+            deliver_one(client, format!("{name}-{number}"), ADDRESS, mixed(number)).await?.result;
         (validity, _) = (stored.uid_validity, uids.insert(stored.uid));
     }
     Ok((validity, uids))

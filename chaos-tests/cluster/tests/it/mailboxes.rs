@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
+use cluster::mail::deliver_one;
 use cluster::trial::client;
+use cluster::{ask, wait};
 use dag_client::{Client, Delivery};
 use testkit::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -28,8 +29,7 @@ async fn send(mail: Client, sender: u64, stopped: Arc<AtomicBool>) -> anyhow::Re
     while !stopped.load(Ordering::Relaxed) {
         let number = acknowledged.len() as u64;
         let id = format!("{sender}-{number}");
-        let delivery = Delivery::new(&id, [ANN], mixed(sender * 1_000_000 + number));
-        let stored = mail.deliver(delivery).await?.recipients.remove(0).result?.result;
+        let stored = deliver_one(&mail, &id, ANN, mixed(sender * 1_000_000 + number)).await?.result;
         acknowledged.insert(id, (stored.uid_validity, stored.uid));
     }
     Ok(acknowledged)
@@ -64,11 +64,13 @@ async fn move_under_fire(
 
 /// The rows of what moved away stay until a copy in each site has them elsewhere.
 async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::Result<()> {
-    let end = std::time::Instant::now() + CALM;
-    while !cluster.try_dagctl(["db", "remove", database])?.status.success() {
-        ensure!(std::time::Instant::now() < end, "{database} is never empty");
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
+    wait::until(CALM, || {
+        if cluster.try_dagctl(["db", "remove", database])?.status.success() {
+            Ok(())
+        } else {
+            wait::not_yet(format!("{database} is never empty"))
+        }
+    })?;
     Ok(())
 }
 
@@ -177,8 +179,8 @@ async fn database_lost() -> anyhow::Result<()> {
     let deliver = async |name: &str| -> anyhow::Result<Vec<u32>> {
         let mut uids = Vec::new();
         for number in 0..30 {
-            let delivery = Delivery::new(format!("{name}-{number}"), [ANN], mixed(number));
-            let stored = mail.deliver(delivery).await?.recipients.remove(0).result?.result;
+            let stored =
+                deliver_one(&mail, format!("{name}-{number}"), ANN, mixed(number)).await?.result;
             uids.push(stored.uid);
         }
         Ok(uids)

@@ -14,6 +14,7 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::{flip_bit, in_log};
 use cluster::prometheus::{self, Prometheus, RULES};
 use cluster::sites::{ALPHA, BETA};
+use cluster::wait;
 use cluster::{ask, trial};
 use dag_client::{Client, Delivery};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -273,12 +274,13 @@ async fn a_hook_wakes_somebody_once_when_a_node_is_lost_and_once_when_it_is_back
         lines.map(|line| Ok(line?["event"].as_str().context("an event")?.to_owned())).collect()
     };
     let until = async |wanted: &[&str]| {
-        let end = Instant::now() + Duration::from_secs(150);
-        while events()? != wanted {
-            ensure!(Instant::now() < end, "told: {:?}, not {wanted:?}", fs::read_to_string(&told)?);
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
-        Ok(())
+        wait::until(Duration::from_secs(150), || {
+            if events()? != wanted {
+                wait::not_yet(format!("told: {:?}, not {wanted:?}", fs::read_to_string(&told)?))
+            } else {
+                Ok(())
+            }
+        })
     };
     let leader = ask::control_leader(&cluster)?;
     let lost = cluster.names().into_iter().find(|name| *name != leader).context("a node")?;

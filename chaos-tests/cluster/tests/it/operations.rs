@@ -1,11 +1,11 @@
 //! Long operations: what becomes of them when their control leader dies, and of two at once.
 
 use std::process::{Child, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use cluster::ask;
 use cluster::trial::{Promise, Trial, now};
+use cluster::{ask, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -76,15 +76,13 @@ async fn drained_without_its_leader(kill: bool) -> anyhow::Result<()> {
     }
     // With one node drained and one gone a single node may serve, so nothing is refused for that
     // and what can move has moved; the operation reaches an end all the same.
-    let end = Instant::now() + Duration::from_secs(60);
-    let ended = loop {
+    let ended = wait::until(Duration::from_secs(60), || {
         let known = newest(&trial.cluster, "DrainNode")?.context("the drain is on record")?;
         if known["ended"].is_string() {
-            break known;
+            return Ok(known);
         }
-        ensure!(Instant::now() < end, "nobody took the drain up: {known:#}");
-        std::thread::sleep(Duration::from_millis(100));
-    };
+        wait::not_yet(format!("nobody took the drain up: {known:#}"))
+    })?;
     match kill {
         true => trial.cluster.restart(std::slice::from_ref(&leader)).await?,
         false => trial.cluster.resume(&leader)?,
@@ -338,15 +336,13 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
         let known = known.as_array().context("a list")?.iter();
         Ok(known.filter(|op| op["kind"] == "Hook" && op["ended"].is_string()).cloned().collect())
     };
-    let end = Instant::now() + Duration::from_secs(30);
-    let over = loop {
+    let over = wait::until(Duration::from_secs(30), || {
         let over = ended(&cluster)?;
         if over.len() >= 4 {
-            break over;
+            return Ok(over);
         }
-        ensure!(Instant::now() < end, "hooks end: {over:#?}");
-        std::thread::sleep(Duration::from_millis(100));
-    };
+        wait::not_yet(format!("hooks end: {over:#?}"))
+    })?;
     let outcome = |program: &str| {
         let found =
             over.iter().find(|op| op["plan"].as_str().is_some_and(|p| p.starts_with(program)));
@@ -365,11 +361,13 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
     cluster.kill_all(&all)?;
     let some = ["a1", "a2", "w"].map(str::to_owned);
     cluster.restart(&some).await?;
-    let end = Instant::now() + Duration::from_secs(30);
-    while !std::fs::read_to_string(&told)?.contains("gate-closed") {
-        ensure!(Instant::now() < end, "a gate that is closed is told");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait::until(Duration::from_secs(30), || {
+        if std::fs::read_to_string(&told)?.contains("gate-closed") {
+            Ok(())
+        } else {
+            wait::not_yet("a gate that is closed is told")
+        }
+    })?;
     cluster.restart(&["b1", "b2"].map(str::to_owned)).await?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     let text = std::fs::read_to_string(&told)?;
@@ -397,11 +395,13 @@ async fn the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off()
     let begun = ask::json(&cluster, &format!("copy reseed DB1@{target} --whole --limit 1B/s"))?;
     let number = begun["operation"].as_u64().with_context(|| format!("no operation: {begun}"))?;
     let (first, others) = (cluster.node("n1")?.admin, cluster.node("n2")?.admin);
-    let end = std::time::Instant::now() + patience;
-    while ask::json(&cluster, &format!("ops show {number} --nodes {first}")).is_err() {
-        ensure!(std::time::Instant::now() < end, "n1 never lists the operation");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait::until(patience, || {
+        if ask::json(&cluster, &format!("ops show {number} --nodes {first}")).is_err() {
+            wait::not_yet("n1 never lists the operation")
+        } else {
+            Ok(())
+        }
+    })?;
     cuts::cut_between(&cluster, &["n1"], &["n2", "n3"])?;
     cuts::cut_between(&cluster, &["n2", "n3"], &["n1"])?;
     let third = cluster.node("n3")?.admin;

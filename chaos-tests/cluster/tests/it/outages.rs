@@ -1,29 +1,27 @@
 //! An operator learns of a lost node from the log, and of a gateway in trouble from its metrics.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::front::{Front, WEB, Wire};
 use cluster::prometheus::RULES;
+use cluster::{ask, wait};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Waits until a node has logged this many lines about the reachability of its peers.
 fn peer_lines(cluster: &ScratchCluster, node: &str, count: usize) -> anyhow::Result<Vec<String>> {
-    let end = Instant::now() + PATIENCE;
-    loop {
+    wait::until(PATIENCE, || {
         let log = fs::read_to_string(&cluster.node(node)?.log)?;
         let lines = log.lines().filter(|line| line.contains("peer_name="));
         let lines: Vec<String> = lines.map(str::to_owned).collect();
         if lines.len() >= count {
             return Ok(lines);
         }
-        ensure!(Instant::now() < end, "{node} logged only {lines:?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        wait::not_yet(format!("{node} logged only {lines:?}"))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]

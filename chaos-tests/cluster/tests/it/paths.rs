@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use cluster::damage::files_below;
 use cluster::trial::{Trial, now};
+use cluster::wait;
 use cluster::{ask, work};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -31,15 +32,13 @@ fn expect_moved(cluster: &ScratchCluster, node: &str, to: &Path) -> anyhow::Resu
     };
     let database = work::database_id(&ask::status(cluster)?, "DB1")?;
     let old = cluster.node(node)?.folder.join("copies").join(database.to_string());
-    let end = Instant::now() + Duration::from_secs(20);
-    loop {
+    wait::until(Duration::from_secs(20), || {
         let (there, before) = (metas(to)?.0.len(), metas(&old)?);
         if (there, before.0.len(), before.1.len()) == (1, 0, 1) {
             return Ok(());
         }
-        ensure!(Instant::now() < end, "{node}: {there} copies in {}, {before:?}", to.display());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        wait::not_yet(format!("{node}: {there} copies in {}, {before:?}", to.display()))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,17 +122,15 @@ fn until_step(cluster: &ScratchCluster, seed: u64, step: usize) -> anyhow::Resul
 
 /// Waits until an operation is over; nodes may be down meanwhile.
 fn ended(cluster: &ScratchCluster, operation: u64) -> anyhow::Result<Value> {
-    let end = Instant::now() + Duration::from_secs(90);
-    loop {
+    wait::until(Duration::from_secs(90), || {
         let shown = ask::json(cluster, &format!("ops show {operation}"));
         if let Ok(shown) = &shown
             && shown["ended"].is_string()
         {
             return Ok(shown.clone());
         }
-        ensure!(Instant::now() < end, "operation {operation} runs on: {shown:#?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        wait::not_yet(format!("operation {operation} runs on: {shown:#?}"))
+    })
 }
 
 /// The node whose copy moves, or the leader of the control group, is killed while the new copy is

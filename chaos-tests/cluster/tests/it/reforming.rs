@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::trial::{Promise, Trial, now};
 use cluster::work::{Work, database_id};
+use cluster::{ask, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -32,15 +32,13 @@ fn check<'a>(plan: &'a Value, name: &str) -> anyhow::Result<&'a Value> {
 
 /// Waits until a plan may be carried out.
 pub fn possible(cluster: &ScratchCluster, database: &str) -> anyhow::Result<Value> {
-    let end = Instant::now() + Duration::from_secs(40);
-    loop {
+    wait::until(Duration::from_secs(40), || {
         let last = plan(cluster, database);
         if let Ok((Some(10), plan)) = last {
             return Ok(plan);
         }
-        ensure!(Instant::now() < end, "never possible: {last:#?}");
-        std::thread::sleep(Duration::from_millis(300));
-    }
+        wait::not_yet(format!("never possible: {last:#?}"))
+    })
 }
 
 fn generation(status: &Value, database: &str) -> u64 {
@@ -105,18 +103,16 @@ async fn after_a_power_cut_nothing_is_given_up_while_a_site_is_awaited() -> anyh
     };
     ask::wait_for(&trial.cluster, "a lost majority", Duration::from_secs(60), lost)?;
     // Once nothing else forbids it, the closed gate alone does.
-    let end = Instant::now() + Duration::from_secs(60);
-    loop {
+    wait::until(Duration::from_secs(60), || {
         let (code, refused) = plan(&trial.cluster, "DB1")?;
         ensure!(code == Some(4), "{code:?} {refused:#}");
         let checks = refused["checks"].as_array().context("checks")?;
         let mut failing = checks.iter().filter(|check| check["passed"] == false);
         if failing.all(|check| check["name"] == "survivor-gate") {
-            break;
+            return Ok(());
         }
-        ensure!(Instant::now() < end, "something else forbids it: {refused:#}");
-        std::thread::sleep(Duration::from_millis(300));
-    }
+        wait::not_yet(format!("something else forbids it: {refused:#}"))
+    })?;
     let output = trial.cluster.try_dagctl(["db", "reform", "--all", "--plan"])?;
     let words = String::from_utf8_lossy(&output.stderr);
     eprintln!("{words}");
@@ -356,8 +352,7 @@ async fn every_database_of_a_lost_site_is_formed_anew_by_one_command() -> anyhow
     let lost = ["a1".to_owned(), "a2".to_owned()];
     let from = now();
     trial.cluster.kill_all(&lost)?;
-    let end = std::time::Instant::now() + Duration::from_secs(60);
-    let plan = loop {
+    let plan = wait::until(Duration::from_secs(60), || {
         let planned = ["db", "reform", "--all", "--plan", "--timeout", "60", "-o", "json"];
         let planned = trial.cluster.try_dagctl(planned)?;
         if planned.status.code() == Some(10) {
@@ -365,12 +360,11 @@ async fn every_database_of_a_lost_site_is_formed_anew_by_one_command() -> anyhow
             let found = plan["databases"].as_array().context("databases")?;
             // Of a node that went a moment ago not every copy is missed at once.
             if found.iter().filter(|database| database["refused"].is_null()).count() == 4 {
-                break plan;
+                return Ok(plan);
             }
         }
-        ensure!(std::time::Instant::now() < end, "{planned:?}");
-        std::thread::sleep(Duration::from_millis(300));
-    };
+        wait::not_yet(format!("{planned:?}"))
+    })?;
     ask::refused_by_check(&trial.cluster, "db reform --all", "loss-acknowledged")?;
     let token = plan["token"].as_str().context("a plan has a token")?;
     let command = format!("db reform --all --apply {token} --reason fire --timeout 60");

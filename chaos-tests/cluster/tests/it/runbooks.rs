@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::trial::{Trial, now};
+use cluster::wait;
 use cluster::{ask, work};
 use testkit::authority::Authority;
 use testkit::scratch::Scratch;
@@ -305,15 +306,13 @@ async fn database_reformed() -> anyhow::Result<()> {
     ask::expect_equal(&trial.cluster, "DB1", 4)?;
     let from = now();
     trial.cluster.kill_all(&lost)?;
-    let end = std::time::Instant::now() + Duration::from_secs(60);
-    let plan = loop {
+    let plan = wait::until(Duration::from_secs(60), || {
         let planned = trial.cluster.try_dagctl(["db", "reform", "DB1", "--plan", "-o", "json"])?;
         if planned.status.code() == Some(10) {
-            break serde_json::from_slice::<serde_json::Value>(&planned.stdout)?;
+            return Ok(serde_json::from_slice::<serde_json::Value>(&planned.stdout)?);
         }
-        ensure!(std::time::Instant::now() < end, "{planned:?}");
-        std::thread::sleep(Duration::from_millis(300));
-    };
+        wait::not_yet(format!("{planned:?}"))
+    })?;
     ensure!(plan["verdict"] == "UNKNOWN", "{plan:#}");
     ask::refused_by_check(&trial.cluster, "db reform DB1", "loss-acknowledged")?;
     let token = plan["token"].as_str().context("a plan has a token")?;

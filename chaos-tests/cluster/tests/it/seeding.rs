@@ -1,13 +1,14 @@
 //! Copies that are built from other copies: under load, through kills, by themselves, refused.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
+use cluster::mail::deliver_one;
 use cluster::trial::{Trial, now};
+use cluster::wait;
 use cluster::{ask, trial, work};
-use dag_client::Delivery;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -41,8 +42,7 @@ pub(crate) fn ended(
     number: u64,
     within: Duration,
 ) -> anyhow::Result<Value> {
-    let end = Instant::now() + within;
-    loop {
+    wait::until(within, || {
         // Nodes may be down and the control group without a leader meanwhile.
         let shown = operation(cluster, number);
         if let Ok(shown) = &shown
@@ -50,9 +50,8 @@ pub(crate) fn ended(
         {
             return Ok(shown.clone());
         }
-        ensure!(Instant::now() < end, "operation {number} runs on: {shown:#?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        wait::not_yet(format!("operation {number} runs on: {shown:#?}"))
+    })
 }
 
 /// Waits until a seed has ended with this text. A seed that is still running shows its fault too, and blocks the next.
@@ -82,11 +81,13 @@ fn expect_whole(cluster: &ScratchCluster, node: &str, before: u64) -> anyhow::Re
     let database = work::database_id(&ask::status(cluster)?, "DB1")?;
     let folder = cluster.node(node)?.folder.join("copies").join(database.to_string());
     let old = folder.join("trash").join(format!("gen-1-{before}"));
-    let end = Instant::now() + Duration::from_secs(20);
-    while !old.exists() {
-        ensure!(Instant::now() < end, "{} is not in the trash", old.display());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait::until(Duration::from_secs(20), || {
+        if old.exists() {
+            Ok(())
+        } else {
+            wait::not_yet(format!("{} is not in the trash", old.display()))
+        }
+    })?;
     let staged = folder.join(format!("seed-{after}"));
     ensure!(!staged.exists(), "{} is left", staged.display());
     Ok(())
@@ -126,8 +127,7 @@ async fn deliver(cluster: &ScratchCluster, numbers: std::ops::Range<u64>) -> any
     let client = trial::client(cluster, Duration::from_secs(20))?;
     for number in numbers {
         let content = noise(number);
-        let mail = Delivery::new(format!("mail-{number}"), [ADDRESS], content);
-        client.deliver(mail).await?.recipients.remove(0).result?;
+        deliver_one(&client, format!("mail-{number}"), ADDRESS, content).await?;
     }
     Ok(())
 }
@@ -252,11 +252,13 @@ async fn a_cancelled_seed_leaves_the_old_copy_and_no_files() -> anyhow::Result<(
     ask::expect_equal(&cluster, "DB1", 3)?;
     let folder = cluster.node(&target)?.folder.join("copies");
     let staged = |path: &PathBuf| path.to_string_lossy().contains("/seed-");
-    let end = Instant::now() + Duration::from_secs(20);
-    while files_below(&folder)?.iter().any(staged) {
-        ensure!(Instant::now() < end, "files of the seed are left");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait::until(Duration::from_secs(20), || {
+        if files_below(&folder)?.iter().any(staged) {
+            wait::not_yet("files of the seed are left")
+        } else {
+            Ok(())
+        }
+    })?;
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use anyhow::ensure;
 use cluster::front::{Front, Wire};
 use cluster::sickness::{drop_large_packets, prepare_slow_disks, slow_disk};
 use cluster::volume::Volumes;
+use cluster::wait;
 use cluster::{ask, cuts};
 use serde_json::Value;
 use testkit::mail::dense_lines;
@@ -66,11 +67,13 @@ impl Service {
         // The sick node's own control log may stay behind.
         let healthy = self.cluster().node(&ask::active(self.cluster(), "DB1")?)?.admin.to_string();
         let events = || self.cluster().dagctl(["events", "--nodes", &healthy]);
-        let end = Instant::now() + WITHIN;
-        while !events().is_ok_and(|events| events.contains(why)) {
-            ensure!(Instant::now() < end, "{why}: {}", events()?);
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        wait::until(WITHIN, || {
+            if events().is_ok_and(|events| events.contains(why)) {
+                Ok(())
+            } else {
+                wait::not_yet(format!("{why}: {}", events()?))
+            }
+        })?;
         Ok(())
     }
 

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
+use cluster::mail::deliver_one;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
 use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
-use dag_client::{Client, Delivery, Expunge, FlagChange};
+use dag_client::{Client, Expunge, FlagChange};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
@@ -71,7 +72,7 @@ async fn without_a_witness_a_site_takes_over_and_what_it_lacked_comes_back() -> 
     flag(&client, 2, SystemFlag::Seen).await?;
     expunge(&client, 3).await?;
     cluster.dagctl(["mailbox", "create", BOB, "--db", "DB2"])?;
-    ensure!(client.deliver(Delivery::new("bob", [BOB], "\r\nx\r\n")).await?.all_stored());
+    deliver_one(&client, "bob", BOB, "\r\nx\r\n").await?;
     cluster.kill_all(&ALPHA.names())?;
     cluster.restart(&BETA.names()).await?;
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
+use cluster::wait;
 use cluster::{ask, trial};
 use dag_client::v1::{DeleteFolderRequest, Folder, SystemFlag, UidSet};
 use dag_client::{Append, Client, Delivery, Expunge};
@@ -210,15 +211,13 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is
 }
 
 fn wait_event(cluster: &ScratchCluster, what: &str) -> anyhow::Result<()> {
-    let end = Instant::now() + Duration::from_secs(60);
-    loop {
+    wait::until(Duration::from_secs(60), || {
         let events = cluster.dagctl(["events"])?;
         if events.contains(what) {
             return Ok(());
         }
-        ensure!(Instant::now() < end, "no event {what}: {events}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        wait::not_yet(format!("no event {what}: {events}"))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -333,16 +332,14 @@ async fn a_snapshot_is_taken_by_schedule_kept_for_its_time_and_goes_for_space() 
         by_schedule.collect::<Vec<Value>>()
     };
     let wait = |what: &str, wanted: &dyn Fn(&[Value]) -> bool| -> anyhow::Result<Vec<Value>> {
-        let end = Instant::now() + Duration::from_secs(60);
-        loop {
+        wait::until(Duration::from_secs(60), || {
             let listed = ask::json(&cluster, "snapshot list")?;
             let found = scheduled(&listed);
             if wanted(&found) {
                 return Ok(found);
             }
-            ensure!(Instant::now() < end, "{what}: {listed}");
-            std::thread::sleep(Duration::from_millis(500));
-        }
+            wait::not_yet(format!("{what}: {listed}"))
+        })
     };
     let first = wait("the first", &|found| found.len() == 1)?;
     let active = ask::active(&cluster, "DB1")?;

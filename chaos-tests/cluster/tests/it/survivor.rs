@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::front::{Front, Wire};
 use cluster::secured::Secured;
+use cluster::{ask, wait};
 use serde_json::Value;
 use testkit::authority;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -36,13 +36,8 @@ fn with_mail(cluster: ScratchCluster, options: &str) -> anyhow::Result<Front> {
 
 /// Tries again, as a mail server does.
 fn deliver(front: &Front, subject: &str) -> anyhow::Result<()> {
-    let (end, mail) = (Instant::now() + CALM, format!("Subject: {subject}\r\n"));
-    loop {
-        match Wire::lmtp(front.host)?.deliver(subject, ANN, &mail) {
-            Err(_) if Instant::now() < end => std::thread::sleep(Duration::from_millis(200)),
-            delivered => return delivered,
-        }
-    }
+    let mail = format!("Subject: {subject}\r\n");
+    wait::for_success(CALM, || Wire::lmtp(front.host)?.deliver(subject, ANN, &mail))
 }
 
 /// The UIDs and subjects in the inbox.

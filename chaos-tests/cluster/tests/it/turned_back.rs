@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
+use cluster::mail::deliver_one;
 use cluster::trial::client;
-use dag_client::Delivery;
 use serde_json::Value;
 use testkit::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -21,8 +21,7 @@ async fn deliver(cluster: &ScratchCluster, name: &str, mails: u64) -> anyhow::Re
     for number in 0..mails {
         let subject = format!("Subject: {name} {number}\r\n").into_bytes();
         let content = [&subject[..], &mixed(number)].concat();
-        let mail = Delivery::new(format!("{name}-{number}"), [ADDRESS], content);
-        client.deliver(mail).await?.recipients.remove(0).result?;
+        deliver_one(&client, format!("{name}-{number}"), ADDRESS, content).await?;
     }
     Ok(())
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
+use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, client, now};
 use cluster::work::{Load, Work};
-use dag_client::Delivery;
 use dag_types::ReadableVersions;
 use history::event::Phase;
 use testkit::mail::mixed;
@@ -46,8 +46,7 @@ async fn deliver(
     let (mut sent, mut longest) = (0, Duration::ZERO);
     while !stopped.load(Ordering::Relaxed) {
         let begun = Instant::now();
-        let delivery = Delivery::new(format!("cathy-{sent}"), [CATHY], mixed(sent));
-        mail.deliver(delivery).await?.recipients.remove(0).result?;
+        deliver_one(&mail, format!("cathy-{sent}"), CATHY, mixed(sent)).await?;
         longest = longest.max(begun.elapsed());
         sent += 1;
         tokio::time::sleep(Duration::from_millis(5)).await;

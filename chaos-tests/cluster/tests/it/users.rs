@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
+use cluster::mail::deliver_one;
 use cluster::trial::client;
 use credentials::Password;
+use dag_client::Client;
 use dag_client::v1::{Account, ChangePasswordRequest, GetLoginsRequest};
-use dag_client::{Client, Delivery};
 use serde_json::{Value, json};
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -81,7 +82,7 @@ async fn accounts_domains_and_forwards_are_managed_by_hand() -> anyhow::Result<(
     }
     run("user add ann@example.org", "\u{feff}first pässword \r\n", 0, "example.org is now hosted")?;
     ensure!(admits(&mail, "ANN@example.org", "first pässword ").await?);
-    ensure!(mail.deliver(Delivery::new("1", [ANN], "Subject: 1\r\n\r\n")).await?.all_stored());
+    deliver_one(&mail, "1", ANN, "Subject: 1\r\n\r\n").await?;
     run("user add Ann@example.org --generate", "", 4, "dagctl user passwd")?;
     run("user add ben@example.net --generate", "", 4, "--add-domain")?;
     run("user add ben@example.net --hash-stdin --add-domain", HASH, 0, "a new mailbox")?;
@@ -155,7 +156,7 @@ async fn a_sync_resumes_guards_against_bad_files_and_keeps_later_passwords() -> 
     ensure!(count(&report, "created") + count(&report, "unchanged") == USERS);
     ensure!(ask::json(&cluster, "mailbox list")?.as_array().map(Vec::len) == Some(USERS + 1));
     ensure!(admits(&mail, "u2999@example.net", "pässword").await?);
-    ensure!(mail.deliver(Delivery::new("1", [ANN], "Subject: 1\r\n\r\n")).await?.all_stored());
+    deliver_one(&mail, "1", ANN, "Subject: 1\r\n\r\n").await?;
 
     let ann = account(&mail, ANN).await?.context("an account")?;
     let request = ChangePasswordRequest {

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
-use cluster::front::{Front, WEB, Wire};
-
-use super::raw::{Raw, with_literal};
+use cluster::front::{Front, WEB, Wire, with_literal};
 
 const BARRIERS: &str = "holdfast_front_read_barriers_total";
 const HITS: &str = "holdfast_front_read_ahead_hits_total";
@@ -104,20 +102,20 @@ async fn a_command_has_at_most_one_barrier() -> anyhow::Result<()> {
         })?;
     }
 
-    let mut pipelining = Raw::login(&front, "ann")?;
-    pipelining.expect("SELECT INBOX", "t OK")?;
+    let mut pipelining = front.login("ann")?;
+    pipelining.expect_bytes("SELECT INBOX", "t OK")?;
     expect_barriers(&front, "a pipeline", 1, || {
-        pipelining.send(b"a NOOP\r\nb STATUS Sent (MESSAGES)\r\nc FETCH 1 FLAGS")?;
-        while !pipelining.line()?.starts_with(b"c OK") {}
+        pipelining.send_bytes(b"a NOOP\r\nb STATUS Sent (MESSAGES)\r\nc FETCH 1 FLAGS")?;
+        while !pipelining.line_bytes()?.starts_with(b"c OK") {}
         Ok(())
     })?;
     // A command that arrives while another runs has its own barrier, and sees what was acknowledged before it.
-    pipelining.send(b"a FETCH 21:23 BODY.PEEK[]")?;
-    pipelining.line()?;
+    pipelining.send_bytes(b"a FETCH 21:23 BODY.PEEK[]")?;
+    pipelining.line_bytes()?;
     append(&mut other, [message(24)].into_iter())?;
-    pipelining.send(b"b STATUS INBOX (MESSAGES)")?;
+    pipelining.send_bytes(b"b STATUS INBOX (MESSAGES)")?;
     loop {
-        let line = pipelining.line()?;
+        let line = pipelining.line_bytes()?;
         if line.starts_with(b"* STATUS") {
             ensure!(line.ends_with(b"(MESSAGES 24)\r\n"));
             return Ok(());
@@ -130,15 +128,15 @@ async fn a_command_has_at_most_one_barrier() -> anyhow::Result<()> {
 async fn a_command_continues_after_a_mailbox_move_and_a_failover() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut front = Front::up("").await?;
-    let (mut reader, mut other) = (Raw::login(&front, "ann")?, front.login("ann")?);
+    let (mut reader, mut other) = (front.login("ann")?, front.login("ann")?);
     let text: String = (0..150_000).map(|number| format!("{number:078}\r\n")).collect();
-    reader.expect(with_literal("APPEND INBOX ", text.as_bytes()), "t OK")?;
-    reader.expect("SELECT INBOX", "t OK")?;
+    reader.expect_bytes(with_literal("APPEND INBOX ", text.as_bytes()), "t OK")?;
+    reader.expect_bytes("SELECT INBOX", "t OK")?;
     front.cluster.dagctl(["db", "create", "DB2"])?;
     ask::wait_healthy(&front.cluster, PATIENCE)?;
     for count in [2, 3] {
-        reader.send(b"t FETCH 1 BODY.PEEK[]")?;
-        let start = reader.line()?;
+        reader.send_bytes(b"t FETCH 1 BODY.PEEK[]")?;
+        let start = reader.line_bytes()?;
         if count == 2 {
             ask::json(&front.cluster, "mailbox move ann@example.org --to DB2 --timeout 90")?;
         } else {
@@ -148,9 +146,9 @@ async fn a_command_continues_after_a_mailbox_move_and_a_failover() -> anyhow::Re
         append(&mut other, [message(count)].into_iter())?;
         ensure!(reader.literal(&start)? == text.as_bytes());
         let mut said = Vec::new();
-        reader.send(b"n NOOP")?;
+        reader.send_bytes(b"n NOOP")?;
         while !said.ends_with(b"n OK done\r\n") {
-            said.extend(reader.line()?);
+            said.extend(reader.line_bytes()?);
         }
         let said = String::from_utf8(said)?;
         ensure!(said.contains("t OK") && said.contains(&format!("* {count} EXISTS")), "{said}");

@@ -4,12 +4,11 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::front::Front;
+use cluster::front::{Front, with_literal};
 use dag_client::FieldMask;
 use dag_client::v1::{MailboxSettings, UpdateMailboxRequest};
 
 use super::play;
-use super::raw::{Raw, with_literal};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn extensions_work_and_refuse_bad_input() -> anyhow::Result<()> {
@@ -37,30 +36,30 @@ async fn extensions_work_and_refuse_bad_input() -> anyhow::Result<()> {
 }
 
 fn several_messages(front: &Front) -> anyhow::Result<()> {
-    let mut bob = Raw::login(front, "bob")?;
+    let mut bob = front.login("bob")?;
     let many = |count: usize| format!("APPEND INBOX{}", " {1+}\r\nx".repeat(count));
-    bob.expect(many(10_000), "t NO [LIMIT] one APPEND takes at most 1000 messages")?;
+    bob.expect_bytes(many(10_000), "t NO [LIMIT] one APPEND takes at most 1000 messages")?;
 
     // A client that waits is asked for each message, and gets the refusal instead of the next request.
     for (text, response) in [("t APPEND INBOX {1}", "+ "), ("x {1}", "+ "), ("y {0}", "t NO ")] {
-        bob.send(text.as_bytes())?;
-        ensure!(bob.line()?.starts_with(response.as_bytes()), "{text}");
+        bob.send_bytes(text.as_bytes())?;
+        ensure!(bob.line_bytes()?.starts_with(response.as_bytes()), "{text}");
     }
 
     // More than fits into one frame: all of them, or none.
     let large = with_literal(" ", &vec![b'x'; 1_100_000]);
     let mixed = [many(2).as_bytes(), &large, b" {1+}\r\ny"].concat();
     front.cluster.dagctl(["mailbox", "set-quota", "bob@example.org", "--messages", "7"])?;
-    bob.expect(&mixed, " 1:4] done")?;
-    bob.expect(&mixed, "t NO [OVERQUOTA]")?;
-    bob.expect("STATUS INBOX (MESSAGES UIDNEXT)", "(MESSAGES 4 UIDNEXT 5)")?;
+    bob.expect_bytes(&mixed, " 1:4] done")?;
+    bob.expect_bytes(&mixed, "t NO [OVERQUOTA]")?;
+    bob.expect_bytes("STATUS INBOX (MESSAGES UIDNEXT)", "(MESSAGES 4 UIDNEXT 5)")?;
 
     // A URL can name more than one response of the store holds.
-    bob.expect("APPEND Sent CATENATE (URL /INBOX/;UID=3 URL /INBOX/;UID=4)", "t OK")?;
-    bob.expect("STATUS Sent (SIZE)", "(SIZE 1100001)")?;
+    bob.expect_bytes("APPEND Sent CATENATE (URL /INBOX/;UID=3 URL /INBOX/;UID=4)", "t OK")?;
+    bob.expect_bytes("STATUS Sent (SIZE)", "(SIZE 1100001)")?;
 
-    bob.send(b"t APPEND INBOX {1+}\r\nx is longer\r\nu DELETE Sent")?;
-    ensure!(bob.line()?.starts_with(b"* BYE APPEND does not continue"));
+    bob.send_bytes(b"t APPEND INBOX {1+}\r\nx is longer\r\nu DELETE Sent")?;
+    ensure!(bob.line_bytes()?.starts_with(b"* BYE APPEND does not continue"));
     Ok(())
 }
 
@@ -91,21 +90,21 @@ fn more_than_one_log_entry_is_appended_atomically(front: &Front) -> anyhow::Resu
 
 /// RFC 4978.
 fn compression(front: &Front) -> anyhow::Result<()> {
-    let mut cat = Raw::login(front, "cat")?;
+    let mut cat = front.login("cat")?;
     cat.compress()?;
-    cat.expect("COMPRESS DEFLATE", "t NO [COMPRESSIONACTIVE]")?;
+    cat.expect_bytes("COMPRESS DEFLATE", "t NO [COMPRESSIONACTIVE]")?;
     let text: String = (0..50_000).map(|number| format!("{number}\r\n")).collect();
-    cat.expect(with_literal("APPEND INBOX ", text.as_bytes()), "t OK")?;
-    cat.expect("SELECT INBOX", "* 1 EXISTS")?;
-    cat.expect("FETCH 1 BODY.PEEK[]", format!("{text})\r\nt OK"))?;
+    cat.expect_bytes(with_literal("APPEND INBOX ", text.as_bytes()), "t OK")?;
+    cat.expect_bytes("SELECT INBOX", "* 1 EXISTS")?;
+    cat.expect_bytes("FETCH 1 BODY.PEEK[]", format!("{text})\r\nt OK"))?;
 
     // A line that expands a thousandfold meets the limit of any line.
-    cat.send(&vec![b'x'; 3 << 20])?;
-    ensure!(cat.line()?.starts_with(b"* BYE a line is longer than"));
+    cat.send_bytes(&vec![b'x'; 3 << 20])?;
+    ensure!(cat.line_bytes()?.starts_with(b"* BYE a line is longer than"));
 
-    let mut cat = Raw::login(front, "cat")?;
+    let mut cat = front.login("cat")?;
     cat.compress()?;
-    cat.socket.write_all(b"\xff\xff\xff\xff")?;
-    ensure!(cat.line()?.starts_with(b"* BYE the compressed stream is not valid DEFLATE"));
+    cat.socket().write_all(b"\xff\xff\xff\xff")?;
+    ensure!(cat.line_bytes()?.starts_with(b"* BYE the compressed stream is not valid DEFLATE"));
     Ok(())
 }

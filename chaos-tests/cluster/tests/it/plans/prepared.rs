@@ -1,11 +1,9 @@
 //! Commands that are accepted only after a failure, or with a new node or deleted mail to work on.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::secured::{ANN, CALM};
 use cluster::states::{ASKED, State};
+use cluster::{ask, wait};
 use dag_client::Expunge;
 use dag_client::v1::UidSet;
 use serde_json::Value;
@@ -30,15 +28,13 @@ pub const ACCEPTED: [&str; 10] =
 impl Trial {
     /// Waits until the plan approves, as it does once the nodes have noticed the preparation, and executes it.
     fn accept(&self, line: &'static str) -> anyhow::Result<()> {
-        let end = Instant::now() + CALM;
-        loop {
+        wait::until(CALM, || {
             let plan = self.plan(line)?;
             if plan.status.code() == Some(10) {
                 return self.compare((line, true), &plan).context(line);
             }
-            ensure!(Instant::now() < end, "{line}: {}", told(&plan));
-            std::thread::sleep(Duration::from_millis(200));
-        }
+            wait::not_yet(format!("{line}: {}", told(&plan)))
+        })
     }
 
     fn json(&self, line: &str) -> anyhow::Result<Value> {

@@ -1,12 +1,12 @@
 //! The site that took over is lost before the first one has been rebuilt: `docs/runbooks/only-old-copies-left.md`.
 
 use std::fs::{self, File};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::front::{Front, Wire};
 use cluster::sites::{ALPHA, BETA, Site, expect_whole};
+use cluster::{ask, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, shapes};
 
@@ -100,15 +100,13 @@ fn wait_for_sites(
     site: Site,
     wanted: impl Fn(&Value) -> bool,
 ) -> anyhow::Result<()> {
-    let end = Instant::now() + PATIENCE;
-    loop {
+    wait::until(PATIENCE, || {
         let sites = ask::json(cluster, &site.command(cluster, "site status")?)?;
         if wanted(&sites) {
             return Ok(());
         }
-        ensure!(Instant::now() < end, "{sites:#}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        wait::not_yet(format!("{sites:#}"))
+    })
 }
 
 /// Keeps alpha from reading its old copies of DB1. That stops their merge, and holds each seed up for ten seconds.
