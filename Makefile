@@ -27,6 +27,7 @@ PROCESS_TESTS = HOLDFAST_BIN=$(abspath $(HOLDFAST_BIN)) $(XTASK) test --suite pr
 TOOLS := $(or $(HOLDFAST_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast)/tools
 export PATH := $(PATH):/usr/sbin:$(TOOLS)/bin
 export NODE_PATH ?= $(TOOLS)/node_modules
+export PYTHONPATH ?= $(TOOLS)/python
 
 .PHONY: help
 help: ## What can be made
