@@ -41,7 +41,8 @@ enum Check {
     /// Build a suite of tests, and run those whose needs this machine meets.
     Test(selection::Options),
     /// Run every check of a release on the current commit, and continue where the last call stopped.
-    ReleaseCheck(release::Options),
+    #[command(name = "release-check")]
+    Release(release::Options),
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -55,7 +56,7 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         Check::Logs => ("logs", logs::problems(&root)?),
         Check::Test(options) => return selection::run(&options).map(exit_code),
-        Check::ReleaseCheck(options) => return release::run(&options).map(exit_code),
+        Check::Release(options) => return release::run(&options).map(exit_code),
     };
     for problem in &problems {
         eprintln!("{what}: {problem}");
