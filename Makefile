@@ -116,7 +116,7 @@ test-tools: ## Installs the outside programs that tests need, and builds the rel
 .PHONY: release-check
 release-check: PROGRAMS := --bin xtask
 release-check: build ## Every check on the shipped programs of this commit, resumable: MINUTES=45 (FAMILY=, OLDEST=, ONLY=)
-	$(XTASK) release-check $(if $(filter file,$(origin MINUTES)),,--minutes $(MINUTES)) $(JOBS:%=--jobs %) \
+	HOLDFAST_LONG=1 $(XTASK) release-check $(if $(filter file,$(origin MINUTES)),,--minutes $(MINUTES)) $(JOBS:%=--jobs %) \
 		$(FAMILY:%=--family %) $(OLDEST:%=--oldest %) $(EXPLAIN:%=--explain %) $(ONLY)
 
 .PHONY: browser

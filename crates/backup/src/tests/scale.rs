@@ -97,6 +97,7 @@ async fn three_days_and_2_000_mailboxes_take_a_few_requests_a_day() {
 }
 
 #[tokio::test]
+#[ignore = "needs long-run"]
 async fn a_month_and_10_000_mailboxes_take_a_few_requests_a_day() {
     restore_everything(30, 10_000).await;
 }
