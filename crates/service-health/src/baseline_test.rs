@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::prelude::rust_2024::*;
-use std::{eprintln, println, vec};
+use std::{println, vec};
 
 use super::*;
 
