@@ -189,6 +189,16 @@ impl Group {
         self.0.propose(command.into(), deadline).await
     }
 
+    /// The same for a command that may take longer than a permit lasts. Each permit is replaced while it still
+    /// holds, so the gate is open throughout. The result is therefore not bound to one attempt of a client.
+    pub async fn propose_renewing(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Committed, ProposeError> {
+        self.0.propose_renewing(command, deadline).await
+    }
+
     /// Lets all copies note the digest of their content at one entry.
     pub async fn mark_digest(
         &self,
@@ -333,6 +343,11 @@ trait Calls: Send + Sync {
     fn give_way(&self) -> Future<'_, (), StartError>;
     fn role(&self) -> (Role, u64);
     fn propose(&self, command: Command, by: Instant) -> Future<'_, Committed, ProposeError>;
+    fn propose_renewing(
+        &self,
+        command: Command,
+        by: Instant,
+    ) -> Future<'_, Committed, ProposeError>;
     fn mark_digest(&self, mark: u64, by: Instant) -> Future<'_, DigestAt, ProposeError>;
     fn begin_read(&self, by: Instant) -> Future<'_, Unconfirmed, ReadError>;
     fn finish_read(&self, read: Unconfirmed) -> Future<'_, Confirmed, ReadError>;
@@ -450,6 +465,14 @@ impl<R: AsyncRuntime> Calls for RaftGroup<R> {
 
     fn propose(&self, command: Command, by: Instant) -> Future<'_, Committed, ProposeError> {
         Box::pin(Self::propose(self, command, by))
+    }
+
+    fn propose_renewing(
+        &self,
+        command: Command,
+        by: Instant,
+    ) -> Future<'_, Committed, ProposeError> {
+        Box::pin(Self::propose_renewing(self, command, by))
     }
 
     fn mark_digest(&self, mark: u64, by: Instant) -> Future<'_, DigestAt, ProposeError> {

@@ -15,7 +15,7 @@ use openraft::AsyncRuntime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::{ProposeError, RaftGroup, Serving};
+use super::{Committed, ProposeError, RaftGroup, Serving};
 use crate::command::Command;
 use crate::state_machine::parts;
 use crate::types::Reply;
@@ -97,6 +97,34 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             Err(_) => unknown("the deadline passed while the request was in progress"),
             Ok(Err(_)) => unknown("the copy stopped while the request was in progress"),
             Ok(Ok(outcome)) => outcome,
+        }
+    }
+
+    /// Writes a command as an entry of its own, under a series of overlapping permits.
+    pub(super) async fn propose_renewing(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Committed, ProposeError> {
+        self.ensure_well()?;
+        let serving = self.serving()?;
+        let _room = self.admit(command.bytes)?;
+        let (mut under, mut end) = self.enter(serving, deadline)?;
+        let mut write = std::pin::pin!(self.write_commands(vec![command], serving, deadline));
+        let unknown = |why| ProposeError::OutcomeUnknown { why };
+        loop {
+            let quarter = end.saturating_duration_since(Instant::now()) / 4;
+            let renewal = quarter.max(std::time::Duration::from_millis(1));
+            let written = tokio::time::timeout(renewal, &mut write).await.ok().transpose()?;
+            let next = self.enter(serving, deadline);
+            self.still_answers(serving, &under).map_err(unknown)?;
+            if let Some((at, mut replies)) = written {
+                let (reply, counts_until) = (replies.remove(0), under.deadline());
+                return Ok(Committed { at, part: 0, reply, counts_until });
+            }
+            if let Ok(next) = next {
+                (under, end) = next;
+            }
         }
     }
 
