@@ -43,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) places: Places,
     pub(crate) lineage: LineageMemory,
     pub(crate) node_lineages: NodeLineages,
+    pub(crate) idle_connections: upload::IdleConnections,
 }
 
 /// One attempt at one node.
@@ -178,13 +179,7 @@ impl Shared {
             let node = hint.take().unwrap_or_else(|| self.nodes.choose(question.whom));
             trial.sends(if question.is_change { self.change_at(&node) } else { Sent::Read });
             let answer = match &mut upload {
-                Some(upload) => {
-                    let was_patient = upload.is_patient;
-                    let answer = Box::pin(upload.attempt(&node, &mut until, trial, &call)).await;
-                    // The link may have been too slow, which is no reason to try another node.
-                    hint = (upload.is_patient && !was_patient).then(|| node.clone());
-                    answer
-                }
+                Some(upload) => Box::pin(upload.attempt(&node, &mut until, trial, &call)).await,
                 None => {
                     let attempt = Attempt::new(&node, until, question.reason.clone());
                     timeout_at(until, call(attempt)).await.ok()

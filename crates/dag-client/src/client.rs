@@ -95,7 +95,14 @@ impl Client {
         let (places, lineage) = (Places::default(), LineageMemory::default());
         let node_lineages = NodeLineages::default();
         Ok(Self {
-            shared: Arc::new(Shared { options, nodes, places, lineage, node_lineages }),
+            shared: Arc::new(Shared {
+                options,
+                nodes,
+                places,
+                lineage,
+                node_lineages,
+                idle_connections: Default::default(),
+            }),
             actor: Arc::default(),
             reason: None,
             awaits_restore: true,

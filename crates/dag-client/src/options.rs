@@ -56,8 +56,7 @@ pub struct Options {
     /// Bytes of unanswered messages in one session; a message counts as at least 4 KiB.
     pub session_bytes: usize,
     /// What an upload of more than one frame is granted on top of the attempt: its size at this
-    /// rate. A slower upload starts again, and the patience then runs only while it makes no
-    /// progress.
+    /// rate. A slower upload continues, but its success counts only after the node has confirmed it.
     pub upload_bytes_per_second: u64,
     /// For a DAG with TLS. Endpoints are `https` then, and no hint leads to one that is not.
     pub tls: Option<Tls>,

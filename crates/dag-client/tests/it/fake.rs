@@ -668,8 +668,18 @@ impl MailboxService for FakeNode {
         Err(unknown())
     }
 
-    async fn locate_folder(&self, _: Request<LocateFolderRequest>) -> Answer<LocateFolderResponse> {
-        Err(unknown())
+    async fn locate_folder(
+        &self,
+        request: Request<LocateFolderRequest>,
+    ) -> Answer<LocateFolderResponse> {
+        let database = request.into_inner().mailbox.unwrap().database_id;
+        let find = |state: &mut State, node: usize| {
+            Ok(LocateFolderResponse {
+                token: Some(state.token(node, database)),
+                ..Default::default()
+            })
+        };
+        self.act("locate folder", database, find).await.map(Response::new)
     }
 
     async fn fetch_messages(

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use dag_api::{Problem, Reason};
 use dag_client::{Append, Client, Delivery, Error, Options, Outcome};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::fake::{Cluster, DB_A, INBOX};
+use crate::fake::{Cluster, DB_A, Fault, INBOX};
 use crate::{content, options};
 
 const PATIENCE: Duration = Duration::from_secs(6);
@@ -69,4 +70,19 @@ async fn an_upload_whose_bytes_stop_ends_with_the_patience() {
         matches!(ended, Ok(Err(Error::TimedOut { outcome: Outcome::Unknown, .. }))),
         "{ended:?}"
     );
+}
+
+#[tokio::test]
+async fn a_late_success_counts_only_if_the_node_still_serves() {
+    for (refusals, deliveries) in [(0, 1), (3, 2)] {
+        let cluster = Cluster::start(1).await;
+        cluster.lock().add_mailbox("ann@x", DB_A);
+        let mut faults = vec![Fault::Delay(2 * options().attempt)];
+        faults.resize(1 + refusals, Fault::Refuse(Problem::new(Reason::GateClosed, "closed")));
+        cluster.lock().faults.insert(0, faults.into());
+        let client = Client::connect(cluster.endpoints(), options()).unwrap();
+        let report = client.deliver(Delivery::new("d1", ["ann@x"], content(100 << 10))).await;
+        assert!(report.unwrap().all_stored());
+        assert_eq!(cluster.lock().count("deliver"), deliveries);
+    }
 }
