@@ -66,7 +66,7 @@ impl AdminService {
         }
         let kind = Kind::of_encoded(database, &request.command);
         let _permit = self.node.admit(database, kind, request.command.len() as u64)?;
-        let answer = self.node.propose(database, "", request.command, deadline).await?;
+        let answer = self.node.propose_bulk(database, request.command, deadline).await?;
         let log_index = answer.token.log_index;
         Ok(api::ProposeCommandResponse { reply: answer.reply, log_index })
     }

@@ -54,6 +54,7 @@ use crate::mailboxes::restore::Awaited;
 use crate::request::admission::{Admission, Kind, Permit};
 use crate::request::calls::{self, Calls, Part};
 use crate::request::deadline;
+use crate::request::lanes::{Lanes, Passage};
 use crate::request::status::{self, Hint};
 use crate::request::turns::Turns;
 use crate::settings::NodeSettings;
@@ -75,6 +76,8 @@ pub struct Node {
     pub outbox: Outbox,
     /// How much is let in.
     pub admission: Admission,
+    /// The large commands that are being replicated.
+    pub lanes: Lanes,
     /// What is counted of calls.
     pub calls: Arc<Calls>,
     /// What it says happened.
@@ -209,6 +212,7 @@ impl Node {
             outbox: Outbox::open(&store),
             drift: Drift::open(&store),
             admission: Admission::new(settings.budget.clone()),
+            lanes: Lanes::default(),
             calls: Arc::new(Calls::new(settings.slow_call)),
             settings,
             journal,
@@ -526,6 +530,18 @@ impl Node {
         command: impl Into<replication::Command>,
         deadline: Instant,
     ) -> Result<Answer, Problem> {
+        self.propose_through(None, database, request, command.into(), deadline).await
+    }
+
+    /// The same, but with a passage the deadline is not shortened to one attempt.
+    pub async fn propose_through(
+        &self,
+        passage: Option<Passage>,
+        database: DatabaseId,
+        request: &str,
+        command: replication::Command,
+        deadline: Instant,
+    ) -> Result<Answer, Problem> {
         let group = match self.group(database) {
             Ok(group) => group,
             Err(problem) => return Err(self.without_copy(database, problem, deadline).await),
@@ -535,7 +551,10 @@ impl Node {
         }
         deadline::check(deadline)?;
         self.check_jumped(database, &group)?;
-        let committed = calls::spend(Part::Commit, group.propose(command, deadline)).await;
+        let committed = match passage {
+            None => calls::spend(Part::Commit, group.propose(command, deadline)).await,
+            Some(passage) => Box::pin(passage.propose(&group, command, deadline)).await,
+        };
         let committed =
             committed.map_err(|error| status::propose(&error, database, self.hint(database)))?;
         if self.journal.is_kept() {

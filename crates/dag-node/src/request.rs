@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`admission`], [`deadline`] | limits the memory and the time that a request may take |
+//! | [`lanes`] | paces large commands |
 //! | [`calls`] | measures calls |
 //! | [`text`], [`named`] | parses identifiers, page tokens and names |
 //! | [`status`], [`absence`] | turns a failure into a gRPC status with its reason |
@@ -11,6 +12,7 @@ pub mod absence;
 pub mod admission;
 pub mod calls;
 pub mod deadline;
+pub mod lanes;
 pub mod named;
 mod relief;
 pub mod status;

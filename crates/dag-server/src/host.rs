@@ -184,7 +184,7 @@ impl Host for Machine {
         self.runtime.spawn(async move {
             let listener = tokio::net::TcpListener::from_std(listener).expect("a bound listener");
             let (server, routes) = (GrpcOptions::default().server(), Routes::new(service));
-            if let Err(error) = door::serve(server, routes, listener, door, stopping).await {
+            if let Err(error) = door::serve(server, routes, listener, door, None, stopping).await {
                 tracing::error!(%error, "the peer listener stopped");
             }
         });

@@ -16,6 +16,7 @@ mod clock;
 mod guard;
 mod hook;
 mod host;
+mod intake;
 mod inventory;
 mod journal;
 mod logging;

@@ -29,6 +29,7 @@ use dag_node::host::Host as _;
 use dag_node::journal::{CopyOf, Event, Journal as _};
 use dag_node::node::Node;
 use dag_node::settings::Listen;
+use dag_node::store::watchers::WATCHED_MAX;
 use dag_node::store::{Store, StoreError};
 use dag_node::tasks;
 use thiserror::Error;
@@ -38,11 +39,13 @@ use tonic::transport::Server;
 
 use crate::guard::Guard;
 use crate::host::Machine;
+use crate::intake::Intake;
 use crate::journal::FileJournal;
 use crate::service::front_end::FrontEndServer;
 use crate::service::health;
 use crate::service::identity::IdentityServer;
 use crate::service::mailbox::MailboxServer;
+use crate::service::pools;
 use crate::service::snapshots::SnapshotServer;
 use crate::settings::Settings;
 use crate::tls::door::{self, Door};
@@ -110,6 +113,7 @@ pub fn run(settings: Settings) -> Result<(), Error> {
         tokio::spawn(write_out(node.clone(), journal.clone()));
         serve(&node, machine.clone(), settings, (clients, admin, web)).await?;
         machine.await_background(GRACE).await;
+        let _ = tokio::time::timeout(GRACE, pools::drain()).await;
         Ok::<_, Error>(node)
     })?;
     bulk.shutdown_timeout(GRACE);
@@ -226,9 +230,11 @@ async fn serve(
     tokio::spawn(guard.clone().sweep(node.stopping.clone()));
     node.join().map_err(Error::Membership)?;
     let (reporter, health_service) = tonic_health::server::health_reporter();
-    let mail = Routes::new(MailboxServer::service(node.clone()))
+    pools::limit_searches(&node.settings.budget);
+    let mailboxes = MailboxServer::new(node.clone());
+    let mail = Routes::new(mailboxes.clone().service())
         .add_service(IdentityServer::service(node.clone()))
-        .add_service(MailboxServer::account_service(node.clone()))
+        .add_service(mailboxes.account_service())
         .add_service(FrontEndServer::service(node.clone()))
         .add_service(health_service)
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1().map_err(unreadable)?)
@@ -243,10 +249,12 @@ async fn serve(
         .add_service(reflection(&FOR_OPERATORS).build_v1alpha().map_err(unreadable)?);
     let stopping = || node.stopping.clone();
     let door = Door::for_clients(machine.tls.clone(), guard.clone());
-    let mail = tokio::spawn(door::serve(server(), mail, listener(clients)?, door, stopping()));
+    let intake = Some(Intake::start());
+    let mail =
+        tokio::spawn(door::serve(server(), mail, listener(clients)?, door, intake, stopping()));
     let door = Door::for_members(machine.tls.clone(), guard.clone());
     let operators =
-        tokio::spawn(door::serve(server(), operators, listener(admin)?, door, stopping()));
+        tokio::spawn(door::serve(server(), operators, listener(admin)?, door, None, stopping()));
     if let Some(web) = web {
         let door = Door::for_web(machine.web.clone());
         tokio::spawn(web::serve(node.clone(), listener(web)?, door));
@@ -305,7 +313,11 @@ fn listener(bound: TcpListener) -> Result<tokio::net::TcpListener, Error> {
 /// twice the processor time. A client that stopped answering must not hold its share for ever.
 fn server() -> Server {
     const WINDOW: u32 = 1 << 20;
+    // Further calls of a connection are not read. A watch or a session counts only until it has been opened.
+    const CALLS: usize = 4_096;
     Server::builder()
+        .concurrency_limit_per_connection(CALLS)
+        .max_concurrent_streams((CALLS + WATCHED_MAX) as u32)
         .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(4 * WINDOW)

@@ -7,6 +7,7 @@
 //! | [`snapshots`] | `holdfast.admin.v1`: snapshots of this node's copies |
 //! | [`identity`] | `holdfast.access.v1`: who a caller is |
 //! | [`health`] | `grpc.health.v1`: where a database is mounted |
+//! | [`queue`], [`pools`] | when a request starts, and on which threads it works |
 //! | [`upload`] | messages that arrive in frames |
 
 mod cancellation;
@@ -18,5 +19,7 @@ pub mod health;
 pub mod identity;
 pub mod mailbox;
 mod names;
+pub mod pools;
+pub mod queue;
 pub mod snapshots;
 pub mod upload;

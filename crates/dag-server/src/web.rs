@@ -54,7 +54,9 @@ pub async fn serve(node: Arc<Node>, listener: TcpListener, door: Door) {
         })
         .with_state(web);
     let server = Server::builder().accept_http1(true);
-    if let Err(error) = door::serve(server, Routes::from(router), listener, door, stopping).await {
+    if let Err(error) =
+        door::serve(server, Routes::from(router), listener, door, None, stopping).await
+    {
         tracing::error!(%error, "the HTTP listener stopped");
     }
 }

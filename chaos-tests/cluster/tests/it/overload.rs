@@ -1,4 +1,4 @@
-//! More than a node can take is refused at once, and costs no memory.
+//! More than a node can take is refused, and costs neither memory nor an election.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,12 +9,9 @@ use anyhow::ensure;
 use cluster::{ask, trial};
 use dag_client::{Client, Delivery, Reason};
 use testkit::mail::Template;
-use testkit::scratch::Scratch;
+use testkit::scratch::{Scratch, ScratchCluster};
 
 const CLIENTS: u64 = 1_024;
-/// A client waits this long after a failure. Without it, the refusals alone occupy an unoptimised node's only runtime
-/// thread, so that Raft's messages wait for longer than a lease.
-const BACKOFF: Duration = Duration::from_secs(3);
 const ADDRESS: &str = "busy@example.org";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,14 +27,17 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let database = cluster::work::database_id(&ask::status(&cluster)?, "DB1")?;
     let follower = ask::passive(&cluster, "DB1")?;
     cluster.pause(&follower)?;
 
+    let mounts_before = mounts(&cluster, database.0)?;
     let flood = Arc::new(Flood::default());
     let mut clients = tokio::task::JoinSet::new();
     for number in 0..CLIENTS {
         // Impatient, so that a refusal is seen instead of waited for.
-        let client = trial::client(&cluster, Duration::from_millis(300))?;
+        let client =
+            trial::client(&cluster, Duration::from_millis(std::env::var("PAT")?.parse()?))?;
         clients.spawn(flood.clone().send(client, number));
     }
     flood.until_stored(1_000).await?;
@@ -56,6 +56,8 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
         mib(early.anonymous_bytes),
         mib(late.anonymous_bytes)
     );
+    let elections = mounts(&cluster, database.0)? - mounts_before;
+    ensure!(elections == 0, "the flood caused {elections} elections");
     ensure!(refused > 0, "nothing was refused");
     let grown = late.anonymous_bytes.saturating_sub(early.anonymous_bytes);
     ensure!(grown < 256 << 20, "memory grew by {} MiB for 3,000 mails", mib(grown));
@@ -64,6 +66,13 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
     ask::wait_healthy(&cluster, Duration::from_secs(120))?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     flood.expect_exactly_once(&trial::client(&cluster, Duration::from_secs(20))?).await
+}
+
+/// How often a database has been mounted on any node.
+fn mounts(cluster: &ScratchCluster, database: u64) -> anyhow::Result<usize> {
+    let line = format!(": mounted db={database} ");
+    let logs = cluster.nodes().iter().map(|node| std::fs::read_to_string(&node.log));
+    logs.map(|log| Ok(log?.matches(&line).count())).sum()
 }
 
 /// What a thousand clients send, and what became of it.
@@ -93,30 +102,23 @@ impl Flood {
                 Ok(_) => {
                     self.sent.lock().expect("no panic inside").insert(digest, true);
                     self.stored.fetch_add(1, Ordering::Relaxed);
-                    continue;
                 }
                 Err(error) if says_overloaded(&error) => {
                     self.refused.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(BACKOFF + Duration::from_millis(2 * number)).await;
         }
     }
 
-    /// The clients compete with the nodes for the CPU, so only a standstill is a failure.
     async fn until_stored(&self, count: u64) -> anyhow::Result<()> {
-        let (mut seen, mut since) = (0, Instant::now());
+        let end = Instant::now() + Duration::from_secs(std::env::var("END")?.parse()?);
         loop {
             let stored = self.stored.load(Ordering::Relaxed);
             if stored >= count {
                 return Ok(());
             }
-            if stored > seen {
-                (seen, since) = (stored, Instant::now());
-            }
-            let is_moving = since.elapsed() < Duration::from_secs(60);
-            ensure!(is_moving, "only {stored} mails were stored beside the frozen node");
+            ensure!(Instant::now() < end, "only {stored} mails were stored beside the frozen node");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

@@ -95,7 +95,7 @@ impl Node {
             }
             let command = self.mailbox_command(database, "", command.into()).await;
             let deadline = Instant::now() + self.settings.attempt;
-            let answer = self.propose(database, "", command.encode_to_bytes(), deadline).await?;
+            let answer = self.propose_bulk(database, command.encode_to_bytes(), deadline).await?;
             match Response::decode_from(answer.reply).ok().and_then(|response| response.outcome) {
                 Some(Outcome::Done(_)) => {}
                 Some(Outcome::Rejected(rejection)) => {

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::mailboxes::dry_run::DryRun;
 use crate::node::Node;
 use crate::request::admission::Kind;
+use crate::request::lanes::{LARGE_BYTES, TRANSFER_TIME};
 use crate::request::status;
 
 /// Between two questions to nodes that do not know who is active.
@@ -167,7 +168,7 @@ impl Anywhere {
             let _permit = node.admit(database, kind, command.len() as u64)?;
             let answer = match self.dry_run() {
                 Some(dry_run) => dry_run.propose(node, database, command, by).await?,
-                None => node.propose(database, "", command, by).await?,
+                None => node.propose_bulk(database, command, by).await?,
             };
             return Ok(Answer { reply: answer.reply, log_index: answer.token.log_index });
         };
@@ -175,6 +176,7 @@ impl Anywhere {
             let reply = dry_run.propose_at(node, (database, active), command, by).await?;
             return Ok(Answer { reply, log_index: 0 });
         }
+        let by = if command.len() > LARGE_BYTES { by + 2 * TRANSFER_TIME } else { by };
         let database_id = database.0;
         let mut request = tonic::Request::new(ProposeCommandRequest { database_id, command });
         request.set_timeout(by.saturating_duration_since(Instant::now()));

@@ -3,7 +3,7 @@
 //! A node that takes more than it can work off does not get faster; it only holds everybody's mail
 //! in memory longer. So each request asks for admission with the bytes that it brings. Beyond the
 //! node's or the database's budget it is refused at once, with the time after which a repetition
-//! makes sense. Nothing waits in line here: the caller's own retries are the line.
+//! makes sense. The number of requests is limited by the daemon's queue.
 //!
 //! Writes are refused before the volume of their copy is full, because a full volume would fail the copy. Reads
 //! continue, and so do the commands that make room.
@@ -24,14 +24,6 @@ const RELIEF_FLOOR_MAX: u64 = 32 << 20;
 /// Why a request was not let in. Nothing was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// The node works on as many requests as it may.
-    #[error("this node is handling {value} requests and its limit is {limit}; try again soon")]
-    Requests {
-        /// How many there would be.
-        value: u64,
-        /// How many there may be.
-        limit: u64,
-    },
     /// The node holds as many bytes of requests as it may.
     #[error(
         "this node would hold {value} bytes of requests and its limit is {limit}; try again soon"
@@ -196,17 +188,15 @@ impl Admission {
     }
 
     fn check_load(&self, load: &Load, database: DatabaseId, bytes: u64) -> Result<(), Refusal> {
-        let limit = u64::from(self.budget.requests);
-        if load.requests >= limit {
-            return Err(Refusal::Requests { value: load.requests + 1, limit });
-        }
+        // A large message can fill a budget for minutes on a thin link, so small requests may exceed it a little.
+        let allowed = |limit: u64| if bytes <= limit / 256 { limit + limit / 8 } else { limit };
         let (value, limit) = (load.bytes + bytes, self.budget.in_flight.0);
-        if value > limit {
+        if value > allowed(limit) {
             return Err(Refusal::NodeBytes { value, limit });
         }
         let held = load.by_database.get(&database).copied().unwrap_or(0);
         let (value, limit) = (held + bytes, self.budget.in_flight_per_database.0);
-        if value > limit {
+        if value > allowed(limit) {
             return Err(Refusal::DatabaseBytes { database, value, limit });
         }
         Ok(())
@@ -240,7 +230,6 @@ mod tests {
 
     fn admission() -> Admission {
         Admission::new(Budget {
-            requests: 4,
             in_flight: Size(100),
             in_flight_per_database: Size(60),
             disk_reserve: Size(1000),
@@ -266,9 +255,15 @@ mod tests {
         assert_eq!(refused(&admission, A, 11), too_many);
         let _second = admission.admit(B, Kind::Write, 50).unwrap();
         assert_eq!(refused(&admission, B, 1), Refusal::NodeBytes { value: 101, limit: 100 });
-        let _third = admission.admit(A, Kind::Read, 0).unwrap();
-        let _fourth = admission.admit(A, Kind::Read, 0).unwrap();
-        assert_eq!(refused(&admission, A, 0), Refusal::Requests { value: 5, limit: 4 });
+    }
+
+    #[test]
+    fn small_requests_pass_a_message_that_fills_the_budget() {
+        let admission = Admission::new(Budget { in_flight: Size(2560), ..Budget::default() });
+        let _large = admission.admit(A, Kind::Write, 2560).unwrap();
+        refused(&admission, A, 11);
+        let small: Vec<_> = (0..99).flat_map(|_| admission.admit(A, Kind::Write, 10)).collect();
+        assert_eq!(small.len(), 32);
     }
 
     #[test]

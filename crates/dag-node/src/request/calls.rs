@@ -28,7 +28,7 @@ use tonic::server::NamedService;
 /// Where the time of a call went, as far as it is told apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// It was slowed down, because the flusher is behind.
+    /// It waited for its turn, or was slowed down because the flusher is behind.
     HeldBack,
     /// The message was read.
     Parse,

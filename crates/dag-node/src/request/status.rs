@@ -104,9 +104,6 @@ fn elsewhere(problem: Problem, hint: Option<Hint>) -> Problem {
 pub fn admission(refusal: &admission::Refusal) -> Problem {
     let problem = |reason| Problem::new(reason, refusal.to_string());
     match refusal {
-        admission::Refusal::Requests { value, limit } => {
-            problem(Reason::Overloaded).check("requests").limit(*value, *limit).retry_after(SOON)
-        }
         admission::Refusal::NodeBytes { value, limit } => {
             problem(Reason::Overloaded).check("in_flight").limit(*value, *limit).retry_after(SOON)
         }

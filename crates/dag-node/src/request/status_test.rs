@@ -53,7 +53,6 @@ fn who_is_sent_elsewhere_is_told_where() {
 #[test]
 fn who_comes_too_early_is_told_when_to_come_again() {
     for refusal in [
-        admission::Refusal::Requests { value: 2, limit: 1 },
         admission::Refusal::NodeBytes { value: 2, limit: 1 },
         admission::Refusal::DatabaseBytes { database: DB, value: 2, limit: 1 },
         admission::Refusal::Flushing,

@@ -7,25 +7,19 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dag_api::{Problem, Reason};
 use storage::state::{Row, StateError, StateRead};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Whether the caller of a read has given up.
 pub(super) struct Cancellation(CancellationToken);
 
-/// Runs `work` on a thread that may wait for the disk. Dropping the future cancels the work and discards its result.
-pub(super) async fn run<T: Send + 'static>(
-    work: impl FnOnce(&Cancellation) -> T + Send + 'static,
-) -> Result<T, Problem> {
-    let token = CancellationToken::new();
-    let cancellation = Cancellation(token.clone());
-    let _cancels_on_drop = token.drop_guard();
-    let result = tokio::task::spawn_blocking(move || work(&cancellation)).await;
-    result.map_err(|_| Problem::new(Reason::Internal, "a read finished without a result"))
-}
-
 impl Cancellation {
+    /// Returns a cancellation that takes effect when the guard is dropped.
+    pub fn new() -> (Self, DropGuard) {
+        let token = CancellationToken::new();
+        (Self(token.clone()), token.drop_guard())
+    }
+
     /// Fails once the caller has given up. Work that computes for long without reading a row calls this itself.
     pub fn check(&self) -> Result<(), StateError> {
         if self.0.is_cancelled() {
@@ -112,7 +106,8 @@ mod tests {
         let (report_start, started) = oneshot::channel();
         let (report_drop, dropped) = oneshot::channel();
         let (report_end, ended) = oneshot::channel();
-        let call = run(|cancellation| {
+        let turn = crate::service::pools::SEARCHES.turn(dag_types::MailboxId::NIL).await;
+        let call = turn.run(|cancellation| {
             report_start.send(successes(cancellation)).unwrap();
             dropped.blocking_recv().unwrap();
             report_end.send(successes(cancellation)).unwrap();

@@ -1,5 +1,7 @@
 //! `holdfast.mailbox.v1.MailboxService`: what front ends call.
 //!
+//! A call first waits for its turn in the node's queue.
+//!
 //! A write: admission, deadline, one command, `Node::propose`, its answer. A read: admission, a
 //! read barrier, a snapshot, and the snapshot is read on a thread that may wait for the disk.
 
@@ -27,12 +29,14 @@ mod notify;
 mod parse;
 mod plan;
 mod probe;
+mod query_plans;
 mod recoverable;
 pub(crate) mod restoring;
 mod rights;
 mod search;
 mod session;
 mod settings;
+mod slow_commits;
 mod stage;
 pub(crate) mod stored;
 mod sync;
@@ -54,6 +58,7 @@ use dag_node::request::admission::Kind;
 use dag_node::request::calls::{self, Part, Timed};
 use dag_node::request::deadline;
 use dag_node::request::status;
+use dag_node::request::turns::Turns;
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use futures::Stream;
@@ -64,8 +69,11 @@ use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::cancellation::{self, Cancellation};
-use audit::{CHANGE, READ};
+use super::cancellation::Cancellation;
+use super::pools::{Pool, READS};
+use super::queue::{RequestQueue, Ticket};
+use audit::{AboutMail as _, CHANGE, READ};
+use slow_commits::SlowCommits;
 use weak::Consistency;
 
 /// The service of one node.
@@ -73,6 +81,10 @@ use weak::Consistency;
 pub struct MailboxServer {
     node: Arc<Node>,
     anywhere: Anywhere,
+    queue: Arc<RequestQueue>,
+    slow_commits: Arc<SlowCommits>,
+    /// The bodies that are being staged.
+    staging: Arc<Turns>,
 }
 
 type Frames<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -95,11 +107,21 @@ struct Carried {
 }
 
 impl MailboxServer {
+    /// The state that the services for mail and for accounts share.
+    pub fn new(node: Arc<Node>) -> Self {
+        Self {
+            anywhere: Anywhere::new(node.clone()),
+            queue: Arc::new(RequestQueue::new(node.settings.budget.requests)),
+            slow_commits: Arc::default(),
+            staging: Arc::default(),
+            node,
+        }
+    }
+
     /// The service to add to a server.
-    pub fn service(node: Arc<Node>) -> Timed<MailboxServiceServer<Self>> {
-        let anywhere = Anywhere::new(node.clone());
-        let calls = node.calls.clone();
-        let service = MailboxServiceServer::new(Self { node, anywhere })
+    pub fn service(self) -> Timed<MailboxServiceServer<Self>> {
+        let calls = self.node.calls.clone();
+        let service = MailboxServiceServer::new(self)
             .max_decoding_message_size(dag_api::limits::WIRE_BYTES_MAX)
             .max_encoding_message_size(dag_api::limits::WIRE_BYTES_MAX);
         Timed::new(service, calls)
@@ -107,6 +129,28 @@ impl MailboxServer {
 
     fn deadline<T>(&self, request: &Request<T>) -> Instant {
         deadline::of_call(request.metadata(), self.node.settings.attempt)
+    }
+
+    /// Waits in the queue until a request may start.
+    async fn enter(
+        &self,
+        place: Place,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<Ticket, Problem> {
+        let ticket = self.queue.enter(place.database, place.mailbox, bytes as u64, deadline).await;
+        ticket.inspect_err(calls::refused)
+    }
+
+    /// The same for a lookup in the directory. Its mailbox is not known yet, so equal lookups count as one mailbox.
+    async fn enter_lookup(
+        &self,
+        lookup: &impl prost::Message,
+        deadline: Instant,
+    ) -> Result<Ticket, Problem> {
+        let (bytes, mut place) = (lookup.encode_to_vec(), Place::whole(DatabaseId::DIRECTORY));
+        place.mailbox.0[..4].copy_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
+        self.enter(place, bytes.len(), deadline).await
     }
 
     /// The database of a mailbox that clients may use. Every call for a mailbox starts here, except those that a
@@ -199,10 +243,7 @@ impl MailboxServer {
                 let command = command.encode_to_bytes();
                 Box::pin(dry_run.propose(&self.node, database, command, deadline)).await?
             }
-            None => {
-                let command = replication::Command::of(command);
-                self.node.propose(database, shown, command, deadline).await?
-            }
+            None => self.commit(database, shown, command, deadline).await?,
         };
         let response = mailbox::Response::decode_from(answer.reply)
             .map_err(|fault| status::fault(&ReadFault::Record(fault), database))?;
@@ -221,30 +262,30 @@ impl MailboxServer {
     /// caller has given up.
     async fn read<T: Send + 'static>(
         &self,
-        database: DatabaseId,
+        place: Place,
         options: Option<&api::ReadOptions>,
         deadline: Instant,
         read: impl FnOnce(View<'_>) -> Found<T> + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
-        self.read_and_compute(database, options, deadline, |view, _| read(view)).await
+        self.read_at(place, options, deadline, |view, _, _| read(view)).await
     }
 
-    /// The same for work that may compute for long between two rows.
-    async fn read_and_compute<T: Send + 'static>(
-        &self,
-        database: DatabaseId,
-        options: Option<&api::ReadOptions>,
-        deadline: Instant,
-        read: impl FnOnce(View<'_>, &Cancellation) -> Found<T> + Send + 'static,
-    ) -> Result<Seen<T>, Problem> {
-        self.read_at(database, options, deadline, |view, _, cancellation| read(view, cancellation))
-            .await
-    }
-
-    /// The same for work that needs the token of its view.
+    /// The same for work that needs the token of its view, or computes for long between two rows.
     async fn read_at<T: Send + 'static>(
         &self,
-        database: DatabaseId,
+        place: Place,
+        options: Option<&api::ReadOptions>,
+        deadline: Instant,
+        read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Send + 'static,
+    ) -> Result<Seen<T>, Problem> {
+        self.read_on(&READS, place, options, deadline, read).await
+    }
+
+    /// The same on a thread of the given pool. No thread is held while a majority is awaited.
+    async fn read_on<T: Send + 'static>(
+        &self,
+        pool: &'static Pool,
+        Place { database, mailbox }: Place,
         options: Option<&api::ReadOptions>,
         deadline: Instant,
         read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Send + 'static,
@@ -252,12 +293,12 @@ impl MailboxServer {
         let consistency = weak::consistency(options)?;
         let permit = self.node.admit(database, Kind::Read, 0)?;
         deadline::check(deadline)?;
-        let work = |view: Arc<dyn StateRead>, at: Token| {
-            let work = cancellation::run(move |cancellation| {
+        let work = |view: Arc<dyn StateRead>, at: Token| async move {
+            let work = pool.turn_before(mailbox, deadline).await?.run(move |cancellation| {
                 // The read counts against the budget until its thread has stopped and its result has left.
                 (read(View(&cancellation.guard(&*view)), at, cancellation), permit)
             });
-            calls::spend(Part::Read, work)
+            calls::spend(Part::Read, work).await
         };
         let (reading, result, staleness) = if consistency == Consistency::Linearizable {
             let (reading, result) = self.node.read_with(database, deadline, work).await?;
@@ -294,6 +335,18 @@ impl MailboxServer {
 struct Place {
     database: DatabaseId,
     mailbox: MailboxId,
+}
+
+impl Place {
+    /// For work that concerns no single mailbox.
+    fn whole(database: DatabaseId) -> Self {
+        Self { database, mailbox: MailboxId::NIL }
+    }
+
+    /// Whose turn a request takes. What it names is checked only after it has started.
+    fn claimed(database: u64, mailbox: &str) -> Self {
+        Self { database: DatabaseId(database), mailbox: mailbox.parse().unwrap_or(MailboxId::NIL) }
+    }
 }
 
 /// The mailbox, unless it is deleted or was never here.
@@ -388,6 +441,7 @@ impl MailboxService for MailboxServer {
         request: Request<api::LocateMailboxRequest>,
     ) -> Result<Response<api::LocateMailboxResponse>, Status> {
         let (deadline, viewer) = (self.deadline(&request), audit::support(&request));
+        let _ticket = self.enter_lookup(request.get_ref(), deadline).await?;
         let located = self.locate(request.into_inner(), deadline).await;
         let mailbox = viewer.as_ref().and(located.as_ref().ok()).and_then(|it| it.mailbox.clone());
         self.answer_view(viewer, mailbox.as_ref(), located).await
@@ -458,6 +512,7 @@ impl MailboxService for MailboxServer {
     ) -> Result<Response<api::GetMailboxResponse>, Status> {
         let (deadline, viewer) = (self.deadline(&request), audit::person(&request));
         let mailbox = request.get_ref().mailbox.clone();
+        let _ticket = self.enter(request.get_ref().turn(), 0, deadline).await?;
         let found = self.mailbox(request.into_inner(), deadline).await;
         self.answer_view(viewer, mailbox.as_ref(), found).await
     }
@@ -466,7 +521,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ListFoldersRequest>,
     ) -> Result<Response<api::ListFoldersResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         let (viewer, mailbox) = (audit::support(&request), request.get_ref().mailbox.clone());
         let folders = self.folders(request.into_inner(), call.deadline).await;
         match viewer {
@@ -479,7 +534,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::CreateFolderRequest>,
     ) -> Result<Response<api::CreateFolderResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.make_folder(request.into_inner(), call.deadline).await).await
     }
 
@@ -487,7 +542,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::LocateFolderRequest>,
     ) -> Result<Response<api::LocateFolderResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.find_folder(request.into_inner(), call.deadline).await).await
     }
 
@@ -495,7 +550,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::DeliverMessageRequest>,
     ) -> Result<Response<api::DeliverMessageResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.deliver_one(request.into_inner(), call.deadline).await).await
     }
 
@@ -515,7 +570,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::AppendMessageRequest>,
     ) -> Result<Response<api::AppendMessageResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.append_one(request.into_inner(), call.deadline).await).await
     }
 
@@ -535,7 +590,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ListMessagesRequest>,
     ) -> Result<Response<api::ListMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.messages(request.into_inner(), call.deadline).await).await
     }
 
@@ -543,7 +598,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::FetchMessageRequest>,
     ) -> Result<Response<Self::FetchMessageStream>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.fetch(request.into_inner(), call.deadline).await).await
     }
 
@@ -551,7 +606,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::StoreFlagsRequest>,
     ) -> Result<Response<api::StoreFlagsResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.flags(request.into_inner(), call.deadline).await).await
     }
 
@@ -559,7 +614,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ExpungeMessagesRequest>,
     ) -> Result<Response<api::ExpungeMessagesResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.expunge(request.into_inner(), call.deadline).await).await
     }
 
@@ -577,6 +632,7 @@ impl MailboxService for MailboxServer {
     ) -> Result<Response<api::GetQuotaResponse>, Status> {
         let (deadline, viewer) = (self.deadline(&request), audit::person(&request));
         let mailbox = request.get_ref().mailbox.clone();
+        let _ticket = self.enter(request.get_ref().turn(), 0, deadline).await?;
         let found = self.quota(request.into_inner(), deadline).await;
         self.answer_view(viewer, mailbox.as_ref(), found).await
     }
@@ -585,7 +641,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::UpdateFolderRequest>,
     ) -> Result<Response<api::UpdateFolderResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.change_folder(request.into_inner(), call.deadline).await).await
     }
 
@@ -593,7 +649,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::DeleteFolderRequest>,
     ) -> Result<Response<api::DeleteFolderResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.remove_folder(request.into_inner(), call.deadline).await).await
     }
 
@@ -601,7 +657,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::RenameInboxRequest>,
     ) -> Result<Response<api::RenameInboxResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.move_inbox(request.into_inner(), call.deadline).await).await
     }
 
@@ -609,7 +665,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ListSubscriptionsRequest>,
     ) -> Result<Response<api::ListSubscriptionsResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.subscriptions(request.into_inner(), call.deadline).await).await
     }
 
@@ -617,7 +673,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::SetSubscriptionRequest>,
     ) -> Result<Response<api::SetSubscriptionResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.subscribe(request.into_inner(), call.deadline).await).await
     }
 
@@ -625,7 +681,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::GetFolderRightsRequest>,
     ) -> Result<Response<api::GetFolderRightsResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.rights(request.into_inner(), call.deadline).await).await
     }
 
@@ -633,7 +689,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::SetFolderRightsRequest>,
     ) -> Result<Response<api::SetFolderRightsResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.give_rights(request.into_inner(), call.deadline).await).await
     }
 
@@ -641,7 +697,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::AppendBatchRequest>,
     ) -> Result<Response<api::AppendBatchResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.append_several(request.into_inner(), call.deadline).await).await
     }
 
@@ -649,7 +705,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::SearchMessagesRequest>,
     ) -> Result<Response<api::SearchMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.search(request.into_inner(), call.deadline).await).await
     }
 
@@ -657,7 +713,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::CopyMessagesRequest>,
     ) -> Result<Response<api::CopyMessagesResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.copy(request.into_inner(), call.deadline).await).await
     }
 
@@ -665,7 +721,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::MoveMessagesRequest>,
     ) -> Result<Response<api::MoveMessagesResponse>, Status> {
-        let call = self.mail_call(&request, CHANGE);
+        let call = self.mail_call(&request, CHANGE).await?;
         call.end(self.transfer(request.into_inner(), call.deadline).await).await
     }
 
@@ -673,7 +729,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::GetChangesRequest>,
     ) -> Result<Response<api::GetChangesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.changes(request.into_inner(), call.deadline).await).await
     }
 
@@ -681,7 +737,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::GetFolderChangesRequest>,
     ) -> Result<Response<api::GetFolderChangesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.folder_changes(request.into_inner(), call.deadline).await).await
     }
 
@@ -689,7 +745,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ListRecoverableItemsRequest>,
     ) -> Result<Response<api::ListRecoverableItemsResponse>, Status> {
-        let (call, caller) = (self.mail_call(&request, READ), Caller::of(&request));
+        let (call, caller) = (self.mail_call(&request, READ).await?, Caller::of(&request));
         call.end(self.items(request.into_inner(), &caller, call.deadline).await).await
     }
 
@@ -697,7 +753,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::RestoreRecoverableItemsRequest>,
     ) -> Result<Response<api::RestoreRecoverableItemsResponse>, Status> {
-        let call = self.mail_call(&request, "restore items");
+        let call = self.mail_call(&request, "restore items").await?;
         call.end(self.restore(request.into_inner(), call.deadline).await).await
     }
 
@@ -728,7 +784,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::WatchMailboxesRequest>,
     ) -> Result<Response<Self::WatchMailboxesStream>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.watch(request.into_inner(), call.deadline).await).await
     }
 
@@ -736,7 +792,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::SyncFolderRequest>,
     ) -> Result<Response<api::SyncFolderResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.sync(request.into_inner(), call.deadline).await).await
     }
 
@@ -744,7 +800,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::FetchMessagesRequest>,
     ) -> Result<Response<api::FetchMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.fetch_many(request.into_inner(), call.deadline).await).await
     }
 
@@ -752,7 +808,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::QueryMessagesRequest>,
     ) -> Result<Response<api::QueryMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.matches(request.into_inner(), call.deadline).await).await
     }
 
@@ -760,7 +816,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ScanMessagesRequest>,
     ) -> Result<Response<api::ScanMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.scan(request.into_inner(), call.deadline).await).await
     }
 
@@ -768,7 +824,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::SortMessagesRequest>,
     ) -> Result<Response<api::SortMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.sort(request.into_inner(), call.deadline).await).await
     }
 
@@ -776,7 +832,7 @@ impl MailboxService for MailboxServer {
         &self,
         request: Request<api::ThreadMessagesRequest>,
     ) -> Result<Response<api::ThreadMessagesResponse>, Status> {
-        let call = self.mail_call(&request, READ);
+        let call = self.mail_call(&request, READ).await?;
         call.end(self.thread(request.into_inner(), call.deadline).await).await
     }
 

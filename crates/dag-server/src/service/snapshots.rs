@@ -30,8 +30,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::cancellation;
 use super::mailbox::stored;
+use super::pools::READS;
 
 /// How long a call waits for a snapshot that is being taken.
 const WAIT: Duration = Duration::from_secs(2);
@@ -82,7 +82,8 @@ impl SnapshotServer {
         let id = parse(id)?;
         self.node.member()?;
         let node = self.node.clone();
-        let work = cancellation::run(move |cancellation| {
+        // All snapshots take their turns as one mailbox.
+        let work = READS.turn(MailboxId([0xff; 16])).await.run(move |cancellation| {
             let (database, view) = node.snapshots.open(&node, id)?;
             let found = read(View(&cancellation.guard(&*view)), database);
             found.map_err(|fault| match cancellation.check() {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -27,6 +28,7 @@ use super::web::WebTls;
 use super::{HANDSHAKE, Tls};
 use crate::clock;
 use crate::guard::{Guard, Guarded};
+use crate::intake::{Intake, PacedStream};
 
 /// Handshakes under way at one listener.
 const HANDSHAKES_MAX: usize = 1024;
@@ -97,16 +99,19 @@ pub async fn serve(
     routes: Routes,
     listener: TcpListener,
     door: Door,
+    intake: Option<Intake>,
     stopping: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
     let (routes, stopped) = (routes.prepare(), stopping.clone().cancelled_owned());
     match door.clone() {
         Door::Open => {
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+            let incoming = incoming.map_ok(move |it| PacedStream::new(it, intake.clone()));
             server.serve_with_incoming_shutdown(routes, incoming, stopped).await
         }
         Door::Web(_) => {
             let incoming = incoming(listener, door, stopping, Ok);
+            let incoming = incoming.map_ok(move |it| PacedStream::new(it, intake.clone()));
             server.serve_with_incoming_shutdown(routes, incoming, stopped).await
         }
         Door::Members(tls, guard) | Door::Clients(tls, guard) => {
@@ -118,6 +123,7 @@ pub async fn serve(
                 let identity = identity(&tls.current().files, chain, address, own);
                 Ok(guard.accept(stream, identity))
             });
+            let incoming = incoming.map_ok(move |it| PacedStream::new(it, intake.clone()));
             server.serve_with_incoming_shutdown(guarded, incoming, stopped).await
         }
     }

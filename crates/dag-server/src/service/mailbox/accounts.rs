@@ -15,15 +15,12 @@ mod change;
 mod input;
 mod read;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::account_service_server::{AccountService, AccountServiceServer};
 use dag_node::access::Caller;
-use dag_node::mailboxes::anywhere::Anywhere;
-use dag_node::node::Node;
 use dag_node::request::deadline;
 use dag_node::store::machine::View;
 use dag_types::{DatabaseId, Role};
@@ -42,10 +39,8 @@ type Fault = active_manager::Fault<StateError>;
 
 impl MailboxServer {
     /// The service for accounts, to add to a server.
-    pub fn account_service(node: Arc<Node>) -> AccountServiceServer<Self> {
-        let anywhere = Anywhere::new(node.clone());
-        AccountServiceServer::new(Self { node, anywhere })
-            .max_decoding_message_size(dag_api::limits::WIRE_BYTES_MAX)
+    pub fn account_service(self) -> AccountServiceServer<Self> {
+        AccountServiceServer::new(self).max_decoding_message_size(dag_api::limits::WIRE_BYTES_MAX)
     }
 
     /// The deadline of one step of a call that ends at `end`.
@@ -59,7 +54,8 @@ impl MailboxServer {
         end: Instant,
         read: impl FnOnce(&View<'_>) -> Result<T, Fault> + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
-        self.read(DIRECTORY, None, self.step_deadline(end), move |view| match read(&view) {
+        let place = super::Place::whole(DIRECTORY);
+        self.read(place, None, self.step_deadline(end), move |view| match read(&view) {
             Err(Fault::Store(error)) => Err(error.into()),
             found => Ok(found.map_err(|fault| directory_fault(&fault))),
         })
@@ -146,6 +142,7 @@ impl AccountService for MailboxServer {
         request: Request<api::GetLoginsRequest>,
     ) -> Result<Response<api::GetLoginsResponse>, Status> {
         let deadline = self.deadline(&request);
+        let _ticket = self.enter_lookup(request.get_ref(), deadline).await?;
         respond(self.logins(request.into_inner(), deadline).await)
     }
 
@@ -170,6 +167,7 @@ impl AccountService for MailboxServer {
         request: Request<api::ResolveAddressRequest>,
     ) -> Result<Response<api::ResolveAddressResponse>, Status> {
         let deadline = self.deadline(&request);
+        let _ticket = self.enter_lookup(request.get_ref(), deadline).await?;
         respond(self.resolve(request.into_inner(), deadline).await)
     }
 }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_node::request::text::{email_id, need_folder_id};
-use dag_types::DatabaseId;
 use futures::future::try_join_all;
 use mailbox::Outcome;
 use mailbox::command::{AppendItem, AppendMany, SMALL_BODIES_ARE_STAGED, StageChunk, id_bytes};
@@ -15,19 +14,17 @@ use mailbox::limits::{BODY_CHUNK_BYTES, MESSAGES_PER_COMMAND};
 use tokio::time::Instant;
 
 use super::deliver::millis;
-use super::{Carried, MailboxServer, check_request_id, parse, unexpected};
+use super::{Carried, MailboxServer, Place, check_request_id, parse, unexpected};
 
 /// Small bodies that are proposed together, so that they share their writes to disk.
 const BODIES_AT_ONCE: usize = 16;
 
 impl MailboxServer {
-    /// `admit`: bytes that are not admitted yet.
     pub(super) async fn append_parts(
         &self,
         header: api::AppendHeader,
         parts: api::AppendParts,
         mut content: Bytes,
-        admit: u64,
         deadline: Instant,
     ) -> Result<api::Appended, Problem> {
         let place = self.database_of(header.mailbox.as_ref())?;
@@ -44,23 +41,23 @@ impl MailboxServer {
             expected_uid_validity: header.expected_uid_validity,
             messages: Vec::new(),
         };
-        for part in parts.messages {
-            let body = content.split_to(part.size as usize);
+        let bodies = parts.messages.iter().map(|it| content.split_to(it.size as usize)).collect();
+        let contents = parse::contents(place.mailbox, bodies, self.node.compresses()).await?;
+        for (part, content) in parts.messages.into_iter().zip(contents) {
             append.messages.push(AppendItem {
                 system_flags: part.system_flags,
                 keywords: part.keywords,
                 internal_date_ms: millis(part.internal_date.as_ref())?,
                 uid: 0,
-                content: parse::content(body.into(), self.node.compresses()).await,
+                content,
             });
-            tokio::task::yield_now().await;
         }
-        let deadline = self.stage_excess(place.database, &mut append.messages, deadline).await?;
+        let deadline = self.stage_excess(place, &mut append.messages, deadline).await?;
         let (database, request_id) = (place.database, &header.request_id);
         let command = self.node.mailbox_command(database, request_id, append.into()).await;
         let command = command.on_behalf_of(super::actor(header.mailbox.as_ref()));
         let Carried { outcome, token, replayed } =
-            self.propose(database, request_id, command, Some(admit), deadline).await?;
+            self.propose(database, request_id, command, Some(0), deadline).await?;
         let Outcome::AppendedMany(appended) = outcome else { return Err(unexpected(database)) };
         Ok(api::Appended {
             uid_validity: appended.first.uid_validity,
@@ -75,7 +72,7 @@ impl MailboxServer {
     /// Stages the bodies that do not fit into the command, and returns the deadline for the command.
     async fn stage_excess(
         &self,
-        database: DatabaseId,
+        place: Place,
         messages: &mut [AppendItem],
         deadline: Instant,
     ) -> Result<Instant, Problem> {
@@ -102,7 +99,7 @@ impl MailboxServer {
         // Reading the messages has used some of the attempt's time.
         let mut deadline = deadline.max(Instant::now() + self.node.settings.attempt);
         for round in rounds {
-            let staging = round.iter().map(|chunks| self.stage_chunks(database, chunks, deadline));
+            let staging = round.iter().map(|chunks| self.stage(place, chunks, deadline));
             deadline = try_join_all(staging).await?.into_iter().fold(deadline, Instant::max);
         }
         Ok(deadline)
@@ -118,16 +115,22 @@ fn check(header: &api::AppendHeader, parts: &api::AppendParts, size: u64) -> Res
         let wanted = "used without the fields for a single message";
         return Err(BadMessage { field: "parts", wanted }.into());
     }
-    let (count, limit) = (parts.messages.len() as u64, MESSAGES_PER_COMMAND.max);
-    if count > limit {
-        let text = format!("the upload has {count} messages and the limit is {limit}; split it");
-        let problem = Problem::new(Reason::LimitExceeded, text).check("messages_per_command");
-        return Err(problem.limit(count, limit));
-    }
+    check_count(parts.messages.len())?;
     let sum = parts.messages.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.size));
     if sum != Some(size) {
         let wanted = "as large together as the content";
         return Err(BadMessage { field: "parts.messages", wanted }.into());
+    }
+    Ok(())
+}
+
+/// Rejects more messages than one command can append, before any of them is parsed.
+pub(super) fn check_count(messages: usize) -> Result<(), Problem> {
+    let (count, limit) = (messages as u64, MESSAGES_PER_COMMAND.max);
+    if count > limit {
+        let text = format!("the upload has {count} messages and the limit is {limit}; split it");
+        let problem = Problem::new(Reason::LimitExceeded, text).check("messages_per_command");
+        return Err(problem.limit(count, limit));
     }
     Ok(())
 }

@@ -9,11 +9,12 @@ use dag_api::mailbox::v1 as api;
 use dag_node::access::audit_outbox::BegunChange;
 use dag_node::access::{Admitted, Caller};
 use dag_node::node::Node;
-use dag_types::{MailboxId, Role};
+use dag_types::{DatabaseId, MailboxId, Role};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::{MailboxServer, respond};
+use super::{MailboxServer, Place, respond};
+use crate::service::queue::Ticket;
 
 pub(super) const READ: &str = "read mail";
 pub(super) const CHANGE: &str = "change mail";
@@ -30,23 +31,37 @@ pub(super) struct MailCall<'a> {
     action: &'static str,
     /// Who makes it, and to what; none: the audit does not keep it.
     audited: Option<(Caller, Vec<String>)>,
+    _ticket: Ticket,
 }
 
 /// A request that names mailboxes.
 pub(super) trait AboutMail {
+    /// The database and the ID of each, as the caller states them.
+    fn mailboxes(&self) -> impl Iterator<Item = (u64, &String)>;
+
     /// What the audit calls them.
-    fn objects(&self) -> Vec<String>;
+    fn objects(&self) -> Vec<String> {
+        objects(self.mailboxes().map(|(_, id)| id))
+    }
+
+    /// The mailbox whose turn the request takes, which is the first one.
+    fn turn(&self) -> Place {
+        let first = self.mailboxes().next();
+        first.map_or(Place::whole(DatabaseId(0)), |(database, id)| Place::claimed(database, id))
+    }
 }
 
 impl MailboxServer {
-    /// Begins a call that the audit keeps if a person makes it.
-    pub(super) fn mail_call<T: AboutMail>(
+    /// Begins a call when it is its turn. The audit keeps it if a person makes it.
+    pub(super) async fn mail_call<T: AboutMail + prost::Message>(
         &self,
         request: &Request<T>,
         action: &'static str,
-    ) -> MailCall<'_> {
+    ) -> Result<MailCall<'_>, Problem> {
+        let (deadline, message) = (self.deadline(request), request.get_ref());
+        let _ticket = self.enter(message.turn(), message.encoded_len(), deadline).await?;
         let audited = person(request).map(|caller| (caller, request.get_ref().objects()));
-        MailCall { deadline: self.deadline(request), node: &self.node, action, audited }
+        Ok(MailCall { deadline, node: &self.node, action, audited, _ticket })
     }
 
     /// Answers a call that shows a mailbox but none of its messages. If `viewer` is set, the answer is withheld
@@ -147,8 +162,8 @@ fn objects<'a>(ids: impl IntoIterator<Item = &'a String>) -> Vec<String> {
 macro_rules! about_one_mailbox {
     ($($request:ident)*) => {$(
         impl AboutMail for api::$request {
-            fn objects(&self) -> Vec<String> {
-                objects(self.mailbox.iter().map(|mailbox| &mailbox.mailbox_id))
+            fn mailboxes(&self) -> impl Iterator<Item = (u64, &String)> {
+                self.mailbox.iter().map(|it| (it.database_id, &it.mailbox_id))
             }
         }
     )*};
@@ -161,30 +176,30 @@ about_one_mailbox! {
     ListSubscriptionsRequest LocateFolderRequest MoveMessagesRequest QueryMessagesRequest RenameInboxRequest
     RestoreRecoverableItemsRequest SearchMessagesRequest SetFolderRightsRequest SetSubscriptionRequest
     ScanMessagesRequest SortMessagesRequest StoreFlagsRequest SyncFolderRequest ThreadMessagesRequest
-    UpdateFolderRequest
+    UpdateFolderRequest GetMailboxRequest GetQuotaRequest
 }
 
 impl AboutMail for api::DeliverHeader {
-    fn objects(&self) -> Vec<String> {
-        objects(self.recipients.iter().map(|recipient| &recipient.mailbox_id))
+    fn mailboxes(&self) -> impl Iterator<Item = (u64, &String)> {
+        self.recipients.iter().map(|it| (self.database_id, &it.mailbox_id))
     }
 }
 
 impl AboutMail for api::DeliverMessageRequest {
-    fn objects(&self) -> Vec<String> {
-        self.header.iter().flat_map(AboutMail::objects).collect()
+    fn mailboxes(&self) -> impl Iterator<Item = (u64, &String)> {
+        self.header.iter().flat_map(AboutMail::mailboxes)
     }
 }
 
 impl AboutMail for api::AppendMessageRequest {
-    fn objects(&self) -> Vec<String> {
-        self.header.iter().flat_map(AboutMail::objects).collect()
+    fn mailboxes(&self) -> impl Iterator<Item = (u64, &String)> {
+        self.header.iter().flat_map(AboutMail::mailboxes)
     }
 }
 
 impl AboutMail for api::WatchMailboxesRequest {
-    fn objects(&self) -> Vec<String> {
-        objects(self.mailboxes.iter().flat_map(|it| &it.mailbox).map(|it| &it.mailbox_id))
+    fn mailboxes(&self) -> impl Iterator<Item = (u64, &String)> {
+        self.mailboxes.iter().flat_map(|it| &it.mailbox).map(|it| (it.database_id, &it.mailbox_id))
     }
 }
 

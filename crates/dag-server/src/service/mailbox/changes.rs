@@ -51,7 +51,7 @@ impl MailboxServer {
         let at = page.read::<Position>(&request.page_token)?;
         let from = at.map_or(FeedPosition::at(since), |Position(at)| at);
         let size = page_size(request.page_size);
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             let may = match folder {
                 Some(folder) => readable(view, place, folder, &actor, 0)?.map(|_| ()),
                 None => live_mailbox(view, place)?
@@ -89,7 +89,7 @@ impl MailboxServer {
         let page = PageToken::of_query(&["folder changes", &mailbox, &since.to_string()]);
         let from = page.read(&request.page_token)?.unwrap_or(since);
         let size = page_size(request.page_size);
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             let may = live_mailbox(view, place)?
                 .and_then(|mailbox| super::check_owner(place, &mailbox, &actor));
             if let Err(problem) = may {

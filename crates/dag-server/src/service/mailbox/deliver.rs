@@ -2,6 +2,7 @@
 
 use dag_api::mailbox::v1 as api;
 use dag_api::{BadMessage, Problem, Reason, limits};
+use dag_node::request::admission::Kind;
 use dag_node::request::text::{email_id, folder_id, need_folder_id};
 use dag_node::request::{calls, status};
 use dag_types::{DagVersion, DatabaseId};
@@ -12,6 +13,7 @@ use mailbox::response::{DeliverCode, RecipientResult, StoredAt};
 use mailbox::{Operation, Outcome};
 use tokio::time::Instant;
 
+use super::audit::AboutMail as _;
 use super::list::uid_set;
 use super::locate::stored_form;
 use super::{
@@ -28,9 +30,14 @@ impl MailboxServer {
     ) -> Result<api::DeliverMessageResponse, Problem> {
         let header = request.header.ok_or_else(|| super::missing("header"))?;
         upload::check_single(&header, &request.content, self.message_limit())?;
-        let bytes = request.content.len() as u64;
+        let database = DatabaseId(header.database_id);
+        check_is_mailbox_database(database)?;
+        if probe::is_delivery(&header) {
+            calls::of_probe();
+        }
+        let _permit = self.node.admit(database, Kind::Write, header.size)?;
         let body = Upload::checked(&header, request.content, None);
-        let delivered = self.deliver(header, body, bytes, deadline).await?;
+        let delivered = self.deliver(header, body, deadline).await?;
         Ok(api::DeliverMessageResponse { delivered: Some(delivered) })
     }
 
@@ -41,9 +48,10 @@ impl MailboxServer {
     ) -> Result<api::AppendMessageResponse, Problem> {
         let header = request.header.ok_or_else(|| super::missing("header"))?;
         upload::check_single(&header, &request.content, self.message_limit())?;
-        let bytes = request.content.len() as u64;
+        let database = self.database_of(header.mailbox.as_ref())?.database;
+        let _permit = self.node.admit(database, Kind::Write, header.size)?;
         let body = Upload::checked(&header, request.content, None);
-        let appended = self.append(header, body, bytes, deadline).await?;
+        let appended = self.append(header, body, deadline).await?;
         Ok(api::AppendMessageResponse { appended: Some(appended) })
     }
 
@@ -63,12 +71,11 @@ impl MailboxServer {
         header
     }
 
-    /// Delivers a whole message. `admit`: bytes that are not admitted yet.
+    /// Delivers a whole message, whose bytes have been admitted.
     pub(super) async fn deliver(
         &self,
         header: api::DeliverHeader,
         body: Upload,
-        admit: u64,
         deadline: Instant,
     ) -> Result<api::Delivered, Problem> {
         let database = DatabaseId(header.database_id);
@@ -85,9 +92,10 @@ impl MailboxServer {
         if header.filing.is_some() {
             self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE)?;
         }
-        let bound_id = bound_id(&header, &body.content).await?;
-        let mut content = parse::content(body, self.node.compresses()).await;
-        let deadline = self.stage(database, &mut content, deadline).await?;
+        let place = Place { database, ..header.turn() };
+        let bound_id = bound_id(place, &header, &body.content).await?;
+        let mut content = parse::content(place.mailbox, body, self.node.compresses()).await?;
+        let deadline = self.stage(place, &content.stage(), deadline).await?;
         // A domain beyond ASCII has a second form, with `xn--`.
         let mut operation = match header
             .recipients
@@ -105,7 +113,7 @@ impl MailboxServer {
                 deliver.ignores_quota = false;
             }
         }
-        let carried = self.carry_out(database, "", operation, admit, deadline).await?;
+        let carried = self.carry_out(database, "", operation, 0, deadline).await?;
         let Outcome::Delivered(delivered) = carried.outcome else {
             return Err(unexpected(database));
         };
@@ -128,22 +136,21 @@ impl MailboxServer {
         }
     }
 
-    /// Appends a whole message. `admit`: bytes that are not admitted yet.
+    /// Appends a whole message, whose bytes have been admitted.
     pub(super) async fn append(
         &self,
         mut header: api::AppendHeader,
         body: Upload,
-        admit: u64,
         deadline: Instant,
     ) -> Result<api::Appended, Problem> {
         if let Some(parts) = header.parts.take() {
-            return Box::pin(self.append_parts(header, parts, body.content, admit, deadline)).await;
+            return Box::pin(self.append_parts(header, parts, body.content, deadline)).await;
         }
         let place = self.database_of(header.mailbox.as_ref())?;
         check_request_id(&header.request_id)?;
         let actor = super::actor(header.mailbox.as_ref());
-        let mut content = parse::content(body, self.node.compresses()).await;
-        let deadline = self.stage(place.database, &mut content, deadline).await?;
+        let mut content = parse::content(place.mailbox, body, self.node.compresses()).await?;
+        let deadline = self.stage(place, &content.stage(), deadline).await?;
         let append = Append {
             mailbox_id: mailbox::command::id_bytes(place.mailbox),
             folder: need_folder_id(&header.folder_id)?,
@@ -157,8 +164,7 @@ impl MailboxServer {
         let command =
             self.node.mailbox_command(place.database, &header.request_id, append.into()).await;
         let command = command.on_behalf_of(actor);
-        let carried =
-            self.propose(place.database, &header.request_id, command, Some(admit), deadline);
+        let carried = self.propose(place.database, &header.request_id, command, Some(0), deadline);
         let Carried { outcome, token, replayed } = carried.await?;
         let Outcome::Appended(stored) = outcome else {
             return Err(unexpected(place.database));
@@ -187,14 +193,20 @@ impl MailboxServer {
             let limit = limits::SINGLE_FRAME_BYTES_MAX as u64;
             return Err(Problem::new(Reason::TooLarge, text).limit(size as u64, limit));
         }
+        super::append_parts::check_count(request.messages.len())?;
+        let bodies = request.messages.iter().map(|message| message.content.clone()).collect();
+        let contents = {
+            let _permit = self.node.admit(place.database, Kind::Write, size as u64)?;
+            parse::contents(place.mailbox, bodies, self.node.compresses()).await?
+        };
         let mut messages = Vec::with_capacity(request.messages.len());
-        for message in request.messages {
+        for (message, content) in request.messages.into_iter().zip(contents) {
             messages.push(AppendItem {
                 system_flags: message.system_flags,
                 keywords: message.keywords,
                 internal_date_ms: millis(message.internal_date.as_ref())?,
                 uid: self.readable_uid(message.uid),
-                content: parse::content(message.content.into(), self.node.compresses()).await,
+                content,
             });
         }
         let append = AppendMany {
@@ -229,21 +241,21 @@ impl MailboxServer {
 
 /// The id under which a message with a prefix is remembered.
 async fn bound_id(
+    place: Place,
     header: &api::DeliverHeader,
     content: &bytes::Bytes,
-) -> Result<Option<String>, BadMessage> {
+) -> Result<Option<String>, Problem> {
     let Some(prefix) = header.filing.as_ref().and_then(|it| it.prefix_bytes) else {
         return Ok(None);
     };
     if prefix as usize > content.len() {
-        return Err(BadMessage { field: "filing.prefix_bytes", wanted: "within the content" });
+        return Err(
+            BadMessage { field: "filing.prefix_bytes", wanted: "within the content" }.into()
+        );
     }
     let (id, rest) = (header.delivery_id.clone(), content.slice(prefix as usize..));
     let bind = move || mailbox::delivery_id::bind(&id, &rest);
-    Ok(Some(match content.len() <= limits::SINGLE_FRAME_BYTES_MAX {
-        true => bind(),
-        false => tokio::task::spawn_blocking(bind).await.expect("hashing does not panic"),
-    }))
+    parse::compute(place.mailbox, content.len(), bind).await.map(Some)
 }
 
 fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, Problem> {

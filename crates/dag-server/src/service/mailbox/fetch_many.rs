@@ -53,11 +53,8 @@ impl MailboxServer {
             ..MessageFilter::default()
         };
         let node = self.node.clone();
-        let read = self.read_at(
-            place.database,
-            options.as_ref(),
-            deadline,
-            move |view, at, cancellation| {
+        let read =
+            self.read_at(place, options.as_ref(), deadline, move |view, at, cancellation| {
                 if !request.content_token.is_empty() {
                     return resume(view, place, &actor, &request, cancellation);
                 }
@@ -86,8 +83,7 @@ impl MailboxServer {
                     messages_read: ready.messages_read,
                     ..Default::default()
                 }))
-            },
-        );
+            });
         let Seen { value, token, staleness } = read.await?;
         Ok(api::FetchMessagesResponse { token, staleness, ..value })
     }

@@ -47,13 +47,12 @@ impl MailboxServer {
                 consistency: api::ReadConsistency::Stale.into(),
                 min_token: None,
             };
-            let read =
-                self.read(place.database, Some(&here), deadline, move |view| {
-                    match readable(view, place, folder, &actor, 0)? {
-                        Ok(_) => flags_of(view, place, folder, uids.iter()).map(Ok),
-                        Err(_) => Ok(Ok(Vec::new())),
-                    }
-                });
+            let read = self.read(place, Some(&here), deadline, move |view| {
+                match readable(view, place, folder, &actor, 0)? {
+                    Ok(_) => flags_of(view, place, folder, uids.iter()).map(Ok),
+                    Err(_) => Ok(Ok(Vec::new())),
+                }
+            });
             // No refusal may follow a change.
             messages = read
                 .await

@@ -26,7 +26,7 @@ impl MailboxServer {
         let actor = super::actor(request.mailbox.as_ref());
         let page = PageToken::of_query(&["folders", &place.mailbox.to_string()]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             if let Err(problem) = check_live(view, place)? {
                 return Ok(Err(problem));
             }
@@ -172,7 +172,7 @@ impl MailboxServer {
         deadline: Instant,
     ) -> Result<api::ListSubscriptionsResponse, Problem> {
         let place = self.database_of(request.mailbox.as_ref())?;
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             if let Err(problem) = check_live(view, place)? {
                 return Ok(Err(problem));
             }

@@ -25,11 +25,10 @@ impl MailboxServer {
     ) -> Result<api::LocateFolderResponse, Problem> {
         let place = self.place_of(request.mailbox.as_ref())?;
         let wanted = request.folder.ok_or_else(|| missing("folder"))?;
-        let read =
-            self.read(place.database, None, deadline, move |view| match check_live(view, place)? {
-                Ok(()) => all_folders(view, place).map(Ok),
-                Err(problem) => Ok(Err(problem)),
-            });
+        let read = self.read(place, None, deadline, move |view| match check_live(view, place)? {
+            Ok(()) => all_folders(view, place).map(Ok),
+            Err(problem) => Ok(Err(problem)),
+        });
         let Seen { value: folders, token, .. } = read.await?;
         let found = match wanted {
             Wanted::Path(path) => at_path(&folders, &path),

@@ -2,12 +2,14 @@
 
 use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
-use dag_node::mailboxes::search::{Plan, Search};
+use dag_api::mailbox::v1::query::Condition;
+use dag_node::mailboxes::search::Search;
 use dag_node::request::text::need_folder_id;
 use tokio::time::Instant;
 
 use super::meta::readable;
-use super::{MailboxServer, Seen};
+use super::{MailboxServer, Seen, query_plans};
+use crate::service::pools::{READS, SEARCHES};
 
 impl MailboxServer {
     pub(super) async fn matches(
@@ -18,13 +20,19 @@ impl MailboxServer {
         let place = self.database_of(request.mailbox.as_ref())?;
         let (folder, actor) =
             (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
-        let (plan, options) = (Plan::new(request.query.unwrap_or_default())?, request.read);
+        let (query, options) = (request.query.unwrap_or_default(), request.read);
+        let pool = if is_listing(&query, &mut 0) { &READS } else { &SEARCHES };
         let node = self.node.clone();
-        let read = self.read_at(
-            place.database,
+        let read = self.read_on(
+            pool,
+            place,
             options.as_ref(),
             deadline,
             move |view, token, cancellation| {
+                let plan = match query_plans::compile(query) {
+                    Ok(plan) => plan,
+                    Err(problem) => return Ok(Err(problem)),
+                };
                 let folder =
                     match readable(view, place, folder, &actor, request.expected_uid_validity)? {
                         Ok(folder) => folder,
@@ -43,5 +51,20 @@ impl MailboxServer {
         );
         let Seen { value, token, staleness } = read.await?;
         Ok(api::QueryMessagesResponse { token, staleness, ..value })
+    }
+}
+
+/// Whether a query has only a few conditions, all on the rows of a folder. Mail clients synchronise with these.
+fn is_listing(query: &api::Query, conditions: &mut usize) -> bool {
+    use Condition::{AllOf, AnyOf, ChangedSince, Flags, Keyword, NoneOf, ReceivedSince, Uids};
+    const CONDITIONS_MAX: usize = 16;
+    *conditions += 1;
+    match &query.condition {
+        _ if *conditions > CONDITIONS_MAX => false,
+        Some(AllOf(list) | AnyOf(list) | NoneOf(list)) => {
+            list.queries.iter().all(|query| is_listing(query, conditions))
+        }
+        None | Some(Uids(_) | Flags(_) | Keyword(_) | ChangedSince(_) | ReceivedSince(_)) => true,
+        Some(_) => false,
     }
 }

@@ -1,35 +1,61 @@
 //! What the proposer finds out about a message: size, digests, and what a MIME parser sees.
 
 use bytes::Bytes;
+use dag_api::Problem;
 use dag_api::mailbox::v1 as api;
 use dag_node::request::calls::{self, Part};
 use dag_node::store::bodies::compress_content;
 use dag_node::store::parsed::{Appendix, is_current};
 pub(super) use dag_node::store::parsed::{bare_line_feeds, current_structure, structure};
+use dag_types::MailboxId;
 use mailbox::command::{Content, Parsed};
 use mailbox::query::Email;
 use prost::Message as _;
 
+use crate::service::pools::READS;
 use crate::service::upload::Upload;
 
 /// Bytes of a message that are read where the call is; more would hold up the other calls.
 const AT_ONCE: usize = 64 << 10;
 
-/// A message as the entry carries it, compressed if `compresses` and it fits into one chunk.
-pub(super) async fn content(body: Upload, compresses: bool) -> Content {
-    let is_small = body.content.len() <= AT_ONCE;
-    let prepare = move || {
-        let mut content = read(body);
-        if compresses {
-            compress_content(&mut content);
-        }
-        content
-    };
-    if is_small {
-        return prepare();
+/// Does work on so many bytes: in place if they are few, and otherwise on a thread, in the mailbox's turn.
+pub(super) async fn compute<T: Send + 'static>(
+    mailbox: MailboxId,
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    if bytes <= AT_ONCE {
+        return Ok(work());
     }
-    let reading = tokio::task::spawn_blocking(prepare);
-    calls::spend(Part::Parse, reading).await.expect("reading a message does not panic")
+    let on_thread = async { READS.turn(mailbox).await.run(|_| work()).await };
+    calls::spend(Part::Parse, Box::pin(on_thread)).await
+}
+
+/// A message as the entry carries it, compressed if `compresses` and it fits into one chunk.
+pub(super) async fn content(
+    mailbox: MailboxId,
+    body: Upload,
+    compresses: bool,
+) -> Result<Content, Problem> {
+    compute(mailbox, body.content.len(), move || prepare(body, compresses)).await
+}
+
+/// The same for several messages. They always go to a thread, because even an empty one takes time.
+pub(super) async fn contents(
+    mailbox: MailboxId,
+    bodies: Vec<Bytes>,
+    compresses: bool,
+) -> Result<Vec<Content>, Problem> {
+    let work = move || bodies.into_iter().map(|it| prepare(it.into(), compresses)).collect();
+    compute(mailbox, usize::MAX, work).await
+}
+
+fn prepare(body: Upload, compresses: bool) -> Content {
+    let mut content = read(body);
+    if compresses {
+        compress_content(&mut content);
+    }
+    content
 }
 
 fn read(Upload { content: body, crc32, blake3 }: Upload) -> Content {
@@ -177,7 +203,8 @@ mod tests {
         let mut large = small.clone();
         large.resize(AT_ONCE + 1, b'x');
         for body in [small, large] {
-            let content = content(Bytes::from(body.clone()).into(), false).await;
+            let content =
+                content(MailboxId::NIL, Bytes::from(body.clone()).into(), false).await.unwrap();
             assert_eq!((content.size, &content.body[..]), (body.len() as u64, &body[..]));
             assert!(content.parsed.preview.starts_with("hello"));
             assert!(!content.parsed.header_tokens.is_empty());

@@ -26,7 +26,7 @@ impl MailboxServer {
         let page = PageToken::of_query(&["items", &place.mailbox.to_string()]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
         let reads_mail = caller.role != Some(Role::Provisioner);
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             let mailbox = match live_mailbox(view, place)? {
                 Ok(mailbox) => mailbox,
                 Err(problem) => return Ok(Err(problem)),

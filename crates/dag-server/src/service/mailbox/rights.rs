@@ -19,7 +19,7 @@ impl MailboxServer {
         let place = self.database_of(request.mailbox.as_ref())?;
         let actor = super::actor(request.mailbox.as_ref());
         let folder = need_folder_id(&request.folder_id)?;
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
+        let read = self.read(place, request.read.as_ref(), deadline, move |view| {
             if let Err(problem) = check_live(view, place)? {
                 return Ok(Err(problem));
             }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::list::{Listed, check_ranges, ranges};
 use super::meta::{describe, readable};
 use super::{MailboxServer, Place, Seen};
+use crate::service::pools::SEARCHES;
 
 /// Keywords, and words of the header, of one search.
 const WORDS_MAX: usize = 64;
@@ -26,13 +27,15 @@ impl MailboxServer {
         let (actor, wanted) = (super::actor(request.mailbox.as_ref()), request.view());
         let folder = need_folder_id(&request.folder_id)?;
         let criteria = request.criteria.unwrap_or_default();
-        let search = search_of(place, &criteria)?;
         let asked = blake3::hash(&criteria.encode_to_vec()).to_hex();
+        let (bytes, compile) = (criteria.encoded_len(), move || search_of(place, &criteria));
+        let search = super::parse::compute(place.mailbox, bytes, compile).await??;
         let mailbox = place.mailbox.to_string();
         let page = PageToken::of_query(&["search", &mailbox, &request.folder_id, &asked]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
         let expected = request.expected_uid_validity;
-        let read = self.read(place.database, request.read.as_ref(), deadline, move |view| {
+        let options = request.read.as_ref();
+        let read = self.read_on(&SEARCHES, place, options, deadline, move |view, _, _| {
             let folder = match readable(view, place, folder, &actor, expected)? {
                 Ok(folder) => folder,
                 Err(problem) => return Ok(Err(problem)),

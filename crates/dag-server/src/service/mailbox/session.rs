@@ -7,11 +7,12 @@
 use std::sync::Arc;
 
 use dag_api::Problem;
+use dag_api::limits::SINGLE_FRAME_BYTES_MAX;
 use dag_api::mailbox::v1 as api;
 use dag_node::access::Caller;
 use dag_node::request::admission::{Kind, Permit};
 use dag_node::request::calls;
-use dag_node::request::deadline;
+use dag_node::request::{deadline, status};
 use dag_types::DatabaseId;
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc};
@@ -20,11 +21,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::audit::{AboutMail, CHANGE};
-use super::{Frames, MailboxServer};
+use super::{Frames, MailboxServer, Place};
 use crate::service::upload::{Assembler, Frame, Header, Step, Upload};
 
 /// Messages of one session that are under way.
-const UNDER_WAY: usize = 256;
+const UNDER_WAY: usize = 1_024;
 /// Answers that wait for the client to read them.
 const ANSWERS: usize = 64;
 
@@ -99,7 +100,7 @@ async fn read<S: Session>(
         // One that is too large is refused for that, whatever else is under way.
         let limit = server.message_limit();
         if let Some(header) = frame.header.as_ref().filter(|header| header.size() <= limit) {
-            match server.node.admit(S::database(header), Kind::Write, header.size()) {
+            match admit::<S>(&server, header) {
                 Ok(permit) => admitted = Some(permit),
                 Err(problem) => {
                     if !S::is_probe(header) {
@@ -133,9 +134,21 @@ async fn read<S: Session>(
                     let id = header.id().to_owned();
                     let attempt = server.node.settings.attempt;
                     let deadline = deadline::of_upload(header.attempt_ms(), attempt);
-                    let work = S::carry_out(server, header, body, deadline);
+                    let (turn, bytes) = (header.turn(), body.content.len());
+                    let work = async move {
+                        // A refusal would waste a long upload, whose work takes turns on the threads anyway.
+                        let _ticket = match bytes <= SINGLE_FRAME_BYTES_MAX {
+                            true => Some(server.enter(turn, bytes, deadline).await?),
+                            false => None,
+                        };
+                        S::carry_out(server, header, body, deadline).await
+                    };
                     let work = async { work.await.inspect_err(calls::refused) };
-                    let outcome = counted.measure(S::METHOD, work).await;
+                    let outcome = tokio::select! {
+                        biased;
+                        outcome = counted.measure(S::METHOD, work) => outcome,
+                        () = answers.closed(), if audited.is_none() => return,
+                    };
                     drop(permit);
                     if let Some((node, caller, objects)) = audited.filter(|_| outcome.is_ok()) {
                         // Boxed, or every delivery's task would have room for it.
@@ -148,6 +161,22 @@ async fn read<S: Session>(
             }
         }
     }
+}
+
+/// Admits a message by its header. A long upload to a node that does not serve its database is refused at once.
+fn admit<S: Session>(server: &MailboxServer, header: &S::Header) -> Result<Permit, Problem> {
+    let (node, database) = (&server.node, S::database(header));
+    if header.size() > SINGLE_FRAME_BYTES_MAX as u64
+        && database >= DatabaseId::FIRST_MAILBOX_DATABASE
+        && node.database(database).is_some()
+        && node.active_node(database) != Some(node.id())
+    {
+        for (database, mailbox) in header.mailboxes() {
+            server.check_home(Place::claimed(database, mailbox))?;
+        }
+        return Err(status::not_active(database, node.hint(database)));
+    }
+    node.admit(database, Kind::Write, header.size())
 }
 
 impl Session for Deliveries {
@@ -175,7 +204,7 @@ impl Session for Deliveries {
         body: Upload,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Self::Done, Problem>> {
-        Box::pin(async move { server.deliver(header, body, 0, deadline).await })
+        Box::pin(async move { server.deliver(header, body, deadline).await })
     }
 
     fn answer(delivery_id: String, outcome: Result<Self::Done, Problem>) -> Self::Response {
@@ -209,7 +238,7 @@ impl Session for Appends {
         body: Upload,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Self::Done, Problem>> {
-        Box::pin(async move { server.append(header, body, 0, deadline).await })
+        Box::pin(async move { server.append(header, body, deadline).await })
     }
 
     fn answer(request_id: String, outcome: Result<Self::Done, Problem>) -> Self::Response {

@@ -4,59 +4,60 @@
 //! its chunks to the next one, through whichever node that comes.
 
 use dag_api::Problem;
-use dag_node::request::calls::{self, Part};
 use dag_node::store::bodies::compress_chunk;
-use dag_types::DatabaseId;
-use mailbox::Outcome;
-use mailbox::command::{Content, StageChunk};
-use mailbox::limits::BODY_CHUNK_BYTES;
+use mailbox::command::StageChunk;
+use mailbox::limits::{BODY_CHUNK_BYTES, STAGED_KEPT_MS};
+use mailbox::records::BodyRecord;
+use mailbox::{Outcome, keys};
+use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{MailboxServer, unexpected};
+use super::{MailboxServer, Place, parse, unexpected};
+use crate::service::pools::READS;
 
 impl MailboxServer {
-    /// Sends the bytes ahead, if there are too many. Gives until when the message itself may take:
-    /// each chunk is an attempt of its own, and so is the message that follows them.
+    /// Proposes those chunks of one body that the database lacks. Returns the deadline for the message, which is an
+    /// attempt of its own if there are any chunks.
     pub(super) async fn stage(
         &self,
-        database: DatabaseId,
-        content: &mut Content,
+        place: Place,
+        chunks: &[StageChunk],
         deadline: Instant,
     ) -> Result<Instant, Problem> {
-        self.stage_chunks(database, &content.stage(), deadline).await
-    }
-
-    /// The same for the chunks of one body.
-    pub(super) async fn stage_chunks(
-        &self,
-        database: DatabaseId,
-        chunks: &[StageChunk],
-        mut deadline: Instant,
-    ) -> Result<Instant, Problem> {
-        let mut next = 0;
-        while let Some(chunk) = chunks.get(next) {
-            let chunk = self.in_stored_form(chunk.clone()).await;
+        let Some(first) = chunks.first() else { return Ok(deadline) };
+        let database = place.database;
+        let _only_sender = self.staging.take(&format!("{database} {:x}", first.blake3)).await;
+        let mut next = self.staged_chunks(place, first).await.unwrap_or(0);
+        let attempt_end = || Instant::now() + self.node.settings.attempt;
+        while let Some(mut chunk) = chunks.get(next).cloned() {
+            // A body of one chunk was compressed when it was parsed, if it could be.
+            if chunk.size > BODY_CHUNK_BYTES.max && self.node.compresses() {
+                let bytes = chunk.bytes.len();
+                let compress = move || {
+                    compress_chunk(&mut chunk);
+                    chunk
+                };
+                chunk = parse::compute(place.mailbox, bytes, compress).await?;
+            }
             // The message's permit counts its bytes already.
-            let carried = self.carry_out(database, "", chunk.into(), 0, deadline).await?;
+            let carried = self.carry_out(database, "", chunk.into(), 0, attempt_end()).await?;
             let Outcome::Staged(staged) = carried.outcome else {
                 return Err(unexpected(database));
             };
-            // Each chunk that is told to be there is: none is proposed twice.
             next = (staged.chunks as usize).max(next + 1);
-            deadline = deadline.max(Instant::now() + self.node.settings.attempt);
         }
-        Ok(deadline)
+        Ok(attempt_end())
     }
 
-    /// A body of one chunk was compressed when it was parsed, if it could be.
-    async fn in_stored_form(&self, mut chunk: StageChunk) -> StageChunk {
-        if chunk.size <= BODY_CHUNK_BYTES.max || !self.node.compresses() {
-            return chunk;
-        }
-        let compressing = tokio::task::spawn_blocking(move || {
-            compress_chunk(&mut chunk);
-            chunk
-        });
-        calls::spend(Part::Parse, compressing).await.expect("compressing does not panic")
+    /// How many chunks of a body can be skipped, according to this copy. The state machine checks that again.
+    async fn staged_chunks(&self, place: Place, chunk: &StageChunk) -> Option<usize> {
+        let view = self.node.group(place.database).ok()?.view();
+        let key = keys::body_record(chunk.blake3.as_ref().try_into().ok()?);
+        let row = READS.turn(place.mailbox).await.run(move |_| view.get(&key)).await;
+        let body = BodyRecord::decode(row.ok()?.ok()??).ok()?;
+        // A body that expires soon is renewed by proposing its first chunk.
+        let needed_until = self.node.host.wall().0 + STAGED_KEPT_MS / 4;
+        let count = if body.is_whole() { usize::MAX } else { body.chunks as usize };
+        body.due_ms.is_none_or(|due| due > needed_until).then_some(count)
     }
 }

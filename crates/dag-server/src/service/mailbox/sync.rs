@@ -29,10 +29,9 @@ impl MailboxServer {
         let is_by_path = request.folder_id.is_empty() && !request.path.is_empty();
         let id = (!is_by_path).then(|| need_folder_id(&request.folder_id)).transpose()?;
         let options = request.read.take();
-        let read =
-            self.read_at(place.database, options.as_ref(), deadline, move |view, token, _| {
-                find_and_sync(view, token, place, id, &request)
-            });
+        let read = self.read_at(place, options.as_ref(), deadline, move |view, token, _| {
+            find_and_sync(view, token, place, id, &request)
+        });
         let Seen { value, token, staleness } = read.await?;
         Ok(api::SyncFolderResponse { token, staleness, ..value })
     }

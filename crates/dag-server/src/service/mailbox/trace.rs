@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::deliver::millis;
 use super::list::uid_set;
 use super::{MailboxServer, Seen, check_is_mailbox_database};
+use crate::service::pools::SEARCHES;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Each is compared with every recipient of a page.
@@ -62,7 +63,8 @@ impl MailboxServer {
         let after = page.read::<Position>(&request.page_token)?.map(|Position(at)| at);
         let count_only = request.count_only;
         let size = if count_only { usize::MAX } else { page_size(request.page_size) };
-        let read = self.read(database, request.read.as_ref(), deadline, move |view| {
+        let (place, options) = (super::Place::whole(database), request.read.as_ref());
+        let read = self.read_on(&SEARCHES, place, options, deadline, move |view, _, _| {
             let (found, next) = query::search_trace(&view, &filter, after, size)?;
             if count_only {
                 return Ok(Ok((Vec::new(), counts(&found), next)));

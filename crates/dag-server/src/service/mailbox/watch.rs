@@ -25,7 +25,7 @@ use tonic::Status;
 
 use super::changes::{api_change, folders_since};
 use super::{Found, Frames, MailboxServer, Place, live_mailbox, moved};
-use crate::service::cancellation;
+use crate::service::pools::READS;
 
 /// Mailboxes of one watch.
 const MAILBOXES_MAX: usize = 1_000;
@@ -110,7 +110,8 @@ impl MailboxServer {
         wanted: Wanted,
         deadline: Instant,
     ) -> Result<BTreeMap<MailboxId, u64>, Problem> {
-        let read = self.read(database, None, deadline, move |view| {
+        let mailbox = wanted.keys().next().copied().unwrap_or(MailboxId::NIL);
+        let read = self.read(Place { database, mailbox }, None, deadline, move |view| {
             let mut known = BTreeMap::new();
             for (mailbox, (actor, since)) in wanted {
                 let place = Place { database, mailbox };
@@ -195,9 +196,10 @@ impl Watching {
         let since = self.known.get(&mailbox).copied().unwrap_or_default();
         let token = self.token(&group);
         let view = group.view();
-        let work = cancellation::run(move |cancellation| {
-            news(View(&cancellation.guard(&*view)), place, since, token)
-        });
+        let work = READS
+            .turn(mailbox)
+            .await
+            .run(move |cancellation| news(View(&cancellation.guard(&*view)), place, since, token));
         let news = work.await?;
         let news = news.map_err(|fault| status::fault(&fault, self.database))??;
         self.known.insert(mailbox, news.known);

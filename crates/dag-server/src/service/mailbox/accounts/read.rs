@@ -13,7 +13,6 @@ use dag_api::convert::timestamp;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason, Token};
 use dag_node::request::admission::Kind;
-use dag_node::request::status;
 use dag_node::store::machine::View;
 use dag_types::{DagVersion, MailboxId, Millis};
 use prost::Message as _;
@@ -24,6 +23,7 @@ use super::super::{MailboxServer, Seen, restoring};
 use super::input::{self, User};
 use super::{DIRECTORY, Fault};
 use crate::service::names;
+use crate::service::pools::READS;
 
 const PAGE_MAX: usize = 5_000;
 /// A response ends with the item that takes it over this size.
@@ -133,7 +133,7 @@ impl MailboxServer {
             let token = Some(self.node.token(&group, applied).into());
             let view = group.view();
             let read = move || find_logins(&View(&*view), &users, api::LoginState::Unknown);
-            let logins = self.node.blocking(read).await.ok_or_else(status::shutting_down)?;
+            let logins = READS.turn(dag_types::MailboxId::NIL).await.run(move |_| read()).await?;
             let logins = logins.map_err(|fault| directory_fault(&fault))?;
             return Ok(api::GetLoginsResponse { logins, token });
         }

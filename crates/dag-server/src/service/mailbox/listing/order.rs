@@ -18,7 +18,8 @@ use super::rows::FolderRows;
 use super::selection::Selection;
 use crate::service::mailbox::folder_cache::FolderState;
 use crate::service::mailbox::meta::readable;
-use crate::service::mailbox::{MailboxServer, Seen, actor};
+use crate::service::mailbox::{MailboxServer, Seen, actor, query_plans};
+use crate::service::pools::SEARCHES;
 
 /// Of one call. The response then fits into one gRPC message.
 const MESSAGES_MAX: u64 = 500_000;
@@ -145,8 +146,12 @@ impl MailboxServer {
         let Scope { mailbox, folder_id, expected_uid_validity, uids, query, read } = scope;
         let place = self.database_of(mailbox.as_ref())?;
         let (folder, actor) = (need_folder_id(&folder_id)?, actor(mailbox.as_ref()));
-        let (plan, node) = (query.map(Plan::new).transpose()?, self.node.clone());
-        self.read_at(place.database, read.as_ref(), deadline, move |view, at, cancellation| {
+        let node = self.node.clone();
+        self.read_on(&SEARCHES, place, read.as_ref(), deadline, move |view, at, cancellation| {
+            let plan = match query.map(query_plans::compile).transpose() {
+                Ok(plan) => plan,
+                Err(problem) => return Ok(Err(problem)),
+            };
             let folder = match readable(view, place, folder, &actor, expected_uid_validity)? {
                 Ok(folder) => folder,
                 Err(problem) => return Ok(Err(problem)),

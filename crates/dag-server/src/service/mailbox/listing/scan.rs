@@ -45,7 +45,7 @@ impl MailboxServer {
             return Err(BadMessage { field: "headers", wanted }.into());
         }
         let (node, options) = (self.node.clone(), request.read.take());
-        let read = self.read_at(place.database, options.as_ref(), deadline, move |view, at, _| {
+        let read = self.read_at(place, options.as_ref(), deadline, move |view, at, _| {
             let found = readable(view, place, folder, &actor, request.expected_uid_validity)?;
             let folder = match found {
                 Ok(folder) => folder,
