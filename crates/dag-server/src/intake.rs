@@ -3,6 +3,7 @@
 //! Even a request that is refused must be decoded. If a thousand connections were read at once, every step of Raft
 //! would wait for all of them. What has not been read stays in the kernel, and then in its sender.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,18 +38,9 @@ pub struct PacedStream<S> {
 impl Intake {
     /// Starts a task, which ends with the last clone.
     pub fn start() -> Self {
-        let (waiters, mut queue) = mpsc::unbounded_channel();
+        let (waiters, queue) = mpsc::unbounded_channel();
         let intake = Self { spare: Arc::default(), waiters };
-        let (spare, mut turns) = (intake.spare.clone(), Vec::new());
-        tokio::spawn(async move {
-            while queue.recv_many(&mut turns, TURNS_PER_PASS).await > 0 {
-                spare.store(TURNS_PER_PASS - turns.len(), Relaxed);
-                for turn in turns.drain(..) {
-                    let _ = turn.send(());
-                }
-                tokio::task::yield_now().await;
-            }
-        });
+        tokio::spawn(hand_out(queue, intake.spare.clone()));
         intake
     }
 
@@ -57,6 +49,28 @@ impl Intake {
         self.spare.fetch_update(Relaxed, Relaxed, |spare| spare.checked_sub(1)).err()?;
         let (waiter, turn) = oneshot::channel();
         self.waiters.send(waiter).ok().map(|()| turn)
+    }
+}
+
+/// Gives half of the turns to the newest waiters. In a queue that is longer than the callers' deadlines, strict order
+/// would serve only requests that have been given up.
+async fn hand_out(
+    mut queue: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
+    spare: Arc<AtomicUsize>,
+) {
+    let mut waiters = VecDeque::new();
+    while let Some(first) = queue.recv().await {
+        waiters.push_back(first);
+        while !waiters.is_empty() {
+            waiters.extend(std::iter::from_fn(|| queue.try_recv().ok()));
+            spare.store(TURNS_PER_PASS.saturating_sub(waiters.len()), Relaxed);
+            for _ in 0..TURNS_PER_PASS / 2 {
+                for waiter in waiters.pop_front().into_iter().chain(waiters.pop_back()) {
+                    let _ = waiter.send(());
+                }
+            }
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -35,9 +35,8 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
     let flood = Arc::new(Flood::default());
     let mut clients = tokio::task::JoinSet::new();
     for number in 0..CLIENTS {
-        // Impatient, so that a refusal is seen instead of waited for.
-        let client =
-            trial::client(&cluster, Duration::from_millis(std::env::var("PAT")?.parse()?))?;
+        // Long enough for this process to read the responses, and so short that refusals are seen.
+        let client = trial::client(&cluster, Duration::from_secs(3))?;
         clients.spawn(flood.clone().send(client, number));
     }
     flood.until_stored(1_000).await?;
@@ -112,7 +111,7 @@ impl Flood {
     }
 
     async fn until_stored(&self, count: u64) -> anyhow::Result<()> {
-        let end = Instant::now() + Duration::from_secs(std::env::var("END")?.parse()?);
+        let end = Instant::now() + Duration::from_secs(180);
         loop {
             let stored = self.stored.load(Ordering::Relaxed);
             if stored >= count {

@@ -75,6 +75,7 @@ impl ThinCluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn small_messages_pass_one_of_50_mb() -> anyhow::Result<()> {
     const SIZE: usize = 50_000_000;
     let _turn = cluster::turn().await;
@@ -100,6 +101,7 @@ async fn small_messages_pass_one_of_50_mb() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let thin = ThinCluster::start("retries_and_moves_repeat_nothing", "three-node", 0).await?;
@@ -115,7 +117,7 @@ async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
         }
         thin.expect_once("an interrupted message", size)?;
     }
-    let command = thin.cluster.command(["mailbox", "move", ANN, "--to", "DB2"]);
+    let command = thin.cluster.command(["mailbox", "move", ANN, "--to", "DB2", "--timeout", "100"]);
     let ending = ask::within(command, CALM)?;
     ensure!(ending.code == 0, "{ending:?}");
     thin.expect_once("a moved mailbox", 12 * MIB)?;
@@ -123,6 +125,7 @@ async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn a_witness_gets_each_message_once() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let thin = ThinCluster::start("a_witness_gets_each_message_once", "two-servers", 0).await?;
@@ -133,6 +136,7 @@ async fn a_witness_gets_each_message_once() -> anyhow::Result<()> {
 
 /// The message crosses the link to the active copy, and then returns over it to the majority.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn a_far_client_uploads_once() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let thin = ThinCluster::start("a_far_client_uploads_once", "three-node", 2).await?;
