@@ -21,7 +21,7 @@ const OWN: &str = "HOLDFAST_OWN_NETWORK";
 
 /// Whether this process has a network of its own. Where it has not, the calling test has run to
 /// its end in a process that has, and nothing is left to be done.
-pub fn in_own_network(_test: &str) -> anyhow::Result<bool> {
+pub fn in_own_network() -> anyhow::Result<bool> {
     if std::env::var_os(OWN).is_some() {
         ip(&["link", "set", "lo", "up"])?;
         return Ok(true);
@@ -81,14 +81,11 @@ pub fn prepare_both_ways() -> anyhow::Result<()> {
 }
 
 /// Starts a cluster in a network of its own, with each node as its own user, so that links can be cut
-/// in either direction. The nodes do not belong to a DAG yet. `test` is the test's full name.
+/// in either direction. The nodes do not belong to a DAG yet.
 ///
 /// Returns `None` if the test has already run in another process.
-pub async fn separable_cluster(
-    test: &str,
-    scratch: Scratch,
-) -> anyhow::Result<Option<ScratchCluster>> {
-    if !in_own_network(test)? {
+pub async fn separable_cluster(scratch: Scratch) -> anyhow::Result<Option<ScratchCluster>> {
+    if !in_own_network()? {
         return Ok(None);
     }
     prepare_both_ways()?;

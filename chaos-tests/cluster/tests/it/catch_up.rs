@@ -164,9 +164,8 @@ async fn a_node_whose_entries_were_purged_is_sent_only_the_difference() -> anyho
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn a_crash_in_the_middle_of_a_difference_costs_no_whole_transfer() -> anyhow::Result<()> {
-    const TEST: &str = "catch_up::a_crash_in_the_middle_of_a_difference_costs_no_whole_transfer";
     let _turn = cluster::turn().await;
-    let Some(mut cluster) = cuts::separable_cluster(TEST, with_tiny_log()).await? else {
+    let Some(mut cluster) = cuts::separable_cluster(with_tiny_log()).await? else {
         return Ok(());
     };
     ask::json(&cluster, "dag create")?;
@@ -246,10 +245,9 @@ async fn a_nearly_full_volume_gives_up_the_log_and_mail_continues() -> anyhow::R
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn large_messages_and_a_seed_cross_a_slow_link_once() -> anyhow::Result<()> {
-    const TEST: &str = "catch_up::large_messages_and_a_seed_cross_a_slow_link_once";
     let _turn = cluster::turn().await;
     let scratch = Scratch::shape("three-node");
-    let Some(mut cluster) = cuts::separable_cluster(TEST, scratch).await? else { return Ok(()) };
+    let Some(mut cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
     ask::json(&cluster, "dag create")?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let far = Absentee::leave(&mut cluster, &sent)?;

@@ -14,9 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A gateway that uses alpha, and an INBOX with the messages 1 to 3 on every copy. None: the test has run in another
 /// process.
-async fn start(test: &str) -> anyhow::Result<Option<Front>> {
-    let test = format!("convergence::{test}");
-    let Some(cluster) = cuts::separable_cluster(&test, Scratch::shape("two-site")).await? else {
+async fn start() -> anyhow::Result<Option<Front>> {
+    let Some(cluster) = cuts::separable_cluster(Scratch::shape("two-site")).await? else {
         return Ok(None);
     };
     cluster.dagctl(["dag", "create"])?;
@@ -114,7 +113,7 @@ fn wait_until_merged(front: &Front, serving: Site, other: Site) -> anyhow::Resul
 #[ignore = "needs root, namespaces"]
 async fn caches_converge_after_a_site_is_destroyed() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let Some(mut front) = start("caches_converge_after_a_site_is_destroyed").await? else {
+    let Some(mut front) = start().await? else {
         return Ok(());
     };
     let (mut idle, common) = select(&front, "INBOX")?;
@@ -156,8 +155,7 @@ async fn caches_converge_after_a_site_is_destroyed() -> anyhow::Result<()> {
 #[ignore = "needs root, namespaces"]
 async fn numbers_do_not_go_back_when_the_original_site_is_chosen() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let test = "numbers_do_not_go_back_when_the_original_site_is_chosen";
-    let Some(mut front) = start(test).await? else { return Ok(()) };
+    let Some(mut front) = start().await? else { return Ok(()) };
     cut(&front)?;
     deliver(&front, &["alpha"])?;
     ALPHA.activate(&front.cluster, "")?;
@@ -199,7 +197,7 @@ async fn numbers_do_not_go_back_when_the_original_site_is_chosen() -> anyhow::Re
 #[ignore = "needs root, namespaces"]
 async fn an_append_that_the_merge_stores_is_not_rejected() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let Some(mut front) = start("an_append_that_the_merge_stores_is_not_rejected").await? else {
+    let Some(mut front) = start().await? else {
         return Ok(());
     };
     let active = ask::active(&front.cluster, "DB1")?;
@@ -231,7 +229,7 @@ async fn an_append_that_the_merge_stores_is_not_rejected() -> anyhow::Result<()>
 #[ignore = "needs root, namespaces"]
 async fn the_merge_does_not_restore_expunged_mail() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let Some(mut front) = start("the_merge_does_not_restore_expunged_mail").await? else {
+    let Some(mut front) = start().await? else {
         return Ok(());
     };
     cut(&front)?;

@@ -97,15 +97,13 @@ async fn the_late_answers_of_a_frozen_node_count_for_nobody() -> anyhow::Result<
     trial.end(work).await
 }
 
-const UNREACHED: &str = "cut_off::a_node_that_leads_everything_and_that_nobody_reaches_is_replaced";
-
 /// It still reaches all others, so it would lead the control group and its databases for ever, and no
 /// other gate would get more time.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs namespaces"]
 async fn a_node_that_leads_everything_and_that_nobody_reaches_is_replaced() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    if !cuts::in_own_network(UNREACHED)? {
+    if !cuts::in_own_network()? {
         return Ok(());
     }
     let promise = Promise {

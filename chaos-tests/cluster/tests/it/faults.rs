@@ -16,7 +16,6 @@ use serde_json::Value;
 use testkit::mail::{Template, mixed};
 use testkit::scratch::Scratch;
 
-const TEST: &str = "faults::nothing_acknowledged_is_lost_or_doubled_by_any_kind_of_fault";
 const DATABASES: [&str; 2] = ["DB1", "DB2"];
 const CALM: Duration = Duration::from_secs(60);
 /// A copy whose building fails in the midst of faults is begun again after a minute.
@@ -45,7 +44,7 @@ const KINDS: [&str; 13] = [
 #[ignore = "needs root, namespaces, ext4"]
 async fn nothing_acknowledged_is_lost_or_doubled_by_any_kind_of_fault() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    if !cuts::in_own_network(TEST)? {
+    if !cuts::in_own_network()? {
         return Ok(());
     }
     cuts::prepare_both_ways()?;

@@ -22,7 +22,6 @@ use history::event::Phase;
 use history::op::{Answer, Observed, ObservedFlags, Op, Outcome, Place};
 use testkit::scratch::Scratch;
 
-const TEST: &str = "front_reads::no_imap_answer_is_stale_when_the_active_node_is_cut_off_or_frozen";
 const WITHIN: Duration = Duration::from_secs(90);
 /// Between the commands of a session.
 const PAUSE: Duration = Duration::from_millis(30);
@@ -254,7 +253,7 @@ fn depose(
 #[ignore = "needs root, namespaces"]
 async fn no_imap_answer_is_stale_when_the_active_node_is_cut_off_or_frozen() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let Some(cluster) = cuts::separable_cluster(TEST, Scratch::shape("three-node")).await? else {
+    let Some(cluster) = cuts::separable_cluster(Scratch::shape("three-node")).await? else {
         return Ok(());
     };
     cluster.dagctl(["dag", "create"])?;

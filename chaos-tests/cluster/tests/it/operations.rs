@@ -382,11 +382,9 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
 async fn the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off()
 -> anyhow::Result<()> {
     use cluster::cuts;
-    const TEST: &str =
-        "operations::the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off";
     let (_turn, patience) = (cluster::turn().await, Duration::from_secs(60));
     let scratch = testkit::scratch::Scratch::shape("three-node");
-    let Some(cluster) = cuts::separable_cluster(TEST, scratch).await? else { return Ok(()) };
+    let Some(cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
     cluster.dagctl(["dag", "create"])?;
     ask::wait_healthy(&cluster, patience)?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "n2,n3,n1"])?;

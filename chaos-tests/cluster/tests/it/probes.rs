@@ -137,8 +137,7 @@ async fn faults_of_gateways_and_wrong_settings_are_named_and_are_no_outage() -> 
 #[ignore = "needs namespaces"]
 async fn an_outage_that_only_gateways_see_is_measured_and_the_consoles_own_are_not()
 -> anyhow::Result<()> {
-    let test = "probes::an_outage_that_only_gateways_see_is_measured_and_the_consoles_own_are_not";
-    if !cuts::in_own_network(test)? {
+    if !cuts::in_own_network()? {
         return Ok(());
     }
     let mut firewall = Firewall::install()?;

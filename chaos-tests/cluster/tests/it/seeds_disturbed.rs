@@ -13,9 +13,6 @@ use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::seeding::{begin, copy, ended, every_mail_is_there, fill, operation, replica};
 
-const TEST: &str = "seeds_disturbed::\
-                    copies_are_built_whatever_node_dies_falls_silent_or_is_cut_off_at_whatever_moment";
-
 /// Seeds of a run.
 const ROUNDS: u64 = 20;
 /// Mails of 250 KB, which a seed has to bring over.
@@ -44,7 +41,7 @@ const KINDS: [&str; 7] = [
 async fn copies_are_built_whatever_node_dies_falls_silent_or_is_cut_off_at_whatever_moment()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    if !cuts::in_own_network(TEST)? {
+    if !cuts::in_own_network()? {
         return Ok(());
     }
     let promise = Promise {

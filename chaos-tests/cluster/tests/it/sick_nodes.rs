@@ -196,9 +196,8 @@ async fn writes_stalled() -> anyhow::Result<()> {
 #[ignore = "needs root, nft, namespaces"]
 async fn a_wrong_mtu_causes_one_failover() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let test = "sick_nodes::a_wrong_mtu_causes_one_failover";
     let scratch = Scratch::shape("two-servers");
-    let Some(cluster) = cuts::separable_cluster(test, scratch).await? else { return Ok(()) };
+    let Some(cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
     let mut service = Service::on(cluster)?;
     let sick = ask::active(service.cluster(), "DB1")?;
     drop_large_packets(service.cluster(), &[&sick])?;

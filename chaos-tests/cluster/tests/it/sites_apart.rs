@@ -7,9 +7,8 @@ use cluster::{ask, cuts};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 /// None: the test has run in another process.
-async fn apart(test: &str) -> anyhow::Result<Option<ScratchCluster>> {
-    let test = format!("sites_apart::{test}");
-    let Some(cluster) = cuts::separable_cluster(&test, Scratch::shape("two-site")).await? else {
+async fn apart() -> anyhow::Result<Option<ScratchCluster>> {
+    let Some(cluster) = cuts::separable_cluster(Scratch::shape("two-site")).await? else {
         return Ok(None);
     };
     cluster.dagctl(["dag", "create"])?;
@@ -23,7 +22,7 @@ async fn apart(test: &str) -> anyhow::Result<Option<ScratchCluster>> {
 #[ignore = "needs root, namespaces"]
 async fn a_site_that_served_on_closes_at_first_contact() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let Some(cluster) = apart("a_site_that_served_on_closes_at_first_contact").await? else {
+    let Some(cluster) = apart().await? else {
         return Ok(());
     };
     BETA.activate(&cluster, "--lost alpha")?;
@@ -46,7 +45,7 @@ async fn a_site_that_served_on_closes_at_first_contact() -> anyhow::Result<()> {
 #[ignore = "needs root, namespaces"]
 async fn both_activated_go_on_until_one_is_chosen() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let Some(cluster) = apart("both_activated_go_on_until_one_is_chosen").await? else {
+    let Some(cluster) = apart().await? else {
         return Ok(());
     };
     ALPHA.activate(&cluster, "")?;
@@ -69,7 +68,7 @@ async fn both_activated_go_on_until_one_is_chosen() -> anyhow::Result<()> {
 #[ignore = "needs root, namespaces"]
 async fn a_node_that_answers_on_its_admin_port_is_not_lost() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let Some(cluster) = apart("a_node_that_answers_on_its_admin_port_is_not_lost").await? else {
+    let Some(cluster) = apart().await? else {
         return Ok(());
     };
     let (_, apply) = BETA.plan(&cluster, "--lost alpha")?;

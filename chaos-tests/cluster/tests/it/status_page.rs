@@ -361,8 +361,7 @@ fn incidents(directory: &Path) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn cut_links_neither_invent_an_outage_nor_double_one() -> anyhow::Result<()> {
-    let test = "status_page::cut_links_neither_invent_an_outage_nor_double_one";
-    if !cuts::in_own_network(test)? {
+    if !cuts::in_own_network()? {
         return Ok(());
     }
     cuts::prepare_both_ways()?;

@@ -26,9 +26,8 @@ struct ThinCluster {
 
 impl ThinCluster {
     /// Both databases are active on the node at this position.
-    async fn start(test: &str, shape: &str, active: usize) -> anyhow::Result<Option<Self>> {
-        let test = format!("thin_link::{test}");
-        let cluster = cuts::separable_cluster(&test, Scratch::shape(shape)).await?;
+    async fn start(shape: &str, active: usize) -> anyhow::Result<Option<Self>> {
+        let cluster = cuts::separable_cluster(Scratch::shape(shape)).await?;
         let Some(mut cluster) = cluster else { return Ok(None) };
         let names = cluster.names();
         cluster.kill(&names[2])?;
@@ -79,7 +78,7 @@ impl ThinCluster {
 async fn small_messages_pass_one_of_50_mb() -> anyhow::Result<()> {
     const SIZE: usize = 50_000_000;
     let _turn = cluster::turn().await;
-    let thin = ThinCluster::start("small_messages_pass_one_of_50_mb", "three-node", 0).await?;
+    let thin = ThinCluster::start("three-node", 0).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     let (session, mut passed) = (thin.sent.client.session(), 0);
     let small = async {
@@ -104,7 +103,7 @@ async fn small_messages_pass_one_of_50_mb() -> anyhow::Result<()> {
 #[ignore = "needs root, namespaces"]
 async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let thin = ThinCluster::start("retries_and_moves_repeat_nothing", "three-node", 0).await?;
+    let thin = ThinCluster::start("three-node", 0).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     for (number, size) in [(1, 4 * MIB), (2, 8 * MIB)] {
         let (message, mut patience) = (noise(number, size), Duration::from_secs(1));
@@ -128,7 +127,7 @@ async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
 #[ignore = "needs root, namespaces"]
 async fn a_witness_gets_each_message_once() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let thin = ThinCluster::start("a_witness_gets_each_message_once", "two-servers", 0).await?;
+    let thin = ThinCluster::start("two-servers", 0).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     thin.send_every_kind().await?;
     thin.sent.expect_all().await
@@ -139,7 +138,7 @@ async fn a_witness_gets_each_message_once() -> anyhow::Result<()> {
 #[ignore = "needs root, namespaces"]
 async fn a_far_client_uploads_once() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
-    let thin = ThinCluster::start("a_far_client_uploads_once", "three-node", 2).await?;
+    let thin = ThinCluster::start("three-node", 2).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     thin.send_every_kind().await
 }
