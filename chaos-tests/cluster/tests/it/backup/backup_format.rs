@@ -1,0 +1,106 @@
+//! The commands of docs/backup-format.md recover mail with `age`, `tar` and `zstd` alone.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use cluster::ask;
+use cluster::backup_agent::Backup;
+use serde_json::Value;
+use tempfile::TempDir;
+use testkit::scratch::Scratch;
+
+use crate::store::sent::{ANN, CALM, KIB, MIB, Sent, noise, text};
+
+const MANUAL: &str = include_str!("../../../../../docs/backup-format.md");
+const FROM_A_BASE: usize = 0;
+const FROM_SEGMENTS: usize = 1;
+
+/// Runs one of the manual's scripts in an empty directory, and returns that.
+fn recover(script: usize, key: &Path, repository: &Path, address: &str) -> anyhow::Result<TempDir> {
+    let mut scripts = MANUAL.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let script = scripts.nth(script).context("the manual has the script")?;
+    let folder = tempfile::tempdir()?;
+    let mut command = Command::new("sh");
+    command.args(["-eu", "-c", script]).current_dir(folder.path());
+    command.env("KEY", key).env("REPOSITORY", repository).env("ADDRESS", address);
+    let ending = ask::within(command, CALM)?;
+    ensure!(
+        ending.code == 0 && ending.words.trim().is_empty(),
+        "{}: {}",
+        ending.code,
+        ending.words
+    );
+    Ok(folder)
+}
+
+/// The folder, the UID and the text of every message in the lists of an unpacked base.
+fn listed(folder: &Path) -> anyhow::Result<Vec<(String, u64, Vec<u8>)>> {
+    let mut messages = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("messages-") {
+            let list: Value = serde_json::from_slice(&fs::read(entry.path())?)?;
+            for message in list["messages"].as_array().context("messages")? {
+                let file = message["file"].as_str().context("a file")?.trim_end_matches(".zst");
+                let path = message["folder"].as_str().context("a folder")?.to_owned();
+                let uid = message["uid"].as_u64().context("a UID")?;
+                messages.push((path, uid, fs::read(folder.join(file))?));
+            }
+        }
+    }
+    Ok(messages)
+}
+
+fn unpacked(folder: &Path, message: &[u8]) -> Option<Vec<u8>> {
+    fs::read(folder.join(format!("{}.eml", blake3::hash(message)))).ok()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs age"]
+async fn the_manual_recovers_what_the_agent_saved_without_holdfast() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("single-node").formed().await?;
+    let mut sent = Sent::to_new_database(&cluster)?;
+    ask::json(&cluster, "mailbox create ben@example.org --db DB1")?;
+    let of_ben = sent.deliver("ben@example.org", text(0, KIB)).await?;
+    let mut expected = Vec::new();
+    for content in [text(1, 4 * KIB), noise(2, 5 * MIB)] {
+        let message = sent.deliver(ANN, content).await?;
+        expected.push(("INBOX".to_owned(), u64::from(message.uid), message.content.to_vec()));
+    }
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    let late = sent.deliver(ANN, text(3, 4 * KIB)).await?.content;
+    backup.once()?;
+    drop(cluster);
+
+    let base = recover(FROM_A_BASE, &backup.key(), &backup.repository(), ANN)?;
+    ensure!(listed(base.path())? == expected, "the base has other messages than Ann had");
+    ensure!(unpacked(base.path(), &of_ben.content).is_none(), "Ann's base has Ben's mail");
+    let segments = recover(FROM_SEGMENTS, &backup.key(), &backup.repository(), ANN)?;
+    ensure!(unpacked(segments.path(), &late).is_some_and(|it| it == late), "the late message");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs age"]
+fn the_manual_recovers_the_sample_repository_whose_base_has_several_parts() -> anyhow::Result<()> {
+    let sample =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/backup/tests/samples/format-1");
+    let (key, repository) = (sample.join("backup.key"), sample.join("repository"));
+    let base = recover(FROM_A_BASE, &key, &repository, "usera1@example.org")?;
+    let messages = listed(base.path())?;
+    let places: Vec<_> = messages.iter().map(|(folder, uid, _)| (folder.as_str(), *uid)).collect();
+    ensure!(places == [("INBOX", 1), ("INBOX", 2), ("Archive/2027", 1)], "{places:?}");
+    ensure!(messages[2].2 == b"Subject: Filed\r\n\r\nIn a subfolder.\r\n");
+
+    let late = b"Subject: Late\r\n\r\nAfter the base.\r\n";
+    let segments = recover(FROM_SEGMENTS, &key, &repository, "")?;
+    ensure!(unpacked(segments.path(), late).is_some_and(|it| it == late), "the late message");
+
+    let unknown = recover(FROM_A_BASE, &key, &repository, "nobody@example.org").err();
+    ensure!(unknown.is_some_and(|error| error.to_string().contains("no base has this address")));
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! Accounts, domains and forwards come back with their mailboxes.
+
+use super::*;
+use crate::operations::users::{self, admits};
+
+/// What the commands show, without the times of changes.
+fn shown(cluster: &ScratchCluster) -> anyhow::Result<Vec<Value>> {
+    ["user export", "domain list", "forward list"].iter().map(|it| ask::json(cluster, it)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let (old, _) = filled_dag().await?;
+    let backup = Backup::init(&old)?;
+    // The accounts arrive as changes to a repository that had none.
+    backup.once()?;
+    let file = format!("{ANN}:{{PLAIN}}of ann\n{BOB}:{{PLAIN}}of bob\n{CAT}:{{PLAIN}}of cat\n");
+    users::run(&old, "user sync -", &file, 0, "3 created")?;
+    users::run(&old, &format!("user passwd {ANN}"), "changed since\n", 0, "")?;
+    for line in [
+        "user add off@example.org --generate --disabled --services smtp --networks ::1",
+        "user add gone@example.org --generate",
+        "user remove gone@example.org",
+        "user app-password add ann@example.org phone",
+        "domain add bücher.example unused.example",
+        "forward add info@bücher.example ann@example.org x@example.com",
+        "forward add @bücher.example info@bücher.example",
+        "forward add ann@example.org ann@example.org y@example.com",
+        "mailbox delete cat@example.org",
+    ] {
+        ask::json(&old, line)?;
+    }
+    backup.once()?;
+    let at = latest_point(&backup, &old)?;
+    let saved = shown(&old)?;
+    ask::json(&old, &format!("user disable {BOB}"))?;
+    backup.once()?;
+    drop(old);
+
+    let new = Scratch::shape("single-node").up().await?;
+    let report = restore(&backup, &new, &format!("dag restore --at {at}"))?;
+    let warnings = report["warnings"].as_array().context("a list")?;
+    ensure!(report["accounts"] == 4 && warnings.len() == 1, "{report:#}");
+    ensure!(warnings[0].to_string().contains("bob@example.org was changed"), "{report:#}");
+    ensure!(shown(&new)? == saved, "restored: {:#?}\nsaved: {saved:#?}", shown(&new)?);
+    let mail = client(&new, CALM)?;
+    ensure!(!admits(&mail, CAT, "of cat").await?);
+    ask::json(&new, &format!("mailbox undelete {CAT}"))?;
+    ensure!(admits(&mail, CAT, "of cat").await?);
+    users::run(&new, "user sync -", &file, 0, "3 unchanged")?;
+    ensure!(admits(&mail, ANN, "changed since").await?);
+
+    users::run(&new, &format!("user passwd {CAT}"), "newer than the backup\n", 0, "")?;
+    for (address, password, command) in [
+        (ANN, "changed since", "mailbox restore ann@example.org"),
+        (BOB, "of bob", "db restore DB2 --to DB2"),
+    ] {
+        ask::json(&new, &format!("mailbox delete {address}"))?;
+        ask::json(&new, &format!("mailbox purge {address} --apply"))?;
+        ensure!(!admits(&mail, address, password).await?);
+        let report = restore(&backup, &new, &format!("{command} --from-backup --at {at}"))?;
+        ensure!(report["accounts"] == 1 && admits(&mail, address, password).await?, "{report:#}");
+    }
+    ensure!(admits(&mail, CAT, "newer than the backup").await?);
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! A database or single mailboxes are restored into a DAG that is in service.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mailboxes_of_a_lost_database_are_restored_into_another() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    ask::json(&cluster, "db create DB1 --copies n3")?;
+    ask::json(&cluster, "db create DB2")?;
+    ask::json(&cluster, &format!("mailbox create {ANN} {BOB} {CAT} --db DB1"))?;
+    let mail = client(&cluster, CALM)?;
+    fill(&mail, &[ANN, BOB, CAT]).await?;
+    ask::json(&cluster, &format!("user add {ANN} --generate"))?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    let (ann, cat) = (Contents::read(&mail, ANN).await?, Contents::read(&mail, CAT).await?);
+    let command = "db restore DB1 --from-backup --to DB2";
+    run(&backup, &cluster, &format!("{command} --apply"))?.expect(4, "database-lost")?;
+    run(&backup, &cluster, "db restore DB7 --from-backup --to DB2")?.expect(1, "DB7")?;
+    run(&backup, &cluster, "db restore DB1 --from-backup")?.expect(2, "--to")?;
+
+    // The directory is newer than the backup, and has the last word.
+    crate::operations::users::run(
+        &cluster,
+        &format!("user passwd {ANN}"),
+        "after the point\n",
+        0,
+        "",
+    )?;
+    ask::json(&cluster, "mailbox create dan@example.org --db DB1")?;
+    ask::json(&cluster, &format!("mailbox delete {CAT}"))?;
+    ask::json(&cluster, &format!("mailbox move {BOB} --to DB2"))?;
+    deliver(&mail, "moved", BOB).await?;
+    let bob = Contents::read(&mail, BOB).await?;
+    let lost_uid = deliver(&mail, "lost", ANN).await?;
+    cluster.kill("n3")?;
+    let is_possible = || Ok(run(&backup, &cluster, command)?.code == Some(10));
+    ask::eventually("the nodes have noticed the loss", CALM, is_possible)?;
+
+    ask::refused(&cluster, "db remove DB1 --timeout 2")?;
+    let damage = Truncation::of(&backup, &ann.id)?;
+    let report = run(&backup, &cluster, &format!("{command} --apply"))?.expect(1, ANN)?;
+    ensure!(listed(&report, "empty") == ["dan@example.org"], "{report:#}");
+    ensure!(report["warnings"].to_string().contains("on n3 are unreachable"), "{report:#}");
+    deliver(&mail, "held", ANN).await?;
+    damage.repair()?;
+    let report = restore(&backup, &cluster, command)?;
+    ensure!(report["restored"] == 1 && report["held_messages"] == 1, "{report:#}");
+    run(&backup, &cluster, &format!("{command} --apply"))?.expect(0, "")?;
+
+    ask::json(&cluster, "db remove DB1")?;
+    cluster.restart(&["n3".to_owned()]).await?;
+    ensure!(deliver(&mail, "new", ANN).await? > lost_uid);
+    deliver(&mail, "new", "dan@example.org").await?;
+    ann.expect(&mail, &["held", "new"]).await?;
+    ensure!(crate::operations::users::admits(&mail, ANN, "after the point").await?);
+    bob.expect(&mail, &[]).await?;
+    ask::json(&cluster, &format!("mailbox undelete {CAT}"))?;
+    cat.expect(&mail, &[]).await?;
+    expect_finished(&cluster, &["DB2"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purged_mailbox_is_restored_unless_it_was_erased_or_its_address_is_taken()
+-> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let (cluster, mail) = filled_dag().await?;
+    let backup = Backup::init(&cluster)?;
+    backup.once()?;
+    let at = latest_point(&backup, &cluster)?;
+    let command = |address: &str| format!("mailbox restore {address} --from-backup --at {at}");
+    let (ann, bob) = (Contents::read(&mail, ANN).await?, Contents::read(&mail, BOB).await?);
+    let cat = mail.mailbox(CAT).await?.mailbox_id;
+    run(&backup, &cluster, &format!("{} --apply", command(ANN)))?.expect(4, "mailbox-absent")?;
+    let later_uid = deliver(&mail, "later", ANN).await?;
+    backup.once()?;
+    for address in [ANN, BOB, CAT] {
+        ask::json(&cluster, &format!("mailbox delete {address}"))?;
+        ask::json(&cluster, &format!("mailbox purge {address} --apply"))?;
+    }
+    backup.once()?;
+    run(&backup, &cluster, &format!("mailbox restore {ANN}"))?.expect(1, "backup history")?;
+
+    restore(&backup, &cluster, &format!("{} --to DB2", command("ANN@example.org")))?;
+    run(&backup, &cluster, &format!("{} --apply", command(ANN)))?.expect(0, "")?;
+    let mail = client(&cluster, CALM)?;
+    ensure!(deliver(&mail, "new", ANN).await? > later_uid);
+    ann.expect(&mail, &["new"]).await?;
+
+    ask::json(&cluster, &format!("mailbox create {BOB}"))?;
+    run(&backup, &cluster, &format!("{} --apply", command(BOB)))?.expect(4, "address-free")?;
+    backup.dagctl(&format!("backup erase {cat} --apply"))?;
+    run(&backup, &cluster, &format!("{} --apply", command(CAT)))?.expect(1, "MAILBOX_ERASED")?;
+
+    // A restore of the database brings back what was purged from it.
+    ask::json(&cluster, &format!("mailbox add-address {BOB} robert@example.org"))?;
+    ask::json(&cluster, &format!("mailbox remove-address robert@example.org {BOB}"))?;
+    let report =
+        restore(&backup, &cluster, &format!("db restore DB2 --from-backup --at {at} --to DB2"))?;
+    ensure!(report["restored"] == 1 && report["skipped"][0]["mailbox_id"] == cat, "{report:#}");
+    ensure!(!report.to_string().contains(CAT), "an erased address is shown: {report:#}");
+    bob.expect(&client(&cluster, CALM)?, &[]).await?;
+    expect_finished(&cluster, &["DB1", "DB2"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_dag_keeps_its_placement_and_gets_later_holds_and_the_grants() -> anyhow::Result<()>
+{
+    use cluster::secured::Secured;
+
+    let _turn = cluster::turn().await;
+    let old = Secured::up(Scratch::shape("single-node")).await?;
+    old.grant("vera=viewer")?;
+    ask::json(&old, "access block thief --skip name-known")?;
+    let backup = Backup::init(&old)?;
+    backup.once()?;
+    let (at, access) = (latest_point(&backup, &old)?, ask::json(&old, "access list")?);
+    ask::json(&old, &format!("mailbox set-quota {ANN} --hold true"))?;
+    backup.once()?;
+    drop(old);
+
+    let new = Scratch::shape("three-node").tls().formed().await?;
+    ask::json(&new, "db create DB1 --copies n2,n3")?;
+    let plan = run(&backup, &new, "dag restore")?.expect(10, "")?;
+    ensure!(plan["warnings"].to_string().contains("--with-grants"), "{plan:#}");
+    restore(&backup, &new, &format!("dag restore --at {at} --with-grants"))?;
+    ensure!(ask::json(&new, "access list")? == access);
+    ensure!(ask::json(&new, &format!("mailbox show {ANN}"))?["litigation_hold"] == true);
+    ensure!(ask::json(&new, "db list")?[0]["copies"] == serde_json::json!(["n2", "n3"]));
+    expect_finished(&new, &["DB1"])
+}

@@ -1,0 +1,14 @@
+//! The gateway: IMAP, LMTP and logins.
+
+pub mod directory_logins;
+pub mod front_failover;
+pub mod front_imap;
+pub mod front_lmtp;
+pub mod front_load;
+pub mod front_logins;
+pub mod front_reads;
+pub mod front_releases;
+pub mod front_rfc9051;
+pub mod outages;
+pub mod probe_mailboxes;
+pub mod quotas;

@@ -1,0 +1,247 @@
+//! Mailboxes are deleted, come back, get other addresses, and move while mail flows and nodes die. Their runbooks
+//! have the same names.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use cluster::mail::deliver_one;
+use cluster::trial::client;
+use cluster::{ask, wait};
+use dag_client::{Client, Delivery};
+use testkit::mail::mixed;
+use testkit::scratch::{Scratch, ScratchCluster};
+use tokio::task::JoinHandle;
+
+use crate::store::snapshots;
+
+const ANN: &str = "ann@example.org";
+const CALM: Duration = Duration::from_secs(60);
+const SENDERS: u64 = 3;
+
+/// UIDVALIDITY and UID of each delivery that was acknowledged.
+type Acknowledged = BTreeMap<String, (u32, u32)>;
+
+async fn send(mail: Client, sender: u64, stopped: Arc<AtomicBool>) -> anyhow::Result<Acknowledged> {
+    let mut acknowledged = Acknowledged::new();
+    while !stopped.load(Ordering::Relaxed) {
+        let number = acknowledged.len() as u64;
+        let id = format!("{sender}-{number}");
+        let stored = deliver_one(&mail, &id, ANN, mixed(sender * 1_000_000 + number)).await?.result;
+        acknowledged.insert(id, (stored.uid_validity, stored.uid));
+    }
+    Ok(acknowledged)
+}
+
+fn senders(
+    mail: &Client,
+    stopped: &Arc<AtomicBool>,
+) -> Vec<JoinHandle<anyhow::Result<Acknowledged>>> {
+    let one = |sender| tokio::spawn(send(mail.clone(), sender, stopped.clone()));
+    (0..SENDERS).map(one).collect()
+}
+
+/// Moves the mailbox, and kills the node that carries it on a while `after` the order.
+async fn move_under_fire(
+    cluster: &mut ScratchCluster,
+    (from, to): (&str, &str),
+    after: Duration,
+) -> anyhow::Result<()> {
+    let moving = ask::begin(cluster, &format!("mailbox move {ANN} --to {to} --timeout 120"))?;
+    let carrier = ask::active(cluster, from)?;
+    tokio::time::sleep(after).await;
+    cluster.kill_all(std::slice::from_ref(&carrier))?;
+    let ended = tokio::task::spawn_blocking(move || moving.wait_with_output()).await??;
+    ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+    cluster.restart(std::slice::from_ref(&carrier)).await?;
+    ask::wait_healthy(cluster, CALM)?;
+    let list = ask::json(cluster, "mailbox list")?;
+    ensure!(list[0]["database"] == to, "{list}");
+    Ok(())
+}
+
+/// The rows of what moved away stay until a copy in each site has them elsewhere.
+async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::Result<()> {
+    wait::until(CALM, || {
+        if cluster.try_dagctl(["db", "remove", database])?.status.success() {
+            Ok(())
+        } else {
+            wait::not_yet(format!("{database} is never empty"))
+        }
+    })?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mailbox_moved() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
+    for database in ["DB1", "DB2"] {
+        cluster.dagctl(["db", "create", database, "--copies", "a1,a2,b1"])?;
+    }
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
+    let mail = client(&cluster, Duration::from_secs(90))?;
+    let stopped = Arc::new(AtomicBool::new(false));
+    let at_work = senders(&mail, &stopped);
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    move_under_fire(&mut cluster, ("DB1", "DB2"), Duration::from_millis(1_400)).await?;
+    move_under_fire(&mut cluster, ("DB2", "DB1"), Duration::from_millis(2_300)).await?;
+    stopped.store(true, Ordering::Relaxed);
+    let mut acknowledged = Acknowledged::new();
+    for sender in at_work {
+        acknowledged.append(&mut sender.await??);
+    }
+    let inbox = mail.inbox(ANN).await?;
+    let listed = mail.list_all(ANN, &inbox.folder_id).await?;
+    let mut seen = Acknowledged::new();
+    for message in &listed {
+        let at = (inbox.uid_validity, message.uid);
+        ensure!(
+            seen.insert(message.delivery_id.clone(), at).is_none(),
+            "stored twice: {message:?}"
+        );
+    }
+    ensure!(acknowledged.len() > 100, "only {} deliveries", acknowledged.len());
+    ensure!(seen == acknowledged, "{} are there of {}", seen.len(), acknowledged.len());
+    for database in ["DB1", "DB2"] {
+        ask::expect_equal(&cluster, database, 3)?;
+    }
+    remove_when_empty(&cluster, "DB2").await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mailbox_deleted() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("three-node").formed().await?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.dagctl(["mailbox", "create", ANN, "ben@example.org"])?;
+    cluster.dagctl(["mailbox", "add-address", ANN, "sales@example.org"])?;
+    let mail = client(&cluster, CALM)?;
+    let deliver = async |id: &str, to: &str| -> anyhow::Result<u32> {
+        let sent = mail.deliver(Delivery::new(id, [to], mixed(1))).await?.recipients.remove(0);
+        Ok(sent.result?.result.uid)
+    };
+    ensure!(deliver("d1", "Sales@example.org").await? == 1);
+    for command in [
+        format!("mailbox add-address {ANN} ben@example.org"),
+        format!("mailbox purge {ANN}"),
+        format!("mailbox purge {ANN} --apply"),
+        format!("mailbox move {ANN} --to DB9"),
+        "mailbox delete nobody@example.org".to_owned(),
+    ] {
+        ask::refused(&cluster, &command)?;
+    }
+    cluster.dagctl(["mailbox", "set-quota", ANN, "--hold", "true"])?;
+    let held = ask::refused(&cluster, &format!("mailbox delete {ANN}"))?;
+    ensure!(held.contains("hold"), "{held}");
+    cluster.dagctl(["mailbox", "set-quota", ANN, "--hold", "false"])?;
+    for _ in 0..2 {
+        cluster.dagctl(["mailbox", "delete", "sales@example.org"])?;
+    }
+    ensure!(deliver("d2", ANN).await.is_err(), "a deleted mailbox takes no mail");
+    let taken = ask::refused(&cluster, &format!("mailbox create {ANN}"))?;
+    let next = taken.lines().find_map(|line| line.strip_prefix("Next: dagctl "));
+    cluster.dagctl(next.context("there is a way out")?.split_whitespace())?;
+    ensure!(deliver("d3", ANN).await? == 2, "UIDs go on");
+    cluster.dagctl(["mailbox", "delete", ANN])?;
+    cluster.dagctl(["mailbox", "purge", ANN, "--apply"])?;
+    cluster.dagctl(["mailbox", "create", "sales@example.org"])?;
+    ensure!(deliver("d4", "sales@example.org").await? == 1);
+    ask::expect_equal(&cluster, "DB1", 3)?;
+
+    let in_use = ask::refused(&cluster, "db remove DB1")?;
+    ensure!(in_use.contains("move them away"), "{in_use}");
+    cluster.dagctl(["db", "create", "DB2"])?;
+    for address in ["sales@example.org", "ben@example.org"] {
+        cluster.dagctl(["mailbox", "move", address, "--to", "DB2"])?;
+    }
+    remove_when_empty(&cluster, "DB1").await?;
+    ensure!(deliver("d5", "sales@example.org").await? == 2);
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    Ok(())
+}
+
+/// Every copy of a database is damaged, and a snapshot is left.
+#[tokio::test(flavor = "multi_thread")]
+async fn database_lost() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    cluster.dagctl(["db", "create", "DB1", "DB2"])?;
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
+    let mail = client(&cluster, CALM)?;
+    let deliver = async |name: &str| -> anyhow::Result<Vec<u32>> {
+        let mut uids = Vec::new();
+        for number in 0..30 {
+            let stored =
+                deliver_one(&mail, format!("{name}-{number}"), ANN, mixed(number)).await?.result;
+            uids.push(stored.uid);
+        }
+        Ok(uids)
+    };
+    let kept = deliver("kept").await?;
+    let snapshot = ask::json(&cluster, "snapshot create DB1")?;
+    let snapshot = snapshot["snapshot_id"].as_str().context("a snapshot has an id")?.to_owned();
+    let lost = deliver("lost").await?;
+    cluster.dagctl(["mailbox", "create", "new@example.org", "--db", "DB1"])?;
+    cluster.dagctl(["mailbox", "create", "ben@example.org", "--db", "DB2"])?;
+    let ben = format!("mail restore {ANN} --from-snapshot {snapshot} --to ben@example.org");
+    ensure!(ask::json(&cluster, &ben)?["restored"] == kept.len());
+    ensure!(mail.inbox("ben@example.org").await?.exists == kept.len() as u64);
+    let restore = format!("db restore DB1 --from-snapshot {snapshot}");
+    ask::refused_by_check(&cluster, &format!("{restore} --to DB2"), "mounted")?;
+    ask::refused_by_check(&cluster, &format!("{restore} --apply"), "not-mounted")?;
+
+    delete_old_logs(&mut cluster).await?;
+    let (code, words) = snapshots::ended(&cluster, &format!("{restore} --timeout 60"))?;
+    ensure!(code == 10 && words.contains("--apply"), "{code}: {words}");
+    ask::json(&cluster, &format!("{restore} --apply --timeout 60"))?;
+    let restored = async |new: &str| -> anyhow::Result<()> {
+        let inbox = mail.inbox(ANN).await?;
+        let listed = mail.list_all(ANN, &inbox.folder_id).await?;
+        let listed: Vec<u32> = listed.iter().map(|message| message.uid).collect();
+        ensure!(listed == kept, "{listed:?} instead of {kept:?}");
+        let new = deliver(new).await?;
+        ensure!(new.iter().all(|uid| uid > lost.last().expect("thirty")), "{new:?} after {lost:?}");
+        ensure!(mail.inbox("new@example.org").await?.exists == 0);
+        Ok(())
+    };
+    restored("later").await?;
+    ask::wait_healthy(&cluster, CALM)?;
+
+    // The same once more, into another database.
+    delete_old_logs(&mut cluster).await?;
+    let restore = format!("{restore} --to DB2 --timeout 60");
+    let (code, words) = snapshots::ended(&cluster, &restore)?;
+    ensure!(code == 10 && words.contains("2 mailboxes"), "{code}: {words}");
+    ask::json(&cluster, &format!("{restore} --apply"))?;
+    restored("last").await?;
+    cluster.dagctl(["db", "remove", "DB1", "--timeout", "60"])?;
+    ask::wait_healthy(&cluster, CALM)?;
+    Ok(())
+}
+
+/// "Old logs" of DB1, deleted on every node by somebody who needed room.
+pub async fn delete_old_logs(cluster: &mut ScratchCluster) -> anyhow::Result<()> {
+    let all: Vec<String> = cluster.nodes().iter().map(|node| node.name.clone()).collect();
+    let folders: Vec<_> =
+        cluster.nodes().iter().map(|node| node.folder.join("copies/16")).collect();
+    cluster.kill_all(&all)?;
+    for folder in folders {
+        for copy in std::fs::read_dir(&folder)? {
+            let log = copy?.path().join("log");
+            if log.is_dir() {
+                std::fs::remove_dir_all(&log)?;
+            }
+        }
+    }
+    cluster.restart(&all).await?;
+    ask::active(cluster, "DB2")?;
+    Ok(())
+}

@@ -1,0 +1,285 @@
+//! A site that is lost for good, or only seems to be, with a witness and without:
+//! `docs/runbooks/active-site-lost.md`.
+
+mod old_copies;
+
+use std::fs::File;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use cluster::ask;
+use cluster::mail::deliver_one;
+use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
+use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
+use dag_client::{Client, Expunge, FlagChange};
+use serde_json::Value;
+use testkit::scratch::{Scratch, ScratchCluster, bins};
+
+use crate::store::turned_back::{put_back, snapshot};
+
+const SHAPES: [&str; 2] = ["two-site-witness", "two-site"];
+
+/// Databases are active in alpha, and both sites have the mail "first".
+async fn cluster(scratch: Scratch) -> anyhow::Result<ScratchCluster> {
+    let cluster = scratch.formed().await?;
+    fill(&cluster)?;
+    ALPHA.deliver(&cluster, &["first"]).await?;
+    expect_whole(&cluster).map(|()| cluster)
+}
+
+pub fn wipe(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
+    let folder = &cluster.node(node)?.folder;
+    std::fs::remove_dir_all(folder)?;
+    Ok(std::fs::create_dir(folder)?)
+}
+
+async fn bring_alpha_back(cluster: &mut ScratchCluster) -> anyhow::Result<Value> {
+    cluster.restart(&ALPHA.names()).await?;
+    let alpha = BETA.wait_until(cluster, ALPHA, "ready")?;
+    expect_whole(cluster).map(|()| alpha)
+}
+
+async fn flag(client: &Client, uid: u32, flag: SystemFlag) -> anyhow::Result<()> {
+    let change = FlagChange {
+        folder_id: client.inbox(ANNA).await?.folder_id,
+        uids: UidSet::range(uid, uid),
+        operation: FlagOperation::Add,
+        system_flags: flag as u32,
+        keywords: Vec::new(),
+        unchanged_since: None,
+        expected_uid_validity: 0,
+        request_id: None,
+    };
+    Ok(client.store_flags(ANNA, change).await.map(drop)?)
+}
+
+async fn expunge(client: &Client, uid: u32) -> anyhow::Result<()> {
+    let (folder_id, uids) = (client.inbox(ANNA).await?.folder_id, UidSet::range(uid, uid));
+    Ok(client.expunge(ANNA, Expunge { folder_id, uids, ..Expunge::default() }).await.map(drop)?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_witness_a_site_takes_over_and_what_it_lacked_comes_back() -> anyhow::Result<()> {
+    const BOB: &str = "bob@example.org";
+    let _turn = cluster::turn().await;
+    let mut cluster = cluster(Scratch::shape("two-site")).await?;
+    ALPHA.deliver(&cluster, &["changed twice", "deleted in alpha", "deleted in beta"]).await?;
+    expect_whole(&cluster)?;
+    cluster.kill_all(&BETA.names())?;
+    ALPHA.deliver(&cluster, &["only alpha", "sent again"]).await?;
+    let client = ALPHA.client(&cluster)?;
+    flag(&client, 1, SystemFlag::Seen).await?;
+    flag(&client, 2, SystemFlag::Seen).await?;
+    expunge(&client, 3).await?;
+    cluster.dagctl(["mailbox", "create", BOB, "--db", "DB2"])?;
+    deliver_one(&client, "bob", BOB, "\r\nx\r\n").await?;
+    cluster.kill_all(&ALPHA.names())?;
+    cluster.restart(&BETA.names()).await?;
+
+    for (options, check) in [
+        ("", "surely-lost"),
+        ("--lost a1", "surely-lost"),
+        ("--lost alpha,b2", "lost-is-silent"),
+        ("--lost alpha", "loss-acknowledged"),
+        ("--lost alpha --apply s1-0123456789abcdef", "plan-token"),
+    ] {
+        ask::refused_by_check(&cluster, &format!("site activate beta {options}"), check)?;
+    }
+    ask::refused_by_check(&cluster, "site activate alpha --lost alpha", "site-answers")?;
+    ensure!(ask::refused(&cluster, "site activate beta --lost alpah")?.contains("alpha"));
+    let (plan, apply) = BETA.plan(&cluster, "--lost alpha")?;
+    ensure!(plan["former"].is_string(), "{plan:#}");
+    let second = ask::begin(&cluster, &apply)?;
+    ask::json(&cluster, &apply)?;
+    let second = second.wait_with_output()?;
+    ensure!(second.status.success(), "typed twice: {second:?}");
+    ensure!(ask::json(&cluster, &apply)?["was_so"] == true);
+
+    BETA.deliver(&cluster, &["sent again"]).await?;
+    let client = BETA.client(&cluster)?;
+    flag(&client, 2, SystemFlag::Flagged).await?;
+    expunge(&client, 4).await?;
+    cluster.kill_all(&BETA.names())?;
+    cluster.restart(&BETA.names()).await?;
+    BETA.expect_inbox(&cluster, &["first", "changed twice", "deleted in alpha", "sent again"])
+        .await?;
+
+    let merged = bring_alpha_back(&mut cluster).await?["merged"].clone();
+    ensure!(merged["messages"] == 2 && merged["conflicts"][ANNA] == 1, "{merged:#}");
+    let inbox = BETA
+        .expect_inbox(&cluster, &["first", "changed twice", "sent again", "only alpha"])
+        .await?;
+    ensure!(inbox[0].system_flags == SystemFlag::Seen as u32, "{inbox:?}");
+    ensure!(inbox[1].system_flags == SystemFlag::Flagged as u32, "{inbox:?}");
+    ensure!(client.list_all(BOB, &client.inbox(BOB).await?.folder_id).await?.len() == 1);
+    ALPHA.activate(&cluster, "")?;
+    // Alpha has the control group's majority again.
+    cluster.kill_all(&BETA.names())?;
+    cluster.dagctl(["dag", "set", "--copy-queue-max", "99"]).map(drop)
+}
+
+/// Neither of the new machines can be admitted by the other, and nobody needs that.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_burnt_is_built_anew_on_empty_machines() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    for shape in SHAPES {
+        let mut cluster = cluster(Scratch::shape(shape)).await?;
+        cluster.kill_all(&ALPHA.names())?;
+        ALPHA.nodes.iter().try_for_each(|node| wipe(&cluster, node))?;
+        cluster.restart(&ALPHA.names()).await?;
+        BETA.activate(&cluster, "--lost alpha")?;
+        for node in ALPHA.nodes {
+            cluster.dagctl(["node", "replace", node, "--timeout", "120"])?;
+        }
+        BETA.wait_until(&cluster, ALPHA, "ready")?;
+        expect_whole(&cluster)?;
+    }
+    Ok(())
+}
+
+/// Its processes live, and know nothing of what was decided when they go on.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_was_only_frozen_follows_when_it_wakes() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = cluster(Scratch::shape("two-site-witness")).await?;
+    ALPHA.nodes.iter().try_for_each(|node| cluster.pause(node))?;
+    BETA.activate(&cluster, "")?;
+    ALPHA.nodes.iter().try_for_each(|node| cluster.resume(node))?;
+    let served_there = |status: &Value| {
+        ["DB1", "DB2"]
+            .iter()
+            .any(|name| ask::active_in(status, name).is_some_and(|active| active.starts_with('a')))
+    };
+    ask::watch_never(&cluster, "served in alpha", Duration::from_secs(5), served_there)?;
+    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    expect_whole(&cluster)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_is_lost_while_databases_move_home() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
+    cluster.dagctl(["db", "create", "DB3", "DB4", "DB5", "DB6", "DB7", "DB8"])?;
+    expect_whole(&cluster)?;
+    BETA.activate(&cluster, "")?;
+    let mut home = ask::begin(&cluster, "site activate alpha")?;
+    let is_home =
+        |status: &Value| ask::active_in(status, "DB1").is_some_and(|it| it.starts_with('a'));
+    ask::wait_for(&cluster, "DB1 is home", Duration::from_secs(60), is_home)?;
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.activate(&cluster, "--lost alpha")?;
+    home.wait()?;
+    BETA.deliver(&cluster, &["second"]).await?;
+    bring_alpha_back(&mut cluster).await?;
+    BETA.expect_inbox(&cluster, &["first", "second"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_node_of_each_site_goes_on() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = cluster(Scratch::shape("two-site")).await?;
+    let lost = ["a2", "b1"].map(str::to_owned);
+    cluster.kill_all(&lost)?;
+    ALPHA.activate(&cluster, "--lost a2,b1")?;
+    ALPHA.deliver(&cluster, &["second"]).await?;
+    cluster.restart(&lost).await?;
+    expect_whole(&cluster)?;
+    BETA.expect_inbox(&cluster, &["first", "second"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_fails_over_by_itself_where_that_is_set() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
+    cluster.dagctl(["dag", "set", "--site-failover", "10"])?;
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.deliver(&cluster, &["second"]).await?;
+    ensure!(cluster.dagctl(["events", "--last", "200"])?.contains("site-failover: unreachable"));
+    bring_alpha_back(&mut cluster).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_copy_that_is_closed_late_is_not_sent_anew() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.activate(&cluster, "")?;
+    let copies = cluster.node("a1")?.folder.join("copies/16");
+    let find = |prefix: &str| {
+        let mut entries = std::fs::read_dir(&copies).ok()?.flatten();
+        entries.find(|it| it.file_name().to_string_lossy().starts_with(prefix))
+    };
+    let lock = File::open(find("gen-").context("the old copy")?.path().join("LOCK"))?;
+    lock.lock()?;
+    cluster.restart(&ALPHA.names()).await?;
+    ask::wait_for(&cluster, "a seed", Duration::from_secs(60), |_| find("seed-").is_some())?;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    drop(lock);
+    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    let all = ask::json(&cluster, "ops list")?;
+    let seed =
+        all.as_array().into_iter().flatten().find(|it| it["object"] == "database 16 on node 1");
+    let shown =
+        ask::json(&cluster, &format!("ops show {}", seed.context("its seed")?["operation"]))?;
+    ensure!(shown.to_string().contains("by delta"), "{shown:#}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = cluster(Scratch::shape("two-site")).await?;
+    let kept = [snapshot(&cluster, "a1")?, snapshot(&cluster, "a2")?];
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.activate(&cluster, "--lost alpha")?;
+    bring_alpha_back(&mut cluster).await?;
+    BETA.deliver(&cluster, &["second"]).await?;
+    cluster.kill_all(&ALPHA.names())?;
+    ALPHA.nodes.iter().zip(&kept).try_for_each(|(node, kept)| put_back(&cluster, node, kept))?;
+    cluster.restart(&ALPHA.names()).await?;
+    let left_beta =
+        |status: &Value| !ask::active_in(status, "DB1").is_some_and(|it| it.starts_with('b'));
+    ask::watch_never(&cluster, "beta stops", Duration::from_secs(10), left_beta)?;
+    // A disk of before its node's last start is refused, and its node says so.
+    let admin = cluster.node("a1")?.admin.to_string();
+    let status = cluster.try_dagctl(["status", "--nodes", &admin])?;
+    let shown = String::from_utf8_lossy(&status.stdout);
+    ensure!(shown.contains("turned back") || shown.contains("rolled back"), "{status:?}");
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.activate(&cluster, "")?;
+    ALPHA.nodes.iter().try_for_each(|node| wipe(&cluster, node))?;
+    cluster.restart(&ALPHA.names()).await?;
+    for node in ALPHA.nodes {
+        cluster.dagctl(["node", "replace", node, "--timeout", "120"])?;
+    }
+    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    expect_whole(&cluster)?;
+    ALPHA.expect_inbox(&cluster, &["first", "second"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-5eecefc"]
+async fn a_lost_site_with_the_released_program_stays_closed_until_it_is_upgraded()
+-> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let released = crate::store::upgrade::released(crate::store::upgrade::FIRST_RELEASE)?;
+    let mut cluster = cluster(Scratch::shape("two-site").daemons(&released)).await?;
+    cluster.kill_all(&BETA.names())?;
+    ALPHA.deliver(&cluster, &["only alpha"]).await?;
+    ALPHA.nodes.iter().try_for_each(|node| cluster.pause(node))?;
+    cluster.use_daemons(&bins()?)?;
+    cluster.restart(&BETA.names()).await?;
+    BETA.activate(&cluster, "--lost alpha")?;
+    ALPHA.nodes.iter().try_for_each(|node| cluster.resume(node))?;
+    // Alpha has a majority of the old control group, and would have its gates open again by now.
+    tokio::time::sleep(Duration::from_secs(12)).await;
+    for node in ALPHA.nodes {
+        let admin = cluster.node(node)?.admin.to_string();
+        let gate = cluster.try_dagctl(["gate", "explain", node, "--nodes", &admin])?;
+        ensure!(gate.status.code() == Some(3), "{gate:?}");
+    }
+    BETA.deliver(&cluster, &["second"]).await?;
+    cluster.kill_all(&ALPHA.names())?;
+    bring_alpha_back(&mut cluster).await?;
+    BETA.expect_inbox(&cluster, &["first", "second", "only alpha"]).await.map(drop)
+}

@@ -1,0 +1,262 @@
+//! Two servers and a witness: `docs/two-servers.md`, `docs/runbooks/one-of-two-lost.md`.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::ensure;
+use cluster::ask;
+use cluster::damage::in_log;
+use cluster::trial::{Promise, Trial, client, now};
+use dag_client::Delivery;
+use serde_json::Value;
+use testkit::scratch::{Scratch, ScratchCluster, bins};
+
+use crate::operations::monitoring::pager;
+use crate::store::accounts::{app_password, forward, hash, password, set};
+use crate::store::sites::wipe;
+use crate::store::turned_back::{put_back, snapshot};
+
+const SHAPE: &str = "two-servers";
+const CALM: Duration = Duration::from_secs(90);
+const ADDRESS: &str = "zebulon@quagga.example";
+const SECRET: &str = "marzipan";
+
+fn has_code(status: &Value, code: &str) -> bool {
+    status["warnings"].as_array().into_iter().flatten().any(|it| it["code"] == code)
+}
+
+/// Waits until the witness holds mail of DB1 for a node.
+fn wait_held_for(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Value> {
+    ask::wait_for(cluster, "the witness holds mail", CALM, |status| {
+        let mut logs = status["witness_logs"].as_array().into_iter().flatten();
+        logs.any(|log| log["database"] == "DB1" && log["held_for"][0] == node)
+    })
+}
+
+async fn with_database(scratch: Scratch) -> anyhow::Result<ScratchCluster> {
+    let cluster = scratch.formed().await?;
+    cluster.dagctl(["db", "create", "DB1"])?;
+    ask::wait_healthy(&cluster, CALM).map(|_| cluster)
+}
+
+async fn deliver(cluster: &ScratchCluster, id: &str, bytes: usize) -> anyhow::Result<()> {
+    let mail = format!("Subject: {SECRET} {id}\r\n\r\n{}", SECRET.repeat(bytes / SECRET.len()));
+    ensure!(client(cluster, CALM)?.deliver(Delivery::new(id, [ADDRESS], mail)).await?.all_stored());
+    Ok(())
+}
+
+async fn expect_mails(cluster: &ScratchCluster, count: usize) -> anyhow::Result<()> {
+    let client = client(cluster, CALM)?;
+    let found = client.list_all(ADDRESS, &client.inbox(ADDRESS).await?.folder_id).await?.len();
+    ensure!(found == count, "{found} mails instead of {count}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_two_lost() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let (mut trial, work) =
+        Trial::under_load(SHAPE, &["DB1", "DB2"], "one_of_two_lost", "killed").await?;
+    for node in trial.cluster.names() {
+        let (from, node) = (now(), [node]);
+        trial.cluster.kill_all(&node)?;
+        work.progress(300, CALM).await?;
+        ask::wait_for(&trial.cluster, "a warning", CALM, |it| {
+            has_code(it, "DATABASE_ONE_FROM_STOPPING")
+        })?;
+        trial.cluster.restart(&node).await?;
+        ask::wait_healthy(&trial.cluster, CALM)?;
+        trial.fault("killed", &node, from, Some(now()))?;
+    }
+    trial.end(work).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_machine_burns_and_is_replaced() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    for node in ["n1", "w", "n2"] {
+        cluster.kill(node)?;
+        wipe(&cluster, node)?;
+        cluster.restart(&[node.into()]).await?;
+        deliver(&cluster, node, 100_000).await?;
+        let is_allowed = |_: &Value| ask::plan(&cluster, &format!("node replace {node}")).is_ok();
+        ask::wait_for(&cluster, "its lease is over", CALM, is_allowed)?;
+        cluster.dagctl(["node", "replace", node, "--timeout", "90"])?;
+        ask::wait_healthy(&cluster, CALM)?;
+    }
+    ask::expect_equal(&cluster, "DB1", 2)?;
+    expect_mails(&cluster, 3).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_lost_in_turn() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let (mut trial, work) =
+        Trial::under_load(SHAPE, &["DB1"], "both_lost_in_turn", "killed").await?;
+    let from = now();
+    trial.cluster.kill("n1")?;
+    work.progress(300, CALM).await?;
+    wait_held_for(&trial.cluster, "n1")?;
+    trial.cluster.kill("n2")?;
+    trial.cluster.restart(&["n1".into()]).await?;
+    work.progress(300, CALM).await?;
+    trial.cluster.restart(&["n2".into()]).await?;
+    trial.fault("killed", &["n1".into(), "n2".into()], from, Some(now()))?;
+    trial.end(work).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_witness_passes_on_mail_of_which_its_disk_shows_no_word() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    // Compression would hide the words from the search even if they were not encrypted.
+    let mut cluster = with_database(Scratch::shape(SHAPE).set("compression=false")).await?;
+    cluster.kill("n1")?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    deliver(&cluster, "small", 100).await?;
+    deliver(&cluster, "large", 3 << 20).await?;
+    let provisioner = client(&cluster, CALM)?;
+    set(&provisioner, [password(ADDRESS, "nougat"), password("yolanda@okapi.example", "praline")])
+        .await?;
+    set(&provisioner, [app_password(ADDRESS, "typewriter", "liquorice")]).await?;
+    forward(&provisioner, "@narwhal.example", &["xerxes@pangolin.example"]).await?;
+    wait_held_for(&cluster, "n1")?;
+    ask::eventually("the witness has the audit's rows", CALM, || {
+        Ok(in_log(&cluster.node("w")?.folder, b"set forwards")?.is_some())
+    })?;
+    cluster.kill_all(&["n2".into(), "w".into()])?;
+    let of_accounts = "nougat yolanda okapi praline typewriter liquorice narwhal xerxes pangolin";
+    for word in [SECRET, "zebulon", "quagga", "Subject"].into_iter().chain(of_accounts.split(' ')) {
+        let found = |node| in_log(&cluster.node(node)?.folder, word.as_bytes());
+        ensure!(found("n2")?.is_some(), "the search does not work");
+        ensure!(found("w")?.is_none(), "{word}: {:?}", found("w")?);
+    }
+    cluster.restart(&["n1".into(), "w".into()]).await?;
+    ensure!(hash(&provisioner, ADDRESS).await? == "nougat");
+    expect_mails(&cluster, 2).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let hooks = tempfile::tempdir()?;
+    let told = pager(hooks.path())?;
+    let mut cluster =
+        with_database(Scratch::shape(SHAPE).set(&format!("hooks=\"{}\"", hooks.path().display())))
+            .await?;
+    cluster.dagctl(["dag", "hook", "add", "health-error", "page-me"])?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    cluster.pause("w")?;
+    deliver(&cluster, "frozen", 100).await?;
+
+    let file = cluster.node("w")?.settings.clone();
+    let roomy = fs::read_to_string(&file)?;
+    fs::write(&file, format!("{roomy}\n[budget]\ndisk_reserve = \"1024TiB\"\n"))?;
+    cluster.kill("w")?;
+    cluster.restart(&["w".into()]).await?;
+    deliver(&cluster, "full", 100).await?;
+    cluster.kill("n2")?;
+    let is_told = || fs::read_to_string(&told).is_ok_and(|it| it.contains("running on n1 alone"));
+    ask::wait_for(&cluster, "status and hook", CALM, |it| {
+        has_code(it, "WITNESS_NOT_VOTING") && is_told()
+    })?;
+    deliver(&cluster, "alone", 100).await?;
+
+    fs::write(&file, roomy)?;
+    cluster.kill("w")?;
+    cluster.restart(&["w".into(), "n2".into()]).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.kill("n1")?;
+    expect_mails(&cluster, 3).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_from_an_old_image_does_not_vote() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let image = snapshot(&cluster, "w")?;
+    cluster.kill("n2")?;
+    deliver(&cluster, "held", 100).await?;
+    wait_held_for(&cluster, "n2")?;
+    // What was acknowledged is looked at once a second.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.kill("w")?;
+    put_back(&cluster, "w", &image)?;
+    cluster.restart(&["w".into()]).await?;
+    let says_why =
+        |it: &Value| has_code(it, "WITNESS_LOG_FAILED") && it.to_string().contains("rolled back");
+    ask::wait_for(&cluster, "the status says why", CALM, says_why)?;
+    cluster.restart(&["n2".into()]).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.kill("n1")?;
+    expect_mails(&cluster, 1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_witness_is_no_copy() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
+    for (command, check) in [
+        ("copy add DB1@w", "data-node"),
+        ("db move DB1 --to w", "copy-exists"),
+        ("db move-path DB1 --to /srv/db1 --node w", "copy-exists"),
+        ("copy reseed DB1@n2 --from w", "source-exists"),
+        ("db set DB1 --survive SITE", "two-sites"),
+        ("db create DB2 --survive site", "two-sites"),
+    ] {
+        ask::refused_by_check(&cluster, command, check)?;
+    }
+    cluster.add("w", "w2", 4)?;
+    cluster.restart(&["w2".into()]).await?;
+    cluster.kill("n2")?;
+    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    wait_held_for(&cluster, "n2")?;
+    let replace = format!("witness replace --to w2/{} --timeout 90", cluster.node("w2")?.admin);
+    ask::refused_by_check(&cluster, &replace, "witness-mail")?;
+    cluster.restart(&["n2".into()]).await?;
+    ask::wait_healthy(&cluster, CALM)?;
+    ask::json(&cluster, &replace)?;
+    cluster.kill("w")?;
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.kill("n1")?;
+    deliver(&cluster, "new", 100).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs release-5eecefc"]
+async fn a_released_database_gets_the_witness_by_one_command() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let promise = Promise {
+        reproduce: "make chaos ONLY=gets_the_witness",
+        faults: &["killed"],
+        acknowledged_min: 50,
+    };
+    let scratch = Scratch::shape(SHAPE)
+        .daemons(&crate::store::upgrade::released(crate::store::upgrade::FIRST_RELEASE)?);
+    let (mut trial, work) = Trial::begin(scratch, &["DB1"], promise).await?.load().await?;
+    let cluster = &mut trial.cluster;
+    cluster.use_daemons(&bins()?)?;
+    for node in cluster.names() {
+        cluster.stop(&node)?;
+        cluster.restart(&[node]).await?;
+        ask::wait_healthy(cluster, CALM)?;
+    }
+    let set = "db set --all --survive node";
+    ensure!(ask::refused(cluster, set)?.contains("dag version --raise"));
+    cluster.dagctl(["dag", "version", "--raise"])?;
+    ask::plan(cluster, set)?;
+    ask::watch_never(cluster, "an upgrade changes voters", Duration::from_secs(3), |it| {
+        it["witness_logs"][0].is_object()
+    })?;
+    for _ in 0..2 {
+        ensure!(ask::json(cluster, set)?[1]["voters"][2] == "w");
+    }
+    let (from, active) = (now(), [ask::active(cluster, "DB1")?]);
+    cluster.kill_all(&active)?;
+    work.progress(100, CALM).await?;
+    cluster.restart(&active).await?;
+    trial.fault("killed", &active, from, Some(now()))?;
+    trial.end(work).await
+}
