@@ -11,6 +11,7 @@
 //!
 //! - The lease counts from the sending of the request that the grant answers. Each request has a
 //!   number; closing forgets all of them, so an answer that was on its way opens nothing.
+//! - A grant counts however late it is, until the lease that it grants would have ended.
 //! - Nothing but a grant opens or extends: not a peer, not a file, not the gate's own memory.
 //! - It asks only after its own applied control log shows this disk and this start registered.
 //! - Time is the node's BOOTTIME clock, which counts while the machine sleeps. A reading of the
@@ -34,7 +35,7 @@ use crate::permit::MountPermit;
 use crate::times::LeaseTimes;
 
 /// Requests whose answers may still come; the oldest is forgotten when one more is sent.
-const OUTSTANDING_MAX: usize = 8;
+const OUTSTANDING_MAX: usize = 32;
 
 /// What happened.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -477,7 +478,11 @@ impl DacGate {
                     actions.push(Action::Extended { until });
                 }
             }
-            // A second opening that was on its way when the first one came: never mixed.
+            // Only the last opening in the control log can be renewed, so it replaces the first. They are never mixed.
+            State::Open { grant: open, .. } if *open < grant.grant => {
+                actions.push(Action::Closed(Closed::AnotherOpening));
+                self.open(grant.grant, until, actions);
+            }
             State::Open { .. } => {}
         }
     }
@@ -523,12 +528,9 @@ impl DacGate {
         let leader = self.leader.expect("a gate without a control leader is silent");
         let (holds, again) = match self.state {
             State::Open { grant, .. } => (Some(grant), self.times.renewal),
-            // Each opening is a record in the control log, so one request at a time.
+            // Each opening is a record in the control log, so it is requested less often.
             State::Closed { .. } => (None, self.times.attempt),
         };
-        if holds.is_none() {
-            self.sent.clear();
-        }
         let request = self.next_request;
         self.next_request += 1;
         self.next_send = self.now + again;

@@ -394,13 +394,23 @@ fn a_refused_gate_asks_again_after_a_renewal_and_keeps_the_reason() {
 }
 
 #[test]
-fn an_opening_request_is_one_at_a_time() {
+fn a_late_opening_counts_until_its_lease_would_have_ended() {
     let mut gate = asking();
     assert_eq!(requests(&gate.step(at(1500), Input::Tick)), []);
     let first = grant(&gate, 1);
     assert_eq!(requests(&gate.step(at(2600), Input::Tick)), [(2, None)]);
+    let mut too_late = gate.clone();
+    too_late.step(at(9000), first.clone());
+    assert!(!is_open(&too_late, 9000));
     gate.step(at(2700), first);
-    assert!(!is_open(&gate, 2700), "the first request was given up");
+    assert_eq!(gate.opening(), Some((GRANT, at(9000))));
+
+    let permit = gate.permit(at(2700), DatabaseId(16), None).unwrap();
+    let Input::Grant(second) = grant(&gate, 2) else { unreachable!() };
+    let later = GrantId { number: 2, ..GRANT };
+    gate.step(at(2800), Input::Grant(Grant { grant: later, ..second }));
+    assert_eq!(gate.opening(), Some((later, at(10_600))), "only the last opening is renewed");
+    assert_eq!(gate.upholds(at(2800), &permit), Err(Closed::AnotherOpening));
 }
 
 #[test]

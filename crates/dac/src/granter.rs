@@ -166,7 +166,8 @@ pub struct Granter {
     next_grant: u64,
     asked: BTreeMap<u64, (NodeId, Millis)>,
     heard: BTreeMap<NodeId, Heard>,
-    waiting: BTreeMap<NodeId, Waiting>,
+    /// By node and request: a round may take longer than the pause between two requests.
+    waiting: BTreeMap<(NodeId, u64), Waiting>,
     /// When this leader last granted a node anything.
     granted: BTreeMap<NodeId, Millis>,
 }
@@ -311,7 +312,9 @@ impl Granter {
         if let Err(why) = self.check(now, registry, &renewal) {
             return refuse(&renewal, why, actions);
         }
-        self.waiting.insert(node, Waiting { renewal, arrived: now, opening: None });
+        self.waiting.retain(|(of, _), it| *of != node || it.renewal.holder == renewal.holder);
+        self.waiting
+            .insert((node, renewal.request), Waiting { renewal, arrived: now, opening: None });
         actions.push(Action::Round { node, request: renewal.request });
     }
 
@@ -323,13 +326,11 @@ impl Granter {
         request: u64,
         actions: &mut Vec<Action>,
     ) {
-        let waits = |waiting: &&mut Waiting| {
-            waiting.renewal.request == request && waiting.opening.is_none()
-        };
-        let Some(waiting) = self.waiting.get_mut(&node).filter(waits) else { return };
+        let waits = |waiting: &&mut Waiting| waiting.opening.is_none();
+        let Some(waiting) = self.waiting.get_mut(&(node, request)).filter(waits) else { return };
         let renewal = waiting.renewal;
         if renewal.holds.is_some() {
-            self.waiting.remove(&node);
+            self.waiting.remove(&(node, request));
             return match self.check(now, registry, &renewal) {
                 Ok(()) => self.grant(now, &renewal, renewal.holds.unwrap_or_default(), actions),
                 Err(why) => refuse(&renewal, why, actions),
@@ -342,7 +343,7 @@ impl Granter {
         match self.check(now, registry, &renewal) {
             Ok(()) => actions.push(Action::Record(Opening { grant, holder, lineage })),
             Err(why) => {
-                self.waiting.remove(&node);
+                self.waiting.remove(&(node, request));
                 refuse(&renewal, why, actions);
             }
         }
@@ -355,10 +356,10 @@ impl Granter {
         grant: GrantId,
         actions: &mut Vec<Action>,
     ) {
-        let waits = |(_, waiting): &(&NodeId, &Waiting)| waiting.opening == Some(grant);
-        let Some((node, waiting)) = self.waiting.iter().find(waits) else { return };
-        let (node, renewal) = (*node, waiting.renewal);
-        self.waiting.remove(&node);
+        let waits = |(_, waiting): &(_, &Waiting)| waiting.opening == Some(grant);
+        let Some((&(node, request), waiting)) = self.waiting.iter().find(waits) else { return };
+        let renewal = waiting.renewal;
+        self.waiting.remove(&(node, request));
         let known = registry.node(node).and_then(|known| known.grant) == Some(grant);
         match self.check(now, registry, &renewal) {
             Err(why) => refuse(&renewal, why, actions),

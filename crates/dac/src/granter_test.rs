@@ -264,13 +264,14 @@ fn an_unconfirmed_leader_refuses_and_says_which_site_is_silent() {
 }
 
 #[test]
-fn a_round_that_began_for_an_older_request_answers_no_newer_one() {
+fn a_late_round_answers_its_own_request_and_no_newer_one() {
     let mut leader = confirmed();
-    let renewal = leader.renewal(1, 1, None);
-    leader.step(1200, renewal);
-    let renewal = leader.renewal(1, 2, None);
-    leader.step(1300, renewal);
-    assert_eq!(leader.step(1400, Input::RoundDone { node: NodeId(1), request: 1 }), []);
+    let holds = Some(leader.open(1200, 1).grant);
+    for (now, request) in [(1700, 2), (2200, 3)] {
+        leader.step(now, leader.renewal(1, request, holds));
+    }
+    let actions = leader.step(2600, Input::RoundDone { node: NodeId(1), request: 2 });
+    assert!(matches!(actions[..], [Action::Send(_, Grant { request: 2, .. })]), "{actions:?}");
 }
 
 #[test]
