@@ -4,7 +4,9 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use dag_types::{Boot, CampaignOrder, Candidacy, DatabaseId, GrantId, NodeId, Standby, StoreId};
+use dag_types::{
+    Boot, CampaignOrder, Candidacy, DatabaseId, Generation, GrantId, NodeId, Standby, StoreId,
+};
 
 use crate::control::{ActivationPolicy, ControlState};
 
@@ -85,6 +87,18 @@ pub fn unregistered_starts(
 pub fn is_full(control: Option<&ControlState>, node: NodeId, served: usize) -> bool {
     let maximum = control.map_or(0, |state| state.node_policy(node).maximum_active);
     maximum != 0 && served >= maximum as usize
+}
+
+/// Whether a database has continued without its copies of `generation`. One of them may still lead, with a majority,
+/// when its gate reopens.
+pub fn is_superseded(
+    control: Option<&ControlState>,
+    database: DatabaseId,
+    generation: Generation,
+) -> bool {
+    control
+        .and_then(|state| state.database(database))
+        .is_some_and(|it| it.generation != generation.0)
 }
 
 /// Whether the control log is applied here up to the record of an opening of this node's gate. Before

@@ -5,6 +5,7 @@ pub mod advice;
 mod backups;
 pub mod clocks;
 pub mod consoles;
+mod distance;
 mod restores;
 mod restrictions;
 
@@ -54,6 +55,7 @@ pub enum Code {
     ForgottenByPeople,
     DiskLow,
     ClockSkew,
+    MajorityDistant,
     ContentDiffers,
     CopyStandsStill,
     MailToRestore,
@@ -122,6 +124,7 @@ impl Code {
                 | Self::NotInPreferredSite
                 | Self::ForgottenByPeople
                 | Self::ClockSkew
+                | Self::MajorityDistant
                 | Self::ClocksJumped
                 | Self::DatabaseTimeAhead
                 | Self::DatabaseOneFromStopping
@@ -152,7 +155,7 @@ impl Code {
 }
 
 /// Every code, its name, and what helps. `docs/health.md` has the same rows.
-pub const CODES: [(Code, &str, &str); 56] = [
+pub const CODES: [(Code, &str, &str); 57] = [
     (
         Code::ControlCopyDown,
         "CONTROL_COPY_DOWN",
@@ -262,6 +265,11 @@ pub const CODES: [(Code, &str, &str); 56] = [
         Code::ClockSkew,
         "CLOCK_SKEW",
         "synchronize the node's clock with NTP; until then, the node uses the time of the majority",
+    ),
+    (
+        Code::MajorityDistant,
+        "MAJORITY_DISTANT",
+        "check the link to NODE for congestion, or place the voters closer together",
     ),
     (
         Code::ContentDiffers,
@@ -504,6 +512,7 @@ pub fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> {
     found.extend(restrictions::blocked_nodes(state));
     found.extend(of_witness_disk(state, reports));
     found.extend(clocks::findings(state, reports));
+    found.extend(distance::finding(state, reports));
     found.extend(backups::findings(state, reports));
     found.extend(restores::finding(state));
     found.extend(crate::rehearsal::failures(state).map(|record| Finding {

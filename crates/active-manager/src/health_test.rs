@@ -180,6 +180,22 @@ fn errors_come_before_warnings() {
 }
 
 #[test]
+fn a_distant_majority_is_reported_also_if_it_takes_one_more_failure() {
+    let found = |ms: [u64; 4]| {
+        let mut scene = scene();
+        scene.reports.control.leader = Some(NodeId(1));
+        scene.node(1).round_trips_us = (2..).map(NodeId).zip(ms.map(|ms| ms * 1000)).collect();
+        let found = findings(&scene.control, &scene.reports);
+        assert!(found.iter().all(|it| it.code == Code::MajorityDistant), "{found:?}");
+        found.first().map(|it| it.message.contains("after one more failure"))
+    };
+    assert_eq!(found([1, 370, 370, 370]), None);
+    assert_eq!(found([1, 1, 1, 900]), None, "no majority needs the witness after one failure");
+    assert_eq!(found([1, 400, 1, 1]), Some(true));
+    assert_eq!(found([400, 400, 400, 400]), Some(false));
+}
+
+#[test]
 fn every_code_stands_in_its_row_and_in_the_document() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/health.md");
     let text = std::fs::read_to_string(path).unwrap();

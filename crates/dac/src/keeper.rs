@@ -151,6 +151,17 @@ pub struct Lease {
     pub until: Millis,
 }
 
+/// What the gate requires of the node's groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Posture {
+    /// They may serve.
+    Serving,
+    /// The lease has expired, perhaps on every node. They serve nothing, and leaders stay until another copy could.
+    Waiting,
+    /// The gate is closed for a reason of this node's own, and leaders step down.
+    Resigned,
+}
+
 /// What is to be fed, in its order.
 #[derive(Debug)]
 enum Work {
@@ -177,7 +188,7 @@ pub struct Keeper {
     voters: Vec<Voter>,
     hearing: Hearing,
     store_failed: bool,
-    open: bool,
+    posture: Posture,
 }
 
 impl Keeper {
@@ -194,7 +205,7 @@ impl Keeper {
             voters: Vec::new(),
             hearing: Hearing::default(),
             store_failed: false,
-            open: false,
+            posture: Posture::Resigned,
         }
     }
 
@@ -420,10 +431,14 @@ impl Keeper {
         actions
     }
 
-    /// Takes in whether the gate is open now. True: that changed, so every group must be told, and
-    /// where it closed, each that leads steps down.
-    pub fn turned(&mut self, open: bool) -> bool {
-        core::mem::replace(&mut self.open, open) != open
+    /// Takes in why the gate is closed now, if it is. Returns what every group must be told, if that has changed.
+    pub fn turned(&mut self, closed: Option<&Closed>) -> Option<Posture> {
+        let posture = match closed {
+            None => Posture::Serving,
+            Some(Closed::LeaseEnded) => Posture::Waiting,
+            Some(_) => Posture::Resigned,
+        };
+        (core::mem::replace(&mut self.posture, posture) != posture).then_some(posture)
     }
 }
 

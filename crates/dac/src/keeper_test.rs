@@ -86,7 +86,9 @@ fn a_control_leader_grants_to_itself_by_the_same_rules_and_without_the_network()
     let until = Millis(1600) + TIMES.lease;
     let lease = Lease { grant, granter: OWN, sent: 1600 * NANOS, ttl: TIMES.lease, until };
     assert_eq!(opened, [Action::Opened(grant, Some(lease))]);
-    assert!(shell.keeper.turned(true) && !shell.keeper.turned(true));
+    let reasons = [None, None, Some(&Closed::LeaseEnded), Some(&Closed::Superseded)];
+    let told = [Some(Posture::Serving), None, Some(Posture::Waiting), Some(Posture::Resigned)];
+    assert_eq!(reasons.map(|closed| shell.keeper.turned(closed)), told);
 }
 
 #[test]

@@ -198,6 +198,11 @@ impl Node {
         }
     }
 
+    /// The pause of a chore that visits every database and is not urgent. It grows with their number, up to eight times.
+    pub fn paced(&self, pause: Duration) -> Duration {
+        pause * self.control().map_or(1, |state| (state.databases.len() / 16).clamp(1, 8) as u32)
+    }
+
     /// Waits; `false` where the node is being stopped.
     pub async fn pause(&self, pause: Duration) -> bool {
         tokio::select! {

@@ -53,8 +53,8 @@ use replication::{Group, Role};
 use tokio::time::Instant;
 
 pub use crate::access::Caller;
-use crate::cluster::reports::STALE;
 use crate::cluster::reports::copies::FOLLOWED;
+use crate::cluster::reports::{INTERVAL, STALE};
 use crate::mailboxes::dry_run::DryRun;
 use crate::node::Node;
 
@@ -151,11 +151,16 @@ pub async fn run(node: Arc<Node>) {
         if let Some(state) = node.control().filter(|_| term > 0) {
             duties.look(&leader, &state).await;
         }
-        let pause = if node.is_seeding() { SOON } else { LOOK };
+        let pause = if node.is_seeding() { SOON } else { node.paced(LOOK).min(2 * INTERVAL) };
+        let due = Instant::now() + pause;
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep_until(due) => {}
             _ = control.changed() => {}
             () = node.stopping.cancelled() => {}
+        }
+        // After a pause of this node, its reports are old through no fault of the others.
+        if term > 0 && due.elapsed() > INTERVAL {
+            node.ask_all(STALE).await;
         }
     }
 }

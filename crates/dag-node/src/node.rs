@@ -644,7 +644,14 @@ impl Node {
         let calls = self.calls.clone();
         Arc::new(move |GroupEvent { database, replica, event }| {
             if let replication::Event::TookOver { from, term, silence, ailment } = event {
-                return failovers.add(Failover { database, from, term, silence, ailment });
+                return failovers.add(Failover {
+                    database,
+                    from,
+                    at: Instant::now(),
+                    term,
+                    silence,
+                    ailment,
+                });
             }
             match &event {
                 replication::Event::Applied { took, .. } => {

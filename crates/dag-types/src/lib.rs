@@ -28,6 +28,7 @@ mod candidacy;
 mod copy;
 mod dag_version;
 pub mod fitness;
+pub mod heartbeat;
 mod ids;
 mod lineage;
 mod log_id;

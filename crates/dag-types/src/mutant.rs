@@ -20,6 +20,8 @@ pub enum Mutant {
     PurgePastFlushed,
     /// A linearizable read trusts the leader's lease.
     LeaseRead,
+    /// A follower answers a heartbeat without comparing its vote with the leader's.
+    HeartbeatIgnoresVote,
     /// A request id that was seen before is carried out again.
     RequestIdIgnored,
     /// A UID comes from a counter that is not written in the same batch.
@@ -111,13 +113,14 @@ pub enum Mutant {
 impl Mutant {
     /// Those of the disk, the log and the machines, in the order of their numbers: what a simulation
     /// of real groups hunts.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::AckBeforeFsync,
         Self::VoteNotDurable,
         Self::ChainNotChecked,
         Self::TailNotChecked,
         Self::PurgePastFlushed,
         Self::LeaseRead,
+        Self::HeartbeatIgnoresVote,
         Self::RequestIdIgnored,
         Self::UidOutsideBatch,
         Self::UnknownEntrySkipped,

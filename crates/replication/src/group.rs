@@ -14,10 +14,10 @@
 //! All of it runs in tasks that the registry has spawned on the runtime `R`. Others hold a group as
 //! a [`Group`], which does not know `R`; what its methods promise is written there.
 
+mod election;
 mod handle;
 mod heartbeat;
 mod members;
-mod pace;
 mod reads;
 mod retention;
 mod rounds;
@@ -39,9 +39,10 @@ use dag_types::{
     ReplicaId,
 };
 use openraft::AsyncRuntime;
-use openraft::async_runtime::WatchReceiver;
+use openraft::alias::WatchReceiverOf;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::OneshotResponder;
+use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::raft::AppendEntriesRequest;
 use storage::log::{CopyLog, LogEntry, VoteRecord};
 use storage::state::{StateError, StateRead};
@@ -57,6 +58,7 @@ use crate::command::Command;
 use crate::copy_store::OpenCopy;
 use crate::event::{Event, Journal, Role};
 use crate::fault::CopyFault;
+use crate::followers::Followers;
 use crate::gate::{Leave, ServingGate, Under};
 use crate::log_store::LogStore;
 use crate::machine::{Machine, MachineFault};
@@ -71,6 +73,7 @@ use crate::types::{CommittedLeaderId, Member, Payload, RaftMembership, Reply, Ty
 use crate::wire::{Checksums, KIND_MEMBERSHIP};
 use crate::witness::Metrics;
 
+pub(crate) use election::Elections;
 pub use handle::Group;
 pub use members::MembersError;
 pub use reads::{Confirmed, ReadError, Unconfirmed};
@@ -129,10 +132,12 @@ struct Inner<R: AsyncRuntime> {
     retention: Mutex<Option<Retention>>,
     /// See [`Group::purge_through`].
     must_purge: Mutex<Option<u64>>,
-    last_change: Mutex<pace::LastChange>,
+    elections: Arc<Elections>,
     /// See [`Group::owe`].
     owes: Mutex<Option<LogId>>,
     condition: Mutex<succession::Condition>,
+    /// Wakes the task that looks for a successor.
+    cannot_serve: Notify,
     instance: RwLock<Option<Arc<Instance<R>>>>,
     /// Shared by writes on their way to Raft; held alone while voters change beside a witness.
     writing: tokio::sync::RwLock<()>,
@@ -152,6 +157,10 @@ struct Inner<R: AsyncRuntime> {
 /// One run of openraft.
 pub(crate) struct Instance<R: AsyncRuntime> {
     pub raft: Raft<R>,
+    metrics: WatchReceiverOf<Types<R>, RaftMetrics<Types<R>>>,
+    server_metrics: WatchReceiverOf<Types<R>, RaftServerMetrics<Types<R>>>,
+    /// A heartbeat with a new commit position is on its way to Raft.
+    learns_commit: AtomicBool,
     /// Until when votes are refused.
     quarantine: Option<Instant>,
     ended: CancellationToken,
@@ -341,6 +350,7 @@ pub(crate) struct Surroundings {
     pub peers: Arc<crate::mux::Peers>,
     pub sink: crate::event::EventSink,
     pub node_room: Arc<Semaphore>,
+    pub elections: Arc<Elections>,
     pub journals: Arc<ChangeJournals>,
     pub stop: CancellationToken,
 }
@@ -378,9 +388,14 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             timeouts: options.timeouts,
             credit: options.credit(),
             offload,
-            standing: Mutex::new(Standing::new(spec.candidacy, options.timeouts, Instant::now())),
+            standing: Mutex::new(Standing::new(
+                spec.candidacy,
+                options.timeouts,
+                around.peers.clock.now(),
+            )),
             gate: gate.clone(),
-            reads_waiting: Arc::default(),
+            followers: Followers::new(replica.0, options.timeouts.patience(database)),
+            election_due: Notify::new(),
             checksums: Checksums::default(),
             copy: state.clone(),
             released: Mutex::default(),
@@ -405,9 +420,10 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                     (!options.purge.awaits_retention).then_some(Retention::UNINFORMED),
                 ),
                 must_purge: Mutex::default(),
-                last_change: Mutex::new((None, Instant::now())),
+                elections: around.elections.clone(),
                 owes: Mutex::default(),
                 condition: Mutex::default(),
+                cannot_serve: Notify::new(),
                 instance: RwLock::new(None),
                 writing: tokio::sync::RwLock::default(),
                 replacing: tokio::sync::Mutex::new(()),
@@ -423,6 +439,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         };
         group.start_instance().await?;
         let _upkeep = R::spawn(upkeep::run(group.clone()));
+        let _election = R::spawn(election::run(group.clone()));
         let _succession = R::spawn(succession::run(group.clone()));
         let _reads = R::spawn(reads::run(group.clone(), waiting));
         let _rounds = proposals.map(|proposals| R::spawn(rounds::run(group.clone(), proposals)));
@@ -435,7 +452,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let quarantine = self.quarantine();
         let name = format!("database {}", inner.spec.database);
         let timeouts = inner.options.timeouts;
-        let config = timeouts.config(&name, self.spec().database, self.campaigns());
+        let config = timeouts.config(&name, self.spec().database);
         let metrics = Metrics::<R>::default();
         let network = Network { link: inner.link.clone(), metrics: metrics.clone() };
         let machine = inner.copy.next_instance().await;
@@ -450,9 +467,15 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let ended = CancellationToken::new();
         let _preparer =
             preparer.map(|it| R::spawn(ended.clone().run_until_cancelled_owned(it.run())));
-        *inner.instance.write().expect("no panic while held") =
-            Some(Arc::new(Instance { raft, quarantine, ended }));
-        inner.wake.notify_one();
+        *inner.instance.write().expect("no panic while held") = Some(Arc::new(Instance {
+            metrics: raft.metrics(),
+            server_metrics: raft.server_metrics(),
+            learns_commit: AtomicBool::new(false),
+            raft,
+            quarantine,
+            ended,
+        }));
+        self.wake();
         Ok(())
     }
 
@@ -523,8 +546,6 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     pub fn owe(&self, entry: LogId) {
         let mut owes = self.inner.owes.lock().expect("no panic while held");
         *owes = (*owes).max(Some(entry));
-        drop(owes);
-        self.settle_elections();
     }
 
     /// The entry that this copy acknowledged once and lacks.
@@ -558,8 +579,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         self.inner.snapshot_turn.clone().lock_owned().await
     }
 
-    /// Wakes the upkeep, because something that it looks at has changed.
+    /// Wakes the upkeep and the election task, because something that they look at has changed.
     pub(crate) fn wake(&self) {
+        self.inner.link.election_due.notify_one();
         self.inner.wake.notify_one();
     }
 
@@ -596,72 +618,28 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 
     pub fn stand(&self, candidacy: Candidacy) {
-        self.inner.link.standing().set(candidacy, Instant::now());
-        self.settle_elections();
-        self.wake();
+        if self.inner.link.standing().set(candidacy, self.inner.link.now()) {
+            self.wake();
+        }
     }
 
     pub fn order_campaigns(&self, order: CampaignOrder) {
         self.inner.link.standing().set_order(order);
-        self.settle_elections();
-        self.wake();
-    }
-
-    /// Lets openraft know whether it is to campaign when it hears no leader.
-    fn settle_elections(&self) {
-        let campaigns = self.campaigns();
-        if let Some(instance) = self.instance() {
-            instance.raft.runtime_config().elect(campaigns);
-        }
-    }
-
-    /// Whether this copy asks for votes by itself where no leader is heard.
-    fn campaigns(&self) -> bool {
-        let active = self.inner.copy.mounted().map(|mounted| mounted.node);
-        let (whole, voters) = (self.owes().is_none(), self.voters());
-        let mut standing = self.inner.link.standing();
-        standing.take_turn((self.inner.node, self.replica()), active, &voters);
-        whole && standing.campaigns(Instant::now())
-    }
-
-    /// The nodes of the voters, in the order of their replica ids.
-    fn voters(&self) -> Vec<NodeId> {
-        let Some(instance) = self.instance() else { return Vec::new() };
-        let metrics = instance.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let members = metrics.membership_config.membership();
-        let node = |replica| members.get_node(&replica).map(|member| member.node);
-        members.voter_ids().filter_map(node).collect()
     }
 
     /// The leader was heard.
-    pub(crate) fn heard_leader(&self, leader: NodeId) {
-        let (now, mounted) = (Instant::now(), self.inner.copy.mounted());
+    fn heard_leader(&self, leader: NodeId) {
+        let (real, mounted) = (Instant::now(), self.inner.copy.mounted());
         let mut standing = self.inner.link.standing();
-        standing.heard_leader(leader, now);
+        standing.heard_leader(leader, self.inner.link.now(), real);
         if mounted.is_some_and(|mounted| mounted.node == leader) {
-            standing.heard_active(now);
+            standing.heard_active(real);
         }
-    }
-
-    /// This copy gave its vote to another one.
-    pub(crate) fn voted(&self) {
-        self.inner.link.standing().voted(Instant::now());
     }
 
     /// A leader handed its place to this copy.
     pub(crate) fn was_handed(&self, by: NodeId) {
-        self.inner.link.standing().was_handed(by, Instant::now());
-    }
-
-    /// A vote was refused because this copy's log is greater than the candidate's.
-    pub(crate) fn refused_shorter(&self, candidate: ReplicaId, last: Option<LogId>) {
-        self.tell(Event::LongerLog { candidate, last });
-        self.inner.link.standing().refused_shorter(Instant::now());
-        self.settle_elections();
-        if self.spec().log_only {
-            self.wake();
-        }
+        self.inner.link.standing().was_handed(by, self.inner.link.now());
     }
 
     pub fn discard_unfinished_state(&self) -> Result<bool, StateError> {
@@ -670,8 +648,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 
     pub fn allow_mount(&self, allowed: bool) {
-        self.inner.may_mount.store(allowed, Ordering::SeqCst);
-        self.wake();
+        if self.inner.may_mount.swap(allowed, Ordering::SeqCst) != allowed {
+            self.wake();
+        }
     }
 
     pub async fn demote(&self) -> Result<(), StartError> {
@@ -689,7 +668,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 
     pub async fn give_way(&self) -> Result<(), StartError> {
-        self.inner.link.standing().give_way(Instant::now());
+        self.inner.link.standing().give_way(self.inner.link.now());
         self.step_down().await
     }
 
@@ -708,6 +687,24 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     fn gate_is_open(&self) -> bool {
         self.inner.link.gate_is_open()
+    }
+
+    /// Whether the gate is closed, or the node does not know yet what was decided while it was. The database may
+    /// then have continued elsewhere, so a leader proposes nothing and vouches for nothing.
+    fn is_fenced(&self) -> bool {
+        self.inner.gate.is_some()
+            && !(self.gate_is_open() && self.inner.may_mount.load(Ordering::SeqCst))
+    }
+
+    /// Checks that the leader of `term` may add an entry of any kind to its log.
+    fn ensure_may_append(&self, term: u64) -> Result<(), ProposeError> {
+        if self.is_fenced() {
+            return Err(self.not_active().into());
+        }
+        match self.inner.link.followers.in_term(term).is_some_and(|it| it.lacks_majority) {
+            true => Err(ProposeError::NoQuorum),
+            false => Ok(()),
+        }
     }
 
     /// Asks the gate for leave to serve a request under this mount.
@@ -819,6 +816,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             return Err(ProposeError::Deadline);
         }
         let raft = &self.instance().ok_or(ProposeError::NotRunning)?.raft;
+        self.ensure_may_append(term)?;
         let (responder, answered) = OneshotResponder::<Types<R>, _>::new_pair();
         let write = raft
             .write(Payload(payload))

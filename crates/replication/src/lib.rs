@@ -24,6 +24,7 @@
 //! | [`gate`](ServingGate), [`gate_wire`] | the seam to the node's gate, and what gates say to each other |
 //! | [`reform`] | a copy becomes the first of a new generation, offline |
 //! | [`seeds`](SeedServer) | streams on which a copy's files are given to another node |
+//! | `pulse`, `followers`, `clock` | heartbeats for all groups, what their responses prove, and how silence is counted |
 //! | `standing` | who campaigns freely and in which turn, who only to bring the others up |
 //! | `witness`, `group/witness` | a voter that keeps only the log: what it is sent, and what it does |
 //! | `network`, `mux`, [`link`], [`peer`] | from openraft's calls to frames, and who may send them |
@@ -41,11 +42,12 @@
 //! | a restarted leader leads again without a vote | `enable_leader_restore: false` | `restart::*` |
 //! | heartbeats wait behind mail | `new_heartbeat_client`: the control stream | `stall::*` |
 //! | heartbeats wait for the follower's disk | `group/heartbeat.rs` | `stalled_disks_of_followers_delay_no_read` |
+//! | a late response to a heartbeat is discarded | `followers.rs`; openraft's timers are off | `liveness::*` |
 //! | an old stream can carry a later term's commit | `wire.rs`: `commit_known_to` | `a_commit_of_a_later_term_does_not_travel_with_an_old_leaders_entry` |
 //! | a hung follower freezes the core | deadlines on every call, keep-alive, sessions with credit | `stall::*` |
 //! | chance decides who campaigns first | `standing.rs`: each in its turn | `a_copy_waits_for_its_turn_after_the_last_word_of_a_leader` |
 //! | an old ack that comes again answers a young request (`drain_acked`) | `mux/append.rs`: such an ack waits for the next one | `an_ack_from_before_an_empty_request_does_not_answer_it` |
-//! | partial partition | `quorum_loss_probe_interval` | `timeouts::*` |
+//! | partial partition | `followers.rs`: a leader that only a minority hears steps down | `liveness::*` |
 //! | no limit of bytes | `limited_get_log_entries`, credit, budgets, small channels | `entries::*` |
 //! | snapshot at every 5,000 entries, 200 ms to send it | `SnapshotPolicy::Never`, own transport without that timeout | `snapshot::*` |
 //! | purge beyond what a crash keeps | `upkeep.rs`: only up to the flushed position | `snapshot::*` |
@@ -62,10 +64,12 @@ pub mod peer;
 mod ahead;
 mod bodies;
 mod change_journal;
+mod clock;
 mod command;
 mod copy_store;
 mod event;
 mod fault;
+mod followers;
 #[cfg(test)]
 #[path = "fuzz_test.rs"]
 mod fuzz;
@@ -80,6 +84,7 @@ mod offload;
 mod options;
 mod overlay;
 mod pinned;
+mod pulse;
 pub mod reform;
 mod registry;
 mod replay;

@@ -69,6 +69,12 @@ pub enum LinkError {
         /// The transport's own words.
         detail: String,
     },
+    /// The node's machine refused the connection, as it does when no process listens.
+    #[error("connect to node {node}: connection refused")]
+    NotListening {
+        /// Whom to.
+        node: NodeId,
+    },
     /// The connection broke.
     #[error("the connection broke: {detail}")]
     Broken {

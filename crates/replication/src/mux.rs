@@ -25,6 +25,7 @@
 
 pub(crate) mod append;
 pub(crate) mod control;
+mod crash;
 pub(crate) mod dial;
 mod probe;
 pub(crate) mod serve;
@@ -36,10 +37,14 @@ use dag_types::NodeId;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use crate::clock::AwakeClock;
 use append::AppendClient;
 use control::ControlClient;
 use dial::Dialer;
 use probe::Prober;
+
+/// Heartbeats of any groups, by the node that they are for.
+pub(crate) type Heartbeats = BTreeMap<NodeId, Vec<control::Call>>;
 
 /// The clients of all other nodes.
 pub(crate) struct Peers {
@@ -49,6 +54,8 @@ pub(crate) struct Peers {
     bulk: Arc<Semaphore>,
     /// When the first group could send.
     pub epoch: Instant,
+    /// Measures the silence of the other nodes.
+    pub clock: AwakeClock,
 }
 
 /// The clients of one other node.
@@ -63,7 +70,13 @@ pub(crate) struct Peer {
 impl Peers {
     pub fn new(dialer: Arc<Dialer>, bulk_at_a_time: usize) -> Self {
         let bulk = Arc::new(Semaphore::new(bulk_at_a_time));
-        Self { dialer, peers: Mutex::default(), bulk, epoch: Instant::now() }
+        Self {
+            dialer,
+            peers: Mutex::default(),
+            bulk,
+            epoch: Instant::now(),
+            clock: AwakeClock::new(),
+        }
     }
 
     /// The clients of a node; made at first use.
@@ -79,6 +92,13 @@ impl Peers {
             })
         });
         peer.clone()
+    }
+
+    /// Sends each node its heartbeats in one frame.
+    pub fn send_heartbeats(&self, heartbeats: Heartbeats) {
+        for (node, calls) in heartbeats {
+            self.get(node).control.send(calls);
+        }
     }
 
     pub fn dialer(&self) -> &Arc<Dialer> {

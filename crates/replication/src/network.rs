@@ -1,10 +1,8 @@
 //! openraft's network of one group: every call goes to the clients that all groups share.
 //!
-//! The gate is kept here as well as in openraft's own settings, because openraft's do not cover
-//! everything: `enable_elect` stops neither a transfer nor a triggered election. A copy that may
-//! not campaign asks nobody for a vote, and (in `mux::serve`) one that is no candidate accepts no transfer.
+//! A copy that may not campaign asks nobody for a vote, and (in `mux::serve`) one that is no candidate accepts no
+//! transfer.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,12 +22,13 @@ use openraft::raft::{
 };
 use openraft::{AsyncRuntime, OptionalSend};
 use storage::log::CopyLog;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::followers::Followers;
 use crate::gate::ServingGate;
 use crate::link::LinkError;
 use crate::mux::append::{Credit, Results};
-use crate::mux::control::Pace;
 use crate::mux::{Peer, Peers};
 use crate::offload::Offload;
 use crate::peer::Refusal;
@@ -56,8 +55,9 @@ pub(crate) struct GroupLink {
     pub standing: Mutex<Standing>,
     /// Whether it may at all, now; none for a group that is not gated.
     pub gate: Option<Arc<dyn ServingGate>>,
-    /// Reads that wait for a round of heartbeats, so that these are not held back.
-    pub reads_waiting: Arc<AtomicUsize>,
+    pub followers: Followers,
+    /// Wakes the election task.
+    pub election_due: Notify,
     pub checksums: wire::Checksums,
     pub copy: Arc<CopyState>,
     /// On a witness: the last index whose body it is known not to owe anybody.
@@ -78,7 +78,7 @@ impl GroupLink {
 
     /// Whether this copy may ask for votes now.
     pub fn may_campaign(&self) -> bool {
-        self.gate_is_open() && self.standing().may_campaign(Instant::now())
+        self.gate_is_open() && self.standing().may_campaign(self.now())
     }
 
     /// Whether it may be handed leadership now, and keep it.
@@ -106,12 +106,9 @@ impl GroupLink {
         *released
     }
 
-    fn pace(&self) -> Pace {
-        if self.reads_waiting.load(Ordering::Relaxed) > 0 {
-            Pace::AtOnce
-        } else {
-            Pace::MayWait(self.timeouts.coalesce())
-        }
+    /// The time that [`Self::standing`] goes by.
+    pub fn now(&self) -> Instant {
+        self.peers.clock.now()
     }
 }
 
@@ -130,6 +127,7 @@ impl<R: AsyncRuntime> Network<R> {
             metrics: self.metrics.clone(),
             timeouts: link.timeouts,
             epoch: link.peers.epoch,
+            after_crash: link.standing().saw_crash(),
             lag: Mutex::default(),
         });
         Connection { link, replica, node: member.node, beats, to_witness }
@@ -165,9 +163,10 @@ type AppendResults<'s, R> = BoxStream<'s, Result<StreamAppendResult<Types<R>>, R
 fn rpc_error<R: AsyncRuntime>(error: LinkError) -> RpcError<R> {
     match error {
         LinkError::Broken { .. } => RPCError::Network(NetworkError::new(&error)),
-        LinkError::Unreachable { .. } | LinkError::Deadline | LinkError::Refused(_) => {
-            RPCError::Unreachable(Unreachable::new(&error))
-        }
+        LinkError::Unreachable { .. }
+        | LinkError::NotListening { .. }
+        | LinkError::Deadline
+        | LinkError::Refused(_) => RPCError::Unreachable(Unreachable::new(&error)),
     }
 }
 
@@ -180,9 +179,9 @@ impl<R: AsyncRuntime> Connection<R> {
         self.link.peers.get(self.node)
     }
 
-    async fn call(&self, call: Call, pace: Pace, option: &RPCOption) -> Result<Answer, LinkError> {
+    async fn call(&self, call: Call, option: &RPCOption) -> Result<Answer, LinkError> {
         let deadline = Instant::now() + option.hard_ttl();
-        self.peer().control.call(self.link.header(self.replica), call, pace, deadline).await
+        self.peer().control.call(self.link.header(self.replica), call, deadline).await
     }
 
     fn ensure_may_campaign(&self) -> Result<(), RpcError<R>> {
@@ -198,7 +197,13 @@ impl<R: AsyncRuntime> Connection<R> {
         option: &RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RpcError<R>> {
         self.ensure_may_campaign()?;
-        match self.call(call, Pace::AtOnce, option).await.map_err(rpc_error)? {
+        let answer = self.call(call, option).await;
+        if matches!(answer, Ok(_) | Err(LinkError::Refused(_))) {
+            let granted = matches!(&answer, Ok(Answer::Vote(vote)) if vote.granted);
+            self.link.standing().answered(granted);
+            self.link.election_due.notify_one();
+        }
+        match answer.map_err(rpc_error)? {
             Answer::Vote(answer) => {
                 wire::vote_answer_from_wire(&answer).map_err(|e| rpc_error(LinkError::broken(e)))
             }
@@ -236,9 +241,8 @@ impl<R: AsyncRuntime> Connection<R> {
         request: &AppendEntriesRequest<Types<R>>,
         option: &RPCOption,
     ) -> Result<StreamAppendResult<Types<R>>, RpcError<R>> {
-        let released = self.to_witness.as_ref().and_then(WitnessSender::released);
-        let call = Call::Heartbeat(pb::Heartbeat { released, ..wire::heartbeat_to_wire(request) });
-        match self.call(call, self.link.pace(), option).await.map_err(rpc_error)? {
+        let call = Call::Heartbeat(wire::heartbeat_to_wire(request));
+        match self.call(call, option).await.map_err(rpc_error)? {
             Answer::Heartbeat(result) => {
                 wire::result_from_wire(result).map_err(|refusal| rpc_error(refusal.into()))
             }
@@ -318,6 +322,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
         request: VoteRequest<Types<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RpcError<R>> {
+        self.link.standing().stands(self.link.now());
         self.ask_for_vote(Call::Vote(wire::vote_call_to_wire(&request)), &option).await
     }
 
@@ -326,7 +331,13 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
         request: VoteRequest<Types<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RpcError<R>> {
-        self.ask_for_vote(Call::PreVote(wire::vote_call_to_wire(&request)), &option).await
+        let call = Call::PreVote(wire::vote_call_to_wire(&request));
+        let answer = self.ask_for_vote(call, &option).await?;
+        // openraft sees no heartbeats, so it would not know that the leader has been heard since.
+        if answer.vote_granted && !self.link.standing().wants_election(self.link.now()) {
+            return Err(rpc_error(Refusal::MayNotCampaign.into()));
+        }
+        Ok(answer)
     }
 
     async fn full_snapshot(
@@ -369,7 +380,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             sent = sent => sent.map_err(|error| {
                 let (db, peer) = (self.link.database, self.node);
                 // A node that is down is reported elsewhere, and is tried every second.
-                if !matches!(error, LinkError::Unreachable { .. }) {
+                if !matches!(error, LinkError::Unreachable { .. } | LinkError::NotListening { .. }) {
                     tracing::warn!(%db, %peer, %error, "a snapshot was not sent");
                 }
                 // Never at once: a state is too large to be sent in a tight loop.
@@ -383,8 +394,12 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
         request: TransferLeaderRequest<Types<R>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<R>>, RpcError<R>> {
+        let term = request.from_leader().leader_id().term;
+        if let Some(mut leadership) = self.link.followers.in_term(term) {
+            leadership.hands_over = true;
+        }
         let call = Call::Transfer(wire::transfer_to_wire(&request));
-        match self.call(call, Pace::AtOnce, &option).await.map_err(rpc_error)? {
+        match self.call(call, &option).await.map_err(rpc_error)? {
             Answer::Transfer(answer) => wire::transfer_answer_from_wire(&answer)
                 .map_err(|e| rpc_error(LinkError::broken(e))),
             _ => Err(unexpected()),

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::time::Duration;
 
 use dag_api::peer::v1 as pb;
 use dag_types::{DatabaseId, Generation, Mutant, NodeId, ReplicaId};
 use futures::future::BoxFuture;
-use openraft::{AsyncRuntime, Instant as _};
+use openraft::AsyncRuntime;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -21,7 +20,8 @@ use crate::mux::dial::Dialer;
 use crate::mux::{Peers, serve};
 use crate::options::Options;
 use crate::peer::{PeerRegistry, Refusal};
-use crate::runtime::{self, GroupRuntime};
+use crate::pulse;
+use crate::runtime::GroupRuntime;
 use crate::seeds::{self, SeedServer};
 use crate::wire::WireError;
 
@@ -81,7 +81,6 @@ impl Registry {
         registry: Arc<dyn PeerRegistry>,
         sink: EventSink,
     ) -> Self {
-        runtime::keep_beat(&options.timeouts);
         Self::with_runtime::<GroupRuntime>(options, link, registry, sink, None)
     }
 
@@ -96,7 +95,6 @@ impl Registry {
         sink: EventSink,
         gate: Arc<dyn ServingGate>,
     ) -> Self {
-        runtime::keep_beat(&options.timeouts);
         Self::with_runtime::<GroupRuntime>(options, link, registry, sink, Some(gate))
     }
 
@@ -122,17 +120,21 @@ impl Registry {
             seeds: OnceLock::new(),
             recheck: rechecks,
             warned: Default::default(),
+            heartbeat_streams: Default::default(),
             stop: stop.clone(),
         });
         let table = Arc::new(GroupTable::<R> { groups: RwLock::default() });
         let (acceptor, arriving) = Acceptor::new();
         let _accepting = R::spawn(accept(dialer.clone(), table.clone(), arriving));
-        let _pacing = R::spawn(pace(table.clone(), options.timeouts.heartbeat, stop.clone()));
+        let peers = Arc::new(Peers::new(dialer, options.snapshots_at_a_time));
+        let pulse = pulse::run(table.clone(), peers.clone(), options.timeouts);
+        let _pulse = R::spawn(stop.clone().run_until_cancelled_owned(pulse));
         let around = Surroundings {
             node: registry.local().node,
             node_room: Arc::new(Semaphore::new(options.node_bytes)),
             journals: Arc::default(),
-            peers: Arc::new(Peers::new(dialer, options.snapshots_at_a_time)),
+            elections: Arc::default(),
+            peers,
             options: Arc::new(options),
             registry,
             gate,
@@ -245,23 +247,6 @@ async fn accept<R: AsyncRuntime>(
     }
 }
 
-/// Decides halfway between two ticks which groups get the next one.
-async fn pace<R: AsyncRuntime>(
-    table: Arc<GroupTable<R>>,
-    heartbeat_ms: u64,
-    stop: CancellationToken,
-) {
-    let heartbeat = Duration::from_millis(heartbeat_ms);
-    let between_ticks = || async move {
-        R::sleep_until(R::Instant::now() + heartbeat / 4).await;
-        tokio::time::sleep(heartbeat / 2).await;
-    };
-    while stop.run_until_cancelled(between_ticks()).await.is_some() {
-        let now = tokio::time::Instant::now();
-        table.read().values().for_each(|row| row.group.pace(now));
-    }
-}
-
 impl<R: AsyncRuntime> Table for GroupTable<R> {
     fn start<'a>(&'a self, around: &'a Surroundings, copy: NewCopy) -> Started<'a> {
         Box::pin(async move {
@@ -291,7 +276,7 @@ impl<R: AsyncRuntime> Table for GroupTable<R> {
     }
 
     fn wake(&self) {
-        self.read().values().for_each(|row| row.group.wake());
+        self.for_each(|_, group| group.wake());
     }
 }
 
@@ -302,6 +287,11 @@ impl<R: AsyncRuntime> GroupTable<R> {
 
     fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<DatabaseId, Row<R>>> {
         self.groups.write().expect("no panic while the table is held")
+    }
+
+    /// Visits every group while the table is locked.
+    pub fn for_each(&self, mut visit: impl FnMut(DatabaseId, &RaftGroup<R>)) {
+        self.read().iter().for_each(|(database, row)| visit(*database, &row.group));
     }
 
     /// The group that a frame from a node is for; checked before Raft sees the frame.

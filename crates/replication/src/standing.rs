@@ -7,6 +7,8 @@
 //!
 //! Copies that strive for leadership campaign in turn, see [`CampaignOrder`]. openraft would let each of them
 //! wait for a time by chance, and leave to it which site serves.
+//!
+//! Times are those of the node's [`AwakeClock`](crate::clock::AwakeClock), except where they are called real.
 
 use std::time::Duration;
 
@@ -23,6 +25,27 @@ const NEED: u32 = 8;
 const STAGGERS: u64 = 7;
 /// For so many of them a copy that gave way does not campaign: the others had two turns by then.
 const ASIDE: u32 = 3;
+/// After a crash, a denied copy first asks again this soon: the other voters are about to notice the crash too.
+const FIRST_RETRY: Duration = Duration::from_millis(10);
+/// How often the pause doubles while no voter responds.
+const DOUBLINGS_MAX: u32 = 2;
+
+/// What has happened since a leader was last heard.
+#[derive(Debug, Default)]
+struct Vacancy {
+    /// When it last asked whether it would get votes.
+    inquired: Option<Instant>,
+    /// How often it has done so since a voter last responded.
+    unanswered: u32,
+    /// A voter has denied its last request.
+    denied: bool,
+    /// When it last asked for the votes themselves.
+    stood: Option<Instant>,
+    /// When it let another candidate go first. It does so only once, because that one may be unable to win.
+    deferred: Option<Instant>,
+    /// The node that it last gave its vote to, and when.
+    voted: Option<(NodeId, Instant)>,
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -43,11 +66,16 @@ pub(crate) struct Standing {
     leader: Option<NodeId>,
     /// When it last asked for votes, or whether it would get them.
     asked: Option<Instant>,
-    /// When it last gave its vote to another copy.
-    voted: Option<Instant>,
+    vacancy: Vacancy,
+    /// When it learned that the leader's process has ended.
+    crashed: Option<Instant>,
+    /// When it last denied its vote because it has a leader.
+    challenged: Option<Instant>,
+    /// The real time at which it last heard a leader.
+    contact: Option<Instant>,
     /// So much later it asks again. Copies that always ask at the same time would split the votes for ever.
     stagger: Duration,
-    /// When the active copy was heard last.
+    /// The real time at which the active copy was heard last.
     heard_active: Option<Instant>,
     /// Which leader last handed its place to it, and when.
     handed: Option<(NodeId, Instant)>,
@@ -68,7 +96,10 @@ impl Standing {
             heard: now,
             leader: None,
             asked: None,
-            voted: None,
+            vacancy: Vacancy::default(),
+            crashed: None,
+            challenged: None,
+            contact: None,
             stagger: Duration::ZERO,
             heard_active: None,
             handed: None,
@@ -80,10 +111,13 @@ impl Standing {
         self.candidacy
     }
 
-    pub fn set(&mut self, candidacy: Candidacy, now: Instant) {
-        if candidacy != self.candidacy {
+    /// Returns whether that is a change.
+    pub fn set(&mut self, candidacy: Candidacy, now: Instant) -> bool {
+        let changes = candidacy != self.candidacy;
+        if changes {
             (self.candidacy, self.since) = (candidacy, now);
         }
+        changes
     }
 
     pub fn set_order(&mut self, order: CampaignOrder) {
@@ -114,34 +148,111 @@ impl Standing {
         self.stagger = self.turn * self.timeouts.turn() + part;
     }
 
-    /// Whether it asks for votes by itself where no leader is heard.
-    pub fn campaigns(&self, now: Instant) -> bool {
-        self.may_campaign(now) && self.turn_begins() <= now
+    /// Whether it may campaign, and has not heard a leader for so long that its turn may be near.
+    pub fn misses_leader(&self, now: Instant) -> bool {
+        let is_led = self.living_leader().is_some() && now - self.heard < self.timeouts.election();
+        !is_led && self.may_campaign(now)
     }
 
-    /// When it asks for votes next; none: it may not. `elects`: it waits for votes that it asked for.
-    pub fn next_campaign(&self, now: Instant, elects: bool) -> Option<Instant> {
-        let pause = if elects { self.timeouts.election() } else { self.timeouts.inquiry() };
-        let again = self.asked.map_or(now, |asked| asked + pause + self.stagger);
-        self.may_campaign(now).then(|| self.turn_begins().max(again))
+    /// When it asks for votes next, if it may. `last_vote` is when its node last voted in any group.
+    pub fn next_campaign(&self, last_vote: Option<Instant>) -> Instant {
+        let Vacancy { inquired, unanswered, denied, stood, .. } = self.vacancy;
+        let inquiry = self.timeouts.inquiry();
+        let again = inquired.map(|at| match self.crashed.map(|crashed| at - crashed) {
+            Some(waited) if denied && waited < inquiry => at + waited.max(FIRST_RETRY),
+            _ => {
+                at + inquiry * (1 << unanswered.saturating_sub(1).min(DOUBLINGS_MAX)) + self.stagger
+            }
+        });
+        let counted = stood.map(|at| at + self.timeouts.election() + self.stagger);
+        [again, counted].into_iter().flatten().fold(self.turn_begins(last_vote), Instant::max)
     }
 
-    /// Whether a leader was heard so recently that no election is near.
-    pub fn hears_leader(&self, now: Instant) -> bool {
-        now - self.heard < self.timeouts.election()
-    }
-
+    /// It asks whether it would get votes.
     pub fn asks(&mut self, now: Instant) {
-        self.asked = Some(now);
+        (self.asked, self.vacancy.inquired, self.vacancy.denied) = (Some(now), Some(now), false);
+        self.vacancy.unanswered = self.vacancy.unanswered.saturating_add(1);
     }
 
-    /// Another copy may be about to win.
-    pub fn voted(&mut self, now: Instant) {
-        self.voted = Some(now);
+    /// It asks for the votes themselves.
+    pub fn stands(&mut self, now: Instant) {
+        (self.asked, self.vacancy.stood) = (Some(now), Some(now));
     }
 
-    pub fn heard_leader(&mut self, leader: NodeId, now: Instant) {
-        (self.heard, self.leader) = (now, Some(leader));
+    /// A voter has responded.
+    pub fn answered(&mut self, granted: bool) {
+        self.vacancy.unanswered = 0;
+        self.vacancy.denied |= !granted;
+    }
+
+    pub fn was_denied(&self) -> bool {
+        self.vacancy.denied
+    }
+
+    /// Whether a granted pre-vote should still start an election: there is no leader, and none is about to be elected.
+    pub fn wants_election(&self, now: Instant) -> bool {
+        let begun = self.vacancy.stood.max(self.vacancy.deferred);
+        self.promised(now).is_none() && begun.is_none_or(|at| now - at >= self.timeouts.election())
+    }
+
+    /// It granted a pre-vote. Of two copies that ask at the same time, only the one that `precedes` continues.
+    pub fn defer(&mut self, precedes: bool, now: Instant) {
+        let asks_too = self.vacancy.unanswered > 0;
+        if precedes || !asks_too {
+            self.vacancy.deferred.get_or_insert(now);
+        }
+    }
+
+    /// The copy on `node` may be about to win.
+    pub fn voted(&mut self, node: NodeId, now: Instant) {
+        self.vacancy.voted = Some((node, now));
+    }
+
+    /// The node of the leader or candidate for whose sake it denies its vote to all others.
+    pub fn promised(&self, now: Instant) -> Option<NodeId> {
+        let (node, at) = self.vacancy.voted.or(self.living_leader().map(|it| (it, self.heard)))?;
+        (now - at < self.election_max()).then_some(node)
+    }
+
+    pub fn challenge(&mut self, now: Instant) {
+        self.challenged = Some(now);
+    }
+
+    /// Whether another copy is campaigning against the leader.
+    pub fn is_challenged(&self, now: Instant) -> bool {
+        self.challenged.is_some_and(|at| now - at < 2 * self.election_max())
+    }
+
+    pub fn heard_leader(&mut self, leader: NodeId, now: Instant, real: Instant) {
+        // Entries that a process sent before it crashed can still arrive.
+        if self.crashed.is_some() && self.leader == Some(leader) {
+            return;
+        }
+        (self.heard, self.contact, self.leader) = (now, Some(real), Some(leader));
+        (self.vacancy, self.crashed) = (Vacancy::default(), None);
+    }
+
+    /// A heartbeat has arrived, which refutes a crash.
+    pub fn leader_lives(&mut self) {
+        self.crashed = None;
+    }
+
+    /// The process on `node` has ended. Returns whether this copy was waiting for it.
+    pub fn lose(&mut self, node: NodeId, now: Instant) -> bool {
+        let led = self.living_leader() == Some(node);
+        if led {
+            self.crashed = Some(now);
+        }
+        self.vacancy.voted.take_if(|(candidate, _)| *candidate == node).is_some() || led
+    }
+
+    /// Whether the process of the last leader that it followed has ended.
+    pub fn saw_crash(&self) -> bool {
+        self.crashed.is_some()
+    }
+
+    fn living_leader(&self) -> Option<NodeId> {
+        self.leader.filter(|_| self.crashed.is_none())
     }
 
     pub fn refused_shorter(&mut self, now: Instant) {
@@ -155,17 +266,17 @@ impl Standing {
     }
 
     /// How long it has not heard a leader; none where it heard none since it was started.
-    pub fn leader_silence(&self, now: Instant) -> Option<Duration> {
-        self.leader.map(|_| now - self.heard)
+    pub fn leader_silence(&self, real: Instant) -> Option<Duration> {
+        self.contact.map(|contact| real - contact)
     }
 
-    pub fn heard_active(&mut self, now: Instant) {
-        self.heard_active = Some(now);
+    pub fn heard_active(&mut self, real: Instant) {
+        self.heard_active = Some(real);
     }
 
     /// How long the active copy was not heard.
-    pub fn silence(&self, now: Instant) -> Option<Duration> {
-        self.heard_active.map(|heard| now - heard)
+    pub fn silence(&self, real: Instant) -> Option<Duration> {
+        self.heard_active.map(|heard| real - heard)
     }
 
     pub fn was_handed(&mut self, by: NodeId, now: Instant) {
@@ -197,14 +308,19 @@ impl Standing {
 
     /// From when on it campaigns where no leader is heard. Whose log is greater than a candidate's goes at once:
     /// nobody else can be elected.
-    fn turn_begins(&self) -> Instant {
-        let silent =
-            if self.leader.is_some() { self.heard + self.timeouts.silence() } else { self.since };
-        let voted = self.voted.map_or(self.since, |voted| voted + self.timeouts.election());
+    fn turn_begins(&self, last_vote: Option<Instant>) -> Instant {
+        let silence = self.timeouts.silence();
+        let silent = self.crashed.or(self.leader.map(|_| self.heard + silence));
+        let voted = self.vacancy.voted.map(|(_, at)| at + silence);
+        let deferred = self.vacancy.deferred.map(|at| at + self.timeouts.election());
+        let first = [silent, voted, deferred].into_iter().flatten().fold(self.since, Instant::max);
         // One from before the last leader was heard says nothing of this election.
-        let refused = self.refused.is_some_and(|refused| refused > self.heard);
-        let turn = if refused { 0 } else { self.turn };
-        self.since.max(silent).max(voted) + turn * self.timeouts.turn()
+        if self.turn == 0 || self.refused.is_some_and(|refused| refused > self.heard) {
+            return first;
+        }
+        // The node whose turn is first may still be working through its other databases.
+        let waited = last_vote.unwrap_or(first).clamp(first, first + CALLED * self.election_max());
+        waited + self.turn * self.timeouts.turn()
     }
 
     fn election_max(&self) -> Duration {
@@ -233,7 +349,7 @@ mod tests {
         let turns = |turns: u32| begin + turns * Duration::from_millis(timeouts.election_max);
         let campaigns = |candidacy, refused: Option<u32>, heard, now| {
             let mut standing = Standing::new(candidacy, timeouts, begin);
-            standing.heard_leader(LEADER, turns(heard));
+            standing.heard_leader(LEADER, turns(heard), begin);
             if let Some(refused) = refused {
                 standing.refused_shorter(turns(refused));
             }
@@ -259,26 +375,55 @@ mod tests {
         let (begin, shape) = (Instant::now(), Timeouts::DEFAULT);
         let voters = [1, 2, 3, 7].map(NodeId);
         let mut standing = Standing::new(Candidacy::Freely, shape, begin);
-        assert!(standing.campaigns(begin), "after a start nobody is to be waited for");
-        standing.heard_leader(LEADER, begin);
+        assert_eq!(standing.next_campaign(None), begin, "after a start nobody is to be waited for");
+        standing.heard_leader(LEADER, begin, begin);
         let silent = begin + shape.silence();
-        assert_eq!(standing.next_campaign(begin, false), Some(silent));
+        assert_eq!(standing.next_campaign(None), silent);
         standing.take_turn((NodeId(7), ReplicaId(13)), None, &voters);
-        assert_eq!(standing.next_campaign(begin, false), Some(silent + 2 * shape.turn()));
+        assert_eq!(standing.next_campaign(None), silent + 2 * shape.turn());
         let later = begin + Duration::from_secs(60);
         standing.set(Candidacy::Never, later);
         standing.set(Candidacy::Freely, later);
         let turn = later + 2 * shape.turn();
-        assert_eq!(standing.next_campaign(later, false), Some(turn), "a gate that opens");
+        assert_eq!(standing.next_campaign(None), turn, "a gate that opens");
         standing.asks(turn);
         let stagger = 2 * shape.turn() + shape.turn() * 6 / 7;
-        assert_eq!(standing.next_campaign(turn, false), Some(turn + shape.inquiry() + stagger));
-        assert_eq!(standing.next_campaign(turn, true), Some(turn + shape.election() + stagger));
+        assert_eq!(standing.next_campaign(None), turn + shape.inquiry() + stagger);
+        standing.stands(turn);
+        assert_eq!(standing.next_campaign(None), turn + shape.election() + stagger);
         standing.refused_shorter(later);
-        assert!(standing.campaigns(later), "nobody else can be elected");
-        standing.heard_leader(LEADER, later);
+        assert_eq!(standing.turn_begins(None), later, "nobody else can be elected");
+        standing.heard_leader(LEADER, later, begin);
         let next = later + shape.silence() + 2 * shape.turn();
-        assert_eq!(standing.next_campaign(later, false), Some(next), "that election is over");
+        assert_eq!(standing.next_campaign(None), next, "that election is over");
+    }
+
+    #[test]
+    fn a_crash_ends_the_promise_until_a_heartbeat_refutes_it() {
+        let (now, shape) = (Instant::now(), Timeouts::DEFAULT);
+        let mut standing = Standing::new(Candidacy::Freely, shape, now);
+        standing.heard_leader(LEADER, now, now);
+        assert!(!standing.lose(NodeId(9), now) && !standing.wants_election(now));
+        assert!(standing.lose(LEADER, now));
+        standing.heard_leader(LEADER, now, now);
+        assert_eq!((standing.promised(now), standing.next_campaign(None)), (None, now));
+        standing.asks(now);
+        standing.answered(false);
+        assert_eq!(standing.next_campaign(None), now + FIRST_RETRY);
+        standing.leader_lives();
+        assert_eq!(standing.promised(now), Some(LEADER));
+        assert_eq!(standing.next_campaign(None), now + shape.silence());
+    }
+
+    #[test]
+    fn unanswered_campaigns_wait_twice_as_long_each_time() {
+        let now = Instant::now();
+        let mut standing = Standing::new(Candidacy::Freely, Timeouts::DEFAULT, now);
+        let pauses = [(); 4].map(|()| {
+            standing.asks(now);
+            (standing.next_campaign(None) - now).as_millis()
+        });
+        assert_eq!(pauses, [300, 600, 1200, 1200]);
     }
 
     #[test]

@@ -5,11 +5,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dag_types::DatabaseId;
+use dag_types::{DatabaseId, Millis, heartbeat};
 use openraft::{Config, SnapshotPolicy};
 
 /// How many copies of a group campaign one after the other; a sixth goes with the last.
 pub(crate) const TURNS: u32 = 5;
+
+/// How long openraft waits for the response to a heartbeat of its own, in ms, and half of what it waits for a vote.
+const RAFT_CALL: u64 = 2_000;
+/// The length of openraft's leader lease, in ms: a century. `group/election.rs` ends it.
+const RAFT_LEASE: u64 = 100 * 365 * 86_400_000;
 
 /// Milliseconds that elections and leases are measured with. Equal on all copies of a group, which campaign
 /// in turn: see [`Timeouts::turn`].
@@ -67,9 +72,24 @@ impl Timeouts {
         Duration::from_millis(self.election_max + self.election_max / 10)
     }
 
-    /// How long a heartbeat may wait for those of other groups, to go out in one frame.
-    pub fn coalesce(&self) -> Duration {
-        Duration::from_millis(self.heartbeat) / 8
+    /// A group takes part in every so many of its node's beats. Databases skip every second one if a follower's promise
+    /// still spans three heartbeats then. Silence counts from the last request, so a failover takes no longer.
+    pub(crate) fn stride(&self, database: DatabaseId) -> u64 {
+        if database != DatabaseId::CONTROL && self.election_max >= 6 * self.heartbeat {
+            2
+        } else {
+            1
+        }
+    }
+
+    /// After so many of a group's heartbeats without a response, a follower is silent.
+    pub(crate) fn patience(&self, database: DatabaseId) -> u64 {
+        self.election_max.div_ceil(self.heartbeat * self.stride(database))
+    }
+
+    /// The longest round trip between a leader and its majority that is supported.
+    pub(crate) fn round_trip_max(&self) -> Duration {
+        Duration::from_millis(heartbeat::round_trip_max(Millis(self.election_min)).0)
     }
 
     /// How long entries gather for a witness that is not needed.
@@ -83,23 +103,21 @@ impl Timeouts {
     }
 
     /// openraft's settings of one instance. Every deviation from its defaults has a reason beside.
-    pub(crate) fn config(&self, name: &str, database: DatabaseId, campaigns: bool) -> Arc<Config> {
+    pub(crate) fn config(&self, name: &str, database: DatabaseId) -> Arc<Config> {
         let config = Config {
             cluster_name: name.to_owned(),
-            heartbeat_interval: self.heartbeat,
-            // Copies campaign earlier, each in its turn: see `Standing`. The greatest one is also how long a
-            // leader takes writes without an answer.
-            election_timeout_min: self.election_min,
-            election_timeout_max: self.election_max,
+            // Heartbeats and campaigns are timed by `pulse` and `Standing`, so these are only deadlines.
+            enable_tick: false,
+            enable_heartbeat: false,
+            enable_elect: false,
+            heartbeat_interval: RAFT_CALL.max(self.election_min),
+            election_timeout_min: 2 * RAFT_CALL.max(self.election_min),
+            election_timeout_max: RAFT_LEASE,
             // A candidate that could not win must not raise the term.
             enable_pre_vote: Some(true),
             // A restarted leader asks again: its state machine is not fsynced, and its followers'
             // promises may be over.
             enable_leader_restore: Some(false),
-            enable_elect: campaigns,
-            // A leader that lost its quorum pauses its heartbeats in phases, so that a majority
-            // that still hears it can elect another.
-            quorum_loss_probe_interval: Some(self.election_max * 2),
             // Bytes are bounded by the log reader; these only bound bookkeeping.
             max_payload_entries: 1024,
             max_append_entries: Some(1024),
@@ -154,7 +172,7 @@ mod tests {
     fn every_shape_is_accepted_by_openraft() {
         for shape in [Timeouts::DEFAULT, Timeouts::FAST, Timeouts::WAN] {
             assert_eq!(shape.problems(), Vec::<String>::new());
-            let config = shape.config("test", DatabaseId::CONTROL, false);
+            let config = shape.config("test", DatabaseId::CONTROL);
             assert!(!config.enable_elect);
             assert_eq!(config.enable_leader_restore, Some(false));
             assert_eq!(config.enable_pre_vote, Some(true));

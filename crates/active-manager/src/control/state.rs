@@ -169,7 +169,10 @@ impl ControlState {
 
     /// The database with a number.
     pub fn database(&self, id: DatabaseId) -> Option<&DatabaseRecord> {
-        self.databases.iter().find(|database| database.id() == id)
+        self.databases
+            .binary_search_by_key(&id, DatabaseRecord::id)
+            .ok()
+            .map(|at| &self.databases[at])
     }
 
     /// The database with a name, in any case.

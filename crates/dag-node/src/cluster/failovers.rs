@@ -5,6 +5,7 @@ use std::time::Duration;
 use dag_api::admin::v1 as api;
 use dag_types::fitness::Ailment;
 use dag_types::{DatabaseId, NodeId};
+use tokio::time::Instant;
 
 use crate::cluster::gate::show::complaint;
 use crate::node::Node;
@@ -16,6 +17,8 @@ pub struct Failover {
     pub database: DatabaseId,
     /// The node of the lost copy.
     pub from: NodeId,
+    /// When this one began to serve.
+    pub at: Instant,
     /// In which term.
     pub term: u64,
     /// How long that one was not heard until this one served; none where nobody knows.
@@ -33,7 +36,7 @@ impl Failover {
         if let Some(ailment) = self.ailment {
             return format!("the copy on {name} could not serve: {ailment}");
         }
-        let answers = node.reports.of(self.from).filter(|report| report.at.elapsed() < HEARD);
+        let answers = node.reports.of(self.from).filter(|report| report.at >= self.at);
         let gate = node.known_gates().into_iter().find(|gate| gate.node_id == self.from.0);
         let copy = answers.as_ref().and_then(|report| {
             report.copies.iter().find(|copy| copy.database_id == self.database.0)
@@ -53,6 +56,3 @@ impl Failover {
         }
     }
 }
-
-/// An answer of a node that was asked a moment ago is not older.
-const HEARD: Duration = Duration::from_millis(900);

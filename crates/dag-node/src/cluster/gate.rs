@@ -30,7 +30,7 @@ use dac::keeper::Heard;
 use dac::message::Holder;
 use dac::{Closed, DacGate, Keeper, LeaseTimes, MountPermit};
 use dag_api::peer::v1 as pb;
-use dag_types::{ActivationId, DatabaseId, GrantId, Millis, NodeId};
+use dag_types::{ActivationId, DatabaseId, GrantId, LogId, Millis, NodeId, Registry};
 use replication::peer::PeerIdentity;
 use replication::{Leave, LockedGate, ServingGate, gate_wire};
 use tokio::sync::mpsc;
@@ -60,6 +60,8 @@ pub struct NodeGate {
     arriving: Mutex<Option<mpsc::UnboundedReceiver<Heard>>>,
     /// Held while a group is told how the gate stands.
     settling: Mutex<()>,
+    /// What the granter last read of the control state, and an entry that this includes.
+    last_read: Mutex<Option<(LogId, Registry)>>,
 }
 
 impl std::fmt::Debug for NodeGate {
@@ -82,6 +84,7 @@ impl NodeGate {
             inbox,
             arriving: Mutex::new(Some(arriving)),
             settling: Mutex::default(),
+            last_read: Mutex::default(),
         }
     }
 

@@ -18,6 +18,9 @@ use crate::node::Node;
 const AGAIN: Duration = Duration::from_millis(200);
 /// After many: a control leader of an older version takes some notes never.
 const AGAIN_MAX: Duration = Duration::from_secs(30);
+/// The pause after a note, for each database. Every node reads the records of all databases after each note, and the
+/// notes of a mass failover must not take the time that the failover needs.
+const SPACING: Duration = Duration::from_micros(400);
 /// More than wait are not told; the oldest go first.
 const MOST: usize = 1_000;
 
@@ -83,6 +86,8 @@ pub async fn tell<T: Note>(node: Arc<Node>) {
             Ok(()) => {
                 notes.done(&note);
                 pause = AGAIN;
+                node.pause(SPACING * node.control().map_or(0, |it| it.databases.len() as u32))
+                    .await;
             }
             Err(why) => {
                 tracing::debug!(why, "an event for the control log is waiting to be recorded");

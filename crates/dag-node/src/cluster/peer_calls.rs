@@ -46,7 +46,7 @@ impl Node {
     }
 
     /// Asks a node for its own copies, gate and facts; none where it does not answer in time, or is of another
-    /// DAG.
+    /// DAG. It has `patience` in addition to its usual round trip.
     pub async fn ask(
         &self,
         node: NodeId,
@@ -62,6 +62,7 @@ impl Node {
         let call =
             client.list_copies(request).inspect_err(|status| self.note_refusal(node, status));
         let asking = Word::of(self, call);
+        let patience = patience + self.reports.round_trip(node);
         let mut word = tokio::time::timeout(patience, asking).await.ok()??;
         self.reports.took(node, began.elapsed());
         self.compare_lineage(node, &mut word);

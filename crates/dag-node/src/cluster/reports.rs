@@ -71,9 +71,10 @@ pub struct PeerReports {
 /// What a node said of its own copies.
 #[derive(Debug)]
 pub struct Report {
-    /// When.
+    /// When it arrived, or was due if it was late.
     pub at: Instant,
-    /// Its copies.
+    asked: Option<Instant>,
+    /// Its copies, in the order of their databases.
     pub copies: Vec<DatabaseCopy>,
     /// Its gate.
     pub gate: Option<GateStatus>,
@@ -121,6 +122,8 @@ pub struct Facts {
 pub struct Word {
     /// Its copies, its gate, itself.
     pub answer: ListCopiesResponse,
+    /// When it was asked for.
+    pub asked: Option<Instant>,
     /// Its lineage.
     pub chain: Option<LineageChain>,
 }
@@ -131,12 +134,12 @@ impl Word {
         node: &Node,
         call: impl Future<Output = Result<tonic::Response<ListCopiesResponse>, E>>,
     ) -> Option<Self> {
-        let asked = node.boottime();
+        let (asked, began) = (node.boottime(), Instant::now());
         let answer = call.await.ok()?.into_inner();
         if let (Some(gate), Some(facts)) = (&answer.gate, &answer.facts) {
             node.hear_clocks(NodeId(gate.node_id), facts, asked);
         }
-        Some(Self { answer, chain: None })
+        Some(Self { answer, asked: Some(began), chain: None })
     }
 
     fn facts(&self) -> Option<Facts> {
@@ -170,6 +173,12 @@ pub fn readable(oldest: u32, newest: u32) -> ReadableVersions {
 }
 
 impl Report {
+    /// Its copy of a database, and the one that is being built to replace it.
+    pub fn copies_of(&self, database: DatabaseId) -> &[DatabaseCopy] {
+        let from = &self.copies[self.copies.partition_point(|it| it.database_id < database.0)..];
+        &from[..from.iter().take_while(|it| it.database_id == database.0).count()]
+    }
+
     /// Milliseconds since then.
     pub fn age_ms(&self) -> u64 {
         self.at.elapsed().as_millis() as u64
@@ -190,12 +199,14 @@ impl PeerReports {
         let merged = merged.filter(|order| order.node == node.0);
         let ListCopiesResponse { mut copies, gate, witness_logs, facts: said, .. } = word.answer;
         copies.retain(|copy| copy.node_id == node.0);
+        copies.sort_by_key(|copy| copy.database_id);
         let mounted = copies.iter().filter(|copy| copy.status() == CopyStatus::Mounted);
         self.saw_active(node, mounted.map(|copy| DatabaseId(copy.database_id)));
         let gate = gate.filter(|gate| gate.node_id == node.0);
         let backups = said.iter().flat_map(|facts| &facts.backups).cloned();
         let report = Report {
-            at: Instant::now(),
+            at: word.asked.map_or_else(Instant::now, |at| Instant::now().min(at + PATIENCE)),
+            asked: word.asked,
             copies,
             gate,
             facts,
@@ -206,6 +217,11 @@ impl PeerReports {
             certificate_warnings: said.map(|it| it.certificate_warnings).unwrap_or_default(),
         };
         self.by_node.lock().expect(UNPOISONED).insert(node, Arc::new(report));
+    }
+
+    /// Whether the response to a later call has overtaken this one.
+    pub fn has_newer(&self, node: NodeId, word: &Word) -> bool {
+        self.of(node).is_some_and(|report| report.asked > word.asked)
     }
 
     fn saw_active(&self, node: NodeId, databases: impl Iterator<Item = DatabaseId>) {
@@ -227,6 +243,12 @@ impl PeerReports {
         let last = calls.entry(node).or_default();
         last.push_front(took);
         last.truncate(KEPT);
+    }
+
+    /// The quickest recent call to a node, up to [`PATIENCE`]. Zero if there was none.
+    pub fn round_trip(&self, node: NodeId) -> Duration {
+        let calls = self.calls.lock().expect(UNPOISONED);
+        calls.get(&node).into_iter().flatten().min().map_or(Duration::ZERO, |it| PATIENCE.min(*it))
     }
 
     /// Microseconds of the quickest recent call to each node.
@@ -254,9 +276,10 @@ impl PeerReports {
         let reports = self.by_node.lock().expect(UNPOISONED);
         let mounted =
             reports.iter().filter(|(_, report)| report.is_fresh()).flat_map(|(node, report)| {
-                let here = report.copies.iter().filter(|copy| {
-                    copy.database_id == database.0 && copy.status() == CopyStatus::Mounted
-                });
+                let here = report
+                    .copies_of(database)
+                    .iter()
+                    .filter(|it| it.status() == CopyStatus::Mounted);
                 here.map(|copy| (copy.generation, copy.term, *node))
             });
         mounted.max().map(|(_, _, node)| node)

@@ -22,16 +22,17 @@ use active_manager::control::{
 use dac::keeper::Heard;
 use dag_api::admin::v1::ListCopiesRequest;
 use dag_types::{Boot, Candidacy, DatabaseId, Generation, LogId, NodeId, ReplicaId, StoreId};
-use futures::{StreamExt, stream};
+use futures::{FutureExt as _, StreamExt, stream};
 use prost::Message as _;
 use replication::peer::PeerRegistry as _;
 use replication::{Group, GroupSpec, GroupStatus, Replay, Role};
 use seeding::SeedFault;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::cluster::gate::keeper::settle;
 use crate::cluster::outages::OutageLog;
-use crate::cluster::reports::{INTERVAL, PATIENCE, SEEDING, Word};
+use crate::cluster::reports::{INTERVAL, PATIENCE, SEEDING, STALE};
 use crate::copies::retention::KnownPositions;
 use crate::copies::turned_back;
 use crate::formation::Formation;
@@ -45,6 +46,9 @@ use replays::{ReplayOutcome, Replays};
 
 /// How long nothing is looked at while nothing happens.
 const LOOK: Duration = Duration::from_millis(500);
+/// For each database, so long are the events of groups gathered before the next look. A look visits every group, so
+/// one for each event would make a mass failover quadratic.
+const GATHER: Duration = Duration::from_micros(200);
 /// How long a step that needs a quorum may take.
 const STEP: Duration = Duration::from_secs(5);
 /// Copies that are opened side by side.
@@ -62,11 +66,13 @@ pub async fn run(node: Arc<Node>) {
     let mut driver = Driver {
         node: node.clone(),
         applied: None,
+        is_idle: false,
         under_way: Arc::default(),
         not_before: BTreeMap::new(),
         replays: Replays::new(),
     };
     while !node.stopping.is_cancelled() {
+        let starts = driver.starts();
         if let Ok(member) = node.member() {
             driver.look(member);
             driver.settle_limits(member);
@@ -74,8 +80,8 @@ pub async fn run(node: Arc<Node>) {
             driver.tell_served(member);
         }
         tokio::select! {
-            () = node.wake.notified() => {}
-            () = tokio::time::sleep(LOOK) => {}
+            () = node.wake.notified() => driver.gather_events().await,
+            () = driver.rest(starts) => {}
             () = node.stopping.cancelled() => {}
         }
     }
@@ -94,10 +100,12 @@ pub async fn collect_reports(node: Arc<Node>) {
                 let (asking_node, addresses) = (node.id().0, addresses.clone());
                 let request =
                     ListCopiesRequest { asking_node, addresses, ..ListCopiesRequest::default() };
-                let word = node.ask(id, request, PATIENCE);
-                hear(&node, member, id, word)
+                // A late response still counts, but the round does not wait for it.
+                let (done, heard) = oneshot::channel::<()>();
+                node.spawn(hear(node.clone(), id, request).map(|()| drop(done)));
+                heard
             });
-            futures::future::join_all(asking.collect::<Vec<_>>()).await;
+            let _ = tokio::time::timeout(PATIENCE, futures::future::join_all(asking)).await;
             outages.update(&node, member);
             let groups = member.registry.status();
             node.note_active_copies(&groups);
@@ -113,17 +121,14 @@ pub async fn collect_reports(node: Arc<Node>) {
 }
 
 /// Takes a node's word.
-async fn hear(
-    node: &Arc<Node>,
-    member: &Member,
-    id: NodeId,
-    word: impl Future<Output = Option<Word>>,
-) {
-    let Some(word) = word.await else { return };
+async fn hear(node: Arc<Node>, id: NodeId, request: ListCopiesRequest) {
+    let word = node.stopping.run_until_cancelled(node.ask(id, request, STALE)).await.flatten();
+    let word = word.filter(|word| !node.reports.has_newer(id, word));
+    let (Some(word), Ok(member)) = (word, node.member()) else { return };
     node.hear_addresses(member, None, &word.answer.addresses);
     node.access.hear(&word.answer);
     node.consoles.hear(&node.access.policy(), &word.answer);
-    turned_back::hear(node, member, id, word.answer.acknowledged.clone());
+    turned_back::hear(&node, member, id, word.answer.acknowledged.clone());
     node.reports.heard(id, word);
 }
 
@@ -197,6 +202,8 @@ struct Driver {
     node: Arc<Node>,
     /// Up to where the control log was read last.
     applied: Option<LogId>,
+    /// The last look found nothing to do, and nothing that ends by time alone.
+    is_idle: bool,
     /// Steps that a task is asking a quorum for.
     under_way: Arc<Mutex<HashSet<Step>>>,
     /// When a copy is tried again.
@@ -214,6 +221,28 @@ enum Step {
 }
 
 impl Driver {
+    /// Waits until a look is due without an event. Only the start of another node is urgent and causes none.
+    async fn rest(&self, starts: Option<BTreeMap<NodeId, (StoreId, Boot)>>) {
+        let end = Instant::now() + if self.is_idle { self.node.paced(LOOK) } else { LOOK };
+        while self.node.pause(LOOK).await && Instant::now() < end && self.starts() == starts {}
+    }
+
+    fn starts(&self) -> Option<BTreeMap<NodeId, (StoreId, Boot)>> {
+        self.node.member().ok().map(|member| seen(member, &self.node))
+    }
+
+    /// Waits for more events. A change of the control log ends the wait, and a limit of active databases prevents it.
+    async fn gather_events(&self) {
+        let (node, Some(state)) = (&self.node, self.node.control()) else { return };
+        let Ok(control) = node.group(DatabaseId::CONTROL) else { return };
+        let end = Instant::now() + GATHER * state.databases.len() as u32;
+        while state.node_policy(node.id()).maximum_active == 0
+            && control.status().applied == self.applied
+            && tokio::time::timeout_at(end, node.wake.notified()).await.is_ok()
+            && Instant::now() < end
+        {}
+    }
+
     /// Reads the applied control log where it went on.
     fn look(&mut self, member: &Member) {
         let Some(group) = member.registry.get(DatabaseId::CONTROL) else { return };
@@ -247,7 +276,7 @@ impl Driver {
         let limited =
             control.is_some_and(|state| state.node_policy(self.node.id()).maximum_active != 0);
         if limited {
-            member.registry.groups().iter().for_each(|group| settle(&self.node, group));
+            settle(&self.node, &member.registry.groups());
         }
     }
 
@@ -276,9 +305,7 @@ impl Driver {
             member.registry.recheck_peers();
         }
         self.node.publish(state);
-        for group in member.registry.groups() {
-            settle(&self.node, &group);
-        }
+        settle(&self.node, &member.registry.groups());
     }
 
     /// Says which mailbox databases are mounted here, to whoever listens.
@@ -315,6 +342,7 @@ impl Driver {
             held: &held,
             seen: &seen(member, &self.node),
         });
+        self.is_idle = actions.is_empty() && held.is_empty();
         let (starts, others): (Vec<Action>, Vec<Action>) =
             actions.into_iter().partition(|action| matches!(action, Action::Start { .. }));
         self.start_all(member, starts).await;
@@ -457,7 +485,7 @@ impl Driver {
                 }
                 self.node.failed.forget(database);
                 turned_back::check(&self.node, member, database);
-                settle(&self.node, &group);
+                settle(&self.node, &[group]);
                 tracing::info!(db = %database, %replica, born = opened.born.is_some(), "copy started");
                 self.node.wake.notify_one();
             }
@@ -654,7 +682,7 @@ fn running(member: &Member, node: &Node) -> BTreeMap<DatabaseId, Running> {
                 replica: status.replica,
                 generation: status.generation,
                 blank: status.last.is_none() && vote.is_none(),
-                leads: status.role == Role::Leader,
+                leads: status.role == Role::Leader && !status.fenced,
                 term: status.term,
                 members: status.members.iter().map(|member| member.replica).collect(),
                 voters: voters.map(|member| member.replica).collect(),

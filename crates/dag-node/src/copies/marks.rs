@@ -13,6 +13,7 @@ use prost::Message as _;
 use replication::{GroupStatus, Role};
 use storage::disk::{Disk, read_whole};
 use storage::log::CopyLog;
+use tokio::time::Instant;
 
 use crate::node::{Member, Node};
 use crate::store::Store;
@@ -42,6 +43,8 @@ pub struct Marks(Mutex<Known>);
 struct Known {
     questions: Questions,
     copies: BTreeMap<DatabaseId, Whole>,
+    /// The groups that were led here, and until when that list is used. One that is missing only gives no mark.
+    led: (Vec<DatabaseId>, Millis),
     /// As on the disk, by the wall clock: what counts after a start, until a leader is heard.
     saved: BTreeMap<DatabaseId, Mark>,
     /// As last written to the disk. A copy that is closed keeps its mark here.
@@ -89,7 +92,7 @@ fn has(log: &CopyLog) -> impl Fn(LogId) -> bool + Copy + '_ {
 
 /// When a majority surely followed this leader last, by its node's clock.
 fn confirmed(status: &GroupStatus, now: Millis) -> Option<Millis> {
-    if status.role != Role::Leader || status.joint {
+    if status.role != Role::Leader || status.joint || status.fenced {
         return None;
     }
     let voters = status.members.iter().filter(|member| member.voter);
@@ -109,15 +112,14 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Asks the nodes that lead copies of this one's groups, until the node is stopped.
 pub async fn collect(node: Arc<Node>) {
+    let (mut leaders, mut next_scan) = (BTreeSet::new(), Instant::now());
     while node.pause(INTERVAL).await {
         let Ok(member) = node.member() else { continue };
-        let groups = member.registry.groups();
-        let mail = groups
-            .iter()
-            .filter(|group| group.spec().database != DatabaseId::CONTROL && !group.spec().log_only);
-        let leaders = mail.filter_map(|group| group.leader()).map(|leader| leader.node);
-        let others: BTreeSet<NodeId> = leaders.filter(|leader| *leader != node.id()).collect();
-        let asking = others.into_iter().map(|leader| {
+        if Instant::now() >= next_scan {
+            (leaders, next_scan) =
+                (other_leaders(&node, member), Instant::now() + node.paced(INTERVAL));
+        }
+        let asking = leaders.iter().map(|&leader| {
             let request = api::ListCopiesRequest {
                 asking_node: node.id().0,
                 sent_ms: node.boottime().0,
@@ -132,6 +134,12 @@ pub async fn collect(node: Arc<Node>) {
     }
 }
 
+fn other_leaders(node: &Node, member: &Member) -> BTreeSet<NodeId> {
+    let groups = member.registry.groups().into_iter();
+    let mail = groups.filter(|it| it.spec().database != DatabaseId::CONTROL && !it.spec().log_only);
+    mail.filter_map(|group| Some(group.leader()?.node)).filter(|it| *it != node.id()).collect()
+}
+
 impl Node {
     /// What the active copies here can say to the copies of a node that asks; `sent`: when it did, by its clock.
     pub fn marks_for(&self, member: &Member, asking: NodeId, sent: Millis) -> Vec<api::CopyMark> {
@@ -141,7 +149,12 @@ impl Node {
         let now = self.boottime();
         let mut known = self.marks.known();
         known.questions.hear(asking, now, sent);
-        let led = member.registry.groups().into_iter().filter(|it| it.role().0 == Role::Leader);
+        if now >= known.led.1 {
+            let led = member.registry.groups().into_iter().filter(|it| it.role().0 == Role::Leader);
+            let kept = Millis((self.paced(INTERVAL) - INTERVAL).as_millis() as u64);
+            known.led = (led.map(|group| group.spec().database).collect(), now + kept);
+        }
+        let led = known.led.0.iter().filter_map(|database| member.registry.get(*database));
         let mark = |status: GroupStatus| {
             status.members.iter().find(|member| member.node == asking)?;
             let asked = known.questions.confirmed(asking, confirmed(&status, now)?)?;

@@ -37,7 +37,7 @@ pub async fn run(node: Arc<Node>) {
         Err(error) => tracing::warn!(%error, "cannot read the scrub's progress; starting afresh"),
     }
     let every = Millis(node.settings.scrub.every.0.as_millis() as u64);
-    while node.settings.scrub.rate.0 > 0 && node.pause(LOOK).await {
+    while node.settings.scrub.rate.0 > 0 && node.pause(node.paced(LOOK)).await {
         // The choice is made anew after each pass, and a copy is read at most once for each look.
         let mut passes: Vec<Pass> =
             node.store.copies().into_keys().filter_map(|it| Pass::of(&node, it)).collect();

@@ -14,7 +14,7 @@ use prost::Message as _;
 use super::{Caller, Leader};
 use crate::cluster::failovers::Failover;
 use crate::cluster::notes::{Note, Notes, answered, told};
-use crate::cluster::reports::STALE;
+use crate::cluster::reports::{INTERVAL, STALE};
 use crate::copies::snapshots::SnapshotEvent;
 use crate::node::Node;
 use crate::request::status;
@@ -34,7 +34,12 @@ impl Note for Failover {
     }
 
     async fn send(&self, node: &Arc<Node>) -> Result<(), String> {
-        node.ask_all(STALE).await;
+        // A note that has waited behind others goes by the regular reports.
+        if self.at.elapsed() < INTERVAL
+            && node.reports.of(self.from).is_none_or(|it| it.at < self.at)
+        {
+            node.ask_all(STALE).await;
+        }
         let request = api::NoteFailoverRequest {
             database_id: self.database.0,
             from_node: self.from.0,

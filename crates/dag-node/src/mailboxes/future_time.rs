@@ -25,7 +25,7 @@ const ROUNDS: usize = 20;
 
 /// Checks the databases that are mounted here, until the node is stopped.
 pub async fn run(node: Arc<Node>) {
-    while node.pause(INTERVAL).await {
+    while node.pause(node.paced(INTERVAL)).await {
         let (Ok(member), Some(control)) = (node.member(), node.control()) else { continue };
         let mut future_times = BTreeMap::new();
         for database in control.databases.iter().filter(|db| db.is_mailbox_database()) {

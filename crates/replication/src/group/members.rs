@@ -125,6 +125,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         deadline: Instant,
     ) -> Result<(), MembersError> {
         let instance = self.instance().ok_or_else(|| self.not_active())?;
+        self.ensure_may_append(self.role().1).map_err(|_| self.not_active())?;
         let change = instance.raft.change_membership(change, retain);
         match tokio::time::timeout_at(deadline, change).await {
             Err(_) => Err(MembersError::OutcomeUnknown { why: "the deadline passed" }),

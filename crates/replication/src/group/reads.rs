@@ -8,11 +8,10 @@
 //!
 //! The position to read at is known before the heartbeats leave, so the reader may do its work while
 //! they travel. It must discard the result unless they confirm the leader.
+//!
+//! While a majority answers promptly, the other voters are spared: they are asked only if it fails to do so.
 
-mod quorum;
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dac::Closed;
@@ -20,22 +19,25 @@ use dag_types::{LogId, Mutant};
 use futures::StreamExt;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
-use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::{AsyncRuntime, ReadPolicy};
+use openraft::AsyncRuntime;
+use openraft::async_runtime::WatchReceiver;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Instance, NotActive, RaftGroup, Serving};
+use crate::followers::Purpose;
 use crate::gate::Under;
-use crate::types::log_id;
-use quorum::QuorumCheck;
+use crate::mux::Heartbeats;
+use crate::types::{log_id, raft_vote};
 
 /// Reads of one round.
 const ROUND: usize = 4096;
 /// With so many rounds in progress, further ones start [`SPACING`] apart, and the reads in between share one.
 const UNSPACED_ROUNDS: usize = 2;
 const SPACING: Duration = Duration::from_millis(2);
+/// A majority that confirms within this time is asked alone in the next round, for as long again.
+const PROMPT: Duration = Duration::from_millis(2);
 
 /// Why a read may not be answered from this copy now.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -73,7 +75,6 @@ pub struct Unconfirmed {
     read: Confirmed,
     verdict: oneshot::Receiver<Result<(), ReadError>>,
     deadline: Instant,
-    _waits: Waits,
 }
 
 impl Unconfirmed {
@@ -83,25 +84,9 @@ impl Unconfirmed {
     }
 }
 
-/// Counts a read while it waits, also one that is given up: heartbeats hurry while there is one.
-#[derive(Debug)]
-struct Waits(Arc<AtomicUsize>);
-
-impl Waits {
-    fn begin(waiting: &Arc<AtomicUsize>) -> Self {
-        waiting.fetch_add(1, Ordering::Relaxed);
-        Self(waiting.clone())
-    }
-}
-
-impl Drop for Waits {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 /// A read that waits for a round.
 pub(super) struct Waiting {
+    deadline: Instant,
     position: oneshot::Sender<Result<LogId, ReadError>>,
     verdict: oneshot::Sender<Result<(), ReadError>>,
 }
@@ -112,12 +97,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let (under, deadline) = self.enter(serving, deadline)?;
         let ((tell_position, position), (tell_verdict, verdict)) =
             (oneshot::channel(), oneshot::channel());
-        let _waits = Waits::begin(&self.inner.link.reads_waiting);
-        let waiting = Waiting { position: tell_position, verdict: tell_verdict };
+        let waiting = Waiting { deadline, position: tell_position, verdict: tell_verdict };
         self.inner.reads.send(waiting).map_err(|_| ReadError::NotRunning)?;
         let at = receive(position, deadline).await?;
         self.wait_applied(at, deadline).await?;
-        Ok(Unconfirmed { read: Confirmed { at, serving, under }, verdict, deadline, _waits })
+        Ok(Unconfirmed { read: Confirmed { at, serving, under }, verdict, deadline })
     }
 
     pub async fn finish_read(&self, read: Unconfirmed) -> Result<Confirmed, ReadError> {
@@ -146,41 +130,83 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 
     /// Responds to reads that all arrived before this call.
-    async fn serve_round(&self, quorum: &QuorumCheck, reads: Vec<Waiting>) {
+    async fn serve_round(&self, reads: Vec<Waiting>) {
         // A read whose channels are dropped learns that the copy is not running.
         let Some(instance) = self.instance() else { return };
+        let Some(deadline) = reads.iter().map(|read| read.deadline).max() else { return };
         let (positions, verdicts): (Vec<_>, Vec<_>) =
             reads.into_iter().map(|read| (read.position, read.verdict)).unzip();
-        // This gives the position to read at, and proves nothing: the majority is asked afterwards. It fails for a
-        // leader that is handing over or has lost its quorum, which must send only the heartbeats that openraft allows.
-        let Ok(at) = self.read_position(&instance, ReadPolicy::LeaseRead).await else {
-            let confirmed = self.read_position(&instance, ReadPolicy::ReadIndex).await;
-            tell(positions, &confirmed);
-            return tell(verdicts, &confirmed.map(drop));
+        let (at, voter_sets) = match self.read_position(&instance).await {
+            Ok(position) => position,
+            Err(error) => return tell(positions, &Err(error)),
         };
         tell(positions, &Ok(at));
-        if Mutant::LeaseRead.planted() || quorum.confirms(&instance, at.term).await {
-            return tell(verdicts, &Ok(()));
-        }
-        tell(verdicts, &self.read_position(&instance, ReadPolicy::ReadIndex).await.map(drop));
+        let verdict = match timeout_at(deadline, self.confirm(&instance, at.term, voter_sets)).await
+        {
+            Ok(Some(())) => Ok(()),
+            Ok(None) if self.leading() == Some(at.term) => Err(ReadError::NoQuorum),
+            Ok(None) => Err(self.not_active().into()),
+            Err(_) => Err(ReadError::Deadline),
+        };
+        tell(verdicts, &verdict);
     }
 
-    /// What is committed, and at least the first entry of this leader's term.
+    /// What is committed, and at least the first entry of this leader's term, with the voters that must confirm it.
+    /// Both come from Raft itself, because its metrics may lag. This is also the leader's own confirmation.
     async fn read_position(
         &self,
         instance: &Instance<R>,
-        policy: ReadPolicy,
-    ) -> Result<LogId, ReadError> {
-        match instance.raft.get_read_linearizer(policy).await {
-            Ok(linearizer) => Ok(log_id(linearizer.read_log_id().log_id())),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
-                Err(self.not_active().into())
-            }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                Err(ReadError::NoQuorum)
-            }
-            Err(RaftError::Fatal(_)) => Err(ReadError::NotRunning),
+    ) -> Result<(LogId, Vec<BTreeSet<u64>>), ReadError> {
+        let own = self.replica().0;
+        let asked = instance.raft.with_raft_state(move |state| {
+            let positions = state.local_committed().into_iter().chain(state.log_ids.last());
+            let at = positions
+                .map(log_id)
+                .find(|at| raft_vote(at.term, own, true) == *state.vote_ref())?;
+            Some((at, state.membership_state.effective().get_joint_config().clone()))
+        });
+        match instance.unless_ended(asked).await {
+            Some(Ok(position)) => position.ok_or_else(|| self.not_active().into()),
+            _ => Err(ReadError::NotRunning),
         }
+    }
+
+    /// Waits until a quorum has accepted this copy as the leader of `term` after this call started. None if the
+    /// copy is deposed, or its majority falls silent.
+    async fn confirm(
+        &self,
+        instance: &Instance<R>,
+        term: u64,
+        voter_sets: Vec<BTreeSet<u64>>,
+    ) -> Option<()> {
+        let link = &self.inner.link;
+        let voters: Vec<u64> = voter_sets.iter().flatten().copied().collect();
+        let (mut confirmed, prompt) = {
+            let mut leadership = link.followers.in_term(term)?;
+            if Mutant::LeaseRead.planted() && !leadership.lacks_majority {
+                return Some(());
+            }
+            (leadership.barrier(voter_sets), leadership.prompt.take())
+        };
+        let ask = |first: bool| {
+            let is_prompt = |voter| prompt.as_ref().is_none_or(|prompt| prompt.contains(&voter));
+            let is_chosen = |voter| voters.contains(&voter) && is_prompt(voter) == first;
+            let mut heartbeats = Heartbeats::new();
+            self.add_heartbeats(
+                &instance.metrics.borrow_watched(),
+                Purpose::Read,
+                is_chosen,
+                &mut heartbeats,
+            );
+            link.peers.send_heartbeats(heartbeats);
+        };
+        ask(true);
+        if let Ok(confirming) = timeout(PROMPT, &mut confirmed).await {
+            link.followers.in_term(term)?.prompt = Some(confirming.ok()?);
+            return Some(());
+        }
+        ask(false);
+        confirmed.await.ok().map(drop)
     }
 }
 
@@ -194,7 +220,7 @@ async fn receive<T>(
     result: oneshot::Receiver<Result<T, ReadError>>,
     deadline: Instant,
 ) -> Result<T, ReadError> {
-    match tokio::time::timeout_at(deadline, result).await {
+    match timeout_at(deadline, result).await {
         Err(_) => Err(ReadError::Deadline),
         Ok(result) => result.unwrap_or(Err(ReadError::NotRunning)),
     }
@@ -205,7 +231,6 @@ pub(super) async fn run<R: AsyncRuntime>(
     group: RaftGroup<R>,
     mut arriving: mpsc::UnboundedReceiver<Waiting>,
 ) {
-    let quorum = QuorumCheck::new(group.inner.link.clone());
     let (mut waiting, mut rounds) = (Vec::new(), FuturesUnordered::new());
     let mut last_start = Instant::now();
     loop {
@@ -220,24 +245,7 @@ pub(super) async fn run<R: AsyncRuntime>(
         let may_start = rounds.len() < UNSPACED_ROUNDS || last_start.elapsed() >= SPACING;
         if may_start && !waiting.is_empty() {
             last_start = Instant::now();
-            rounds.push(group.serve_round(&quorum, std::mem::take(&mut waiting)));
+            rounds.push(group.serve_round(std::mem::take(&mut waiting)));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_read_that_is_given_up_hurries_no_heartbeats() {
-        let waiting = Arc::new(AtomicUsize::new(0));
-        let read = async {
-            let _waits = Waits::begin(&waiting);
-            std::future::pending::<()>().await;
-        };
-        let given_up = tokio::time::timeout(std::time::Duration::from_millis(1), read).await;
-        assert!(given_up.is_err());
-        assert_eq!(waiting.load(Ordering::Relaxed), 0);
     }
 }

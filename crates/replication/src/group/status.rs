@@ -51,6 +51,8 @@ pub struct GroupStatus {
     pub mounted: Option<Mounted>,
     /// Whether this copy serves, by what it knows.
     pub serving: bool,
+    /// Its node has no leave to serve it, so the database may have continued elsewhere even if this copy leads.
+    pub fenced: bool,
     /// How long this copy has not heard a leader; 0 for the leader, and the greatest number where it heard none
     /// since it was started: who leads is known from before then.
     pub leader_silent: Millis,
@@ -96,7 +98,7 @@ pub struct FollowerStatus {
     pub node: NodeId,
     /// Up to where its durable log equals the leader's.
     pub matched: Option<LogId>,
-    /// Milliseconds since it answered last; `None` where it never did.
+    /// Milliseconds since the last request that it accepted was sent; `None` where there was none.
     pub silent_ms: Option<u64>,
 }
 
@@ -135,8 +137,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     /// Role and term, by openraft's cached metrics.
     pub(super) fn role(&self) -> (Role, u64) {
         let Some(instance) = self.instance() else { return (Role::Stopped, 0) };
-        let metrics = instance.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = instance.server_metrics.borrow_watched();
         let role = match metrics.state {
             ServerState::Learner => Role::Learner,
             ServerState::Follower => Role::Follower,
@@ -149,8 +150,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     pub fn leader(&self) -> Option<LeaderHint> {
         let instance = self.instance()?;
-        let metrics = instance.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = instance.server_metrics.borrow_watched();
         let replica = metrics.current_leader?;
         let member = metrics.membership_config.membership().get_node(&replica)?;
         Some(LeaderHint { replica: ReplicaId(replica), node: member.node })
@@ -158,8 +158,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     pub fn is_voter(&self, replica: ReplicaId) -> bool {
         let Some(instance) = self.instance() else { return false };
-        let metrics = instance.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = instance.server_metrics.borrow_watched();
         let sets = metrics.membership_config.membership().get_joint_config();
         sets.iter().any(|voters| voters.contains(&replica.0))
     }
@@ -167,8 +166,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     /// The node of a member, by the membership that this copy uses.
     pub(crate) fn node_of(&self, replica: u64) -> Option<NodeId> {
         let instance = self.instance()?;
-        let metrics = instance.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = instance.server_metrics.borrow_watched();
         metrics.membership_config.membership().get_node(&replica).map(|member| member.node)
     }
 
@@ -195,6 +193,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             settled: false,
             mounted: inner.copy.mounted(),
             serving: self.serving().is_ok(),
+            fenced: self.is_fenced(),
             leader_silent: match role {
                 Role::Leader => Millis(0),
                 _ => {
@@ -203,7 +202,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
                 }
             },
             leads_for: {
-                let since = inner.link.standing().leads_for(tokio::time::Instant::now());
+                let since = inner.link.standing().leads_for(inner.link.now());
                 Millis(since.as_millis() as u64)
             },
             may_campaign: self.may_campaign(),
@@ -221,8 +220,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     fn add_members(&self, status: &mut GroupStatus) {
         let Some(instance) = self.instance() else { return };
         // openraft cannot publish the next metrics meanwhile, so nothing below may wait.
-        let metrics = instance.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = instance.metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         status.joint = membership.get_joint_config().len() > 1;
         status.committed = metrics.local_committed.as_ref().map(log_id).max(status.committed);
@@ -238,17 +236,20 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             })
             .collect();
         let Some(replication) = &metrics.replication else { return };
+        let leadership = self.inner.link.followers.in_term(metrics.current_term);
         status.followers = replication
             .iter()
             .filter(|(replica, _)| **replica != status.replica.0)
             .filter_map(|(&replica, matched)| {
                 let member = membership.get_node(&replica)?;
                 let heard = metrics.heartbeat.as_ref().and_then(|beats| *beats.get(&replica)?);
+                let proven = leadership.as_ref().and_then(|it| it.proven_at(replica));
+                let ages = [heard.map(|at| at.elapsed()), proven.map(|at| at.elapsed())];
                 Some(FollowerStatus {
                     replica: ReplicaId(replica),
                     node: member.node,
                     matched: matched.as_ref().map(log_id),
-                    silent_ms: heard.map(|heard| heard.elapsed().as_millis() as u64),
+                    silent_ms: ages.into_iter().flatten().min().map(|age| age.as_millis() as u64),
                 })
             })
             .collect();

@@ -3,8 +3,12 @@
 //!
 //! The leader first asks every voter about its own condition, which is cheap. Only if one of them is fit do that
 //! voter and the leader probe their links.
+//!
+//! A leader whose lease has expired also stays until another copy could serve. If all gates are closed, elections
+//! would only delay their reopening.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,54 +16,56 @@ use dag_api::peer::v1 as pb;
 use dag_api::peer::v1::control_answer::Answer;
 use dag_api::peer::v1::control_call::Call;
 use dag_types::fitness::{
-    Ailment, DiskCondition, SAMPLE_INTERVAL, Sample, Succession, Vitals, VoterReport, successor,
+    Ailment, DiskCondition, Sample, Succession, Vitals, VoterReport, successor,
 };
-use dag_types::{LogId, NodeId, ReplicaId};
+use dag_types::{Candidacy, LogId, NodeId, ReplicaId};
 use futures::future::join_all;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{MemberStatus, RaftGroup};
 use crate::event::Role;
-use crate::mux::control::Pace;
 
 /// The pause before a sick leader looks for a successor again.
 const RETRY: Duration = Duration::from_millis(500);
 /// How long a successor may take to receive the leader's last entries.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// The least time that a probe gets. It needs a new connection, and so about five round trips.
+/// A probe needs a new connection, and so about this many round trips.
+const PROBE_ROUND_TRIPS: u32 = 5;
+/// The least time that a probe gets in addition.
 const PROBE_MIN: Duration = Duration::from_secs(1);
 /// How long after a leader's complaint a change of leadership is attributed to it.
 const COMPLAINT_LASTS: Duration = Duration::from_secs(10);
+/// For how many samples a leader's gate must have refused requests, and a successor's gate must have permitted them.
+/// Gates that closed together do not reopen at the same moment. A gate refuses requests for one attempt before its
+/// lease expires, so a node that is cut off alone gives way as soon as it does.
+const GATE_SETTLED: u32 = 6;
 
 /// What a copy knows about its own health, and about its leader's.
 #[derive(Default)]
 pub(super) struct Condition {
     vitals: Vitals,
     disk: DiskCondition,
+    /// Whether the gate permits requests, and for how many samples that has been so.
+    gate: (bool, u32),
     /// The last leader that considered this copy as its successor, why, and when.
     complaint: Option<(NodeId, Ailment, Instant)>,
 }
 
+impl Condition {
+    fn gate_has_settled(&self, permits: bool) -> bool {
+        self.gate.0 == permits && self.gate.1 >= GATE_SETTLED
+    }
+}
+
 pub(super) async fn run<R: AsyncRuntime>(group: RaftGroup<R>) {
-    let (stop, sick) = (&group.inner.stop, Notify::new());
-    let pause = |span| stop.run_until_cancelled(tokio::time::sleep(span));
-    let sample = async {
-        while pause(Duration::from_millis(SAMPLE_INTERVAL.0)).await.is_some() {
-            if group.take_sample() {
-                sick.notify_one();
-            }
-        }
-    };
-    let give_way = async {
-        while stop.run_until_cancelled(sick.notified()).await.is_some() {
-            group.seek_successor().await;
-            pause(RETRY).await;
-        }
-    };
-    futures::future::join(sample, give_way).await;
+    let stop = &group.inner.stop;
+    while stop.run_until_cancelled(group.inner.cannot_serve.notified()).await.is_some() {
+        group.yield_to_open_gate().await;
+        group.seek_successor().await;
+        stop.run_until_cancelled(tokio::time::sleep(RETRY)).await;
+    }
 }
 
 impl<R: AsyncRuntime> RaftGroup<R> {
@@ -81,8 +87,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         (from == node && at.elapsed() < COMPLAINT_LASTS).then_some(ailment)
     }
 
-    /// Returns whether this copy is a sick leader.
-    fn take_sample(&self) -> bool {
+    /// Takes one sample, and lets a leader that cannot serve look for a successor.
+    pub(crate) fn take_sample(&self, gate_permits: bool) {
         let count = |at: Option<LogId>| at.map_or(0, |at| at.index + 1);
         let (role, bounds) = (self.role().0, self.inner.log.bounds());
         let positions = match role {
@@ -100,7 +106,42 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let mut condition = self.condition();
         let disk = condition.disk;
         condition.vitals.note(Sample { disk, ..positions });
-        positions.leads && condition.vitals.ailment().is_some()
+        let permits = self.inner.gate.is_none()
+            || (gate_permits && self.inner.may_mount.load(Ordering::SeqCst));
+        let (permitted, samples) = condition.gate;
+        condition.gate =
+            (permits, if permits == permitted { samples.saturating_add(1) } else { 0 });
+        if positions.leads
+            && (condition.vitals.ailment().is_some() || condition.gate_has_settled(false))
+        {
+            self.inner.cannot_serve.notify_one();
+        }
+    }
+
+    /// Steps down if this leader's gate stays closed while another copy could serve.
+    async fn yield_to_open_gate(&self) {
+        let fenced_term = || {
+            self.leading().filter(|_| self.is_fenced() && self.condition().gate_has_settled(false))
+        };
+        let Some(term) = fenced_term() else { return };
+        let voters = self.other_voters();
+        let asking = join_all(voters.iter().map(|voter| self.readiness_of(voter, None)));
+        let Some(answers) = self.inner.stop.run_until_cancelled(asking).await else { return };
+        // An older release does not say, and expects the leader to step down.
+        let is_awaited = self.knows_successor()
+            || answers.iter().flatten().any(|answer| answer.knows_successor != Some(false));
+        if is_awaited && fenced_term() == Some(term) {
+            self.resign("its node's gate is closed, and another copy could serve").await;
+        }
+    }
+
+    /// Whether this copy could be mounted, even if only in need, or another one is asking for its vote. The leader
+    /// may be unable to reach that one.
+    fn knows_successor(&self) -> bool {
+        let is_open = self.condition().gate_has_settled(true) && !self.is_fenced();
+        let standing = self.inner.link.standing();
+        (is_open && matches!(standing.candidacy(), Candidacy::InNeed | Candidacy::Freely))
+            || standing.is_challenged(self.inner.link.now())
     }
 
     async fn seek_successor(&self) {
@@ -151,20 +192,30 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 
     /// Asks a voter about its condition. With a `complaint`, it also probes its links.
+    async fn readiness_of(
+        &self,
+        voter: &MemberStatus,
+        complaint: Option<Ailment>,
+    ) -> Option<pb::Readiness> {
+        let link = &self.inner.link;
+        let (peer, header) = (link.peers.get(voter.node), link.header(voter.replica.0));
+        let probing = if complaint.is_some() { self.probe_limit() } else { Duration::ZERO };
+        let deadline = Instant::now() + link.timeouts.call() + self.round_trip() + probing;
+        let ailment = complaint.map_or(0, dag_api::ailment::to_number);
+        let call = Call::Readiness(pb::ReadinessCall { ailment, ..Default::default() });
+        match peer.control.call(header, call, deadline).await {
+            Ok(Answer::Readiness(answer)) => Some(answer),
+            _ => None,
+        }
+    }
+
     async fn ask_voter(
         &self,
         voter: &MemberStatus,
         committed: Option<LogId>,
         complaint: Option<Ailment>,
     ) -> Option<VoterReport> {
-        let link = &self.inner.link;
-        let probing = if complaint.is_some() { self.probe_limit() } else { Duration::ZERO };
-        let deadline = Instant::now() + link.timeouts.call() + probing;
-        let ailment = complaint.map_or(0, dag_api::ailment::to_number);
-        let call = Call::Readiness(pb::ReadinessCall { ailment, ..Default::default() });
-        let (peer, header) = (link.peers.get(voter.node), link.header(voter.replica.0));
-        let answer = peer.control.call(header, call, Pace::AtOnce, deadline).await;
-        let Ok(Answer::Readiness(answer)) = answer else { return None };
+        let answer = self.readiness_of(voter, complaint).await?;
         let last = answer.last.map(|last| LogId { term: last.term, index: last.index });
         Some(VoterReport {
             replica: voter.replica,
@@ -188,9 +239,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
         let (may_campaign, last) = (self.is_candidate(), self.last());
         let is_whole = self.owes().is_none();
+        let knows_successor = Some(self.running().is_ok() && self.knows_successor());
         let vitals = &self.condition().vitals;
         pb::Readiness {
             may_campaign,
+            knows_successor,
             last: last.map(|last| pb::LogId { term: last.term, index: last.index }),
             fit: is_whole && vitals.is_fit(),
             prompt: is_whole && vitals.is_prompt(),
@@ -209,6 +262,15 @@ impl<R: AsyncRuntime> RaftGroup<R> {
 
     fn probe_limit(&self) -> Duration {
         Duration::from_millis(self.inner.options.timeouts.election_max).max(PROBE_MIN)
+            + PROBE_ROUND_TRIPS * self.round_trip()
+    }
+
+    /// The latest round trip to the most distant voter, up to the longest that is supported.
+    fn round_trip(&self) -> Duration {
+        let link = &self.inner.link;
+        let trips =
+            self.other_voters().into_iter().map(|it| link.peers.get(it.node).control.round_trip());
+        trips.max().unwrap_or_default().min(link.timeouts.round_trip_max())
     }
 
     fn other_voters(&self) -> Vec<MemberStatus> {

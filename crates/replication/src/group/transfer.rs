@@ -24,7 +24,6 @@ use tokio::time::Instant;
 use super::{LeaderHint, NotActive, RaftGroup};
 use crate::event::Event;
 use crate::link::LinkError;
-use crate::mux::control::Pace;
 
 /// How long the new leader may take before the transfer is repaired.
 const TRANSFER_WAIT: Duration = Duration::from_secs(2);
@@ -94,7 +93,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let deadline = deadline.min(Instant::now() + TRANSFER_WAIT);
         let call = Call::Readiness(pb::ReadinessCall::default());
         let peer = link.peers.get(node);
-        let answer = peer.control.call(link.header(to.0), call, Pace::AtOnce, deadline).await?;
+        let answer = peer.control.call(link.header(to.0), call, deadline).await?;
         match answer {
             Answer::Readiness(readiness) if readiness.may_campaign => Ok(()),
             Answer::Readiness(_) => Err(TransferError::MayNotCampaign),
@@ -116,9 +115,12 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         // It becomes a follower before its vote for the target is recorded. Without this it would find that it has
         // heard no leader for long, and campaign against the target.
         self.heard_leader(self.inner.node);
-        let begun = instance.raft.trigger().transfer_leader(to.0).await;
-        begun.map_err(|_| self.not_active())?;
-        match self.wait_for_leader(term).await {
+        let transfer = async {
+            let begun = instance.raft.trigger().transfer_leader(to.0).await;
+            begun.map_err(|_| self.not_active())?;
+            Ok::<_, NotActive>(self.wait_for_leader(term).await)
+        };
+        match tokio::time::timeout(TRANSFER_WAIT, transfer).await.unwrap_or(Ok(None))? {
             Some(leader) if leader == to.0 => return Ok(()),
             // Somebody else was elected, which ends a transfer as well.
             Some(_) => return Err(self.not_active().into()),
@@ -161,15 +163,12 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     async fn wait_for_leader(&self, term: u64) -> Option<u64> {
         let (instance, own) = (self.instance()?, self.replica().0);
         let mut metrics = instance.raft.server_metrics();
-        let led = async {
-            loop {
-                let leader = metrics.borrow_watched().current_leader;
-                if let Some(new) = leader.filter(|leader| *leader != own || self.role().1 > term) {
-                    return Some(new);
-                }
-                metrics.changed().await.ok()?;
+        loop {
+            let leader = metrics.borrow_watched().current_leader;
+            if let Some(new) = leader.filter(|leader| *leader != own || self.role().1 > term) {
+                return Some(new);
             }
-        };
-        tokio::time::timeout(TRANSFER_WAIT, led).await.ok().flatten()
+            metrics.changed().await.ok()?;
+        }
     }
 }

@@ -44,9 +44,6 @@ pub(super) async fn run<R: AsyncRuntime>(group: RaftGroup<R>) {
     let mut watched = Watched(None);
     loop {
         watched.follow(&group);
-        // What called it to lead may be long ago, and what it lacks a leader for too.
-        group.settle_elections();
-        let campaign_at = group.ask_for_votes().await;
         group.look(&mut told).await;
         let is_urgent = group.must_purge().is_some();
         if is_urgent || Instant::now() >= purge_at {
@@ -54,13 +51,16 @@ pub(super) async fn run<R: AsyncRuntime>(group: RaftGroup<R>) {
             group.inner.copy.expire_kept();
             let pause =
                 if is_urgent { URGENT_PURGE_PAUSE } else { group.inner.options.purge.interval };
-            purge_at = Instant::now() + pause;
+            // The timers of all groups fire together, so that an idle node wakes once.
+            let (now, epoch) = (Instant::now(), group.inner.link.peers.epoch);
+            let begun = (now - epoch).as_nanos() % pause.as_nanos();
+            purge_at = now + pause - Duration::from_nanos(begun as u64);
         }
         tokio::select! {
             () = stop.cancelled() => break,
             () = watched.changed(&group) => {}
             () = group.inner.wake.notified() => {}
-            () = tokio::time::sleep_until(campaign_at.map_or(purge_at, |at| at.min(purge_at))) => {}
+            () = tokio::time::sleep_until(purge_at) => {}
         }
     }
     if told.serving.is_some() {
@@ -109,30 +109,10 @@ impl<R: AsyncRuntime> Watched<R> {
 impl<R: AsyncRuntime> RaftGroup<R> {
     fn note_fatal(&self) {
         let Some(instance) = self.instance() else { return };
-        let state = instance.raft.metrics().borrow_watched().running_state.clone();
+        let state = instance.metrics.borrow_watched().running_state.clone();
         if let Err(fatal) = state {
             self.inner.fault.note(&fatal.to_string());
         }
-    }
-
-    /// Asks for votes when its turn has come, first only whether it would get them. Gives the time of the next
-    /// look; none while it leads or may not campaign.
-    async fn ask_for_votes(&self) -> Option<Instant> {
-        let (instance, (role, _)) = (self.instance()?, self.role());
-        if role == Role::Leader || self.owes().is_some() {
-            return None;
-        }
-        let (now, elects) = (Instant::now(), role == Role::Candidate);
-        let at = self.inner.link.standing().next_campaign(now, elects)?;
-        if at > now {
-            return Some(at);
-        }
-        tracing::debug!(db = %self.spec().database, "asks for votes");
-        self.inner.link.standing().asks(now);
-        if instance.raft.trigger().elect(true).await.is_err() {
-            self.note_fatal();
-        }
-        self.inner.link.standing().next_campaign(now, elects)
     }
 
     /// Tells what changed, and mounts where that is due.
@@ -167,7 +147,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let Some(lost) = self.inner.copy.mounted() else { return false };
         let nearer: Vec<_> = {
             let standing = self.inner.link.standing();
-            if standing.chosen_by(now).is_some() {
+            if standing.chosen_by(self.inner.link.now()).is_some() {
                 return false;
             }
             standing.order().nearer(self.inner.node, lost.node).collect()
@@ -227,7 +207,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     fn tell_role(&self, told: &mut Told) {
         let now = self.role();
         if told.role != now {
-            told.role = now;
+            if let (Role::Leader, term) = std::mem::replace(&mut told.role, now) {
+                self.inner.link.followers.fail_reads(term);
+            }
             self.tell(Event::Role { role: now.0, term: now.1 });
         }
     }
@@ -283,9 +265,13 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let (lineage, links) = (chain.last(), links::beside(&chain));
         let envelope = Envelope { lineage, body: Body::Mount { node: inner.node, term, links } };
         let patience = Duration::from_millis(inner.options.timeouts.election_max);
+        let write = async {
+            let _ = tokio::time::timeout(patience, self.await_first_response(term)).await;
+            self.write(envelope.encode(), term, Instant::now() + patience).await
+        };
         let proposed = tokio::select! {
             () = inner.stop.cancelled() => return,
-            proposed = self.write(envelope.encode(), term, Instant::now() + patience) => proposed,
+            proposed = write => proposed,
         };
         match proposed {
             Ok((at, Reply::Mounted(_))) => {
@@ -299,7 +285,17 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             }
             Err(error) => {
                 tracing::debug!(db = %inner.spec.database, %error, "not mounted yet");
-                self.wake_after(MOUNT_PAUSE);
+                self.wake_after(Duration::from_millis(inner.options.timeouts.heartbeat));
+            }
+        }
+    }
+
+    /// openraft accepts no write before a majority has responded to a new leader.
+    async fn await_first_response(&self, term: u64) {
+        let Some(mut metrics) = self.instance().map(|it| it.raft.metrics()) else { return };
+        while metrics.borrow_watched().last_quorum_acked.is_none() {
+            if self.leading() != Some(term) || metrics.changed().await.is_err() {
+                return;
             }
         }
     }
@@ -310,7 +306,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         let now = Instant::now();
         let (chosen_by, silence) = {
             let standing = self.inner.link.standing();
-            (standing.chosen_by(now), standing.silence(now))
+            (standing.chosen_by(self.inner.link.now()), standing.silence(now))
         };
         let ailment = self.complaint_of(lost);
         if lost != self.inner.node && (chosen_by != Some(lost) || ailment.is_some()) {

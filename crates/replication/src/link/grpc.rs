@@ -122,7 +122,10 @@ impl PeerLink for GrpcLink {
 
 async fn open(endpoint: Endpoint, node: NodeId) -> Result<Pipe, LinkError> {
     let unreachable = |detail: String| LinkError::Unreachable { node, detail };
-    let channel = endpoint.connect().await.map_err(|error| unreachable(words(error)))?;
+    let channel = endpoint.connect().await.map_err(|error| match is_refusal(&error) {
+        true => LinkError::NotListening { node },
+        false => unreachable(words(error)),
+    })?;
     let mut client = PeerServiceClient::new(channel)
         .max_decoding_message_size(MAX_FRAME_BYTES)
         .max_encoding_message_size(MAX_FRAME_BYTES);
@@ -136,6 +139,11 @@ async fn open(endpoint: Endpoint, node: NodeId) -> Result<Pipe, LinkError> {
     let answers = client.exchange(frames).await.map_err(refused)?.into_inner();
     let receiver = answers.map(|answer| frame(answer.map(|answer| answer.frame))).boxed();
     Ok(Pipe { sender, receiver })
+}
+
+fn is_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
+    let kind = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
+    kind == Some(std::io::ErrorKind::ConnectionRefused) || error.source().is_some_and(is_refusal)
 }
 
 /// A transport error with its causes: tonic's own text alone is "transport error".

@@ -131,7 +131,7 @@ impl MemoryNetwork {
             return Err(unreachable("cut"));
         }
         let acceptor = self.inner.acceptors.lock().expect("no panic while held").get(&to).cloned();
-        let acceptor = acceptor.ok_or_else(|| unreachable("nobody listens"))?;
+        let acceptor = acceptor.ok_or(LinkError::NotListening { node: to })?;
         let (near, arriving_far) = self.conveyor(from, to);
         let (far, arriving_near) = self.conveyor(to, from);
         acceptor.accept(pipe(far, arriving_far));

@@ -46,7 +46,7 @@ pub(crate) struct AppendClient {
     dialer: Arc<Dialer>,
     to: NodeId,
     lost: Arc<Notify>,
-    current: tokio::sync::Mutex<Current>,
+    current: Arc<tokio::sync::Mutex<Current>>,
 }
 
 #[derive(Default)]
@@ -68,7 +68,7 @@ type Sessions = Option<BTreeMap<u64, mpsc::Sender<pb::AppendAck>>>;
 
 impl AppendClient {
     pub fn new(dialer: Arc<Dialer>, to: NodeId, lost: Arc<Notify>) -> Self {
-        Self { dialer, to, lost, current: tokio::sync::Mutex::default() }
+        Self { dialer, to, lost, current: Arc::default() }
     }
 
     /// Opens a session. It is known to the follower with its first request.
@@ -86,7 +86,7 @@ impl AppendClient {
     }
 
     async fn connection(&self) -> Result<Arc<Connection>, LinkError> {
-        let mut current = self.current.lock().await;
+        let mut current = self.current.clone().lock_owned().await;
         if let Some(connection) = current.connection.as_ref().filter(|c| c.is_open()) {
             return Ok(connection.clone());
         }
@@ -99,17 +99,18 @@ impl AppendClient {
             tokio::time::sleep_until(at + PAUSE).await;
             return Err(error);
         }
-        match self.dialer.open(self.to, StreamKind::Append).await {
-            Ok(opened) => {
-                let connection = Connection::start(opened, &self.dialer, self.lost.clone());
-                current.connection = Some(connection.clone());
-                Ok(connection)
+        // Connecting to a distant node takes longer than a session waits, so the attempt outlives the session.
+        let (dialer, to, lost) = (self.dialer.clone(), self.to, self.lost.clone());
+        let connecting = tokio::spawn(async move {
+            let opened = dialer.open(to, StreamKind::Append).await;
+            let connection = opened.map(|opened| Connection::start(opened, &dialer, lost));
+            match connection.clone() {
+                Ok(connection) => current.connection = Some(connection),
+                Err(error) => current.failed = Some((Instant::now(), error)),
             }
-            Err(error) => {
-                current.failed = Some((Instant::now(), error.clone()));
-                Err(error)
-            }
-        }
+            connection
+        });
+        connecting.await.map_err(LinkError::broken)?
     }
 }
 

@@ -1,12 +1,11 @@
 //! The asking side of the control stream: heartbeats, votes, transfers of all groups.
 //!
-//! Calls carry ids and are answered in any order. A heartbeat may wait a moment
-//! ([`Pace::MayWait`]) so that those of many groups leave in one frame; everything else takes what
-//! waits along at once. The lease that a heartbeat renews counts from before that wait, so the wait
-//! costs a little of the lease and never lengthens it.
+//! Calls carry ids and are answered in any order. No task waits for a heartbeat: its [`Ticket`] takes the response
+//! whenever it arrives, and is dropped when the stream ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dag_api::peer::v1 as pb;
@@ -17,41 +16,70 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::dial::{Dialer, Opened};
+use crate::followers::Ticket;
 use crate::link::{LinkError, StreamKind};
 use crate::peer::Refusal;
 
-/// Calls that may wait for the stream.
+/// Batches of calls that may wait for the stream.
 const QUEUE: usize = 4096;
-/// Calls in one frame.
+/// A frame takes no further batch once it has this many calls.
 const FRAME_CALLS: usize = 1024;
 /// How long calls fail at once after a connection could not be made.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Whether a call may wait for others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pace {
-    AtOnce,
-    MayWait(Duration),
-}
-
 /// A handle; the stream is opened by a task of its own at the first call.
 #[derive(Clone)]
 pub(crate) struct ControlClient {
-    calls: mpsc::Sender<Call>,
+    calls: mpsc::Sender<Vec<Call>>,
+    round_trip_ms: Arc<AtomicU64>,
 }
 
-struct Call {
+/// A request, and who gets its response.
+pub(crate) struct Call {
     group: pb::Group,
     call: pb::control_call::Call,
-    pace: Pace,
-    answer: oneshot::Sender<Result<Answer, LinkError>>,
+    recipient: Option<Recipient>,
+}
+
+enum Recipient {
+    Caller(oneshot::Sender<Result<Answer, LinkError>>),
+    Heartbeat(Ticket),
+}
+
+impl Call {
+    pub fn heartbeat(group: pb::Group, heartbeat: pb::Heartbeat, ticket: Ticket) -> Self {
+        let call = pb::control_call::Call::Heartbeat(heartbeat);
+        Self { group, call, recipient: Some(Recipient::Heartbeat(ticket)) }
+    }
+}
+
+fn fail(calls: Vec<Call>, error: &LinkError) {
+    for call in calls {
+        if let Some(Recipient::Caller(caller)) = call.recipient {
+            let _ = caller.send(Err(error.clone()));
+        }
+    }
 }
 
 impl ControlClient {
     pub fn start(dialer: Arc<Dialer>, to: NodeId, lost: Arc<Notify>) -> Self {
         let (calls, waiting) = mpsc::channel(QUEUE);
-        tokio::spawn(ControlTask { dialer, to, waiting, lost }.run());
-        Self { calls }
+        let round_trip_ms = Arc::<AtomicU64>::default();
+        let client = Self { calls, round_trip_ms: round_trip_ms.clone() };
+        tokio::spawn(ControlTask { dialer, to, waiting, lost, round_trip_ms }.run());
+        client
+    }
+
+    /// How long the last response to a heartbeat took. Zero if there was none.
+    pub fn round_trip(&self) -> Duration {
+        Duration::from_millis(self.round_trip_ms.load(Ordering::Relaxed))
+    }
+
+    /// Sends calls in one frame. If too much is waiting, they are lost, as they may be on the way.
+    pub fn send(&self, calls: Vec<Call>) {
+        if let Err(full) = self.calls.try_send(calls) {
+            fail(full.into_inner(), &LinkError::broken("too many calls are waiting"));
+        }
     }
 
     /// Asks, and waits for the answer until the deadline. A refusal is an error.
@@ -59,12 +87,10 @@ impl ControlClient {
         &self,
         group: pb::Group,
         call: pb::control_call::Call,
-        pace: Pace,
         deadline: Instant,
     ) -> Result<Answer, LinkError> {
         let (answer, answered) = oneshot::channel();
-        let call = Call { group, call, pace, answer };
-        self.calls.try_send(call).map_err(|_| LinkError::broken("too many calls are waiting"))?;
+        self.send(vec![Call { group, call, recipient: Some(Recipient::Caller(answer)) }]);
         match tokio::time::timeout_at(deadline, answered).await {
             Err(_) => Err(LinkError::Deadline),
             Ok(Err(_)) => Err(LinkError::broken("the control stream ended")),
@@ -72,24 +98,20 @@ impl ControlClient {
             Ok(Ok(answer)) => answer,
         }
     }
-}
 
-impl ControlClient {
     /// Sends a message that is of no group. Nobody waits for an answer, and nothing is repeated.
     pub fn tell(&self, message: pb::GateMessage) {
-        let (answer, _) = oneshot::channel();
         let call = pb::control_call::Call::Gate(message);
-        // Where too much waits, a message is lost as it may be on the way.
-        let call = Call { group: pb::Group::default(), call, pace: Pace::AtOnce, answer };
-        let _ = self.calls.try_send(call);
+        self.send(vec![Call { group: pb::Group::default(), call, recipient: None }]);
     }
 }
 
 struct ControlTask {
     dialer: Arc<Dialer>,
     to: NodeId,
-    waiting: mpsc::Receiver<Call>,
+    waiting: mpsc::Receiver<Vec<Call>>,
     lost: Arc<Notify>,
+    round_trip_ms: Arc<AtomicU64>,
 }
 
 impl ControlTask {
@@ -103,7 +125,7 @@ impl ControlTask {
                 }
                 Err(error) => {
                     tracing::debug!(peer = %self.to, %error, "no control stream");
-                    let _ = first.answer.send(Err(error.clone()));
+                    fail(first, &error);
                     self.fail_for_a_moment(&error).await;
                 }
             }
@@ -113,12 +135,12 @@ impl ControlTask {
     /// Fails what waits and what comes, so that nobody waits for one connection attempt per call.
     async fn fail_for_a_moment(&mut self, error: &LinkError) {
         let until = Instant::now() + PAUSE;
-        while let Ok(Some(call)) = tokio::time::timeout_at(until, self.waiting.recv()).await {
-            let _ = call.answer.send(Err(error.clone()));
+        while let Ok(Some(calls)) = tokio::time::timeout_at(until, self.waiting.recv()).await {
+            fail(calls, error);
         }
     }
 
-    async fn exchange(&mut self, opened: Opened, first: Call) {
+    async fn exchange(&mut self, opened: Opened, first: Vec<Call>) {
         let (mut pipe, mut validity) = opened.split(&self.dialer);
         let mut under_way = UnderWay::default();
         under_way.add(first);
@@ -128,7 +150,7 @@ impl ControlTask {
                 _ = validity.ended() => return,
                 frame = pipe.receiver.next() => match frame {
                     Some(Ok(frame)) => {
-                        if !under_way.answer(frame) {
+                        if !under_way.answer(frame, &self.round_trip_ms) {
                             return;
                         }
                     }
@@ -141,7 +163,7 @@ impl ControlTask {
                         under_way.add(call);
                     }
                 }
-                slot = under_way.slot(&pipe.sender), if under_way.something_to_send() => {
+                slot = pipe.sender.reserve(), if under_way.something_to_send() => {
                     let Ok(slot) = slot else { return };
                     slot.send(under_way.take_frame());
                 }
@@ -154,24 +176,21 @@ impl ControlTask {
 #[derive(Default)]
 struct UnderWay {
     next_id: u64,
+    /// The ID from which on abandoned calls are looked for again.
+    next_sweep: u64,
     outbox: Vec<pb::ControlCall>,
-    /// When the outbox leaves; meaningful while something is in it.
-    leaves: Option<Instant>,
-    unanswered: BTreeMap<u64, oneshot::Sender<Result<Answer, LinkError>>>,
+    unanswered: BTreeMap<u64, Recipient>,
 }
 
 impl UnderWay {
-    fn add(&mut self, call: Call) {
-        let now = Instant::now();
-        let leaves = match call.pace {
-            Pace::AtOnce => now,
-            Pace::MayWait(wait) => now + wait,
-        };
-        self.leaves = Some(self.leaves.map_or(leaves, |earlier| earlier.min(leaves)));
-        self.next_id += 1;
-        let id = self.next_id;
-        self.outbox.push(pb::ControlCall { id, group: Some(call.group), call: Some(call.call) });
-        self.unanswered.insert(id, call.answer);
+    fn add(&mut self, calls: Vec<Call>) {
+        self.outbox.reserve(calls.len());
+        for Call { group, call, recipient } in calls {
+            self.next_id += 1;
+            let id = self.next_id;
+            self.outbox.push(pb::ControlCall { id, group: Some(group), call: Some(call) });
+            self.unanswered.extend(recipient.map(|recipient| (id, recipient)));
+        }
     }
 
     fn has_room(&self) -> bool {
@@ -182,31 +201,28 @@ impl UnderWay {
         !self.outbox.is_empty()
     }
 
-    async fn slot<'a>(
-        &self,
-        sender: &'a mpsc::Sender<pb::Frame>,
-    ) -> Result<mpsc::Permit<'a, pb::Frame>, mpsc::error::SendError<()>> {
-        // A timer fires at the next full millisecond, even if its time has already come.
-        if let Some(leaves) = self.leaves.filter(|leaves| *leaves > Instant::now()) {
-            tokio::time::sleep_until(leaves).await;
-        }
-        sender.reserve().await
-    }
-
     fn take_frame(&mut self) -> pb::Frame {
-        // Whoever asked and gave up at its deadline is not waited for.
-        self.unanswered.retain(|_, answer| !answer.is_closed());
-        self.leaves = None;
+        if self.next_id >= self.next_sweep {
+            self.next_sweep = self.next_id + QUEUE as u64;
+            // Whoever asked and gave up at its deadline is not waited for.
+            self.unanswered.retain(|_, it| !matches!(it, Recipient::Caller(it) if it.is_closed()));
+        }
         let calls = std::mem::take(&mut self.outbox);
         pb::Frame { frame: Some(pb::frame::Frame::Calls(pb::ControlCalls { calls })) }
     }
 
     /// Completes calls; false where the stream must end.
-    fn answer(&mut self, frame: pb::Frame) -> bool {
+    fn answer(&mut self, frame: pb::Frame, round_trip_ms: &AtomicU64) -> bool {
         let Some(pb::frame::Frame::Answers(answers)) = frame.frame else { return false };
+        let now = Instant::now();
         for pb::ControlAnswer { id, answer } in answers.answers {
-            if let (Some(waiting), Some(answer)) = (self.unanswered.remove(&id), answer) {
-                let _ = waiting.send(Ok(answer));
+            match (self.unanswered.remove(&id), answer) {
+                (Some(Recipient::Caller(caller)), Some(answer)) => drop(caller.send(Ok(answer))),
+                (Some(Recipient::Heartbeat(ticket)), Some(Answer::Heartbeat(answer))) => {
+                    round_trip_ms.store((now - ticket.sent).as_millis() as u64, Ordering::Relaxed);
+                    ticket.answer(answer.result);
+                }
+                _ => {}
             }
         }
         true

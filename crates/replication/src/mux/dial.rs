@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::crash::HeartbeatStreams;
 use crate::gate::ServingGate;
 use crate::link::{LinkError, PeerLink, Pipe, StreamKind};
 use crate::peer::{self, PeerIdentity, PeerRegistry, Refusal};
@@ -33,6 +34,7 @@ pub(crate) struct Dialer {
     pub recheck: watch::Receiver<u64>,
     /// When the rejection of each node was last logged.
     pub warned: Mutex<BTreeMap<u64, Instant>>,
+    pub heartbeat_streams: HeartbeatStreams,
     /// Ends everything at shutdown.
     pub stop: CancellationToken,
 }

@@ -1,8 +1,8 @@
 //! The answering side of all streams.
 //!
-//! Nothing in the receiving loops waits: a control call gets a task of its own, an append call goes
-//! to its session's queue, answers go to a writer. A session that sends more than its credit is
-//! ended, not waited for.
+//! Nothing in the receiving loops waits: a heartbeat is answered in place, another control call gets a
+//! task of its own, an append call goes to its session's queue, answers go to a writer. A session that
+//! sends more than its credit is ended, not waited for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,11 @@ use dag_api::peer::v1::control_call::Call;
 use dag_types::NodeId;
 use futures::StreamExt;
 use openraft::AsyncRuntime;
-use openraft::raft::AppendEntriesResponse;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::crash;
 use super::dial::Dialer;
-use crate::gate::ServingGate;
 use crate::group::RaftGroup;
 use crate::link::{Pipe, StreamKind};
 use crate::peer::{PeerIdentity, Refusal};
@@ -47,13 +46,14 @@ pub(crate) async fn serve<R: AsyncRuntime>(
         }
     };
     let (kind, peer, from) = (opened.kind, opened.peer, opened.peer.node);
-    let (gate, seeds) = (dialer.gate.clone(), dialer.seeds.get().cloned());
+    let seeds = dialer.seeds.get().cloned();
+    let mut caller = Sender { peer, dialer: &dialer, heartbeats: None };
     let (pipe, mut validity) = opened.split(&dialer);
     let sender = pipe.sender.clone();
     let served = async {
         match kind {
-            StreamKind::Control => control(table, Sender { peer, gate }, pipe).await,
-            StreamKind::Append => append(table, from, pipe).await,
+            StreamKind::Control => control(&table, &mut caller, pipe).await,
+            StreamKind::Append => append(table.clone(), from, pipe).await,
             StreamKind::Bulk => snapshot::receive(&table, from, pipe).await,
             StreamKind::Seed => match seeds {
                 Some(seeds) => seeds.serve(from, pipe).await,
@@ -72,15 +72,25 @@ pub(crate) async fn serve<R: AsyncRuntime>(
         }
         () = served => {}
     }
+    drop(sender);
+    let led = caller.heartbeats.take().is_some();
+    if led
+        && dialer.stop.run_until_cancelled(crash::has_crashed(&dialer, &peer)).await == Some(true)
+    {
+        tracing::info!(peer = %from, "the process of a peer has ended");
+        table.for_each(|_, group| group.lose_peer(from));
+    }
 }
 
 /// Who asks on a control stream, and who hears what is of no group.
-struct Sender {
+struct Sender<'a> {
     peer: PeerIdentity,
-    gate: Option<Arc<dyn ServingGate>>,
+    dialer: &'a Dialer,
+    /// Counts the stream from its first heartbeat on.
+    heartbeats: Option<Arc<()>>,
 }
 
-async fn control<R: AsyncRuntime>(table: Arc<GroupTable<R>>, from: Sender, pipe: Pipe) {
+async fn control<R: AsyncRuntime>(table: &Arc<GroupTable<R>>, from: &mut Sender<'_>, pipe: Pipe) {
     let Pipe { sender, mut receiver } = pipe;
     let (answers, waiting) = mpsc::unbounded_channel();
     let room = Arc::new(Semaphore::new(CALLS));
@@ -88,10 +98,7 @@ async fn control<R: AsyncRuntime>(table: Arc<GroupTable<R>>, from: Sender, pipe:
         while let Some(Ok(frame)) = receiver.next().await {
             let Some(pb::frame::Frame::Calls(calls)) = frame.frame else { return };
             for mut call in calls.calls {
-                // In the order of their sending, so not in tasks of their own.
-                if let Some(Call::Gate(message)) = call.call.take_if(|c| matches!(c, Call::Gate(_)))
-                {
-                    let answer = Some(from.hear(message));
+                if let answer @ Some(_) = from.answer_in_place(table, &mut call) {
                     let _ = answers.send(pb::ControlAnswer { id: call.id, answer });
                     continue;
                 }
@@ -119,12 +126,30 @@ async fn control<R: AsyncRuntime>(table: Arc<GroupTable<R>>, from: Sender, pipe:
     }
 }
 
-impl Sender {
-    fn hear(&self, message: pb::GateMessage) -> Answer {
-        if let Some(gate) = &self.gate {
-            gate.heard(&self.peer, message);
+impl Sender<'_> {
+    /// Answers gate messages, which must keep their order, and the heartbeats that Raft need not see.
+    fn answer_in_place<R: AsyncRuntime>(
+        &mut self,
+        table: &GroupTable<R>,
+        call: &mut pb::ControlCall,
+    ) -> Option<Answer> {
+        let from = self.peer.node;
+        match call.call.as_mut()? {
+            Call::Gate(message) => {
+                if let Some(gate) = &self.dialer.gate {
+                    gate.heard(&self.peer, std::mem::take(message));
+                }
+                Some(Answer::Gate(pb::GateHeard {}))
+            }
+            Call::Heartbeat(heartbeat) => {
+                self.heartbeats.get_or_insert_with(|| self.dialer.heartbeat_streams.open(from));
+                match table.find(call.group.as_ref(), from) {
+                    Ok(group) => group.confirm_leader(from, heartbeat).map(heartbeat_answer),
+                    Err(refusal) => Some(Answer::Refused(refusal.to_wire())),
+                }
+            }
+            _ => None,
         }
-        Answer::Gate(pb::GateHeard {})
     }
 }
 
@@ -150,10 +175,10 @@ async fn answer<R: AsyncRuntime>(
 ) -> Result<Answer, Refusal> {
     let group = table.find(call.group.as_ref(), from)?;
     match call.call.ok_or(wire::WireError::Missing("call"))? {
-        Call::Heartbeat(beat) => heartbeat(&group, from, &beat).await,
+        Call::Heartbeat(beat) => group.answer_heartbeat(from, &beat).await.map(heartbeat_answer),
         // Boxed: the room that these take would be moved about with every heartbeat.
-        Call::Vote(call) => Box::pin(vote(&group, &call, false)).await,
-        Call::PreVote(call) => Box::pin(vote(&group, &call, true)).await,
+        Call::Vote(call) => Box::pin(vote(&group, from, &call, false)).await,
+        Call::PreVote(call) => Box::pin(vote(&group, from, &call, true)).await,
         Call::Transfer(call) => Box::pin(transfer(&group, from, &call)).await,
         Call::Gate(_) => {
             Err(Refusal::BadFrame { detail: "a gate message was addressed to a group".into() })
@@ -164,53 +189,17 @@ async fn answer<R: AsyncRuntime>(
     }
 }
 
-async fn heartbeat<R: AsyncRuntime>(
-    group: &RaftGroup<R>,
-    from: NodeId,
-    beat: &pb::Heartbeat,
-) -> Result<Answer, Refusal> {
-    use pb::append_result::Result as Wire;
-    let request = wire::heartbeat_from_wire(beat)?;
-    let result = match group.answer_heartbeat(request).await? {
-        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
-            group.heard_leader(from);
-            group.release(beat.released);
-            Wire::Matched(pb::Matched { last: beat.prev })
-        }
-        // Only a position can conflict.
-        AppendEntriesResponse::Conflict => Wire::Conflict(beat.prev.unwrap_or_default()),
-        AppendEntriesResponse::HigherVote(vote) => Wire::HigherVote(wire::vote_to_wire(&vote)),
-    };
-    Ok(Answer::Heartbeat(pb::AppendResult { result: Some(result) }))
+fn heartbeat_answer(result: pb::append_result::Result) -> Answer {
+    Answer::Heartbeat(pb::AppendResult { result: Some(result) })
 }
 
 async fn vote<R: AsyncRuntime>(
     group: &RaftGroup<R>,
+    from: NodeId,
     call: &pb::VoteCall,
     pre_vote: bool,
 ) -> Result<Answer, Refusal> {
-    let request = wire::vote_call_from_wire(call)?;
-    // A transfer is authorised by the leader whose lease the quarantine protects.
-    if group.in_vote_quarantine() && !request.leadership_transfer {
-        return Err(Refusal::VoteQuarantine);
-    }
-    let (candidate, instance) = (request.vote.leader_id().voted_for, group.running()?);
-    let asked_for = request.last_log_id;
-    let asking = async {
-        match pre_vote {
-            true => instance.raft.pre_vote(request).await,
-            false => instance.raft.vote(request).await,
-        }
-    };
-    let answer = instance.unless_ended(asking).await;
-    let answer = answer.and_then(Result::ok).ok_or_else(|| group.why_stopped())?;
-    if !answer.vote_granted && asked_for < answer.last_log_id {
-        let last = answer.last_log_id.as_ref().map(crate::types::log_id);
-        group.refused_shorter(dag_types::ReplicaId(candidate), last);
-    }
-    if answer.vote_granted && !pre_vote {
-        group.voted();
-    }
+    let answer = group.answer_vote(from, wire::vote_call_from_wire(call)?, pre_vote).await?;
     Ok(Answer::Vote(wire::vote_answer_to_wire(&answer)))
 }
 
@@ -303,7 +292,7 @@ impl<R: AsyncRuntime> AppendServer<R> {
         // A leader has one session with a follower; an older one of the same pair is left over.
         self.sessions.retain(|_, other| other.group != header);
         let (queue, calls) = mpsc::channel(SESSION_QUEUE);
-        let task = SessionTask { session, next_seq: 0, acks: self.acks.clone() };
+        let task = SessionTask { from: self.from, session, next_seq: 0, acks: self.acks.clone() };
         let _task = R::spawn(task.run(group, calls));
         self.sessions.insert(session, SessionEnd { group: header, queue });
         Ok(())
@@ -317,6 +306,7 @@ fn refused(session: u64, seq: u64, refusal: &Refusal) -> pb::AppendAck {
 
 /// Feeds one session's calls to Raft and its results back.
 struct SessionTask {
+    from: NodeId,
     session: u64,
     next_seq: u64,
     acks: mpsc::UnboundedSender<pb::AppendAck>,
@@ -342,7 +332,7 @@ impl SessionTask {
         let (bad, mut malformed) = mpsc::channel(1);
         // A damaged request ends the input; what came before it is still answered. So does one that this copy
         // must not follow.
-        let (following, copy) = (group.clone(), group.copy());
+        let (following, copy, from) = (group.clone(), group.copy(), self.from);
         let read = move |call: pb::AppendCall| {
             let is_first = call.seq == 0;
             witness::admit(&copy, wire::append_from_wire(call)?, is_first)
@@ -350,7 +340,7 @@ impl SessionTask {
         let requests = ReceiverStream::new(calls).map(read).scan(bad, move |bad, request| {
             let request = request.map_err(|error| bad.try_send(error)).ok();
             let request = request.filter(|request| !following.is_contradicted(request));
-            std::future::ready(request)
+            std::future::ready(request.inspect(|request| following.hear(from, &request.vote)))
         });
         let mut results = std::pin::pin!(instance.raft.stream_append(requests));
         loop {

@@ -34,6 +34,17 @@ pub(crate) fn held_by_servers<R: AsyncRuntime>(
     witness::held_by_servers(ends.collect(), voters.len())
 }
 
+/// The last committed index for which a witness is not needed.
+pub(crate) fn released<R: AsyncRuntime>(
+    metrics: &RaftMetrics<Types<R>>,
+    witness: u64,
+) -> Option<u64> {
+    let sets = metrics.membership_config.membership().get_joint_config();
+    let voting = sets.iter().filter(|voters| voters.contains(&witness));
+    let committed = metrics.local_committed.map(|at| at.index);
+    voting.map(|voters| held_by_servers(metrics, voters)).fold(committed, Option::min)
+}
+
 /// From a leader to one witness.
 pub(crate) struct WitnessSender<R: AsyncRuntime> {
     pub witness: u64,
@@ -42,19 +53,12 @@ pub(crate) struct WitnessSender<R: AsyncRuntime> {
     pub timeouts: Timeouts,
     /// The same for all groups of a node: they send together, and the witness syncs once for all.
     pub epoch: Instant,
+    /// This leader replaces one that crashed, so it does not wait for a server that it has never heard.
+    pub after_crash: bool,
     pub lag: Mutex<LagDetector>,
 }
 
 impl<R: AsyncRuntime> WitnessSender<R> {
-    /// The last committed index for which the witness is not needed.
-    pub fn released(&self) -> Option<u64> {
-        let metrics = self.metrics.get()?.borrow_watched();
-        let sets = metrics.membership_config.membership().get_joint_config();
-        let voting = sets.iter().filter(|voters| voters.contains(&self.witness));
-        let committed = metrics.local_committed.map(|at| at.index);
-        voting.map(|voters| held_by_servers(&metrics, voters)).fold(committed, Option::min)
-    }
-
     /// Replaces the bodies of a request, as soon as that is allowed or needed.
     pub async fn abridge(
         &self,
@@ -90,9 +94,15 @@ impl<R: AsyncRuntime> WitnessSender<R> {
             metrics.borrow_watched().membership_config.voter_ids().any(|id| id == self.witness)
         });
         let durable = self.copy.store().log().bounds().durable.map(|at| at.index);
-        let progress = Progress { durable, released: self.released() };
-        let (now, patience) =
-            (Millis(self.epoch.elapsed().as_millis() as u64), Millis(self.timeouts.heartbeat));
+        let released =
+            self.metrics.get().and_then(|it| released(&it.borrow_watched(), self.witness));
+        let progress = Progress { durable, released };
+        let now = Millis(self.epoch.elapsed().as_millis() as u64);
+        let patience = Millis(if self.after_crash && released.is_none() {
+            0
+        } else {
+            self.timeouts.heartbeat
+        });
         votes && self.lag.lock().expect("no panic while held").is_lagging(now, progress, patience)
     }
 

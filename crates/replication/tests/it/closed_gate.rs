@@ -137,6 +137,23 @@ async fn a_gate_that_closes_ends_serving_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_behind_a_closed_gate_keeps_its_term_and_proposes_nothing() {
+    let gate = HandGate::closed();
+    gate.open();
+    let cluster = cluster(3, &gate).await;
+    cluster.put("key", b"1").await;
+    let group = cluster.group(cluster.active(DB).await, DB);
+    let (serving, last) = (group.serving(), group.last());
+    gate.pass(TIMES.lease);
+    assert!(group.change_voters(&[group.replica()].into(), patience()).await.is_err());
+    assert!(group.ensure_seal_key([7; 32], patience()).await.is_err());
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    gate.open();
+    assert_eq!((group.serving(), group.last()), (serving, last));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_gate_that_closes_under_way_makes_the_outcome_unknown() {
     let gate = HandGate::closed();
     gate.open();

@@ -14,6 +14,7 @@ mod faults;
 mod gate;
 mod kept;
 mod life;
+mod liveness;
 mod members;
 mod pinned;
 mod quarantine;

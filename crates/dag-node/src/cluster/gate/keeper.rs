@@ -10,13 +10,13 @@ use std::time::Duration;
 use active_manager::claim::MOVE_DELAY;
 use active_manager::eligibility;
 use dac::hearing::Unreached;
-use dac::keeper::{Action, Heard, Lease, Seen};
+use dac::keeper::{Action, Heard, Lease, Posture, Seen};
 use dac::listening::{self, Peer};
 use dac::{Closed, LeaseTimes};
 use dag_api::admin::v1::GateState;
 use dag_format::links;
 use dag_types::{ActivationId, Candidacy, DagVersion, DatabaseId, GrantId, LineageChain, NodeId};
-use replication::{Group, Role, StartError, gate_wire};
+use replication::{Group, GroupSpec, Role, StartError, gate_wire};
 use tokio::sync::mpsc;
 
 use super::leader::{Office, control_group};
@@ -102,7 +102,7 @@ impl Keeper {
         let (group, term) = look(&self.node, &self.gate);
         self.office = group.zip(term).map(|(group, term)| {
             let (node, gate) = (self.node.clone(), self.gate.clone());
-            let patience = Duration::from_millis(self.times.attempt.0);
+            let patience = Duration::from_millis(self.times.lease.0);
             Office { node, gate, group, term, patience }
         });
     }
@@ -239,14 +239,13 @@ impl Keeper {
 
     /// Lets every group know where the gate was opened or closed.
     fn publish(&mut self) {
-        let open = self.gate.closed().is_none();
-        if !self.gate.keeper().turned(open) {
-            return;
-        }
-        for group in self.member().registry.groups() {
-            settle(&self.node, &group);
+        let closed = self.gate.closed();
+        let Some(posture) = self.gate.keeper().turned(closed.as_ref()) else { return };
+        let groups = self.member().registry.groups();
+        settle(&self.node, &groups);
+        for group in groups.into_iter().filter(|_| posture == Posture::Resigned) {
             // Another node may serve what this one may not, but not while this one leads.
-            if !open && group.spec().database != DatabaseId::CONTROL && !group.spec().log_only {
+            if group.spec().database != DatabaseId::CONTROL && !group.spec().log_only {
                 self.node.spawn(async move { log_fault(&group, group.step_down().await) });
             }
         }
@@ -318,17 +317,10 @@ impl Node {
     }
 }
 
-/// Opens or closes a group's way to leadership and to serving, as the gate stands now. The control
+/// Opens or closes the groups' way to leadership and to serving, as the gate stands now. The control
 /// group has no gate.
-pub fn settle(node: &Node, group: &Group) {
-    let database = group.spec().database;
+pub fn settle(node: &Node, groups: &[Group]) {
     let Ok(member) = node.member() else { return };
-    if database == DatabaseId::CONTROL {
-        return;
-    }
-    if group.spec().log_only {
-        return group.stand(Candidacy::ForOthers);
-    }
     // One at a time, so that the last one goes by the newest state of the gate.
     let _turn = member.gate.settling.lock().expect(UNPOISONED);
     let control = node.control();
@@ -339,22 +331,23 @@ pub fn settle(node: &Node, group: &Group) {
         None => false,
         Some(grant) => eligibility::knows_opening(control, node.id(), grant),
     };
-    let leads = group.role().0 == Role::Leader;
-    let led = led_here(member, database);
-    group.order_campaigns(eligibility::campaign_order(control, database));
-    group.stand(match open {
-        true => eligibility::candidacy(control, node.id(), database, leads, led),
-        false => Candidacy::Never,
-    });
-    group.allow_mount(open);
-}
-
-/// Mailbox databases that are led here, but for one.
-fn led_here(member: &Member, but: DatabaseId) -> usize {
-    let mail = |group: &Group| {
-        let database = group.spec().database;
-        database >= DatabaseId::FIRST_MAILBOX_DATABASE && database != but
-    };
-    let groups = member.registry.groups().into_iter();
-    groups.filter(|group| mail(group) && group.role().0 == Role::Leader).count()
+    let leads = |group: &Group| group.role().0 == Role::Leader;
+    let is_limited = control.is_some_and(|it| it.node_policy(node.id()).maximum_active != 0);
+    let counted = if is_limited { member.registry.groups() } else { Vec::new() };
+    let mail = counted.iter().filter(|it| it.spec().database >= DatabaseId::FIRST_MAILBOX_DATABASE);
+    let led = mail.filter(|group| leads(group)).count();
+    for group in groups.iter().filter(|group| group.spec().database != DatabaseId::CONTROL) {
+        let GroupSpec { database, generation, log_only, .. } = group.spec();
+        if log_only {
+            group.stand(Candidacy::ForOthers);
+            continue;
+        }
+        let open = open && !eligibility::is_superseded(control, database, generation);
+        group.order_campaigns(eligibility::campaign_order(control, database));
+        group.stand(match open {
+            true => eligibility::candidacy(control, node.id(), database, leads(group), led),
+            false => Candidacy::Never,
+        });
+        group.allow_mount(open);
+    }
 }

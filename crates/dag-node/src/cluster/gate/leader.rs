@@ -11,12 +11,12 @@ use active_manager::control::{Command, ControlState, Order, Outcome, Response};
 use dac::granter::Opening;
 use dac::keeper::Heard;
 use dac::message::Holder;
-use dag_types::{DatabaseId, NodeId, Registry};
+use dag_types::{DatabaseId, LogId, NodeId, Registry};
 use prost::Message as _;
 use replication::Group;
 use tokio::time::Instant;
 
-use super::NodeGate;
+use super::{NodeGate, UNPOISONED};
 use crate::journal::{BootOf, Event};
 use crate::node::Node;
 use crate::store::machine::View;
@@ -28,7 +28,7 @@ pub struct Office {
     pub gate: Arc<NodeGate>,
     pub group: Group,
     pub term: u64,
-    /// Nothing is waited for longer than one attempt.
+    /// One lease, after which a grant would open nothing.
     pub patience: std::time::Duration,
 }
 
@@ -39,11 +39,14 @@ impl Office {
         let office = self.clone();
         self.node.spawn(async move {
             let by = Instant::now() + office.patience;
-            if let Err(error) = office.group.read_barrier(by).await {
-                return tracing::debug!(%error, peer = %node, "could not confirm the quorum for a \
-                    gate grant");
-            }
-            let Some(registry) = office.registry().await else { return };
+            let at = match office.group.read_barrier(by).await {
+                Ok(at) => at,
+                Err(error) => {
+                    return tracing::debug!(%error, peer = %node, "could not confirm the quorum \
+                        for a gate grant");
+                }
+            };
+            let Some(registry) = office.registry_at(at).await else { return };
             let term = office.term;
             office.gate.tell(Heard::Round { term, node, request, registry });
         });
@@ -89,6 +92,18 @@ impl Office {
             term: grant.term,
         });
         true
+    }
+
+    /// What the control log says at the applied entry `at`, or later. Most renewals find it unchanged, and so wait
+    /// for neither a thread nor the disk.
+    async fn registry_at(&self, at: LogId) -> Option<Registry> {
+        let last_read = || self.gate.last_read.lock().expect(UNPOISONED);
+        if let Some((_, registry)) = last_read().as_ref().filter(|(read, _)| *read == at) {
+            return Some(registry.clone());
+        }
+        let registry = self.registry().await?;
+        *last_read() = Some((at, registry.clone()));
+        Some(registry)
     }
 
     /// What the applied control log says now. Reading waits for the disk at times.

@@ -101,8 +101,8 @@ fn denies(report: &Report, database: DatabaseId, term: u64) -> bool {
     if is_closed && database != DatabaseId::CONTROL {
         return true;
     }
-    report.copies.iter().any(|copy| {
-        (copy.database_id, copy.status()) == (database.0, api::CopyStatus::Mounting)
+    report.copies_of(database).iter().any(|copy| {
+        copy.status() == api::CopyStatus::Mounting
             && copy.term >= term
             && copy.leading_ms >= MOUNT_MS
     })

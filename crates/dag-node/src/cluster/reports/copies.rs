@@ -10,8 +10,17 @@ use crate::node::Node;
 
 /// Every copy that this node can tell of.
 pub fn known_copies(node: &Node) -> Vec<api::DatabaseCopy> {
+    copies_where(node, |_| true)
+}
+
+/// This node's copies for the report to another node, which works out their queues itself.
+pub(super) fn own_copies(node: &Node) -> Vec<api::DatabaseCopy> {
+    copies_where(node, |replica| replica.node() == node.id())
+}
+
+fn copies_where(node: &Node, is_wanted: impl Fn(&ReplicaRecord) -> bool) -> Vec<api::DatabaseCopy> {
     match node.control() {
-        Some(state) => all_copies(node, &state),
+        Some(state) => all_copies(node, &state, &is_wanted),
         None => failed_control_copy(node).into_iter().collect(),
     }
 }
@@ -43,13 +52,17 @@ fn failed_control_copy(node: &Node) -> Option<api::DatabaseCopy> {
 }
 
 /// Every copy of every database: this node's by what it knows, the others' by their last word.
-fn all_copies(node: &Node, state: &ControlState) -> Vec<api::DatabaseCopy> {
-    let mut copies = Vec::new();
+fn all_copies(
+    node: &Node,
+    state: &ControlState,
+    is_wanted: &dyn Fn(&ReplicaRecord) -> bool,
+) -> Vec<api::DatabaseCopy> {
+    let mut copies = Vec::with_capacity(state.databases.len());
     let mut paces = node.paces.lock().expect("no panic while queues are reckoned");
     let now = Millis(node.started.elapsed().as_millis() as u64);
     for record in &state.databases {
         let from = copies.len();
-        for (place, replica) in record.replicas.iter().enumerate() {
+        for (place, replica) in record.replicas.iter().enumerate().filter(|(_, it)| is_wanted(it)) {
             let mut copy = match replica.node() == node.id() {
                 true => {
                     let differing = node.differing.of(record.id()).iter().map(|id| id.0).collect();
@@ -210,11 +223,14 @@ pub(super) fn judge(status: &GroupStatus, leading_is_mounted: bool) -> (CopyStat
             (CopyStatus::Mounting, "it is the leader but cannot reach a majority of the voters")
         }
         Role::Leader if status.serving || leading_is_mounted => (CopyStatus::Mounted, ""),
+        Role::Leader if status.fenced => (
+            CopyStatus::Mounting,
+            "it is the leader, but its node's gate is closed; `dagctl gate explain` shows why",
+        ),
         Role::Leader if !status.candidate => (
             CopyStatus::Mounting,
             "it is the leader only until another copy has caught up, and is not mounted: it is \
-             blocked, suspended or being rebuilt, its node is full, or the gate is closed; \
-             `dagctl copies` and `dagctl gate explain` show which",
+             blocked, suspended or being rebuilt, or its node is full; `dagctl copies` shows which",
         ),
         Role::Leader => (CopyStatus::Mounting, "it is the leader and is about to serve"),
         Role::Stopped => (CopyStatus::Dismounted, "its replication group is not running"),
@@ -243,7 +259,11 @@ pub(super) fn others_copy(
         let blank = api::DatabaseCopy { age_ms: node.running().0, ..blank };
         return with_status(blank, CopyStatus::ServiceDown, message.into());
     };
-    let said = report.copies.iter().find(|copy| copy.replica_id == replica.replica).cloned();
+    let said = report
+        .copies_of(record.id())
+        .iter()
+        .find(|copy| copy.replica_id == replica.replica)
+        .cloned();
     let mut copy = said.unwrap_or_else(|| {
         let message = "its node has not reported it yet";
         let blank = seeds::with_earlier_copy(blank, &report.copies);
@@ -293,6 +313,7 @@ pub fn a_status(role: Role) -> GroupStatus {
         settled: true,
         mounted: None,
         serving: false,
+        fenced: false,
         leader_silent: Millis(0),
         leads_for: Millis(0),
         may_campaign: true,

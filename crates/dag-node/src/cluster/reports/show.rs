@@ -210,7 +210,9 @@ impl Node {
         if request.only_marks {
             return Ok(api::ListCopiesResponse { marks, ..Default::default() });
         }
-        let mut copies = self.explained_copies();
+        let is_report = asking.0 != 0 && request.node_id == self.id().0 && !self.is_seeding();
+        let mut copies =
+            if is_report { super::copies::own_copies(self) } else { self.explained_copies() };
         let name = &request.database_name;
         copies.retain(|copy| {
             (name.is_empty() || copy.database_name.eq_ignore_ascii_case(name))
