@@ -18,6 +18,7 @@
 //! | [`body_files`] | short schedules that aim at body files |
 //! | [`witness`], [`witness_rules`] | schedules in which the witness votes in databases, and what it may never do |
 //! | [`sick`] | leaders that answer heartbeats and cannot serve |
+//! | [`late`] | late, paused and distant nodes, which cause no election; crashes, which cause one at once |
 //! | [`promise`] | what a copy told, and must still know after a loss of power |
 //! | [`scene`]: [`leases`], [`stale`], [`stray`], [`upgrade`], [`flip`], [`mixed`], [`turned_back`], [`away`], [`lost_site`] | scenes without dice: a silent site and clocks that run apart, an old leader, a foreign copy, a newer entry, a bit on its way, two versions, an older disk, a leader with a new disk, a site that is activated over |
 //! | [`clock_jumps`] | wall clocks that jump on some or all nodes, with restarts and failovers |
@@ -39,6 +40,7 @@ pub mod heal;
 pub mod host;
 pub mod index_check;
 pub mod indexing;
+pub mod late;
 pub mod leases;
 pub mod lost_site;
 pub mod minimise;

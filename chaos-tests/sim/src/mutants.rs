@@ -84,6 +84,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         Mutant::UnknownEntrySkipped => return upgrade::run(seed),
         // All but one thing must be right for these, which schedules bring about too seldom.
         Mutant::NoDriftMargin => return leases::drift(seed),
+        Mutant::HeartbeatIgnoresVote => return crate::stale::run(seed),
         Mutant::SickLeaderStays => return sick::leader(seed),
         Mutant::ChosenBranchStaysBelow => return lost_site::fork(seed),
         Mutant::ExpiryByOneClock => return crate::clock_jumps::run(seed),

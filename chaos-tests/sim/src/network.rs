@@ -55,6 +55,10 @@ struct State {
     unreached: BTreeSet<u64>,
     /// Nodes that large frames neither reach nor leave.
     narrow: BTreeSet<u64>,
+    /// Nodes whose process has ended, and whose machine refuses connections.
+    crashed: BTreeSet<u64>,
+    /// How much longer everything takes between these nodes and any other.
+    late: BTreeMap<u64, u64>,
     extra_ms: u64,
     loss_permille: u64,
     /// Bits to flip in what is given of a seed next, from one node to another.
@@ -101,6 +105,8 @@ impl Network {
             cuts: BTreeMap::new(),
             unreached: BTreeSet::new(),
             narrow: BTreeSet::new(),
+            crashed: BTreeSet::new(),
+            late: BTreeMap::new(),
             extra_ms: 0,
             loss_permille,
             flips: BTreeMap::new(),
@@ -124,9 +130,11 @@ impl Network {
         let mut state = self.lock();
         state.listening.remove(&node);
         if silent {
+            state.crashed.remove(&node);
             let mine = state.pipes.values_mut().filter(|pipe| pipe.touches(node));
             mine.for_each(|pipe| pipe.silent = true);
         } else {
+            state.crashed.insert(node);
             state.pipes.retain(|_, pipe| !pipe.touches(node));
         }
     }
@@ -167,6 +175,11 @@ impl Network {
     pub fn lose_large_frames(&self, node: u64, loses: bool) {
         let narrow = &mut self.lock().narrow;
         let _changed = if loses { narrow.insert(node) } else { narrow.remove(&node) };
+    }
+
+    /// Messages between these nodes and any other take this much longer. It replaces the previous call.
+    pub fn delay_nodes(&self, nodes: &[u64], extra_ms: u64) {
+        self.lock().late = nodes.iter().map(|node| (*node, extra_ms)).collect();
     }
 
     /// Everything takes this much longer, in addition to what others asked for.
@@ -262,10 +275,11 @@ impl State {
 
     fn latency(&mut self, from: u64, to: u64) -> u64 {
         let (least, most) = self.weather.delay_ms;
+        let late = self.late.get(&from).max(self.late.get(&to)).copied().unwrap_or(0);
         let distance = match (from, to) {
             (CLIENTS, _) | (_, CLIENTS) => 0,
-            (from, to) if site(from) == site(to) => 0,
-            _ => self.weather.between_sites_ms,
+            (from, to) if site(from) == site(to) => late,
+            _ => self.weather.between_sites_ms + late,
         };
         self.dice.between(least, most) + distance + self.extra_ms
     }
@@ -335,7 +349,11 @@ impl State {
         if unreached || self.is_cut(from, to) || self.is_cut(to, from) {
             return Err(refused("no answer"));
         }
-        let acceptor = self.listening.get(&to).cloned().ok_or_else(|| refused("refused"))?;
+        let acceptor =
+            self.listening.get(&to).cloned().ok_or_else(|| match self.crashed.contains(&to) {
+                true => LinkError::NotListening { node: NodeId(to) },
+                false => refused("no answer"),
+            })?;
         self.trace.note("connect", &[self.next_pipe, from, to]);
         let (near, arriving_far) = self.direction(from, to, to);
         let (far, arriving_near) = self.direction(to, from, to);
@@ -413,6 +431,7 @@ impl PeerLink for Link {
             let opened = network.lock().open(from, to.0);
             let (near, far, acceptor) = match opened {
                 Ok(opened) => opened,
+                Err(error @ LinkError::NotListening { .. }) => return Err(error),
                 Err(error) => {
                     // Nobody says no to a packet that does not arrive.
                     tokio::time::sleep(Duration::from_millis(RESEND_MS)).await;

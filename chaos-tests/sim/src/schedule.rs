@@ -170,16 +170,7 @@ impl Weather {
             segment_emails: None,
         };
         weather.compresses = weather.raised && dice.fork("compresses").chance(700);
-        weather.between_sites_ms = weather.between_sites_ms.min(weather.distance_max());
         weather
-    }
-
-    /// The greatest distance that the heartbeat is made for: openraft gives a heartbeat up when the
-    /// next one is due, so there and back, and the wait for those of other groups, take less. Each way has two
-    /// ticks more: what comes is looked at in the next one.
-    fn distance_max(&self) -> u64 {
-        let (heartbeat, ..) = self.timeouts_ms;
-        (heartbeat * 7 / 8 / 2).saturating_sub(self.delay_ms.1 + 2 * TICK_MS)
     }
 
     /// How long leases last.

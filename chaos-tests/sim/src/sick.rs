@@ -117,7 +117,7 @@ fn with_leader(
 }
 
 /// One attempt at a write that needs a large frame. Takes at least a tenth of a second.
-fn write(world: &mut World, database: DatabaseId) -> bool {
+pub(crate) fn write(world: &mut World, database: DatabaseId) -> bool {
     world.advance(100);
     let Some(node) = world.serving(database) else { return false };
     let number = world.now_ms;

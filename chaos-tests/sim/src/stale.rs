@@ -53,10 +53,15 @@ fn scene(world: &mut World) -> Result<(), Missing> {
     if !serves(world, old, database) {
         return Err("the old leader knows already that it leads no more");
     }
-    match ask(world, old, Request::Read { database, mailbox }) {
+    let read = |world: &mut World| match ask(world, old, Request::Read { database, mailbox }) {
         None | Some(Reply::Refused(_)) => {}
         seen => world.findings.push(format!("R1: an old leader answered with {seen:?}")),
-    }
+    };
+    read(world);
+    // It reaches the other voters again, which now follow the new leader.
+    let links = sides(&BTreeSet::from([old]), (1..=NODES).filter(|node| *node != new));
+    links.into_iter().for_each(|(from, to)| world.network.mend(from, to));
+    read(world);
     Ok(())
 }
 
