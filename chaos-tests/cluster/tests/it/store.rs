@@ -20,6 +20,7 @@ pub mod files_lost;
 pub mod identity;
 pub mod indexing;
 pub mod joins;
+mod liveness;
 pub mod lost_numbers;
 pub mod mail_recovered;
 pub mod mailboxes;

@@ -14,7 +14,7 @@ use testkit::scratch::Scratch;
 const LEASE: Duration = Duration::from_secs(8);
 
 /// What a node wrote of itself after a moment.
-fn journal_after(trial: &Trial, node: &str, from: u64) -> anyhow::Result<Vec<Entry>> {
+pub fn journal_after(trial: &Trial, node: &str, from: u64) -> anyhow::Result<Vec<Entry>> {
     let path = trial.cluster.node(node)?.folder.join("journal.jsonl");
     let text = std::fs::read_to_string(&path).with_context(|| format!("read {path:?}"))?;
     let lines = text.lines().filter_map(|line| serde_json::from_str::<Entry>(line).ok());

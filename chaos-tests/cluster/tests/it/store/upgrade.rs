@@ -67,7 +67,7 @@ async fn expect_delivered(mail: &dag_client::Client, sent: u64) -> anyhow::Resul
 }
 
 /// As the runbook has it: away with the databases, another program, and back.
-async fn exchange(trial: &mut Trial, node: &str, programs: &Path) -> anyhow::Result<()> {
+pub async fn exchange(trial: &mut Trial, node: &str, programs: &Path) -> anyhow::Result<()> {
     trial.cluster.use_daemons(programs)?;
     let is_witness = trial.cluster.node(node)?.witness;
     if !is_witness {
