@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::auth::{Authenticator, Origin};
 use crate::budget::Budget;
-use crate::imap;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
+use crate::queues::Queues;
 use crate::quota_warning::QuotaWarnings;
 use crate::recent_mailboxes::RecentMailboxes;
 use crate::settings::{KeyPair, Settings};
@@ -27,8 +27,8 @@ pub struct Gateway {
     pub deliveries: dag_client::Session,
     /// For large messages. They have a queue of their own, because one may take minutes on a slow link.
     pub large_deliveries: Client,
-    imap_queues: imap::Queues,
-    reading_room_queues: imap::Queues,
+    imap_queues: Queues,
+    reading_room_queues: Queues,
     pub outages: Outages,
     pub notifications: Notifications,
     pub certificate: Option<ServerCertificate>,
@@ -69,8 +69,8 @@ impl Gateway {
             outages: Outages::new(client.clone(), metrics.unavailable_databases.clone()),
             deliveries: for_deliveries().session(),
             large_deliveries: for_deliveries(),
-            imap_queues: imap::Queues::default(),
-            reading_room_queues: imap::Queues::default(),
+            imap_queues: Queues::default(),
+            reading_room_queues: Queues::default(),
             notifications: Notifications::new(client.clone()),
             certificate: settings.tls.as_ref().map(KeyPair::open).transpose()?,
             authenticator: Authenticator::new(&settings, &client)?,
@@ -88,7 +88,7 @@ impl Gateway {
     }
 
     /// The reading room must not wait behind the calls that wait for an active copy.
-    pub fn queues(&self, is_reading_room: bool) -> &imap::Queues {
+    pub fn queues(&self, is_reading_room: bool) -> &Queues {
         if is_reading_room { &self.reading_room_queues } else { &self.imap_queues }
     }
 

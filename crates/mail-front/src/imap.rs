@@ -11,7 +11,7 @@
 //! | [`fetch`], [`change`], [`upload`], [`append`] | messages |
 //! | [`listing`], [`read_ahead`] | FETCH of many messages, and of one after another |
 //! | [`search`], [`sort`], [`thread`] | finding and ordering them |
-//! | [`queues`], [`departure`] | when a call to the nodes starts, and when it is cancelled |
+//! | [`departure`] | when a call to the nodes is cancelled |
 //! | [`write`], [`structure`], [`compress`] | from values to bytes |
 
 mod append;
@@ -29,7 +29,6 @@ mod listing;
 mod login;
 mod manage;
 mod parse;
-mod queues;
 mod read_ahead;
 mod reader;
 mod search;
@@ -50,7 +49,6 @@ use crate::probe;
 use code::Code;
 use command::{Command, Enable};
 use failure::{Failure, Result};
-pub use queues::Queues;
 use session::Session;
 
 pub async fn serve(
@@ -82,7 +80,12 @@ async fn converse(
     let mut session = Session::new(gateway, connection, account);
     loop {
         let (tag, command) = reader::next(gateway, session.connection, true).await?;
-        let queue = gateway.queues(is_reading_room).of(&command);
+        let queues = gateway.queues(is_reading_room);
+        let queue = match command {
+            Command::Search(_) => &queues.searches,
+            Command::Append(_) | Command::Copy(..) => &queues.additions,
+            _ => &queues.others,
+        };
         session.account.client = session.account.client.with_queue(queue);
         let compresses = matches!(command, Command::Compress) && !session.is_compressed;
         let result = match command {

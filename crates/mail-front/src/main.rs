@@ -9,6 +9,7 @@
 //! | [`auth`], [`account`] | who logs in; their mailbox, for any protocol |
 //! | [`delivery`], [`outages`] | recipients, filing and retries, for any protocol; which databases are not waited for |
 //! | [`login_result`], [`recent_mailboxes`] | counting, logging and delaying a login; what a repeated one can skip |
+//! | [`queues`] | when an IMAP session's call to the nodes starts |
 //! | [`quota_warning`] | messages about a mailbox that is nearly full |
 //! | [`password`] | changing one's own password from webmail |
 //! | [`inventory`] | what the nodes compare with the other gateways |
@@ -34,6 +35,7 @@ mod password;
 mod postfix;
 mod probe;
 mod proxy;
+mod queues;
 mod quota_warning;
 mod recent_mailboxes;
 mod run;

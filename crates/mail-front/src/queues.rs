@@ -2,14 +2,12 @@
 
 use dag_client::Queue;
 
-use super::command::Command;
-
 pub struct Queues {
     pub logins: Queue,
-    searches: Queue,
+    pub searches: Queue,
     /// These calls wait long on a slow link or for a full disk, while reading and deleting must continue.
-    additions: Queue,
-    others: Queue,
+    pub additions: Queue,
+    pub others: Queue,
 }
 
 impl Default for Queues {
@@ -19,16 +17,6 @@ impl Default for Queues {
             searches: Queue::new(64, 32, 4),
             additions: Queue::new(128, 64, 16),
             others: Queue::new(128, 64, 16),
-        }
-    }
-}
-
-impl Queues {
-    pub(super) fn of(&self, command: &Command) -> &Queue {
-        match command {
-            Command::Search(_) => &self.searches,
-            Command::Append(_) | Command::Copy(..) => &self.additions,
-            _ => &self.others,
         }
     }
 }
