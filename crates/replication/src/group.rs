@@ -161,6 +161,8 @@ pub(crate) struct Instance<R: AsyncRuntime> {
     server_metrics: WatchReceiverOf<Types<R>, RaftServerMetrics<Types<R>>>,
     /// A heartbeat with a new commit position is on its way to Raft.
     learns_commit: AtomicBool,
+    /// Raft was given a heartbeat. After a start, it accepts leadership only once a leader has named its last entry.
+    knows_position: AtomicBool,
     /// Until when votes are refused.
     quarantine: Option<Instant>,
     ended: CancellationToken,
@@ -471,6 +473,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             metrics: raft.metrics(),
             server_metrics: raft.server_metrics(),
             learns_commit: AtomicBool::new(false),
+            knows_position: AtomicBool::new(false),
             raft,
             quarantine,
             ended,

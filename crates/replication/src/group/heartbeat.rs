@@ -97,7 +97,9 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         }
         self.release(heartbeat.released);
         let committed = request.leader_commit.as_ref().map(log_id).min(acknowledged);
-        if committed > log.committed() && !instance.learns_commit.swap(true, Ordering::SeqCst) {
+        let is_first = !instance.knows_position.swap(true, Ordering::SeqCst);
+        let is_news = is_first || committed > log.committed();
+        if is_news && !instance.learns_commit.swap(true, Ordering::SeqCst) {
             let _task = R::spawn(async move {
                 let _ = instance.unless_ended(instance.raft.append_entries(request)).await;
                 instance.learns_commit.store(false, Ordering::SeqCst);

@@ -166,6 +166,23 @@ async fn leadership_is_handed_over_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn leadership_is_handed_to_a_restarted_copy_of_an_idle_database() {
+    let mut cluster = Cluster::with_database(3, 3, Ground::Simulated).await;
+    cluster.put("key", b"value").await;
+    let active = cluster.active(DB).await;
+    let target = others(active)[0];
+    cluster.has(target, "key", b"value").await;
+    // The log stays open, so the copy has nothing to learn from the leader.
+    cluster.life(target).registry.stop(DB).await;
+    cluster.node(target).start_again(DB).await.expect("started");
+    a_while().await;
+    let handed = cluster.group(active, DB).transfer(replica(target), patience()).await;
+    assert_eq!(handed, Ok(()));
+    assert_eq!(cluster.active(DB).await, target);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_handed_to_other_voters_only() {
     let cluster = Cluster::with_database(3, 3, Ground::Simulated).await;
     cluster.put("key", b"1").await;
