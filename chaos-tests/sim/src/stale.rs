@@ -6,6 +6,7 @@
 //! ago to wait. No fault of the catalogue is needed here, and no dice: one scene, in this order.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dag_types::DatabaseId;
 use mailbox::command::CreateMailbox;
@@ -34,6 +35,8 @@ fn scene(world: &mut World) -> Result<(), Missing> {
     if !setup(world) || !world.until(50_000, |world| world.serving(database).is_some()) {
         return Err("the cluster does not come up");
     }
+    // The followers catch up first, because the response to an entry would tell the old leader of its successor.
+    (0..100).for_each(|_| world.tick());
     let old = world.serving(database).ok_or("nobody serves")?;
     let cuts = sides(&BTreeSet::from([old]), 1..=NODES);
     cuts.into_iter().for_each(|(from, to)| world.network.cut(from, to));
@@ -53,15 +56,19 @@ fn scene(world: &mut World) -> Result<(), Missing> {
     if !serves(world, old, database) {
         return Err("the old leader knows already that it leads no more");
     }
-    let read = |world: &mut World| match ask(world, old, Request::Read { database, mailbox }) {
-        None | Some(Reply::Refused(_)) => {}
-        seen => world.findings.push(format!("R1: an old leader answered with {seen:?}")),
-    };
-    read(world);
-    // It reaches the other voters again, which now follow the new leader.
+    // While the first read waits for its heartbeats, they reach the other voters, which now follow the new leader.
     let links = sides(&BTreeSet::from([old]), (1..=NODES).filter(|node| *node != new));
-    links.into_iter().for_each(|(from, to)| world.network.mend(from, to));
-    read(world);
+    let network = world.network.clone();
+    world.spawn_client(async move {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        links.into_iter().for_each(|(from, to)| network.mend(from, to));
+    });
+    for _ in 0..3 {
+        match ask(world, old, Request::Read { database, mailbox }) {
+            None | Some(Reply::Refused(_)) => {}
+            seen => world.findings.push(format!("R1: an old leader answered with {seen:?}")),
+        }
+    }
     Ok(())
 }
 
