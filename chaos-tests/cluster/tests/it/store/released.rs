@@ -184,6 +184,12 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
 
 /// The copy builds whatever index the sample lacks. Both kinds of files then answer without reading a message.
 async fn old_mail_is_indexed(client: &Client) -> anyhow::Result<()> {
+    // A build that runs out of time can leave a short tail without files. These messages keep old mail out of it.
+    let newer = client.create_folder(ANN, "", "Newer").await?.folder_id;
+    for number in 0..searched::TAIL {
+        let (folder_id, content) = (newer.clone(), numbered(number.into()).into());
+        client.append(ANN, Append { folder_id, content, ..Append::default() }).await?;
+    }
     let folder_id = client.inbox(ANN).await?.folder_id;
     let (mut all, mut some) = (Vec::new(), Vec::new());
     for message in client.list_all(ANN, &folder_id).await? {
