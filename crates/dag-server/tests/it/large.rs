@@ -111,7 +111,7 @@ async fn one_byte_more_than_64_mebibytes_is_refused_before_it_is_sent() {
     assert_eq!(numbers, (Some(LARGE as u64 + 1), Some(LARGE as u64)));
 }
 
-/// The search compares 330 GB of text, which takes several times as long as the test waits.
+/// The search folds and scans 32 MiB of text, which takes several times as long as its deadline.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_stops_when_its_caller_gives_up() {
     use mail::query::Condition;
@@ -145,7 +145,7 @@ async fn a_read_stops_when_its_caller_gives_up() {
     until("the cancelled search stops", &is_idle).await;
 
     let mut request = Request::new(search);
-    request.set_timeout(Duration::from_millis(500));
+    request.set_timeout(Duration::from_millis(20));
     client.query_messages(request).await.unwrap_err();
     until("the search stops at its deadline", &is_idle).await;
 }
