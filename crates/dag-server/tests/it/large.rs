@@ -111,7 +111,7 @@ async fn one_byte_more_than_64_mebibytes_is_refused_before_it_is_sent() {
     assert_eq!(numbers, (Some(LARGE as u64 + 1), Some(LARGE as u64)));
 }
 
-/// The search folds and scans 32 MiB of text, which takes several times as long as its deadline.
+/// The search compares 330 GB of text, which takes several times as long as the test waits.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_stops_when_its_caller_gives_up() {
     use mail::query::Condition;
@@ -119,7 +119,9 @@ async fn a_read_stops_when_its_caller_gives_up() {
     let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
     let text = format!("Subject: large\r\n\r\n{}", "aaaaaaaaaaaaaa\r\n".repeat(1 << 21));
     deliver(&nodes, &mailbox, "d1", &text.into()).await;
-    let absent = mail::Query { condition: Some(Condition::Body("a".repeat(15))) };
+    // A long term whose start is present needs a pass of its own.
+    let term = "aaaaaaaaaaaaaa ".repeat(3) + &"a".repeat(15);
+    let absent = mail::Query { condition: Some(Condition::Body(term)) };
     let any = Condition::AnyOf(mail::Queries { queries: vec![absent; 9_999] });
     let search = mail::QueryMessagesRequest {
         mailbox: Some(reference(&mailbox)),
@@ -145,7 +147,7 @@ async fn a_read_stops_when_its_caller_gives_up() {
     until("the cancelled search stops", &is_idle).await;
 
     let mut request = Request::new(search);
-    request.set_timeout(Duration::from_millis(20));
+    request.set_timeout(Duration::from_millis(500));
     client.query_messages(request).await.unwrap_err();
     until("the search stops at its deadline", &is_idle).await;
 }
