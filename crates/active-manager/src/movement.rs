@@ -32,6 +32,34 @@ pub enum Target {
     Site(String),
 }
 
+/// What an operation on many databases is to achieve for one of them. A failover or another move can achieve it before
+/// that database's turn comes, and moving the database then could undo it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Goal {
+    /// It is active on any other node.
+    AwayFrom(NodeId),
+    /// It is active on this node.
+    On(NodeId),
+    /// It [`is_settled`] in this site.
+    InSite(String),
+}
+
+impl Goal {
+    /// Whether the database needs no move. One without an active copy has reached no goal.
+    pub fn is_reached(
+        &self,
+        state: &ControlState,
+        reports: &Reports,
+        database: &DatabaseRecord,
+    ) -> bool {
+        reports.active(database.id()).is_some_and(|active| match self {
+            Self::AwayFrom(node) => active != *node,
+            Self::On(node) => active == *node,
+            Self::InSite(site) => is_settled(state, database, active, site),
+        })
+    }
+}
+
 /// Why a move is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Motive {

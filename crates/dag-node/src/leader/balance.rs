@@ -15,7 +15,7 @@ use active_manager::control::command::NodeOrder;
 use active_manager::control::{
     ControlState, DatabaseRecord, Operation, OperationKind, OperationState, Order,
 };
-use active_manager::movement::is_settled;
+use active_manager::movement::{Goal, is_settled};
 use active_manager::report::Reports;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;
@@ -36,6 +36,9 @@ pub(super) const STEP: Duration = Duration::from_secs(10);
 /// Databases that one operation moves side by side.
 pub(super) const AT_A_TIME: usize = 6;
 const WHY: &str = "back to the preferred copies";
+
+/// The move of one database within an operation, and what it is for.
+pub(super) type Part = (Goal, api::MoveDatabaseRequest);
 
 /// Everything that is active on a node is moved away.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,13 +72,13 @@ impl Evacuate {
         format!("move all databases off node {}: {}", self.node, names(&self.databases))
     }
 
-    pub(super) fn moves(&self, at: &Execution) -> Vec<api::MoveDatabaseRequest> {
+    pub(super) fn moves(&self, at: &Execution) -> Vec<Part> {
         let away = |(database, name): &(u64, String)| api::MoveDatabaseRequest {
             skip: self.skip.clone(),
             draining: self.draining,
             ..part(at, *database, name)
         };
-        self.databases.iter().map(away).collect()
+        self.databases.iter().map(|it| (Goal::AwayFrom(NodeId(self.node)), away(it))).collect()
     }
 }
 
@@ -85,13 +88,13 @@ impl Rebalance {
         moves.collect::<Vec<_>>().join(", ")
     }
 
-    pub(super) fn moves(&self, at: &Execution) -> Vec<api::MoveDatabaseRequest> {
+    pub(super) fn moves(&self, at: &Execution) -> Vec<Part> {
         let back = |(database, name, to): &(u64, String, u64)| api::MoveDatabaseRequest {
             to_node: *to,
             balancing: true,
             ..part(at, *database, name)
         };
-        self.moves.iter().map(back).collect()
+        self.moves.iter().map(|it| (Goal::On(NodeId(it.2)), back(it))).collect()
     }
 }
 
@@ -100,13 +103,13 @@ impl ToSite {
         format!("move all databases to site {}: {}", self.site, names(&self.databases))
     }
 
-    pub(super) fn moves(&self, at: &Execution) -> Vec<api::MoveDatabaseRequest> {
+    pub(super) fn moves(&self, at: &Execution) -> Vec<Part> {
         let there = |(database, name): &(u64, String)| api::MoveDatabaseRequest {
             to_site: self.site.clone(),
             skip: self.skip.clone(),
             ..part(at, *database, name)
         };
-        self.databases.iter().map(there).collect()
+        self.databases.iter().map(|it| (Goal::InSite(self.site.clone()), there(it))).collect()
     }
 }
 
@@ -171,11 +174,7 @@ impl Leader {
     }
 
     /// Moves several databases, and ends the operation.
-    pub(super) async fn move_each(
-        &self,
-        at: &Execution,
-        moves: Vec<api::MoveDatabaseRequest>,
-    ) -> Result<(), Problem> {
+    pub(super) async fn move_each(&self, at: &Execution, moves: Vec<Part>) -> Result<(), Problem> {
         let (state, outcome) = self.move_all(at, moves).await?;
         self.end(at.operation, state, outcome, &at.caller).await
     }
@@ -184,16 +183,17 @@ impl Leader {
     pub(super) async fn move_all(
         &self,
         at: &Execution,
-        moves: Vec<api::MoveDatabaseRequest>,
+        moves: Vec<Part>,
     ) -> Result<(OperationState, String), Problem> {
         let all = moves.len();
-        let parts = stream::iter(moves).map(|wish| async {
+        let parts = stream::iter(moves).map(|(goal, wish)| async move {
             let (_, known) = self.record(at).await?;
             if known.state() == OperationState::Cancelling {
                 return Ok(None);
             }
             let name = wish.database_name.clone();
-            let moved = self.move_database(wish, at.caller.clone(), Instant::now() + STEP);
+            let (caller, deadline) = (at.caller.clone(), Instant::now() + STEP);
+            let moved = self.move_towards(Some(&goal), wish, caller, deadline);
             Ok(Some((name, moved.await.map(drop))))
         });
         let parts: Vec<Result<_, Problem>> = parts.buffered(AT_A_TIME).collect().await;

@@ -14,9 +14,10 @@ use active_manager::control::command::{PlaceVoters, RecordMove};
 use active_manager::control::{ControlState, DatabaseRecord, MoveCause, Operation, Order};
 use active_manager::course::{MoveCourse, Next, Step};
 use active_manager::movement::{
-    Motive, MoveDecision, MovePlan, MoveRequest, MoveStep, PlanToken, StalePlan, Target,
+    Goal, Motive, MoveDecision, MovePlan, MoveRequest, MoveStep, PlanToken, StalePlan, Target,
     decide_move,
 };
+use active_manager::report::Reports;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::take_step_request::What;
 use dag_api::{Problem, Reason};
@@ -183,10 +184,41 @@ impl Steps for Move {
     }
 }
 
+fn decide(
+    state: &ControlState,
+    reports: &Reports,
+    database: &DatabaseRecord,
+    request: &api::MoveDatabaseRequest,
+) -> Result<MoveDecision, Problem> {
+    let target = match (request.to_node, request.to_site.as_str()) {
+        (0, "") => Target::Best,
+        (0, site) => Target::Site(site_named(state, site)?),
+        (node, _) => Target::Node(NodeId(node)),
+    };
+    let motive = match (request.draining, request.balancing) {
+        (true, _) => Motive::Drain,
+        (false, true) => Motive::Balance,
+        (false, false) => Motive::Operator,
+    };
+    let wish = MoveRequest { target, motive, skip: request.skip.clone() };
+    Ok(decide_move(state, reports, database, &wish))
+}
+
 impl Leader {
     /// Moves a database, or says whether and how it would move.
     pub async fn move_database(
         &self,
+        request: api::MoveDatabaseRequest,
+        caller: Caller,
+        deadline: Instant,
+    ) -> Result<api::MoveDatabaseResponse, Problem> {
+        self.move_towards(None, request, caller, deadline).await
+    }
+
+    /// The same for a part of a larger operation. A database that is already at the part's goal is not moved.
+    pub(super) async fn move_towards(
+        &self,
+        goal: Option<&Goal>,
         request: api::MoveDatabaseRequest,
         caller: Caller,
         deadline: Instant,
@@ -200,7 +232,11 @@ impl Leader {
                 ..api::MoveDatabaseResponse::default()
             },
             None => {
-                let decision = self.decide(&lead.state, &database, &request).await?;
+                let reports = self.current_reports().await;
+                if goal.is_some_and(|goal| goal.is_reached(&lead.state, &reports, &database)) {
+                    return Ok(api::MoveDatabaseResponse::default());
+                }
+                let decision = decide(&lead.state, &reports, &database, &request)?;
                 let response = show(&database, &decision);
                 if request.plan_only {
                     return Ok(response);
@@ -226,34 +262,15 @@ impl Leader {
         let database = named(&lead.state, &request.database_name)?;
         let decision = match lost {
             Some(lost) => MoveDecision { checks: vec![lost], selection: None, plan: None },
-            None => self
-                .decide(&lead.state, database, &request)
-                .await?
+            None => decide(&lead.state, &self.current_reports().await, database, &request)?
                 .unless_busy(&lead.state, database),
         };
         Ok(show(database, &decision))
     }
 
-    async fn decide(
-        &self,
-        state: &ControlState,
-        database: &DatabaseRecord,
-        request: &api::MoveDatabaseRequest,
-    ) -> Result<MoveDecision, Problem> {
-        let target = match (request.to_node, request.to_site.as_str()) {
-            (0, "") => Target::Best,
-            (0, site) => Target::Site(site_named(state, site)?),
-            (node, _) => Target::Node(NodeId(node)),
-        };
-        let motive = match (request.draining, request.balancing) {
-            (true, _) => Motive::Drain,
-            (false, true) => Motive::Balance,
-            (false, false) => Motive::Operator,
-        };
-        let wish = MoveRequest { target, motive, skip: request.skip.clone() };
-        // What was heard a second ago may be of before the last move.
-        let reports = self.node.ask_all(2 * HEARING).await;
-        Ok(decide_move(state, &reports, database, &wish))
+    /// What was heard a second ago may be of before the last move.
+    async fn current_reports(&self) -> Reports {
+        self.node.ask_all(2 * HEARING).await
     }
 
     /// Gives the operation's number once it is at its end.

@@ -166,6 +166,31 @@ async fn a_control_leader_that_wakes_up_repeats_no_step() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_has_left_a_node_meanwhile_is_not_moved_back_by_its_evacuation()
+-> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = Scratch::shape("three-node").formed().await?;
+    let names: Vec<String> = (1..=MANY).map(|number| format!("DB{number}")).collect();
+    ask::json(&cluster, &format!("db create {} --copies n1,n2,n3", names.join(" ")))?;
+    // The first moves wait for their target to settle after its start.
+    cluster.kill("n2")?;
+    cluster.restart(&["n2".to_owned()]).await?;
+    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let evacuation = ask::begin(&cluster, "db move --from-node n1")?;
+    ask::eventually("the evacuation has begun", Duration::from_secs(30), || {
+        Ok(newest(&cluster, "DrainNode")?.is_some())
+    })?;
+    // This is refused if the evacuation is already moving the database.
+    cluster.try_dagctl(["db", "move", &names[MANY - 1], "--to", "n3"])?;
+    let ended = evacuation.wait_with_output()?;
+    ensure!(ended.status.success(), "{}", said(&ended));
+    ask::wait_for(&cluster, "no database is active on n1", Duration::from_secs(10), |status| {
+        names.iter().all(|name| ask::active_in(status, name).is_some_and(|node| node != "n1"))
+    })
+    .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn two_administrators_cannot_move_one_database_at_once_and_the_same_move_twice_changes_nothing()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
