@@ -225,7 +225,7 @@ impl<'a> Relocation<'a> {
 
     async fn copy(&self, group: &Group, attempt: u64) -> Result<(), Problem> {
         let messages = self.messages(&group.view())?;
-        let mut progress = Progress { messages, copied: 0 };
+        let mut progress = Progress::begin(messages);
         self.claim(self.id, progress).await?;
         let mut sent: Option<Rows> = None;
         for _ in 0..ROUNDS {
@@ -275,7 +275,7 @@ impl<'a> Relocation<'a> {
                 }
             }
             Some(mailbox) => {
-                let mut progress = Progress { messages: mailbox.messages, copied: 0 };
+                let mut progress = Progress::begin(mailbox.messages);
                 self.send(None, rows, &mut progress).await?;
                 self.adopt(rows, self.id as u32 | 1).await?;
                 let receives = ChangeAddresses::new(self.mailbox, addresses, Vec::new());
@@ -315,7 +315,6 @@ impl<'a> Relocation<'a> {
         progress: &mut Progress,
     ) -> Result<u64, Problem> {
         let (mut next, mut sent): (Option<Bytes>, u64) = (None, 0);
-        let mut told = Instant::now();
         loop {
             let (old, new, mailbox) = (before.cloned(), now.clone(), self.mailbox);
             let read = move || {
@@ -324,13 +323,7 @@ impl<'a> Relocation<'a> {
             };
             let ChangedRows { rows, next: following } = self.on_disk(read).await?;
             sent += rows.len() as u64;
-            let bodies = rows.iter().filter(|row| row.key.first() == Some(&keys::table::EMAIL));
-            progress.copied = (progress.copied + bodies.count() as u64).min(progress.messages);
-            self.ship(rows, now).await?;
-            if told.elapsed() > LOOK {
-                self.claim(self.id, *progress).await?;
-                told = Instant::now();
-            }
+            self.ship(rows, now, progress).await?;
             match following {
                 Some(from) => next = Some(from),
                 None => return Ok(sent),
@@ -338,10 +331,12 @@ impl<'a> Relocation<'a> {
         }
     }
 
+    /// Reports the progress after each command, because a page of rows can take minutes on a thin link.
     async fn ship(
         &self,
         rows: Vec<mailbox::command::AdoptedRow>,
         now: &Rows,
+        progress: &mut Progress,
     ) -> Result<(), Problem> {
         let mut shipment = Shipment::of(rows);
         loop {
@@ -356,7 +351,14 @@ impl<'a> Relocation<'a> {
             let mailbox_id = id_bytes(self.mailbox);
             let step = self.steps.fetch_add(1, Ordering::Relaxed) + 1;
             let rows = AdoptRows { mailbox_id, move_id: self.id, step, ..part };
+            let is_email = |key: &Bytes| key.first() == Some(&keys::table::EMAIL);
+            let emails = rows.rows.iter().filter(|row| is_email(&row.key)).count() as u64;
             self.change(self.to, rows).await?;
+            progress.copied = (progress.copied + emails).min(progress.messages);
+            if progress.reported.is_none_or(|at| at.elapsed() > LOOK) {
+                self.claim(self.id, *progress).await?;
+                progress.reported = Some(Instant::now());
+            }
         }
     }
 
@@ -450,6 +452,14 @@ impl<'a> Relocation<'a> {
 struct Progress {
     messages: u64,
     copied: u64,
+    /// When the directory last heard of it.
+    reported: Option<Instant>,
+}
+
+impl Progress {
+    fn begin(messages: u64) -> Self {
+        Self { messages, copied: 0, reported: Some(Instant::now()) }
+    }
 }
 
 fn by() -> Instant {

@@ -116,7 +116,7 @@ async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
         }
         thin.expect_once("an interrupted message", size)?;
     }
-    let command = thin.cluster.command(["mailbox", "move", ANN, "--to", "DB2", "--timeout", "100"]);
+    let command = thin.cluster.command(["mailbox", "move", ANN, "--to", "DB2"]);
     let ending = ask::within(command, CALM)?;
     ensure!(ending.code == 0, "{ending:?}");
     thin.expect_once("a moved mailbox", 12 * MIB)?;
