@@ -189,8 +189,8 @@ impl Arena {
     async fn form(&self, databases: usize, copies: Option<&str>) -> anyhow::Result<()> {
         self.dagctl(&["dag", "create"])?;
         let names: Vec<String> = (1..=databases).map(|number| format!("DB{number}")).collect();
-        for name in &names {
-            let words = ["db", "create", name.as_str()].into_iter();
+        if !names.is_empty() {
+            let words = ["db", "create"].into_iter().chain(names.iter().map(String::as_str));
             let placed = copies.into_iter().flat_map(|copies| ["--copies", copies]);
             self.dagctl(&words.chain(placed).collect::<Vec<_>>())?;
         }
