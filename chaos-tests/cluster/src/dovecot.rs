@@ -1,72 +1,71 @@
-//! A Dovecot of the test's own on loopback: another mail server, whose mail comes here. Debian's package is
-//! `dovecot-imapd`, version 2.3.
+//! A private Dovecot 2.3 on loopback, as a source of mail and as a peer in benchmarks. Debian's package is
+//! `dovecot-imapd`.
 
-use std::fs;
-use std::net::TcpListener;
+use std::fs::{self, File};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+use testkit::Lifetime;
+
+use crate::wait;
 
 /// The password of every account.
 pub const PASSWORD: &str = "secret";
 /// May log in for all others.
 pub const MASTER: &str = "root";
 
+/// Dovecot does not handle mail as root.
+const UNPRIVILEGED: &str = "mail";
+
 /// The server; it ends with this value.
 #[derive(Debug)]
 pub struct Dovecot {
     folder: PathBuf,
     process: Child,
-    /// IMAP without TLS, on 127.0.0.1.
+    /// The port of IMAP without TLS.
     pub port: u16,
 }
 
-/// Dovecot does not hand out mail as root.
-fn user() -> anyhow::Result<Option<&'static str>> {
-    Ok(rustix::process::getuid().is_root().then_some("mail"))
+/// Asks `id` about the user that Dovecot runs as.
+fn id(option: &str) -> anyhow::Result<String> {
+    let user = rustix::process::geteuid().is_root().then_some(UNPRIVILEGED);
+    let output = Command::new("id").arg(option).args(user).output()?;
+    ensure!(output.status.success(), "id: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-fn command(program: &str) -> anyhow::Result<Command> {
-    Ok(match user()? {
-        None => Command::new(program),
-        Some(user) => {
-            let mut command = Command::new("setpriv");
-            command.args(["--reuid", user, "--regid", user, "--clear-groups", program]);
-            command
-        }
-    })
+/// The IDs of the user and the group that Dovecot runs as.
+pub fn owner() -> anyhow::Result<(u32, u32)> {
+    Ok((id("-u")?.parse()?, id("-g")?.parse()?))
 }
 
-fn settings(folder: &Path, port: u16) -> anyhow::Result<String> {
-    let output = command("id")?.arg("-un").output()?;
-    let user = String::from_utf8(output.stdout)?.trim().to_owned();
-    let group = String::from_utf8(command("id")?.arg("-gn").output()?.stdout)?.trim().to_owned();
-    let folder = folder.display();
+fn command(program: impl AsRef<Path>, folder: &Path) -> anyhow::Result<Command> {
+    let (mut command, (user, group)) = (Command::new(program.as_ref()), owner()?);
+    command.arg("-c").arg(folder.join("conf")).current_dir("/").uid(user).gid(group);
+    Ok(command)
+}
+
+fn common_settings(folder: &Path, imap: SocketAddr) -> anyhow::Result<String> {
+    let (user, group, folder) = (id("-un")?, id("-gn")?, folder.display());
+    let (host, port) = (imap.ip(), imap.port());
     Ok(format!(
         "base_dir = {folder}/run
 state_dir = {folder}/state
 log_path = {folder}/log
 protocols = imap
-listen = 127.0.0.1
+listen = {host}
 ssl = no
 disable_plaintext_auth = no
-passdb {{
-  driver = passwd-file
-  master = yes
-  args = scheme=PLAIN {folder}/masters
-}}
-passdb {{
-  driver = passwd-file
-  args = scheme=PLAIN {folder}/users
-}}
 userdb {{
   driver = static
   args = uid={user} gid={group} home={folder}/home/%u allow_all_users=yes
 }}
-mail_location = maildir:~/Maildir
 first_valid_uid = 1
 default_internal_user = {user}
 default_internal_group = {group}
@@ -88,46 +87,65 @@ service imap-login {{
 }
 
 impl Dovecot {
-    /// Starts it with these accounts. Their mail lies in `home/ACCOUNT/Maildir` of the folder.
+    /// Starts it on 127.0.0.1 with these accounts. Their mail lies in `home/ACCOUNT/Maildir` of the folder.
     pub async fn start(folder: &Path, accounts: &[&str]) -> anyhow::Result<Self> {
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let imap = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let users: Vec<String> = accounts.iter().map(|it| format!("{it}:{PASSWORD}\n")).collect();
         fs::create_dir_all(folder.join("home"))?;
         fs::write(folder.join("users"), users.concat())?;
         fs::write(folder.join("masters"), format!("{MASTER}:{PASSWORD}\n"))?;
-        fs::write(folder.join("conf"), settings(folder, port)?)?;
-        if let Some(user) = user()? {
-            fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
-            let owner = format!("{user}:{user}");
-            let owned = Command::new("chown").arg("-R").arg(owner).arg(folder).status()?;
-            ensure!(owned.success(), "the folder cannot be Dovecot's");
-        }
-        let process = command("dovecot")?
-            .args(["-F", "-c"])
-            .arg(folder.join("conf"))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
-        let dovecot = Self { folder: folder.to_owned(), process, port };
-        for _ in 0..100 {
-            if tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok() {
-                return Ok(dovecot);
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        let log = fs::read_to_string(folder.join("log")).unwrap_or_default();
-        bail!("Dovecot 2.3 does not start; is the package dovecot-imapd there? {log}");
+        let path = folder.display();
+        let settings = format!(
+            "mail_location = maildir:~/Maildir
+passdb {{
+  driver = passwd-file
+  master = yes
+  args = scheme=PLAIN {path}/masters
+}}
+passdb {{
+  driver = passwd-file
+  args = scheme=PLAIN {path}/users
+}}
+"
+        );
+        Self::with_settings(Path::new("dovecot"), folder, imap, &settings).await
+    }
+
+    /// Starts `program` in a folder, which becomes its own. The settings must name a passdb and the mail location.
+    pub async fn with_settings(
+        program: &Path,
+        folder: &Path,
+        imap: SocketAddr,
+        settings: &str,
+    ) -> anyhow::Result<Self> {
+        fs::write(folder.join("conf"), common_settings(folder, imap)? + settings)?;
+        let log = File::options().create(true).append(true).open(folder.join("log"))?;
+        fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
+        let (user, group) = owner()?;
+        let owned =
+            Command::new("chown").args(["-R", &format!("{user}:{group}")]).arg(folder).status()?;
+        ensure!(owned.success(), "cannot give {} to Dovecot's user", folder.display());
+        let mut command = command(program, folder)?;
+        command.arg("-F").stdout(log.try_clone()?).stderr(log);
+        let process = testkit::process::start(command, Lifetime::WithParent)?;
+        let dovecot = Self { folder: folder.to_owned(), process, port: imap.port() };
+        let listens = async || wait::expect(TcpStream::connect(imap).is_ok(), || dovecot.log());
+        wait::until_async(Duration::from_secs(30), listens).await?;
+        Ok(dovecot)
+    }
+
+    /// Its log, to explain a failure.
+    pub fn log(&self) -> String {
+        let log = fs::read_to_string(self.folder.join("log")).unwrap_or_default();
+        let folder = self.folder.display();
+        format!(
+            "Dovecot failed (under root it runs as `{UNPRIVILEGED}`, who must be able to reach {folder}): {log}"
+        )
     }
 
     /// Changes an account, or tells of it: `doveadm COMMAND -u ACCOUNT ...`.
     pub fn doveadm(&self, words: &[&str]) -> anyhow::Result<String> {
-        let output = command("doveadm")?
-            .arg("-c")
-            .arg(self.folder.join("conf"))
-            .args(words)
-            .output()
-            .context("doveadm")?;
+        let output = command("doveadm", &self.folder)?.args(words).output().context("doveadm")?;
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "doveadm {words:?}: {errors}");
         Ok(String::from_utf8(output.stdout)?)
@@ -145,7 +163,7 @@ impl Dovecot {
 
 impl Drop for Dovecot {
     fn drop(&mut self) {
-        let _ = self.doveadm(&["stop"]);
+        let _ = kill_process(Pid::from_child(&self.process), Signal::TERM);
         let _ = self.process.wait();
     }
 }
