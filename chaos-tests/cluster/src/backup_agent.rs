@@ -6,7 +6,7 @@ use std::fs::{self, OpenOptions};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -16,6 +16,7 @@ use testkit::process::{Lifetime, start};
 use testkit::scratch::{KEEP, ScratchCluster};
 
 use crate::ask::{self, Ending};
+use crate::wait;
 
 /// How long the agent may take to catch up or to exit.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -228,14 +229,15 @@ impl Backup {
 
     /// Waits for a condition while the agent runs, and shows its log if the condition never holds.
     pub fn wait_for(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> anyhow::Result<()> {
-        let end = Instant::now() + PATIENCE;
-        while !holds(self) {
+        wait::until(PATIENCE, || {
+            if holds(self) {
+                return Ok(());
+            }
             if let Some(code) = self.exit_code()? {
                 bail!("{what}: the agent exited with {code}:\n{}", self.log());
             }
-            ensure!(Instant::now() < end, "{what}: not within {PATIENCE:?}:\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            wait::not_yet(format!("{what}:\n{}", self.log()))
+        })?;
         Ok(())
     }
 

@@ -5,12 +5,14 @@ use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use testkit::cluster::LocalCluster;
 use testkit::http;
+
+use crate::wait;
 
 /// The rules as they are shipped.
 pub const RULES: &str = include_str!("../../../crates/dag-server/monitoring/alerts.yml");
@@ -88,12 +90,12 @@ impl Prometheus {
             .spawn()
             .context("prometheus")?;
         let prometheus = Self { process, address };
-        let end = Instant::now() + Duration::from_secs(30);
-        while prometheus.ask("up").is_err() {
+        wait::until(Duration::from_secs(30), || {
             let log = || fs::read_to_string(folder.join("prometheus.log")).unwrap_or_default();
-            ensure!(Instant::now() < end, "Prometheus does not start: {}", log());
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            prometheus
+                .ask("up")
+                .or_else(|_| wait::not_yet(format!("Prometheus does not start: {}", log())))
+        })?;
         Ok(prometheus)
     }
 
@@ -128,18 +130,15 @@ impl Prometheus {
 
     /// Waits until an alert fires, or no longer does; gives its runbook.
     pub async fn until(&self, alert: &str, fires: bool) -> anyhow::Result<String> {
-        let end = Instant::now() + Duration::from_secs(90);
-        loop {
+        wait::until_async(Duration::from_secs(90), async || {
             let firing = self.firing()?;
             let found = firing.iter().find(|(name, _)| name == alert);
             if found.is_some() == fires {
                 return Ok(found.map(|(_, runbook)| runbook.clone()).unwrap_or_default());
             }
-            if Instant::now() > end {
-                bail!("{alert}: it should fire: {fires}, and these do: {firing:?}");
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+            wait::not_yet(format!("{alert}: it should fire: {fires}, and these do: {firing:?}"))
+        })
+        .await
     }
 }
 

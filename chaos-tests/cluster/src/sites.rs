@@ -1,6 +1,6 @@
 //! Two sites with one mailbox, as the operators and front ends of each site see them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use dag_client::v1::MessageMeta;
@@ -8,7 +8,7 @@ use dag_client::{Client, Delivery, Options};
 use serde_json::Value;
 use testkit::scratch::ScratchCluster;
 
-use crate::ask;
+use crate::{ask, wait};
 
 /// The mailbox, in DB1.
 pub const ANNA: &str = "anna@example.org";
@@ -75,16 +75,15 @@ impl Site {
         other: Site,
         state: &str,
     ) -> anyhow::Result<Value> {
-        let (end, command) = (Instant::now() + PATIENCE, self.command(cluster, "site status")?);
-        loop {
+        let command = self.command(cluster, "site status")?;
+        wait::until(PATIENCE, || {
             let sites = ask::json(cluster, &command)?;
             let mut lines = sites.as_array().context("a list of sites")?.iter();
-            if let Some(line) = lines.find(|it| it["site"] == other.name && it["state"] == state) {
-                return Ok(line.clone());
+            match lines.find(|it| it["site"] == other.name && it["state"] == state) {
+                Some(line) => Ok(line.clone()),
+                None => wait::not_yet(format!("{} is not {state}: {sites:#}", other.name)),
             }
-            ensure!(Instant::now() < end, "{} is not {state}: {sites:#}", other.name);
-            std::thread::sleep(Duration::from_millis(300));
-        }
+        })
     }
 
     /// A new front end that begins with this site's nodes.

@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::backup_agent::Backup;
+use cluster::mail::deliver_one;
 use cluster::trial::client;
 use dag_client::v1::{GetChangesRequest, MailboxSettings, MessageMeta, UidSet};
 use dag_client::{Append, Client, Delivery, Expunge, Reason};
@@ -80,8 +81,7 @@ impl Contents {
 
 /// Delivers a message, and returns its UID.
 async fn deliver(client: &Client, id: &str, to: &str) -> anyhow::Result<u32> {
-    let delivery = Delivery::new(id, [to], format!("Subject: {id}\r\n\r\nText.\r\n"));
-    Ok(client.deliver(delivery).await?.recipients.remove(0).result?.result.uid)
+    Ok(deliver_one(client, id, to, format!("Subject: {id}\r\n\r\nText.\r\n")).await?.result.uid)
 }
 
 /// Gives each mailbox shared deliveries, an expunged message, and a folder with flags and keywords.
@@ -213,7 +213,7 @@ async fn a_destroyed_dag_is_restored_onto_another_topology() -> anyhow::Result<(
     let _turn = cluster::turn().await;
     let (old, mail) = filled_dag().await?;
     let large = format!("Subject: large\r\n\r\n{}", dense_lines(1, 5 << 20));
-    ensure!(mail.deliver(Delivery::new("large", [ANN], large)).await?.all_stored());
+    deliver_one(&mail, "large", ANN, large).await?;
     ask::json(&old, &format!("mailbox add-address {ANN} info@example.org"))?;
     ask::json(&old, &format!("mailbox set-quota {BOB} --storage 1GB --hold true"))?;
     ask::json(&old, "dag set --snapshots-kept 3 --retention 9d")?;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use cluster::ask;
 use cluster::front::{Front, WEB, Wire};
+use cluster::{ask, wait};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::restore_service_client::RestoreServiceClient;
@@ -220,16 +220,13 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Problem>, reason: Reason
 
 /// Nodes learn of a flag a moment after the control leader.
 fn await_recipient(front: &Front, address: &str, code: &str) -> anyhow::Result<()> {
-    let end = Instant::now() + Duration::from_secs(20);
-    loop {
+    wait::until(Duration::from_secs(20), || {
         let codes =
             Wire::lmtp(front.host)?.codes(&format!("MAIL FROM:<>\r\nRCPT TO:<{address}>"), 2)?;
-        match codes.strip_prefix("250 ") {
-            Some(found) if found == code => return Ok(()),
-            _ if Instant::now() > end => bail!("{address} gets {codes} instead of {code}"),
-            _ => std::thread::sleep(Duration::from_millis(50)),
-        }
-    }
+        wait::expect(codes.strip_prefix("250 ") == Some(code), || {
+            format!("{address} gets {codes} instead of {code}")
+        })
+    })
 }
 
 fn is_ready(front: &Front) -> anyhow::Result<bool> {

@@ -14,7 +14,6 @@ use dag_api::mailbox::v1::CreateMailboxRequest;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::peer::v1::peer_service_client::PeerServiceClient;
 use dag_api::peer::v1::{ExchangeRequest, Frame, Hello, frame};
-use dag_client::Delivery;
 use serde_json::Value;
 use testkit::scratch::Scratch;
 use tokio_stream::StreamExt as _;
@@ -26,7 +25,7 @@ async fn enforced() -> anyhow::Result<Secured> {
 }
 
 async fn deliver(cluster: &Secured, id: &str) -> anyhow::Result<()> {
-    ensure!(cluster.client_as("mx")?.deliver(Delivery::new(id, [ANN], "x")).await?.all_stored());
+    deliver_one(&cluster.client_as("mx")?, id, ANN, "x").await?;
     Ok(())
 }
 

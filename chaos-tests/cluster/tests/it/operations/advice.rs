@@ -125,17 +125,13 @@ async fn the_first_advice_helps_without_a_majority_also_right_after_a_restart() 
     stage.cluster.kill_all(&survivors)?;
     stage.cluster.restart(&survivors).await?;
     // A short timeout keeps `status` from waiting for the end of the start.
-    let end = std::time::Instant::now() + CALM;
-    loop {
+    wait::closely(CALM, || {
         let screen = text(&stage.run("status --timeout 1")?);
         for false_statement in ["db reform", "led by", "no database", "WELL"] {
             ensure!(!screen.contains(false_statement), "{false_statement}: {screen}");
         }
-        if screen.starts_with("OUTAGE") {
-            break;
-        }
-        ensure!(std::time::Instant::now() < end, "{screen}");
-    }
+        wait::expect(screen.starts_with("OUTAGE"), || screen.clone())
+    })?;
     let found = verdict(&stage.cluster, "outage")?;
     ensure!(found["outlook"]["gone"]["answer"] == "not proven", "{found:#}");
     obey_verdict(&stage.cluster, &found, "dagctl site activate beta --lost alpha,w --plan")?;

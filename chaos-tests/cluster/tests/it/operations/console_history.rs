@@ -3,15 +3,14 @@
 use std::fs;
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::console::{Browser, Console, Page};
 use cluster::front::{Front, WEB, Wire};
 use cluster::mail::deliver_one;
 use cluster::secured::{ANN, CALM, Secured};
 use cluster::sites::{ALPHA, BETA};
+use cluster::{ask, wait};
 use testkit::scratch::Scratch;
 
 /// The row of a source in the legend of one graph: its name, its value now, and its extreme.
@@ -67,18 +66,17 @@ async fn the_history_of_a_lost_site_survives_it_and_a_torn_restart() -> anyhow::
     ensure!(add_note(&at_alpha, " \r\n")?.text().contains("The note is empty"));
     ensure!(beta.sign_in("watcher")?.get("/timeline")?.field("id").is_none());
 
-    let (client, end) = (dag.client_as("operator")?, Instant::now() + CALM);
-    for number in 0.. {
+    let (client, mut number) = (dag.client_as("operator")?, 0);
+    wait::until_async(CALM, async || {
+        number += 1;
         deliver_one(&client, format!("graphed-{number}"), ANN, "Subject: graphs\r\n\r\ntext")
             .await?;
         let page = at_beta.get("/graphs")?;
-        if ["deliveries", "latency", "sync", "disk"].iter().all(|it| is_measured(&page, it, target))
-        {
-            break;
-        }
-        ensure!(Instant::now() < end, "deliveries are not graphed: {}", page.text());
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        let graphs = ["deliveries", "latency", "sync", "disk"];
+        let is_graphed = graphs.iter().all(|it| is_measured(&page, it, target));
+        wait::expect(is_graphed, || format!("deliveries are not graphed: {}", page.text()))
+    })
+    .await?;
 
     alpha.kill();
     dag.kill_all(&ALPHA.names())?;

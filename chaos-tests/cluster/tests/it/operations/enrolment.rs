@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use cluster::front::Wire;
+use cluster::wait;
 use rustix::process::Signal;
 use serde_json::Value;
 use server_tls::pem;
@@ -241,16 +242,15 @@ impl Run {
 
     /// Waits for a line that contains this text, and returns the rest of it.
     fn says(&mut self, text: &str) -> Result<String> {
-        let end = Instant::now() + PATIENCE;
-        loop {
+        wait::closely(PATIENCE, || {
             let has_ended = self.child.try_wait()?.is_some();
             let output = self.output()?;
             if let Some((rest, _)) = output.split_once(text).and_then(|it| it.1.split_once('\n')) {
                 return Ok(rest.to_owned());
             }
-            ensure!(!has_ended && Instant::now() < end, "no `{text}` in: {output}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+            ensure!(!has_ended, "no `{text}` in: {output}");
+            wait::not_yet(format!("no `{text}` in: {output}"))
+        })
     }
 
     fn token(&mut self, name: &str) -> Result<String> {
@@ -258,14 +258,10 @@ impl Run {
     }
 
     fn end(mut self) -> Result<(i32, String)> {
-        let end = Instant::now() + PATIENCE;
-        loop {
-            if let Some(status) = self.child.try_wait()? {
-                return Ok((status.code().unwrap_or(-1), self.output()?));
-            }
-            ensure!(Instant::now() < end, "it still runs: {}", self.output()?);
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        wait::closely(PATIENCE, || match self.child.try_wait()? {
+            Some(status) => Ok((status.code().unwrap_or(-1), self.output()?)),
+            None => wait::not_yet(format!("it still runs: {}", self.output()?)),
+        })
     }
 
     fn succeeds(self) -> Result<String> {
@@ -282,13 +278,7 @@ impl Drop for Run {
 }
 
 fn eventually<T>(attempt: impl Fn() -> Result<T>) -> Result<T> {
-    let end = Instant::now() + PATIENCE / 2;
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < end => std::thread::sleep(Duration::from_millis(500)),
-            result => return result,
-        }
-    }
+    wait::for_success(PATIENCE / 2, attempt)
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::{ask, trial};
+use cluster::{ask, trial, wait};
 use testkit::scratch::Scratch;
 
 const ADDRESS: &str = "archive@example.org";
@@ -51,15 +51,14 @@ async fn every_mail_is_back_once_after_the_active_node_was_killed_in_the_middle(
     command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
     let import = command.spawn()?;
     let client = trial::client(&cluster, Duration::from_secs(20))?;
-    let end = Instant::now() + Duration::from_secs(60);
-    let stored = loop {
+    let stored = wait::closely_async(Duration::from_secs(60), async || {
         let stored = client.mailbox(ADDRESS).await?.messages;
-        if stored >= count / 3 {
-            break stored;
-        }
-        ensure!(Instant::now() < end, "only {stored} of {count} mails were imported");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    };
+        wait::expect(stored >= count / 3, || {
+            format!("only {stored} of {count} mails were imported")
+        })?;
+        Ok(stored)
+    })
+    .await?;
     ensure!(stored < count, "the import was over before a node could be killed");
     cluster.kill(&victim)?;
     let output = import.wait_with_output()?;

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{flip_bit, in_log};
@@ -84,14 +84,17 @@ fn damage(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
 async fn slow_down(cluster: &ScratchCluster, prometheus: &Prometheus) -> anyhow::Result<()> {
     let active = ask::active(cluster, "DB1")?;
     let others: Vec<String> = cluster.names().into_iter().filter(|name| *name != active).collect();
-    let end = Instant::now() + Duration::from_secs(60);
-    while !prometheus.firing()?.iter().any(|(name, _)| name == "HoldfastWritesSlow") {
-        ensure!(Instant::now() < end, "slow writes wake nobody");
+    wait::closely_async(Duration::from_secs(60), async || {
+        if prometheus.firing()?.iter().any(|(name, _)| name == "HoldfastWritesSlow") {
+            return Ok(());
+        }
         others.iter().try_for_each(|name| cluster.pause(name))?;
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         others.iter().try_for_each(|name| cluster.resume(name))?;
         tokio::time::sleep(Duration::from_millis(1_000)).await;
-    }
+        wait::not_yet("slow writes wake nobody")
+    })
+    .await?;
     Ok(())
 }
 

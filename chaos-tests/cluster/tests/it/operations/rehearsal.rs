@@ -6,13 +6,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::console::{Gateway, Probed};
 use cluster::front::Wire;
 use cluster::secured::{CALM, Secured};
+use cluster::{ask, wait};
 use serde_json::Value;
 use testkit::process::Lifetime;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -100,16 +100,14 @@ fn approved(cluster: &ScratchCluster, options: &str) -> anyhow::Result<String> {
 
 /// Starts a rehearsal, and returns its operation. A node that has just restarted can outdate a plan.
 fn start(cluster: &ScratchCluster, options: &str) -> anyhow::Result<u64> {
-    let end = Instant::now() + CALM;
-    loop {
+    wait::until(CALM, || {
         let command = format!("{} --detach -o json", approved(cluster, options)?);
         let output = cluster.try_dagctl(command.split_whitespace())?;
-        if output.status.success() {
-            let report: Value = serde_json::from_slice(&output.stdout)?;
-            return report["operation"].as_u64().context("an operation");
-        }
-        ensure!(output.status.code() == Some(4) && Instant::now() < end, "{output:?}");
-    }
+        wait::expect(output.status.code() != Some(4), || format!("{output:?}"))?;
+        ensure!(output.status.success(), "{output:?}");
+        let report: Value = serde_json::from_slice(&output.stdout)?;
+        report["operation"].as_u64().context("an operation")
+    })
 }
 
 fn find(cluster: &ScratchCluster, command: &str, operation: u64) -> Value {
@@ -120,15 +118,14 @@ fn find(cluster: &ScratchCluster, command: &str, operation: u64) -> Value {
 
 /// Waits until an operation has begun so many steps.
 fn await_step(cluster: &ScratchCluster, operation: u64, step: usize) -> anyhow::Result<()> {
-    let end = Instant::now() + CALM;
-    loop {
+    wait::closely(CALM, || {
         let known = find(cluster, "ops list", operation);
         if known["steps"].as_array().is_some_and(|steps| steps.len() >= step) {
             return Ok(());
         }
-        ensure!(Instant::now() < end && known["ended"].is_null(), "no step {step}: {known:#}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        ensure!(known["ended"].is_null(), "no step {step}: {known:#}");
+        wait::not_yet(format!("no step {step}: {known:#}"))
+    })
 }
 
 fn await_report(cluster: &ScratchCluster, operation: u64) -> anyhow::Result<Value> {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::damage::in_log;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
 use cluster::trial::client;
+use cluster::{ask, wait};
 use dag_client::v1::{
     Account, AccountChange, AppPassword, ChangePasswordRequest, DomainChange, Effect,
     ForwardChange, GetLoginsRequest, ListAccountsRequest, LoginState, ResolveAddressRequest,
@@ -41,16 +41,16 @@ fn request(changes: impl Into<Vec<AccountChange>>) -> SetAccountsRequest {
 
 /// Sends the changes until none has a failure that may pass.
 pub async fn set(client: &Client, changes: impl Into<Vec<AccountChange>>) -> anyhow::Result<()> {
-    let request = request(changes);
-    let end = tokio::time::Instant::now() + CALM;
-    loop {
+    let (client, request) = (client.clone(), request(changes));
+    wait::until_async(CALM, async move || {
         let results = client.set_accounts(request.clone()).await?.results;
         let Some(failure) = results.iter().find_map(|result| result.failure.as_ref()) else {
             return Ok(());
         };
-        let may_pass = Problem::from_failure(failure)?.is_retryable();
-        ensure!(may_pass && tokio::time::Instant::now() < end, "{failure:?}");
-    }
+        ensure!(Problem::from_failure(failure)?.is_retryable(), "{failure:?}");
+        wait::not_yet(format!("{failure:?}"))
+    })
+    .await
 }
 
 pub async fn forward(client: &Client, source: &str, targets: &[&str]) -> anyhow::Result<()> {

@@ -1,12 +1,12 @@
 //! What mail clients see after a site was lost or a fork was resolved, through LMTP and IMAP. For root only: each
 //! node runs as its own user, so that the sites can be cut apart while the gateway reaches both.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use cluster::front::{Front, Wire};
 use cluster::sites::{ALPHA, BETA, Site, expect_whole};
-use cluster::{ask, cuts};
+use cluster::{ask, cuts, wait};
 use testkit::scratch::Scratch;
 
 const ANN: &str = "ann@example.org";
@@ -93,20 +93,16 @@ fn read_until(imap: &mut Wire, start: &str) -> anyhow::Result<()> {
 }
 
 fn wait_until_merged(front: &Front, serving: Site, other: Site) -> anyhow::Result<()> {
-    let end = Instant::now() + PATIENCE;
-    while Instant::now() < end {
+    wait::until(PATIENCE, || {
         serving.wait_until(&front.cluster, other, "ready")?;
         let sites = ask::json(&front.cluster, &serving.command(&front.cluster, "site status")?)?;
         let is_merged = |site: &serde_json::Value| {
             let pending = &site["merged"]["pending"];
             pending.is_null() || pending.as_array().is_some_and(Vec::is_empty)
         };
-        if sites.as_array().context("a list of sites")?.iter().all(is_merged) {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(300));
-    }
-    bail!("the old copies were not merged")
+        let are_merged = sites.as_array().context("a list of sites")?.iter().all(is_merged);
+        wait::expect(are_merged, || format!("the merge has not ended: {sites:#}"))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -241,11 +237,13 @@ async fn the_merge_does_not_restore_expunged_mail() -> anyhow::Result<()> {
     let moving =
         ALPHA.command(&front.cluster, &format!("mailbox move {ANN} --to DB2 --no-wait"))?;
     ask::json(&front.cluster, &moving)?;
-    let (client, end) = (ALPHA.client(&front.cluster)?, Instant::now() + PATIENCE);
-    while client.locate(ANN).await?.database == dag_types::DatabaseId::FIRST_MAILBOX_DATABASE {
-        ensure!(Instant::now() < end, "the mailbox does not move");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let client = ALPHA.client(&front.cluster)?;
+    wait::until_async(PATIENCE, async || {
+        let has_moved =
+            client.locate(ANN).await?.database != dag_types::DatabaseId::FIRST_MAILBOX_DATABASE;
+        wait::expect(has_moved, || "the mailbox does not move")
+    })
+    .await?;
     expunge(&mut imap, "moved")?;
 
     BETA.activate(&front.cluster, "--lost alpha")?;

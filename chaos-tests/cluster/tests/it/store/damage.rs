@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{cut, files_below, find_mail, flip_bit};
+use cluster::mail::deliver_one;
 use cluster::wait;
 use cluster::{ask, trial, work};
-use dag_client::Delivery;
 use dag_types::Write;
 use mailbox::records::DatabaseRecord;
 use prost::Message as _;
@@ -23,9 +23,8 @@ const ADDRESS: &str = "reader@example.org";
 async fn deliver(cluster: &ScratchCluster, numbers: std::ops::Range<u64>) -> anyhow::Result<()> {
     let client = trial::client(cluster, Duration::from_secs(20))?;
     for number in numbers {
-        let mail = Delivery::new(format!("mail-{number}"), [ADDRESS], testkit::mail::mixed(number));
-        let mut report = client.deliver(mail).await?;
-        report.recipients.remove(0).result?;
+        deliver_one(&client, format!("mail-{number}"), ADDRESS, testkit::mail::mixed(number))
+            .await?;
     }
     Ok(())
 }

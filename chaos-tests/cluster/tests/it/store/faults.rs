@@ -9,7 +9,7 @@ use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, now};
 use cluster::volume::Volumes;
 use cluster::work::{Load, Work, database_id};
-use cluster::{ask, cuts};
+use cluster::{ask, cuts, wait};
 use dag_client::Delivery;
 use history::event::Phase;
 use serde_json::Value;
@@ -219,17 +219,19 @@ impl World {
         const ADDRESS: &str = "large@example.org";
         self.trial.cluster.dagctl(["mailbox", "create", ADDRESS, "--db", "DB1"])?;
         let client = self.trial.client(CALM)?;
-        let end = Instant::now() + CALM;
-        for number in 0.. {
+        let mut numbers = 0..;
+        wait::closely_async(CALM, async || {
             let status = ask::status(&self.trial.cluster)?;
-            let copy = ask::copy_status(&status, "DB1", node);
-            if copy.is_some_and(|copy| copy.starts_with("Failed")) {
-                break;
+            if ask::copy_status(&status, "DB1", node).is_some_and(|copy| copy.starts_with("Failed"))
+            {
+                return Ok(());
             }
-            ensure!(Instant::now() < end, "a copy without room is not Failed: {status:#}");
+            let number = numbers.next().context("there is always another number")?;
             let content = Template::new(number + 1, 1 << 20).stamped(number);
             deliver_one(&client, format!("large-{number}"), ADDRESS, content).await?;
-        }
+            wait::not_yet(format!("a copy without room is not Failed: {status:#}"))
+        })
+        .await?;
         Ok(())
     }
 

@@ -6,8 +6,8 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::trial::{Trial, now};
+use cluster::{ask, wait};
 use history::event::Phase;
 use serde_json::Value;
 use testkit::ready::get_node;
@@ -49,16 +49,13 @@ fn operation(
     what: &str,
     wanted: impl Fn(&Value) -> bool,
 ) -> anyhow::Result<Value> {
-    let end = Instant::now() + 2 * SOON;
-    loop {
+    wait::closely(2 * SOON, || {
         // While nobody leads, nobody is asked in vain: any node answers.
-        let last = joins(cluster, kind).ok().and_then(|known| known.last().cloned());
-        if let Some(known) = last.as_ref().filter(|known| wanted(known)) {
-            return Ok(known.clone());
+        match joins(cluster, kind).ok().and_then(|known| known.last().cloned()) {
+            Some(known) if wanted(&known) => Ok(known),
+            last => wait::not_yet(format!("{what}: never so: {last:#?}")),
         }
-        ensure!(Instant::now() < end, "{what}: never so: {last:#?}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    })
 }
 
 fn steps(known: &Value) -> usize {

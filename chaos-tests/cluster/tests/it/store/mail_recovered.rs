@@ -1,8 +1,8 @@
 //! Mail that a user has expunged is traced, listed and recovered with `dagctl`.
 
 use anyhow::ensure;
-use cluster::ask;
 use cluster::front::{Front, Wire};
+use cluster::{ask, wait};
 use serde_json::{Value, json};
 
 const ANN: &str = "ann@example.org";
@@ -37,12 +37,11 @@ async fn mail_recovered() -> anyhow::Result<()> {
         ann.ok(command)?;
     }
     let listing = format!("mail recoverable {ANN} --since 1h");
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(180);
     // A deleted folder is emptied in the background.
-    while run(&listing)?.as_array().is_some_and(|items| items.len() < 4) {
-        ensure!(std::time::Instant::now() < deadline, "{:#}", run(&listing)?);
-        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-    }
+    wait::until(std::time::Duration::from_secs(180), || {
+        let items = run(&listing)?;
+        wait::expect(items.as_array().is_none_or(|items| items.len() >= 4), || format!("{items:#}"))
+    })?;
     let items = run(&listing)?;
     ensure!(column(&items, "subject") == json!(["filed", "trashed", "trashed", "orphaned"]));
     ensure!(column(&items, "folder") == json!(["INBOX", "INBOX", "Trash", null]), "{items:#}");

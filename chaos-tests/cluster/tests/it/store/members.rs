@@ -4,8 +4,8 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::trial::{Promise, Trial, now};
+use cluster::{ask, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -32,16 +32,13 @@ fn removal(
     what: &str,
     wanted: impl Fn(&Value) -> bool,
 ) -> anyhow::Result<Value> {
-    let end = Instant::now() + Duration::from_secs(60);
-    loop {
+    wait::closely(Duration::from_secs(60), || {
         // While nobody leads, nobody is asked in vain: any node answers.
-        let last = removals(cluster).ok().and_then(|known| known.last().cloned());
-        if let Some(known) = last.as_ref().filter(|known| wanted(known)) {
-            return Ok(known.clone());
+        match removals(cluster).ok().and_then(|known| known.last().cloned()) {
+            Some(known) if wanted(&known) => Ok(known),
+            last => wait::not_yet(format!("{what}: never so: {last:#?}")),
         }
-        ensure!(Instant::now() < end, "{what}: never so: {last:#?}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    })
 }
 
 /// The DAG goes on without the node, and the node itself, alive or started again, serves nothing.

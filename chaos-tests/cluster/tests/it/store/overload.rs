@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::{ask, trial};
+use cluster::{ask, trial, wait};
 use dag_client::{Client, Delivery, Reason};
 use testkit::mail::Template;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -111,15 +111,13 @@ impl Flood {
     }
 
     async fn until_stored(&self, count: u64) -> anyhow::Result<()> {
-        let end = Instant::now() + Duration::from_secs(180);
-        loop {
+        wait::until_async(Duration::from_secs(180), async || {
             let stored = self.stored.load(Ordering::Relaxed);
-            if stored >= count {
-                return Ok(());
-            }
-            ensure!(Instant::now() < end, "only {stored} mails were stored beside the frozen node");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            wait::expect(stored >= count, || {
+                format!("only {stored} mails were stored beside the frozen node")
+            })
+        })
+        .await
     }
 
     /// What was acknowledged is there once, what was not at most once, and nothing else is.

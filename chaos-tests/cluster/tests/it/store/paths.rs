@@ -1,7 +1,7 @@
 //! Databases that move to another folder while they go on.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::files_below;
@@ -107,8 +107,7 @@ async fn a_database_with_a_copy_in_each_site_moves_to_another_folder() -> anyhow
 /// Waits until the seed that moves a copy is at this step of its: 1 builds it, 2 has it join. A move
 /// that is over was not killed on the way, and the test would show nothing.
 fn until_step(cluster: &ScratchCluster, seed: u64, step: usize) -> anyhow::Result<()> {
-    let end = Instant::now() + Duration::from_secs(30);
-    loop {
+    wait::closely(Duration::from_secs(30), || {
         let shown = ask::json(cluster, &format!("ops show {seed}"));
         if let Ok(shown) = &shown {
             ensure!(shown["ended"].is_null(), "it was over before step {step}: {shown}");
@@ -116,8 +115,8 @@ fn until_step(cluster: &ScratchCluster, seed: u64, step: usize) -> anyhow::Resul
                 return Ok(());
             }
         }
-        ensure!(Instant::now() < end, "it does not come to step {step}: {shown:?}");
-    }
+        wait::not_yet(format!("it does not come to step {step}: {shown:?}"))
+    })
 }
 
 /// Waits until an operation is over; nodes may be down meanwhile.

@@ -1,7 +1,7 @@
 //! Databases that lost the majority of their voters: refused too early, formed anew from the best
 //! copy, by itself where nothing is lost, through kills, and never served by what was left behind.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
@@ -276,18 +276,13 @@ async fn killed_at(step: usize, leader: bool) -> anyhow::Result<()> {
         .stdout(std::process::Stdio::null())
         .stderr(std::process::Stdio::null())
         .spawn()?;
-    let end = Instant::now() + Duration::from_secs(30);
-    loop {
+    wait::closely(Duration::from_secs(30), || {
         let known = ask::json(&cluster, "ops list").unwrap_or_default();
         let mut all = known.as_array().into_iter().flatten();
         let steps = all.find(|known| known["kind"] == "ReformDatabase");
         let steps = steps.and_then(|known| known["steps"].as_array()).map_or(0, Vec::len);
-        if steps >= step {
-            break;
-        }
-        ensure!(Instant::now() < end, "step {step} is never begun");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+        wait::expect(steps >= step, || format!("step {step} is never begun"))
+    })?;
     let status = ask::status(&cluster)?;
     let led = status["control_leader"].as_str().unwrap_or("b2").to_owned();
     let victim = if leader { led } else { "b1".to_owned() };

@@ -1,10 +1,9 @@
 //! Operators see each copy's index, and can have it rebuilt.
 
 use std::os::unix::fs::MetadataExt as _;
-use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
+use cluster::{ask, wait};
 use dag_client::v1::query::Condition;
 use dag_client::v1::{Query, QueryMessagesRequest};
 use serde_json::Value;
@@ -141,14 +140,17 @@ async fn corrupt_files_are_counted_and_an_index_that_is_off_is_not_rebuilt() -> 
     let sent = indexed(&cluster).await?;
     // A merge may replace the files meanwhile.
     let corrupt = r#"holdfast_index_corrupt_files_total{database="DB1"}"#;
-    let end = Instant::now() + CALM;
-    while metric(&cluster, "n1", corrupt)? < Some(1.0) {
-        ensure!(Instant::now() < end, "no corrupt file is counted");
+    wait::closely_async(CALM, async || {
+        if metric(&cluster, "n1", corrupt)? >= Some(1.0) {
+            return Ok(());
+        }
         for file in files_of(&cluster, "n1", "index")? {
             drop(cluster::damage::cut(&file, 40));
         }
         expect_zebras(&sent).await?;
-    }
+        wait::not_yet("no corrupt file is counted")
+    })
+    .await?;
     ensure!(cluster.dagctl(["copies", "DB1"])?.contains(" corrupt file"));
 
     restart_with(&mut cluster, &["index.words=false"]).await?;

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use cluster::mail::deliver_one;
 use cluster::{ask, trial};
 use dag_client::v1::query::Condition;
 use dag_client::v1::{FieldText, SystemFlag};
@@ -252,8 +253,7 @@ async fn filled(shape: &str) -> anyhow::Result<(ScratchCluster, Client)> {
 /// All at once, so that they share entries.
 async fn deliver(client: &Client, address: &str, numbers: Range<u64>) -> anyhow::Result<()> {
     let one = async |number| {
-        let delivery = Delivery::new(format!("{address}-{number}"), [address], numbered(number));
-        ensure!(client.deliver(delivery).await?.all_stored(), "mail {number}");
+        deliver_one(client, format!("{address}-{number}"), address, numbered(number)).await?;
         Ok(())
     };
     try_join_all(numbers.map(one)).await.map(drop)

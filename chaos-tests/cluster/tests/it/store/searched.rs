@@ -1,13 +1,13 @@
 //! Searches Ann's inbox through the API, which tells how many messages the node had to read.
 
-use std::time::{Duration, Instant};
-
 use anyhow::ensure;
 use dag_client::Client;
 use dag_client::v1::query::Condition;
 use dag_client::v1::{Query, QueryMessagesRequest};
 
 use crate::store::sent::{ANN, CALM};
+
+use cluster::wait;
 
 /// Fewer messages than this may be left without index files.
 pub const TAIL: u32 = 64;
@@ -37,14 +37,14 @@ pub async fn until_indexed(
     condition: Condition,
     allowed: u32,
 ) -> anyhow::Result<Vec<u32>> {
-    let end = Instant::now() + CALM;
-    let (first, mut read) = once(client, condition.clone()).await?;
-    while read > allowed {
-        ensure!(Instant::now() < end, "{condition:?} still reads {read} messages");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let uids;
-        (uids, read) = once(client, condition.clone()).await?;
-        ensure!(uids == first, "{condition:?} found {first:?} and then {uids:?}");
+    let (first, read) = once(client, condition.clone()).await?;
+    if read > allowed {
+        wait::until_async(CALM, async || {
+            let (uids, read) = once(client, condition.clone()).await?;
+            ensure!(uids == first, "{condition:?} found {first:?} and then {uids:?}");
+            wait::expect(read <= allowed, || format!("{condition:?} still reads {read} messages"))
+        })
+        .await?;
     }
     Ok(first)
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use cluster::mail::deliver_one;
 use cluster::{ask, trial};
-use dag_client::{Client, Delivery};
+use dag_client::Client;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use testkit::mail::Template;
 use testkit::scratch::ScratchCluster;
@@ -106,8 +107,7 @@ impl Sent {
 
 async fn deliver(client: &Client, address: &str, content: Bytes) -> anyhow::Result<Message> {
     let id = format!("{address}-{}", blake3::hash(&content));
-    let mut report = client.deliver(Delivery::new(id, [address], content.clone())).await?;
-    let uid = report.recipients.remove(0).result?.result.uid;
+    let uid = deliver_one(client, id, address, content.clone()).await?.result.uid;
     Ok(Message { address: address.to_owned(), uid, content })
 }
 

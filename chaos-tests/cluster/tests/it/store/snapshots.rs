@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
@@ -150,15 +150,12 @@ pub async fn killed_restore(
     let mut command = cluster.command(["mail", "restore", ADDRESS, "--from-snapshot", id]);
     command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
     let mut restore = command.spawn()?;
-    let end = Instant::now() + Duration::from_secs(30);
-    let back = loop {
+    let back = wait::closely_async(Duration::from_secs(30), async || {
         let back = client.mailbox(ADDRESS).await?.messages;
-        if back > 5 || restore.try_wait()?.is_some() {
-            break back;
-        }
-        ensure!(Instant::now() < end, "nothing comes back");
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    };
+        wait::expect(back > 5 || restore.try_wait()?.is_some(), || "nothing comes back")?;
+        Ok(back)
+    })
+    .await?;
     // It may have ended by itself; the caller counts how often it had not.
     let _ = restore.kill();
     restore.wait()?;

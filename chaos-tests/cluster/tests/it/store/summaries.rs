@@ -1,11 +1,10 @@
 //! Lists, sorts and threads read no body once summaries exist, and give the same results without them.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::front::{Front, Wire};
+use cluster::{ask, wait};
 use dag_client::v1::{self as api, SortKey, ThreadAlgorithm};
 use testkit::scratch::Scratch;
 
@@ -114,15 +113,13 @@ async fn bodies_read(sent: &Sent, field: &str) -> anyhow::Result<Option<[u32; 4]
 }
 
 pub async fn await_bodies_read(sent: &Sent, field: &str, expected: [u32; 4]) -> anyhow::Result<()> {
-    let end = Instant::now() + CALM;
-    loop {
+    wait::until_async(CALM, async || {
         let read = bodies_read(sent, field).await?;
-        if read == Some(expected) {
-            return Ok(());
-        }
-        ensure!(Instant::now() < end, "with {field}, {read:?} bodies are read, not {expected:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        wait::expect(read == Some(expected), || {
+            format!("with {field}, {read:?} bodies are read, not {expected:?}")
+        })
+    })
+    .await
 }
 
 fn responses(imap: &mut Wire) -> anyhow::Result<Vec<String>> {

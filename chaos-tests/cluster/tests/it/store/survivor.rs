@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::front::{Front, Wire};
@@ -56,18 +56,15 @@ fn inbox(front: &Front) -> anyhow::Result<Vec<(u32, String)>> {
 
 /// Waits until the inbox has exactly these subjects, in any order.
 fn expect_inbox(front: &Front, subjects: &str) -> anyhow::Result<Vec<(u32, String)>> {
-    let (end, mut wanted) = (Instant::now() + CALM, names(subjects));
+    let mut wanted = names(subjects);
     wanted.sort();
-    loop {
+    wait::until(CALM, || {
         let read = inbox(front);
         let mut found: Vec<String> = read.iter().flatten().map(|it| it.1.clone()).collect();
         found.sort();
-        if found == wanted {
-            return read;
-        }
-        ensure!(Instant::now() < end, "{read:?} instead of {subjects}");
-        std::thread::sleep(Duration::from_millis(300));
-    }
+        wait::expect(found == wanted, || format!("{read:?} instead of {subjects}"))?;
+        read
+    })
 }
 
 fn is_forked(status: &Value) -> bool {

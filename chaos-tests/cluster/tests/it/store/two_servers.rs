@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::ask;
 use cluster::damage::in_log;
+use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, client, now};
-use dag_client::Delivery;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
@@ -41,7 +41,7 @@ async fn with_database(scratch: Scratch) -> anyhow::Result<ScratchCluster> {
 
 async fn deliver(cluster: &ScratchCluster, id: &str, bytes: usize) -> anyhow::Result<()> {
     let mail = format!("Subject: {SECRET} {id}\r\n\r\n{}", SECRET.repeat(bytes / SECRET.len()));
-    ensure!(client(cluster, CALM)?.deliver(Delivery::new(id, [ADDRESS], mail)).await?.all_stored());
+    deliver_one(&client(cluster, CALM)?, id, ADDRESS, mail).await?;
     Ok(())
 }
 

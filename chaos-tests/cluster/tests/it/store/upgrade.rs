@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, client, now};
 use cluster::work::{Load, Work};
+use cluster::{ask, wait};
 use dag_types::ReadableVersions;
 use history::event::Phase;
 use testkit::mail::mixed;
@@ -91,16 +91,13 @@ pub async fn exchange(trial: &mut Trial, node: &str, programs: &Path) -> anyhow:
 
 /// A copy that came back a moment ago may fall behind once more under load, and is no target then.
 async fn move_to(cluster: &ScratchCluster, database: &str, node: &str) -> anyhow::Result<()> {
-    let end = Instant::now() + CALM;
-    loop {
+    wait::until_async(CALM, async || {
         let output = cluster.try_dagctl(["db", "move", database, "--to", node])?;
         let words = String::from_utf8_lossy(&output.stderr).into_owned();
-        if output.status.success() {
-            return Ok(());
-        }
-        ensure!(words.contains("Resynchronizing") && Instant::now() < end, "{words}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        ensure!(output.status.success() || words.contains("Resynchronizing"), "{words}");
+        wait::expect(output.status.success(), || words)
+    })
+    .await
 }
 
 /// Run this after every change of what is stored: it proves that the last release still opens it before the raise.
