@@ -226,8 +226,11 @@ impl<R: AsyncRuntime> RaftGroup<R> {
         if let (Some(_), Some(mounted)) = (now, self.inner.copy.mounted()) {
             self.tell(Event::Mounted(mounted));
             if told.mounted_in != mounted.at.term {
-                told.mounted_in = mounted.at.term;
-                self.tell_failover(mounted.at.term);
+                let (db, lineage) = (self.inner.spec.database, mounted.lineage);
+                let (term, index) = (mounted.at.term, mounted.at.index);
+                tracing::info!(%db, term, index, %lineage, "mounted");
+                told.mounted_in = term;
+                self.tell_failover(term);
             }
         }
     }
@@ -274,10 +277,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             proposed = write => proposed,
         };
         match proposed {
-            Ok((at, Reply::Mounted(_))) => {
-                let (term, index) = (at.term, at.index);
-                tracing::info!(db = %inner.spec.database, term, index, %lineage, "mounted");
-            }
+            // It is logged when the copy begins to serve, which can also be after this call has timed out.
+            Ok((_, Reply::Mounted(_))) => {}
             Ok((at, reply)) => {
                 let (term, index) = (at.term, at.index);
                 tracing::warn!(db = %inner.spec.database, term, index, ?reply, "not mounted");
