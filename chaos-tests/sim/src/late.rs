@@ -6,6 +6,7 @@
 //! | E2 | service stopped, or did not resume in time |
 //! | E3 | a crash was not followed by a failover at once, or a power cut was |
 //! | E4 | a leader that waited behind a closed gate served, proposed or vouched for a copy when it must not |
+//! | E5 | a candidate started another election while the votes that it needed were on their way |
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +32,8 @@ use crate::world::World;
 const DATABASE: DatabaseId = DatabaseId(FIRST_DATABASE);
 /// One way of a round trip of 400 ms. The ticks of the simulation add the rest.
 const ONE_WAY_MS: u64 = 180;
+/// A vote waits for several such calls, which together take longer than an election timeout.
+const SLOW_DISK_CALL: Duration = Duration::from_millis(150);
 
 /// All nodes are paused together, for less than a lease, about a lease and much longer.
 pub fn paused(seed: u64) -> Vec<String> {
@@ -100,6 +103,23 @@ pub fn crashed(seed: u64) -> Vec<String> {
                 return Err("the gate of a restarted node does not open");
             }
             world.advance(5_000);
+        }
+        Ok(())
+    })
+}
+
+/// The active node's process ends, and its successor needs the vote of a node with a slow disk.
+pub fn slow_votes(seed: u64) -> Vec<String> {
+    scene(seed, |world| {
+        let term = |world: &World, node| world.nodes[&node].group(DATABASE).map(|it| it.role().1);
+        let lost = world.serving(DATABASE).filter(|it| *it <= 2).ok_or("it is active elsewhere")?;
+        let before = term(world, lost).ok_or("the copy does not run")?;
+        world.nodes[&3].disk.slow_down(SLOW_DISK_CALL);
+        world.stop(lost, false);
+        world.until(30_000, |world| world.serving(DATABASE).is_some());
+        let after = world.serving(DATABASE).and_then(|node| term(world, node));
+        if after != Some(before + 1) {
+            world.find(format!("E5: term {before} was followed by service in term {after:?}"));
         }
         Ok(())
     })

@@ -322,8 +322,11 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
         request: VoteRequest<Types<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RpcError<R>> {
-        self.link.standing().stands(self.link.now());
-        self.ask_for_vote(Call::Vote(wire::vote_call_to_wire(&request)), &option).await
+        self.link.standing().stands(self.node, option.hard_ttl(), self.link.now());
+        let call = Call::Vote(wire::vote_call_to_wire(&request));
+        let answer = self.ask_for_vote(call, &option).await;
+        self.link.standing().stops_awaiting(self.node);
+        answer
     }
 
     async fn pre_vote(
@@ -334,7 +337,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
         let call = Call::PreVote(wire::vote_call_to_wire(&request));
         let answer = self.ask_for_vote(call, &option).await?;
         // openraft sees no heartbeats, so it would not know that the leader has been heard since.
-        if answer.vote_granted && !self.link.standing().wants_election(self.link.now()) {
+        if answer.vote_granted && !self.link.standing().wants_election(self.node, self.link.now()) {
             return Err(rpc_error(Refusal::MayNotCampaign.into()));
         }
         Ok(answer)

@@ -10,6 +10,7 @@
 //!
 //! Times are those of the node's [`AwakeClock`](crate::clock::AwakeClock), except where they are called real.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dag_types::{CampaignOrder, Candidacy, NodeId, ReplicaId, Standby};
@@ -41,6 +42,8 @@ struct Vacancy {
     denied: bool,
     /// When it last asked for the votes themselves.
     stood: Option<Instant>,
+    /// The voters that have not answered that request yet, and when each call ends at the latest.
+    awaited: BTreeMap<NodeId, Instant>,
     /// When it let another candidate go first. It does so only once, because that one may be unable to win.
     deferred: Option<Instant>,
     /// The node that it last gave its vote to, and when.
@@ -174,9 +177,15 @@ impl Standing {
         self.vacancy.unanswered = self.vacancy.unanswered.saturating_add(1);
     }
 
-    /// It asks for the votes themselves.
-    pub fn stands(&mut self, now: Instant) {
+    /// It asks `voter` for the vote itself, in a call that lasts no longer than `limit`.
+    pub fn stands(&mut self, voter: NodeId, limit: Duration, now: Instant) {
         (self.asked, self.vacancy.stood) = (Some(now), Some(now));
+        self.vacancy.awaited.insert(voter, now + limit);
+    }
+
+    /// That call has ended.
+    pub fn stops_awaiting(&mut self, voter: NodeId) {
+        self.vacancy.awaited.remove(&voter);
     }
 
     /// A voter has responded.
@@ -189,10 +198,13 @@ impl Standing {
         self.vacancy.denied
     }
 
-    /// Whether a granted pre-vote should still start an election: there is no leader, and none is about to be elected.
-    pub fn wants_election(&self, now: Instant) -> bool {
+    /// Whether the pre-vote of `voter` should still start an election: there is no leader, and none is about to be
+    /// elected. A pre-vote can overtake a vote that the voter is still storing, and a new term would void that vote.
+    pub fn wants_election(&self, voter: NodeId, now: Instant) -> bool {
         let begun = self.vacancy.stood.max(self.vacancy.deferred);
-        self.promised(now).is_none() && begun.is_none_or(|at| now - at >= self.timeouts.election())
+        self.promised(now).is_none()
+            && begun.is_none_or(|at| now - at >= self.timeouts.election())
+            && self.vacancy.awaited.get(&voter).is_none_or(|end| now >= *end)
     }
 
     /// It granted a pre-vote. Of two copies that ask at the same time, only the one that `precedes` continues.
@@ -389,7 +401,7 @@ mod tests {
         standing.asks(turn);
         let stagger = 2 * shape.turn() + shape.turn() * 6 / 7;
         assert_eq!(standing.next_campaign(None), turn + shape.inquiry() + stagger);
-        standing.stands(turn);
+        standing.stands(NodeId(1), Duration::ZERO, turn);
         assert_eq!(standing.next_campaign(None), turn + shape.election() + stagger);
         standing.refused_shorter(later);
         assert_eq!(standing.turn_begins(None), later, "nobody else can be elected");
@@ -403,7 +415,7 @@ mod tests {
         let (now, shape) = (Instant::now(), Timeouts::DEFAULT);
         let mut standing = Standing::new(Candidacy::Freely, shape, now);
         standing.heard_leader(LEADER, now, now);
-        assert!(!standing.lose(NodeId(9), now) && !standing.wants_election(now));
+        assert!(!standing.lose(NodeId(9), now) && !standing.wants_election(NodeId(3), now));
         assert!(standing.lose(LEADER, now));
         standing.heard_leader(LEADER, now, now);
         assert_eq!((standing.promised(now), standing.next_campaign(None)), (None, now));

@@ -39,6 +39,11 @@ fn a_crash_fails_over_at_once_and_a_power_cut_after_the_silence() {
 }
 
 #[test]
+fn a_candidate_waits_for_votes_that_slow_disks_delay() {
+    holds(late::slow_votes);
+}
+
+#[test]
 fn a_leader_whose_gate_reopens_after_a_reform_serves_nothing() {
     holds(late::reformed);
 }
