@@ -29,6 +29,7 @@ use mailbox::command::{
     AdoptMailbox, AdoptRows, ChangeAddresses, CreateMailbox, LeaveMailbox, PurgeMailbox,
     SealMailbox, id_bytes,
 };
+use mailbox::limits::SWEEP_ROWS;
 use mailbox::query::{self, ChangedRows, Shipment};
 use mailbox::{Operation, Outcome, keys};
 use replication::Group;
@@ -247,6 +248,8 @@ impl<'a> Relocation<'a> {
             }
             tokio::time::sleep(LOOK / 100).await;
         }
+        // Mail waits from the seal on, so the last changes go without a report before them.
+        progress.reported = Some(Instant::now());
         let last = group.view();
         self.send(sent.as_ref(), &last, &mut progress).await?;
         self.adopt(&last, 0).await
@@ -307,7 +310,8 @@ impl<'a> Relocation<'a> {
         Ok(mailbox.map_or(0, |mailbox| mailbox.messages))
     }
 
-    /// Sends what changed between two views; gives how many rows.
+    /// Sends what changed between two views; gives how many rows. Short pages share a command, because each command
+    /// costs a few round trips and each table starts a new page.
     async fn send(
         &self,
         before: Option<&Rows>,
@@ -315,6 +319,7 @@ impl<'a> Relocation<'a> {
         progress: &mut Progress,
     ) -> Result<u64, Problem> {
         let (mut next, mut sent): (Option<Bytes>, u64) = (None, 0);
+        let mut gathered = Vec::new();
         loop {
             let (old, new, mailbox) = (before.cloned(), now.clone(), self.mailbox);
             let read = move || {
@@ -323,15 +328,18 @@ impl<'a> Relocation<'a> {
             };
             let ChangedRows { rows, next: following } = self.on_disk(read).await?;
             sent += rows.len() as u64;
-            self.ship(rows, now, progress).await?;
+            if (gathered.len() + rows.len()) as u64 > SWEEP_ROWS.max {
+                self.ship(std::mem::take(&mut gathered), now, progress).await?;
+            }
+            gathered.extend(rows);
             match following {
                 Some(from) => next = Some(from),
-                None => return Ok(sent),
+                None => return self.ship(gathered, now, progress).await.map(|()| sent),
             }
         }
     }
 
-    /// Reports the progress after each command, because a page of rows can take minutes on a thin link.
+    /// Reports the progress between commands, because a page of rows can take minutes on a thin link.
     async fn ship(
         &self,
         rows: Vec<mailbox::command::AdoptedRow>,
@@ -348,6 +356,10 @@ impl<'a> Relocation<'a> {
             let (part, rest) = self.on_disk(read).await?;
             let Some(part) = part else { return Ok(()) };
             shipment = rest;
+            if progress.reported.is_none_or(|at| at.elapsed() > LOOK) {
+                self.claim(self.id, *progress).await?;
+                progress.reported = Some(Instant::now());
+            }
             let mailbox_id = id_bytes(self.mailbox);
             let step = self.steps.fetch_add(1, Ordering::Relaxed) + 1;
             let rows = AdoptRows { mailbox_id, move_id: self.id, step, ..part };
@@ -355,10 +367,6 @@ impl<'a> Relocation<'a> {
             let emails = rows.rows.iter().filter(|row| is_email(&row.key)).count() as u64;
             self.change(self.to, rows).await?;
             progress.copied = (progress.copied + emails).min(progress.messages);
-            if progress.reported.is_none_or(|at| at.elapsed() > LOOK) {
-                self.claim(self.id, *progress).await?;
-                progress.reported = Some(Instant::now());
-            }
         }
     }
 

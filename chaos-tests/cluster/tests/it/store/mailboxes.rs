@@ -74,6 +74,23 @@ async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::
     Ok(())
 }
 
+/// Each command costs round trips, and mail waits for the last ones.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_mailbox_moves_in_a_few_commands() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let cluster = Scratch::shape("three-node").formed().await?;
+    cluster.dagctl(["db", "create", "DB1", "DB2"])?;
+    ask::wait_healthy(&cluster, CALM)?;
+    cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
+    deliver_one(&client(&cluster, CALM)?, "one", ANN, "Subject: one\r\n\r\n").await?;
+    let mark = || anyhow::Ok(ask::digests(&cluster, "DB2")?.0);
+    let before = mark()?;
+    cluster.dagctl(["mailbox", "move", ANN, "--to", "DB2"])?;
+    let commands = mark()? - before;
+    ensure!(commands <= 8, "the move took {commands} commands");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn mailbox_moved() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
