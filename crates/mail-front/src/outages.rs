@@ -204,20 +204,22 @@ impl Monitor {
             if self.state() == State::Up {
                 self.probe_wanted.notified().await;
             }
-            let mut response = std::pin::pin!(probe());
-            let is_usable = match timeout(LIMIT, &mut response).await {
-                Ok(is_usable) => is_usable,
-                Err(_) => {
+            // The sample alone may be unavailable, as at the end of its move. Responses to other deliveries therefore
+            // count too, and each probe in an outage reads the newest sample.
+            let is_usable = tokio::select! {
+                biased;
+                is_usable = probe() => is_usable,
+                () = self.silence() => {
                     self.change(|_| State::Down);
-                    let is_usable = response.await;
-                    *self.last_response() = Instant::now();
-                    self.change(|_| State::Up);
-                    is_usable
+                    continue;
                 }
             };
-            if !is_usable {
-                self.change(|_| State::Up);
+            if self.state() == State::Down {
+                *self.last_response() = Instant::now();
             }
+            self.change(
+                |state| if state == State::Stalled && is_usable { state } else { State::Up },
+            );
             sleep(PROBE_INTERVAL).await;
         }
     }
@@ -438,6 +440,15 @@ mod tests {
         assert_eq!(deliver(&monitor, 1, None).await, (0, Err(false)));
         assert_eq!(monitor.read(async { "cached" }).await, Ok("cached"));
         assert!(monitor.read(pending::<()>()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_database_that_stores_mail_is_up_although_its_sample_cannot_be_read() {
+        let (monitor, is_readable) = monitor();
+        is_readable.send_replace(false);
+        for _ in 0..10 {
+            assert_eq!(deliver(&monitor, 1, Some(3)).await, (3, Ok(())));
+        }
     }
 
     #[tokio::test(start_paused = true)]
