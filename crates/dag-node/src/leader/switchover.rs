@@ -36,8 +36,8 @@ use crate::request::named::{named, site_named};
 const REPLAYED: Duration = Duration::from_secs(10);
 /// How long a node may take to answer a step.
 const STEP: Duration = Duration::from_secs(10);
-/// How long the target may take to mount.
-const MOUNT: Duration = Duration::from_secs(5);
+/// How long the target may take to mount. Half of this is for ten of the longest supported round trips.
+const MOUNT: Duration = Duration::from_secs(10);
 /// The same where the old active node did not say that it handed over; also how long the target may take to
 /// answer the question.
 const HANDED_OVER: Duration = Duration::from_secs(1);
@@ -226,11 +226,10 @@ impl Leader {
         let lead = self.confirm(deadline).await?;
         let database = named(&lead.state, &request.database_name)?.clone();
         let mut response = match begun_by(&lead.state, &request.request_id) {
-            Some(operation) => api::MoveDatabaseResponse {
-                database_name: database.name.clone(),
-                operation: self.outcome_of(operation, deadline).await?,
-                ..api::MoveDatabaseResponse::default()
-            },
+            Some(operation) => {
+                self.outcome_of(operation, deadline).await?;
+                show_ended(&self.confirm(deadline).await?.state, &database, operation)
+            }
             None => {
                 let reports = self.current_reports().await;
                 if goal.is_some_and(|goal| goal.is_reached(&lead.state, &reports, &database)) {
@@ -444,6 +443,27 @@ pub(super) fn show(
         verdicts: verdicts.map(verdict).collect(),
         ..api::MoveDatabaseResponse::default()
     }
+}
+
+/// The response to a request that is repeated after its move has begun.
+fn show_ended(
+    state: &ControlState,
+    database: &DatabaseRecord,
+    operation: u64,
+) -> api::MoveDatabaseResponse {
+    let mut response = api::MoveDatabaseResponse {
+        database_id: database.database,
+        database_name: database.name.clone(),
+        operation,
+        ..api::MoveDatabaseResponse::default()
+    };
+    if let Some(known) = state.operations.iter().find(|it| it.operation == operation)
+        && let (Some(Plan::Move(moved)), Some(begun)) = (Plan::of(known), &known.begun)
+    {
+        (response.from_node, response.to_node) = (moved.from, moved.to);
+        response.took_ms = known.ended_ms.saturating_sub(begun.at_ms);
+    }
+    response
 }
 
 fn words(step: &MoveStep) -> String {

@@ -266,7 +266,7 @@ impl<R: AsyncRuntime> RaftGroup<R> {
     }
 
     /// The latest round trip to the most distant voter, up to the longest that is supported.
-    fn round_trip(&self) -> Duration {
+    pub(super) fn round_trip(&self) -> Duration {
         let link = &self.inner.link;
         let trips =
             self.other_voters().into_iter().map(|it| link.peers.get(it.node).control.round_trip());

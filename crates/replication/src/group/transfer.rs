@@ -27,6 +27,8 @@ use crate::link::LinkError;
 
 /// How long the new leader may take before the transfer is repaired.
 const TRANSFER_WAIT: Duration = Duration::from_secs(2);
+/// It gets this many round trips in addition, for its election and a new connection to this node.
+const TRANSFER_ROUND_TRIPS: u32 = 8;
 /// How often the target's log is looked at.
 const LOOK: Duration = Duration::from_millis(2);
 
@@ -120,7 +122,8 @@ impl<R: AsyncRuntime> RaftGroup<R> {
             begun.map_err(|_| self.not_active())?;
             Ok::<_, NotActive>(self.wait_for_leader(term).await)
         };
-        match tokio::time::timeout(TRANSFER_WAIT, transfer).await.unwrap_or(Ok(None))? {
+        let patience = TRANSFER_WAIT + TRANSFER_ROUND_TRIPS * self.round_trip();
+        match tokio::time::timeout(patience, transfer).await.unwrap_or(Ok(None))? {
             Some(leader) if leader == to.0 => return Ok(()),
             // Somebody else was elected, which ends a transfer as well.
             Some(_) => return Err(self.not_active().into()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dag_types::NodeId;
 use replication::{Options, Role, Timeouts};
 
-use crate::cluster::{Cluster, DB, Ground, patience, until};
+use crate::cluster::{Cluster, DB, Ground, patience, replica, until};
 use crate::cut::others;
 
 /// Followers wait for a silent leader for longer than any test does.
@@ -23,6 +23,21 @@ async fn responses_that_take_longer_than_a_heartbeat_interval_count() {
         group.read_barrier(patience()).await.expect("confirmed by late responses");
     }
     assert_eq!(group.serving(), serving);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_waits_longer_for_a_distant_target() {
+    let options = Options { timeouts: PATIENT, ..Options::default() };
+    let mut cluster = Cluster::new(3, Ground::Simulated, options).await;
+    cluster.create_database(DB, 3, 3).await;
+    cluster.put("before", b"1").await;
+    let active = cluster.active(DB).await;
+    let (group, target) = (cluster.group(active, DB), others(active)[0]);
+    // The four messages of a transfer then take more than two seconds.
+    cluster.network.delay(Duration::from_millis(600));
+    group.read_barrier(patience()).await.expect("the round trip has been measured");
+    assert_eq!(group.transfer(replica(target), patience()).await, Ok(()));
     cluster.stop().await;
 }
 

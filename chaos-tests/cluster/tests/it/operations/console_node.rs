@@ -176,9 +176,11 @@ async fn viewers_plan_and_a_repeated_request_acts_once() -> anyhow::Result<()> {
     let (mut one, mut two) = (leader()?, leader()?);
     let (a, b) = tokio::join!(
         one.move_database(by("on-call", request.clone())),
-        two.move_database(by("on-call", request))
+        two.move_database(by("on-call", request.clone()))
     );
     ensure!(a?.into_inner().operation == b?.into_inner().operation);
+    let again = one.move_database(by("on-call", request)).await?.into_inner();
+    ensure!((again.from_node, again.to_node) == (first, second), "{again:?}");
 
     let drain = |token: String| api::DrainNodeRequest {
         node_id: second,
