@@ -281,7 +281,7 @@ pub const CODES: [(Code, &str, &str); 57] = [
         Code::CopyStandsStill,
         "COPY_STANDS_STILL",
         "no action is needed while its queue shrinks; otherwise check the disk of NODE and the \
-         MTU of its links, and if both are sound, run `dagctl copy reseed DB@NODE`",
+         bandwidth and MTU of its links, and if they are sound, run `dagctl copy reseed DB@NODE`",
     ),
     (
         Code::MailToRestore,
@@ -325,7 +325,7 @@ pub const CODES: [(Code, &str, &str); 57] = [
         Code::WritesStalled,
         "WRITES_STALLED",
         "the database fails over as soon as another copy can serve; if this persists, check the \
-         disks of all voters and the MTU of the links between them",
+         disks of all voters and the bandwidth and MTU of the links between them",
     ),
     (Code::DiskSlow, "DISK_SLOW", "check the disk of NODE for errors and for other load"),
     (
@@ -797,7 +797,14 @@ fn of_copy(state: &ControlState, copy: &CopyReport, name: &str, found: &mut Vec<
         say(Code::IndexStalled, format!("{what}: {cause}"));
     }
     let behind = copy.copy_queue_age.max(copy.replay_queue_age);
-    if (copy_queue > 0 || replay_queue > 0) && behind.0 >= STANDS_STILL_MS && copy.is_sound() {
+    // An active copy that waits for its majority is reported above, and a reseed would not help it.
+    let awaits_others =
+        status == CopyStatus::Mounted && copy.ailment == Some(Ailment::Unreplicated);
+    if (copy_queue > 0 || replay_queue > 0)
+        && behind.0 >= STANDS_STILL_MS
+        && copy.is_sound()
+        && !awaits_others
+    {
         say(
             Code::CopyStandsStill,
             format!("it has not received or applied entries written {behind} ago"),

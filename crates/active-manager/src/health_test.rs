@@ -61,6 +61,16 @@ fn every_check_of_exchange_has_a_world_that_fails_it() {
 }
 
 #[test]
+fn an_active_copy_that_waits_for_its_majority_is_not_to_be_reseeded() {
+    let mut scene = scene();
+    let active = scene.copy("DB1", 1);
+    (active.replay_queue, active.replay_queue_age) = (1, Millis(15_000));
+    assert!(codes(&scene).contains(&Code::CopyStandsStill));
+    scene.copy("DB1", 1).ailment = Some(Ailment::Unreplicated);
+    assert!(!codes(&scene).contains(&Code::CopyStandsStill));
+}
+
+#[test]
 fn what_exchange_does_not_have_is_found_too() {
     let worlds: [(Code, fn(&mut Scene)); 13] = [
         (Code::GateClosed, |scene| scene.node(2).gate = GateReport::Closed("x".into())),
