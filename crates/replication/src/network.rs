@@ -3,6 +3,7 @@
 //! A copy that may not campaign asks nobody for a vote, and (in `mux::serve`) one that is no candidate accepts no
 //! transfer.
 
+use std::future::ready;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,13 +13,13 @@ use dag_api::peer::v1::control_call::Call;
 use dag_format::witness::STUB;
 use dag_types::{Candidacy, DatabaseId, Generation, NodeId, ReplicaId};
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, once};
 use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
+    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, OptionalSend};
 use storage::log::CopyLog;
@@ -37,7 +38,7 @@ use crate::snapshot::{self, Shipment, Snapshot, SnapshotContent};
 use crate::standing::Standing;
 use crate::state_machine::CopyState;
 use crate::timeouts::Timeouts;
-use crate::types::{Member, RaftVote, Types};
+use crate::types::{Member, RaftVote, Types, log_id};
 use crate::wire;
 use crate::witness::{Metrics, WitnessSender};
 
@@ -211,6 +212,51 @@ impl<R: AsyncRuntime> Connection<R> {
         }
     }
 
+    /// Sends requests in a new session.
+    async fn send<'s>(
+        &'s self,
+        requests: impl Stream<Item = AppendEntriesRequest<Types<R>>> + Send + 's,
+    ) -> Result<AppendResults<'s, R>, RpcError<R>> {
+        let (link, header) = (&self.link, self.link.header(self.replica));
+        let deadline = Instant::now() + link.timeouts.call();
+        // A witness may be behind a slow link, where heartbeats wait for what is under way.
+        let share = if self.to_witness.is_some() { 8 } else { 1 };
+        let credit = Credit { bytes: link.credit.bytes.div_ceil(share), ..link.credit };
+        let session = self.peer().append.open(header, credit, deadline).await;
+        let session = session.map_err(rpc_error)?;
+        let log = link.log.clone();
+        let last = move || log.bounds().last.map_or(0, |last| last.index);
+        let patience = match link.database {
+            DatabaseId::CONTROL => Duration::ZERO,
+            _ => requests::PAUSE,
+        };
+        let calls = Requests::new(self.calls(requests), last, patience);
+        let results = Results::new(session, calls).map(|result| {
+            let result = result.map_err(rpc_error)?;
+            wire::result_from_wire(result).map_err(|refusal| rpc_error(refusal.into()))
+        });
+        Ok(results.boxed())
+    }
+
+    /// An empty request that succeeds if the follower already has all entries of this one.
+    ///
+    /// A new leader searches for the end of each follower's log by sending entries of earlier terms, most of which the
+    /// follower has. An entry's id does not show whether a witness has its body, so witnesses always get the entries.
+    fn question_instead_of(
+        &self,
+        request: &AppendEntriesRequest<Types<R>>,
+    ) -> Option<AppendEntriesRequest<Types<R>>> {
+        let last = request.entries.last()?.log_id;
+        let is_inherited = log_id(&last).term < request.vote.leader_id().term;
+        let has_witness = self.to_witness.is_some() || self.link.copy.is_log_only();
+        (is_inherited && !has_witness).then(|| AppendEntriesRequest {
+            vote: request.vote,
+            prev_log_id: Some(last),
+            leader_commit: request.leader_commit,
+            entries: Vec::new(),
+        })
+    }
+
     /// Requests as they go over the wire.
     fn calls<'s>(
         &'s self,
@@ -259,8 +305,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
         request: AppendEntriesRequest<Types<R>>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<R>>, RpcError<R>> {
-        let once = Box::pin(futures::stream::once(async move { request }));
-        let mut results = self.stream_append(once, option).await?;
+        let mut results = self.stream_append(once(ready(request)), option).await?;
         let result = results.next().await.ok_or_else(unexpected)??;
         Ok(result.into())
     }
@@ -292,28 +337,14 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Connection<R> {
             let Some(first) = input.next().await else {
                 return Ok(futures::stream::empty().boxed());
             };
-            let input = futures::stream::once(std::future::ready(first)).chain(input);
-            let (link, header) = (&self.link, self.link.header(self.replica));
-            let deadline = Instant::now() + link.timeouts.call();
-            let peer = self.peer();
-            // A witness may be behind a slow link, where heartbeats wait for what is under way.
-            let share = if self.to_witness.is_some() { 8 } else { 1 };
-            let credit = Credit { bytes: link.credit.bytes.div_ceil(share), ..link.credit };
-            let session = peer.append.open(header, credit, deadline).await;
-            let session = session.map_err(rpc_error)?;
-            let calls = self.calls(input);
-            let log = link.log.clone();
-            let last = move || log.bounds().last.map_or(0, |last| last.index);
-            let patience = match link.database {
-                DatabaseId::CONTROL => Duration::ZERO,
-                _ => requests::PAUSE,
-            };
-            let calls = Requests::new(calls, last, patience);
-            let results = Results::new(session, calls).map(|result| {
-                let result = result.map_err(rpc_error)?;
-                wire::result_from_wire(result).map_err(|refusal| rpc_error(refusal.into()))
-            });
-            Ok(results.boxed())
+            if let Some(question) = self.question_instead_of(&first) {
+                let answer = self.send(once(ready(question))).await?.next().await;
+                let answer = answer.ok_or_else(unexpected)??;
+                if !matches!(answer, Err(StreamAppendError::Conflict(_))) {
+                    return Ok(once(ready(Ok(answer))).boxed());
+                }
+            }
+            self.send(once(ready(first)).chain(input)).await
         })
     }
 

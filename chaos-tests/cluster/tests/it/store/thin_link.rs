@@ -125,6 +125,21 @@ async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
+async fn a_new_leader_does_not_resend_what_its_followers_have() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let thin = ThinCluster::start("three-node", 0).await?;
+    let Some(mut thin) = thin else { return Ok(()) };
+    let second = thin.cluster.names().swap_remove(1);
+    thin.cluster.restart(std::slice::from_ref(&second)).await?;
+    thin.sent.deliver(ANN, noise(1, 7 * MIB)).await?;
+    ask::expect_equal(&thin.cluster, "DB1", 3)?;
+    insist(&thin.cluster, &format!("db move DB1 --to {second} --skip move-block-time"))?;
+    ask::expect_equal(&thin.cluster, "DB1", 3)?;
+    thin.expect_once("a message before a move", 7 * MIB)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, namespaces"]
 async fn a_witness_gets_each_message_once() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let thin = ThinCluster::start("two-servers", 0).await?;
