@@ -240,7 +240,10 @@ impl OldMailbox {
             return Ok(());
         }
         let is_expunge = self.expunges.pop_front().is_some();
-        self.upload.pop_front();
+        let follows_arrival = matches!(
+            self.upload.pop_front(),
+            Some(Operation::MergeEmail(email)) if email.content.is_none()
+        );
         let merged = match outcome {
             Outcome::Staged(_) => return Ok(()),
             Outcome::EmailMerged(email) => email.merged(),
@@ -249,11 +252,12 @@ impl OldMailbox {
         match merged {
             Merged::NeedsContent => return self.begin_upload(view),
             Merged::Known => {}
+            Merged::Changed if follows_arrival => {}
             Merged::Stored => self.count.messages += 1,
             Merged::Changed => self.count.changes += 1,
             Merged::Conflict => self.count.conflicts += 1,
         }
-        if !is_expunge {
+        if !is_expunge && (self.upload.is_empty() || merged == Merged::Conflict) {
             self.upload.clear();
             self.emails.pop_first();
         }
@@ -304,8 +308,37 @@ impl OldMailbox {
         let Some(command) = self.next_email(view)? else { return Ok(()) };
         let (chunks, content) = content(view, &keys::email(self.id, command.email))?;
         self.upload = chunks.into_iter().map(Operation::from).collect();
-        self.upload.push_back(MergeEmail { content: Some(content), ..command }.into());
+        let content = Some(content);
+        match self.arrival(view, &command)? {
+            Some(arrival) => {
+                self.upload.push_back(MergeEmail { content, ..arrival }.into());
+                self.upload.push_back(MergeEmail { is_untouched: false, ..command }.into());
+            }
+            None => self.upload.push_back(MergeEmail { content, ..command }.into()),
+        }
         Ok(())
+    }
+
+    /// The email as it was delivered, if it has been moved since. It is merged in that state first, because its
+    /// delivery is remembered with the folder in which it is stored, and a retry is a repetition only for that folder.
+    fn arrival<V: MailboxView>(
+        &self,
+        view: &V,
+        email: &MergeEmail,
+    ) -> Result<Option<MergeEmail>, V::Error> {
+        let key = keys::delivery(self.id, &keys::hash_id(&email.delivery_id));
+        let delivery = read::<DeliveryRecord, V>(view, &key)?
+            .filter(|it| it.email == email.email && it.modseq < email.changed);
+        Ok(delivery.and_then(|delivery| {
+            let folder = *self.folders.get(&delivery.folder).filter(|it| **it != NO_FOLDER)?;
+            // Without its UID, nothing that a client has done to a lost UID keeps it from being stored.
+            (email.placements.first()?.folder != folder).then(|| MergeEmail {
+                changed: delivery.modseq,
+                placements: alloc::vec![OldPlacement { folder, ..OldPlacement::default() }],
+                is_untouched: true,
+                ..email.clone()
+            })
+        }))
     }
 }
 

@@ -350,3 +350,17 @@ fn a_mail_that_reached_both_sites_behind_different_prefixes_is_there_once() {
     act(&mut serving, sent("late", "2"));
     assert_eq!(shown(&serving).len(), before + 2);
 }
+
+#[test]
+fn a_delivery_is_remembered_with_its_folder_although_the_message_was_moved() {
+    let (mut dallas, mut serving) = parted();
+    act(&mut dallas, deliver("moved", &[ANNA], "moved"));
+    act(&mut dallas, flag(5, SEEN));
+    act(&mut dallas, archive(5));
+    assert_eq!(merge(&dallas, &mut serving), (1, 0, 0));
+    assert_eq!(shown(&serving), shown(&dallas));
+    assert_eq!(merge(&dallas, &mut serving), (0, 0, 0));
+    let retry = serving.deliver(deliver("moved", &[ANNA], "moved")).remove(0);
+    assert_eq!(retry.code(), DeliverCode::Duplicate);
+    assert_eq!(retry.stored.map(|at| at.folder), Some(INBOX));
+}
