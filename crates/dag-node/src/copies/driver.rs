@@ -27,6 +27,7 @@ use prost::Message as _;
 use replication::peer::PeerRegistry as _;
 use replication::{Group, GroupSpec, GroupStatus, Replay, Role};
 use seeding::SeedFault;
+use storage::copy_directory::OpenFault;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -512,6 +513,11 @@ impl Driver {
         if passes(fault) {
             tracing::warn!(db = %database, %replica, %fault, "failed to open a copy; retrying");
             self.not_before.insert(database, Instant::now() + AGAIN);
+            return;
+        }
+        // Until the control log is replayed, its state may name a copy that this node has already replaced.
+        let is_behind = self.node.control().is_some() && self.node.control_state().is_err();
+        if is_behind && matches!(fault, SeedFault::Copy(OpenFault::Missing { .. })) {
             return;
         }
         self.fail(database, generation, replica, &fault.to_string());
