@@ -14,7 +14,8 @@ use testkit::scratch::{Scratch, ScratchCluster};
 const CLIENTS: u64 = 1_024;
 const ADDRESS: &str = "busy@example.org";
 
-#[tokio::test(flavor = "multi_thread")]
+/// With one thread for each core, the clients would be the bottleneck on a busy machine instead of the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
 async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is_refused()
 -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
