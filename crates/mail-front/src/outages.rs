@@ -401,6 +401,8 @@ mod tests {
         let (monitor, is_readable) = monitor();
         is_readable.send_replace(false);
         assert_eq!(deliver(&monitor, 1, Some(8)).await, (8, Ok(())));
+        // The outage counts from that response, and not from the start of each delivery.
+        sleep(Duration::from_secs(8)).await;
         assert_eq!(deliver(&monitor, 1 << 20, None).await, (2, Err(true)));
         assert_eq!(deliver(&monitor, 1, None).await, (0, Err(false)));
         assert_eq!(monitor.unavailable.get(), 1);
