@@ -31,7 +31,7 @@ const STEP_MS: u64 = 80_000;
 pub fn heal(world: &mut World) -> bool {
     restart_harmed(world);
     for id in 1..=NODES {
-        if world.failed.contains_key(&(id, DatabaseId::CONTROL)) && !replace_node(world, id) {
+        if world.failed.contains_key(&(id, DatabaseId::CONTROL)) && !join_again(world, id) {
             return false;
         }
     }
@@ -178,14 +178,14 @@ fn is_held(world: &World) -> bool {
     })
 }
 
-/// A node whose copy of the control group is lost gets an empty disk, and takes its own place again.
-fn replace_node(world: &mut World, id: u64) -> bool {
-    world.replace(id);
-    takes_its_place(world, id)
-}
-
+/// A node takes its own place again, with an empty disk if its copy of the control group has failed. A scrub can
+/// find such damage at any time.
 fn join_again(world: &mut World, id: u64) -> bool {
-    world.take_place(id);
+    if world.failed.contains_key(&(id, DatabaseId::CONTROL)) {
+        world.replace(id);
+    } else {
+        world.take_place(id);
+    }
     takes_its_place(world, id)
 }
 
