@@ -390,13 +390,8 @@ impl Store {
     }
 
     /// Lets go of a copy, to be closed.
-    fn release(
-        &self,
-        database: DatabaseId,
-    ) -> Option<(Arc<OpenCopy>, Option<Arc<IndexFolder>>, PathBuf)> {
-        let Held { copy, index, attached, path, .. } = self.held().remove(&database)?;
-        drop(attached);
-        Some((copy, index, path))
+    fn release(&self, database: DatabaseId) -> Option<Held> {
+        self.held().remove(&database)
     }
 
     /// An open copy.

@@ -454,14 +454,8 @@ impl Driver {
                 ReplayOutcome::Cancelled => {}
             }
             drop(opened);
-            self.close(database, CopyOf::new(database, generation, replica)).await;
+            self.node.close_copy(database).await;
             self.node.wake.notify_one();
-        }
-    }
-
-    async fn close(&self, database: DatabaseId, copy: CopyOf) {
-        if let Some(path) = self.node.close_copy(database).await {
-            self.node.journal.write(&Event::ReplicaClosed { copy, path: &path });
         }
     }
 
@@ -584,7 +578,7 @@ impl Driver {
         drop(group);
         member.registry.stop(database).await;
         self.node.seeds.close_source(database);
-        self.close(database, CopyOf::new(database, spec.generation, spec.replica)).await;
+        self.node.close_copy(database).await;
         self.node.failed.forget(database);
         tracing::info!(db = %database, replica = %spec.replica, "copy stopped: it is no longer \
             assigned to this node");

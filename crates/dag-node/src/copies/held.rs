@@ -17,7 +17,6 @@ use replication::reform::Loss;
 
 use crate::cluster::reports::cluster::whole;
 use crate::cluster::steps::is_over;
-use crate::journal::{CopyOf, Event};
 use crate::node::Node;
 
 /// The holds of a node.
@@ -161,7 +160,8 @@ impl Node {
         let committed = log.committed().max(status.committed);
         let whole = self.whole_until(&status, &log).and_then(whole);
         drop(log);
-        self.close_held(database, CopyOf::new(database, generation, spec.replica)).await;
+        self.seeds.close_source(database);
+        self.close_copy(database).await;
         let last = last.ok_or_else(|| {
             refused("copy-runs", format!("this node's copy of {database} is empty"))
         })?;
@@ -180,13 +180,6 @@ impl Node {
         let answer = answer(&stands);
         self.held.hold(database, Hold { operation, generation, stands: Some(stands) });
         Ok(answer)
-    }
-
-    async fn close_held(self: &Arc<Self>, database: DatabaseId, copy: CopyOf) {
-        self.seeds.close_source(database);
-        if let Some(path) = self.close_copy(database).await {
-            self.journal.write(&Event::ReplicaClosed { copy, path: &path });
-        }
     }
 }
 

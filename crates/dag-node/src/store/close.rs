@@ -1,12 +1,12 @@
 //! Closing a copy while its node goes on: its log is written by others, and waited for here.
 
-use std::path::PathBuf;
-
 use dag_types::{DatabaseId, Generation, ReplicaId};
 use storage::copy_directory::CopyDirectory;
 use storage::log::LogFault;
 use tokio::sync::oneshot;
 
+use super::Held;
+use crate::journal::{CopyOf, Event};
 use crate::node::Node;
 
 type Done = Box<dyn FnOnce(Result<(), LogFault>) + Send>;
@@ -18,9 +18,13 @@ fn waiting() -> (Done, oneshot::Receiver<Result<(), LogFault>>) {
 }
 
 impl Node {
-    /// Closes a copy whose group was stopped; gives where it lies, if it was closed in good order.
-    pub async fn close_copy(&self, database: DatabaseId) -> Option<PathBuf> {
-        let (copy, index, path) = self.store.release(database)?;
+    /// Closes a copy whose group was stopped. Its directory is unlocked even if the last write fails.
+    pub async fn close_copy(&self, database: DatabaseId) {
+        let Some(Held { copy, index, attached, identity, path }) = self.store.release(database)
+        else {
+            return;
+        };
+        drop(attached);
         let (done, closed) = waiting();
         let closing = self.blocking(move || {
             if let Some(index) = index {
@@ -30,11 +34,12 @@ impl Node {
         });
         closing.await;
         match closed.await {
-            Ok(Ok(())) => return Some(path),
+            Ok(Ok(())) => {}
             Ok(Err(fault)) => tracing::warn!(db = %database, %fault, "failed to close a copy"),
-            Err(_) => tracing::warn!(db = %database, "a copy was not closed cleanly"),
+            Err(_) => return tracing::warn!(db = %database, "a copy was not closed cleanly"),
         }
-        None
+        let copy = CopyOf::new(database, identity.generation, identity.replica);
+        self.journal.write(&Event::ReplicaClosed { copy, path: &path });
     }
 
     /// Has the closed copy of the control group follow its leader from the beginning again: of its log only
