@@ -230,9 +230,15 @@ pub fn voters(database: &DatabaseRecord) -> Vec<NodeId> {
     database.replicas.iter().filter(|copy| copy.voter).map(ReplicaRecord::node).collect()
 }
 
-/// The nodes whose copies would vote after [`SettleVoters`].
-pub fn settled_voters(state: &ControlState, database: &DatabaseRecord) -> Vec<NodeId> {
-    voters(&settled(state, database))
+/// Whether a database needs [`SettleVoters`], because a site was given up or has come back.
+pub fn needs_settling(state: &ControlState, database: &DatabaseRecord) -> bool {
+    let after = settled(state, database);
+    let (now, wanted) = (voters(database), voters(&after));
+    if now == wanted {
+        // A lone voter stays alone, but its database can move to the other site only once it has an active site.
+        return database.active_site.is_empty() && !after.active_site.is_empty();
+    }
+    wanted.len() > now.len() || now.iter().any(|node| !state.is_started(state.site_of(*node)))
 }
 
 fn put_site<V: StateView>(change: &mut Change<'_, V>, site: SiteRecord) {

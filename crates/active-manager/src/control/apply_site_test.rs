@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use dag_types::{DatabaseId, Kinship, NodeId};
 
-use super::{settled_voters, voters};
+use super::{needs_settling, voters};
 use crate::control::command::{ActivateSite, RaiseVersion, SettleVoters, StartSite};
 use crate::control::{Order, Outcome};
 use crate::placement::control_voters;
@@ -66,7 +66,7 @@ fn a_database_votes_without_the_site_that_was_given_up() {
     let settle = || Order::SettleVoters(SettleVoters { database: 16, term: TERM });
     assert_eq!(numbers(voters(&scene.database("DB1"))), [1, 2, 3]);
     scene.done(activate("B", &["A"], 9));
-    assert_eq!(numbers(settled_voters(&scene.control, &scene.database("DB1"))), [3, 4]);
+    assert!(needs_settling(&scene.control, &scene.database("DB1")));
     scene.done(settle());
     assert_eq!(numbers(voters(&scene.database("DB1"))), [3, 4]);
     scene.done(Order::StartSite(StartSite { site: "A".into(), term: TERM }));
@@ -74,6 +74,21 @@ fn a_database_votes_without_the_site_that_was_given_up() {
     let voting = numbers(voters(&scene.database("DB1")));
     assert_eq!((voting.len(), voting.contains(&3) && voting.contains(&4)), (3, true));
     assert_eq!(scene.control.database(DatabaseId(16)).unwrap().active_site, "B");
+}
+
+#[test]
+fn a_lone_voter_gets_its_active_site_back_when_the_other_site_returns() {
+    let mut scene = Scene::new("A1 A2 B3", &["DB1"]);
+    scene.done(Order::RaiseVersion(RaiseVersion { version: 2, term: TERM }));
+    let start = Order::StartSite(StartSite { site: "A".into(), term: TERM });
+    for (order, active_site) in [(activate("B", &["A"], 9), ""), (start, "B")] {
+        scene.done(order);
+        assert!(needs_settling(&scene.control, &scene.database("DB1")));
+        scene.done(Order::SettleVoters(SettleVoters { database: 16, term: TERM }));
+        let database = scene.database("DB1");
+        assert_eq!((voters(&database), &*database.active_site), (vec![NodeId(3)], active_site));
+        assert!(!needs_settling(&scene.control, &database));
+    }
 }
 
 #[test]

@@ -61,7 +61,7 @@ pub use apply_operation::operation_of;
 pub use apply_reform::{LEFT_BEHIND, last_opening, openings_of};
 pub use apply_seed::{copy_object, move_object};
 pub(crate) use apply_seed::{place_voters, without};
-pub use apply_site::{settled_voters, voters};
+pub use apply_site::{needs_settling, voters};
 pub use apply_takeover::{FormControl, form_control};
 pub use command::{Command, CreateDag, CreateDatabase, Order, RegisterBoot};
 pub use definition::{Definition, FoundingReplica};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use active_manager::control::command::{self, PlaceControlVoters, SettleVoters};
 use active_manager::control::{
-    ControlState, DatabaseRecord, Operation, Order, settled_voters, voters,
+    ControlState, DatabaseRecord, Operation, Order, needs_settling, voters,
 };
 use active_manager::course::{Next, Row};
 use active_manager::reform;
@@ -169,9 +169,7 @@ fn is_misplaced(look: &Look<'_>, database: &DatabaseRecord) -> bool {
     if state.running().any(|known| about.contains(&known.object)) {
         return false;
     }
-    let (now, wanted) = (voters(database), settled_voters(state, database));
-    let given_up = now.iter().any(|node| !state.is_started(state.site_of(*node)));
-    now != wanted && (given_up || wanted.len() > now.len())
+    needs_settling(state, database)
 }
 
 impl Leader {

@@ -118,6 +118,26 @@ async fn without_a_witness_a_site_takes_over_and_what_it_lacked_comes_back() -> 
     cluster.dagctl(["dag", "set", "--copy-queue-max", "99"]).map(drop)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn databases_with_one_copy_in_the_second_site_fail_back() -> anyhow::Result<()> {
+    let _turn = cluster::turn().await;
+    let mut cluster = cluster(Scratch::shape("two-site")).await?;
+    cluster.dagctl(["db", "create", "TwoAndOne", "--copies", "a1,a2,b1"])?;
+    cluster.dagctl(["db", "create", "OneAndOne", "--copies", "a1,b1"])?;
+    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    cluster.kill_all(&ALPHA.names())?;
+    BETA.activate(&cluster, "--lost alpha")?;
+    bring_alpha_back(&mut cluster).await?;
+    ALPHA.activate(&cluster, "")?;
+    let status = ask::status(&cluster)?;
+    for database in ["TwoAndOne", "OneAndOne"] {
+        let is_home =
+            |node| ask::copy_status(&status, database, node).as_deref() == Some("Mounted");
+        ensure!(ALPHA.nodes.into_iter().any(is_home), "{database}: {status:#}");
+    }
+    Ok(())
+}
+
 /// Neither of the new machines can be admitted by the other, and nobody needs that.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_burnt_is_built_anew_on_empty_machines() -> anyhow::Result<()> {
