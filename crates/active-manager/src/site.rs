@@ -315,7 +315,7 @@ fn surely_lost(
         }
     };
     let advice =
-        format!("make sure that {list} is shut down, then add `--lost {}`", lost.join(","));
+        format!("make sure that you have shut down {list}, then add `--lost {}`", lost.join(","));
     Check::new("surely-lost", open || said, value, "an open gate, or an operator's confirmation")
         .advice(advice)
 }

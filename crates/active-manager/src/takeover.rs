@@ -239,7 +239,7 @@ fn absent_are_named(
     };
     let advice = match reports.is_forked() {
         true => format!("to continue without {list}, add `--lost {argument}`"),
-        false => format!("make sure that {list} is shut down, then add `--lost {argument}`"),
+        false => format!("make sure that you have shut down {list}, then add `--lost {argument}`"),
     };
     let limit = "an operator's confirmation for each unreachable node";
     Check::new("surely-lost", unnamed.is_empty(), value, limit).advice(advice)

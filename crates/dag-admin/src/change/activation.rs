@@ -284,7 +284,8 @@ mod tests {
     #[test]
     fn only_a_failing_check_asks_for_nodes_to_be_declared_lost() {
         let asked = |passed| {
-            let advice = "make sure that a1, a2, w is shut down, then add `--lost alpha,w`".into();
+            let advice =
+                "make sure that you have shut down a1, a2, w, then add `--lost alpha,w`".into();
             let check =
                 MoveCheck { name: "surely-lost".into(), passed, advice, ..Default::default() };
             to_declare_lost(&ActivateSiteResponse { checks: vec![check], ..Default::default() })
