@@ -178,7 +178,7 @@ soak: prepare ## Simulated clusters until the time is up: MINUTES=30
 	$(BUILD) run --locked -p sim 9>&2 -- soak --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: mutants
-mutants: prepare ## Plants each fault in the simulator (docs/testing.md); a table in target/mutants.md: N=200 seeds each
+mutants: prepare ## Plants each fault in the simulator (docs/internals/testing.md); a table in target/mutants.md: N=200 seeds each
 	$(BUILD) run --locked -p sim 9>&2 -- mutants --seeds $(N) --table target/mutants.md
 
 .PHONY: bench

@@ -10,7 +10,7 @@ from stage import ANN, Stage
 
 IMAPTEST = Path(os.environ.get("IMAPTEST", "")).resolve()
 LOGIN = f"host=127.0.0.1 port=143 user={ANN} pass=secret"
-# The deviations in docs/mail-rules.md.
+# The deviations in docs/reference/mail-rules.md.
 NEEDS_RECENT = re.compile(r"first unexpanded: .*recent|Command: search (new|old|recent)\n")
 DOCUMENTED = re.compile(r"recent|STORE didn't return FETCH FLAGS .*EXPUNGEISSUED", re.I)
 

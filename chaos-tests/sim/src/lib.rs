@@ -25,7 +25,7 @@
 //! | [`indexing`], [`index_check`] | a mailbox whose index meets power cuts, corruption and moves; searches compared with the scan |
 //! | [`minimise`] | a failing schedule made small |
 //!
-//! Why it has an executor of its own: `docs/design.md`.
+//! Why it has an executor of its own: `docs/internals/design.md`.
 
 pub mod away;
 pub mod body_files;

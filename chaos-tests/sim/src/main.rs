@@ -56,7 +56,7 @@ enum Command {
         /// Schedules in which the witness votes in every database.
         #[arg(long, conflicts_with = "body_files")]
         witness: bool,
-        /// With this fault planted, by its name in `docs/testing.md`.
+        /// With this fault planted, by its name in `docs/internals/testing.md`.
         #[arg(long)]
         plant: Option<String>,
     },
@@ -97,7 +97,7 @@ enum Command {
         /// Writes the history.
         #[arg(long)]
         history: Option<PathBuf>,
-        /// With this fault planted, by its name in `docs/testing.md`.
+        /// With this fault planted, by its name in `docs/internals/testing.md`.
         #[arg(long)]
         plant: Option<String>,
     },

@@ -94,7 +94,7 @@ impl Code {
     }
 }
 
-/// Every code, its name, and what follows from it. `docs/lint.md` has the same rows.
+/// Every code, its name, and what follows from it. `docs/reference/lint.md` has the same rows.
 pub const CODES: [(Code, &str, &str); 44] = [
     (
         Code::FewControlVoters,

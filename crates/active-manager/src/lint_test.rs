@@ -246,7 +246,7 @@ fn a_node_that_does_not_tell_is_never_passed_over() {
 
 #[test]
 fn every_code_stands_in_its_row_and_in_the_document() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/lint.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/lint.md");
     let text = std::fs::read_to_string(path).unwrap();
     let rows: Vec<&str> = text.lines().filter(|line| line.starts_with("| `")).collect();
     assert_eq!(rows.len(), CODES.len());

@@ -1,4 +1,4 @@
-//! The format of a backup repository, with its writers and its reader. `docs/backup-format.md` describes the objects.
+//! The format of a backup repository, with its writers and its reader. `docs/reference/backup-format.md` describes the objects.
 //!
 //! | To | Use |
 //! | --- | --- |

@@ -98,7 +98,7 @@ def varint(data, at):
             return value, at
 
 
-# What a repetition with the same id may change: docs/errors.md.
+# What a repetition with the same id may change: docs/reference/errors.md.
 AGAIN = {
     "NOT_ACTIVE_COPY", "NO_QUORUM", "GATE_CLOSED", "COPY_FAILED", "SHUTTING_DOWN", "OVERLOADED",
     "DISK_LOW", "DEADLINE_EXCEEDED", "OUTCOME_UNKNOWN", "RECORD_CORRUPT", "STALE_LINEAGE",

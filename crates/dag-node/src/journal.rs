@@ -1,5 +1,5 @@
 //! What a node says happened on it, for the checkers of whole clusters. The lines are documented in
-//! `docs/journal.md`.
+//! `docs/internals/journal.md`.
 //!
 //! An event is written when the thing happened and before anybody else can see an effect of it; an acknowledgement
 //! right before the answer leaves.
@@ -47,7 +47,7 @@ pub enum Role {
     Learner,
 }
 
-/// What happened. Names and fields are those of `docs/journal.md`.
+/// What happened. Names and fields are those of `docs/internals/journal.md`.
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[allow(missing_docs)]

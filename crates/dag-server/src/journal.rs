@@ -1,6 +1,6 @@
 //! The journal: what a node says happened on it, one JSON object per line, for the checkers.
 //!
-//! Its fields are documented in `docs/journal.md`. A line is written when the thing happened and
+//! Its fields are documented in `docs/internals/journal.md`. A line is written when the thing happened and
 //! before anybody else can see an effect of it; an acknowledgement right before the answer leaves.
 //! The file is appended to without fsync: a crash may lose its end, and no checker needs a line
 //! that follows the last answer a client saw.
@@ -240,7 +240,7 @@ mod tests {
     /// The page is what whoever writes a checker goes by.
     #[test]
     fn the_page_has_a_row_for_every_event_and_names_its_fields() {
-        let page = include_str!("../../../docs/journal.md");
+        let page = include_str!("../../../docs/internals/journal.md");
         for event in events() {
             let line = serde_json::to_value(&event).expect("texts and numbers");
             let fields = line.as_object().expect("an object");

@@ -34,13 +34,13 @@ fn assert_current(path: &str, generated: &str) {
 
 #[test]
 fn the_command_reference_is_current() {
-    assert_current("docs/commands.md", &reference::page());
+    assert_current("docs/reference/commands.md", &reference::page());
 }
 
 /// The page's prose is written by hand; the tables between its markers come from `packaging/`.
 #[test]
 fn the_configuration_reference_is_current() {
-    let mut page = read("docs/configuration.md");
+    let mut page = read("docs/reference/configuration.md");
     for name in ["holdfast", "dag", "front", "backup", "console", "public"] {
         let file = &format!("{name}.toml");
         let marker = format!("<!-- Generated from packaging/{file}. Edit that file instead. -->\n");
@@ -48,7 +48,7 @@ fn the_configuration_reference_is_current() {
         let length = page[start..].find("<!-- End of generated text. -->").expect("an end marker");
         page.replace_range(start..start + length, &tables(file));
     }
-    assert_current("docs/configuration.md", &page);
+    assert_current("docs/reference/configuration.md", &page);
 }
 
 fn sample(file: &str) -> Sample {
@@ -90,7 +90,7 @@ fn with_links(text: &str) -> String {
         else {
             return word.to_owned();
         };
-        format!("[{name}.md]({name}.md){rest}")
+        format!("[{name}.md](../{name}.md){rest}")
     };
     text.split(' ').map(link).collect::<Vec<_>>().join(" ")
 }
@@ -107,7 +107,7 @@ fn the_packaged_backup_file_documents_every_key_with_its_type_and_default() {
 
 #[test]
 fn the_documented_sizes_and_durations_have_the_stated_values() {
-    let page = read("docs/configuration.md");
+    let page = read("docs/reference/configuration.md");
     let check = |header: &str, parse: fn(&str) -> u64| {
         let (_, table) = page.split_once(header).expect(header);
         for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {

@@ -1,6 +1,6 @@
 //! `dagctl help commands`: the command reference, generated from the same definitions as `--help`.
 //!
-//! The page is kept as `docs/commands.md`. `xtask docs` reads its headings and option tables to check the
+//! The page is kept as `docs/reference/commands.md`. `xtask docs` reads its headings and option tables to check the
 //! commands that error messages and comments suggest.
 
 use clap::{Arg, Command, CommandFactory as _};
@@ -11,7 +11,7 @@ use crate::examples;
 const INTRODUCTION: &str = "\
 # Command reference
 
-<!-- Generated from dagctl's help. To update it, run: dagctl help commands > docs/commands.md -->
+<!-- Generated from dagctl's help. To update it, run: dagctl help commands > docs/reference/commands.md -->
 
 This page describes every `dagctl` command. The same text is available from `dagctl help COMMAND` and \
 in the manual pages. Run `dagctl help exit-codes` for the exit codes. The configuration reference lists \

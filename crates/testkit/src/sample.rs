@@ -1,4 +1,4 @@
-//! The annotated configuration files of `packaging/`, from which `docs/configuration.md` is generated.
+//! The annotated configuration files of `packaging/`, from which `docs/reference/configuration.md` is generated.
 //!
 //! Every key appears in its file, either set or commented out with `#` and no space. The comment directly
 //! above it gives its meaning, and ends with one of these lines:

@@ -1,6 +1,6 @@
 //! Every command that a text names exists: a person at night types what the error said.
 //!
-//! The page `docs/commands.md` is what the command line says of itself, and a test of `dagctl` holds
+//! The page `docs/reference/commands.md` is what the command line says of itself, and a test of `dagctl` holds
 //! the two together; here all other texts are held to the page: documents, and strings and comments
 //! of the sources, wherever `dagctl` stands right behind a quotation mark or a backtick, or begins a
 //! line of a document's code. This check knows only names, because strings in the sources have
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-const PAGE: &str = "docs/commands.md";
+const PAGE: &str = "docs/reference/commands.md";
 
 /// Commands with their options, as the page has them.
 struct Known {

@@ -255,7 +255,7 @@ fn unlisted_edges(package: &Package, ours: &BTreeSet<&str>) -> Vec<String> {
     };
     normal(package)
         .filter(|used| ours.contains(used) && !allowed.contains(used))
-        .map(|used| format!("{name} may not use {used}: a new edge needs docs/design.md"))
+        .map(|used| format!("{name} may not use {used}: a new edge needs docs/internals/design.md"))
         .collect()
 }
 

@@ -40,10 +40,11 @@ fn unexplained_reasons(root: &Path) -> anyhow::Result<Vec<String>> {
     let read = |path: &str| {
         std::fs::read_to_string(root.join(path)).with_context(|| format!("read {path}"))
     };
-    let (reasons, page) = (read("crates/dag-api/src/reason.rs")?, read("docs/errors.md")?);
+    let (reasons, page) =
+        (read("crates/dag-api/src/reason.rs")?, read("docs/reference/errors.md")?);
     let names = reasons.lines().filter_map(name_of_reason);
     let missing = names.filter(|name| !page.contains(&format!("\n| `{name}` |")));
-    Ok(missing.map(|name| format!("docs/errors.md: no row for {name}")).collect())
+    Ok(missing.map(|name| format!("docs/reference/errors.md: no row for {name}")).collect())
 }
 
 /// The name on the wire in a line like `NoQuorum = "NO_QUORUM", Unavailable, Elsewhere;`.

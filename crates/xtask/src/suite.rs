@@ -130,7 +130,10 @@ fn tests_of(program: &Path) -> anyhow::Result<Vec<Test>> {
         let report = output(Command::new(program).args(["--color=never", "--exact", &name]))?;
         let reason = report.lines().find_map(|line| line.split_once(" ... ignored, "));
         let reason = reason.map_or("", |(_, reason)| reason);
-        ensure!(!reason.is_empty(), "{name} is ignored without a reason; see docs/testing.md");
+        ensure!(
+            !reason.is_empty(),
+            "{name} is ignored without a reason; see docs/internals/testing.md"
+        );
         if let Some(needs) = reason.strip_prefix("needs ") {
             tests.push(Test { name, needs: needs.split(", ").map(Into::into).collect() });
         }

@@ -245,8 +245,10 @@ fn maintenance_is_listed_by_its_window() {
 /// that does not repeat.
 #[test]
 fn the_pages_stay_small_with_a_full_history() {
-    let manual =
-        include_str!("../../../../docs/design.md").split_whitespace().collect::<Vec<_>>().join(" ");
+    let manual = include_str!("../../../../docs/internals/design.md")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
     let mut prose = manual.chars().cycle();
     let mut words = |length| prose.by_ref().take(length).collect::<String>();
     let mut notes = Vec::new();

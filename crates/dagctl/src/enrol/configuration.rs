@@ -11,7 +11,7 @@ use super::place::Place;
 pub const POSTFIX_SOCKETS: &str = "var/spool/postfix/holdfast";
 
 const HEADER: &str = "# Written when this machine joined the cluster. You may edit this file.\n\
-                      # /usr/share/doc/holdfast/docs/configuration.md describes every setting.";
+                      # /usr/share/doc/holdfast/docs/reference/configuration.md describes every setting.";
 
 /// The listeners of a node, with their keys in `[listen]`.
 pub fn node_listeners(address: IpAddr, offset: u16) -> [(&'static str, SocketAddr); 3] {

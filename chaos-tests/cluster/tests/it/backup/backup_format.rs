@@ -1,4 +1,4 @@
-//! The commands of docs/backup-format.md recover mail with `age`, `tar` and `zstd` alone.
+//! The commands of docs/reference/backup-format.md recover mail with `age`, `tar` and `zstd` alone.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use testkit::scratch::Scratch;
 
 use crate::store::sent::{ANN, CALM, KIB, MIB, Sent, noise, text};
 
-const MANUAL: &str = include_str!("../../../../../docs/backup-format.md");
+const MANUAL: &str = include_str!("../../../../../docs/reference/backup-format.md");
 const FROM_A_BASE: usize = 0;
 const FROM_SEGMENTS: usize = 1;
 

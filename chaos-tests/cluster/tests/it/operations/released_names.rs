@@ -76,7 +76,7 @@ async fn no_released_command_flag_key_or_metric_is_gone() -> anyhow::Result<()> 
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut present = BTreeSet::from_iter(commands_and_flags()?);
     present.extend(configuration_keys(&fs::read_to_string(
-        package.join("../../docs/configuration.md"),
+        package.join("../../docs/reference/configuration.md"),
     )?));
 
     let mut probed = Probed::prepare(Secured::single("").await?, 1)?;

@@ -1,4 +1,4 @@
-//! Accounts, domains and forwards in the directory, through the API: `docs/directory.md`.
+//! Accounts, domains and forwards in the directory, through the API: `docs/reference/directory.md`.
 
 use std::time::Duration;
 

@@ -123,10 +123,10 @@ mod tests {
 
     #[test]
     fn the_page_of_limits_has_every_limit_of_the_core() {
-        let page = include_str!("../../../../../docs/limits.md");
+        let page = include_str!("../../../../../docs/reference/limits.md");
         for limit in limits::ALL {
             let row = format!("\n| `{}` | {} |", limit.name, limit.max);
-            assert!(page.contains(&row), "docs/limits.md has no row{row}");
+            assert!(page.contains(&row), "docs/reference/limits.md has no row{row}");
         }
         for value in [
             dag_api::limits::SINGLE_FRAME_BYTES_MAX,
@@ -136,7 +136,10 @@ mod tests {
             mail_mime::limits::ENVELOPE_BYTES,
             mail_mime::limits::STRUCTURE_BYTES,
         ] {
-            assert!(page.contains(&format!("| {value} |")), "docs/limits.md has no {value}");
+            assert!(
+                page.contains(&format!("| {value} |")),
+                "docs/reference/limits.md has no {value}"
+            );
         }
     }
 
