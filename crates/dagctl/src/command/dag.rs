@@ -370,7 +370,7 @@ pub async fn create(file: &Path, way: &Way, plan: bool, patience: Duration, form
     if !file.exists() {
         return Err(Failure::new(Exit::Failed, "Cannot create a DAG without its definition.")
             .why(format!("{} does not exist", file.display()))
-            .next("dagctl dag create --from dag.toml    (docs/install.md shows one)"));
+            .next("dagctl dag create --from dag.toml    (docs/enrolment.md shows one)"));
     }
     let dag = DagFile::read(file)?;
     let members = dag.members().map(|(node, _)| node).collect();

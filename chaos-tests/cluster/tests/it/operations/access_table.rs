@@ -1,4 +1,4 @@
-//! Every method on every listener, by every kind of caller: the table of `docs/access.md`, cell by cell.
+//! Every method on every listener, by every kind of caller: the table of `docs/reference/front-ends.md`, cell by cell.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ const SILENCE: Duration = Duration::from_secs(60);
 
 /// The roles of each method, as the page has them.
 fn documented() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
-    let page = include_str!("../../../../../docs/access.md");
+    let page = include_str!("../../../../../docs/reference/front-ends.md");
     let table = page
         .split("\n## Methods")
         .nth(1)
@@ -52,7 +52,7 @@ fn documented() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
 
 /// The methods that the page lists as delegable.
 fn documented_as_delegable() -> BTreeSet<&'static str> {
-    let page = include_str!("../../../../../docs/access.md");
+    let page = include_str!("../../../../../docs/reference/front-ends.md");
     let line = page.lines().find(|line| line.starts_with("These methods are delegable:"));
     line.unwrap_or_default().split('`').skip(1).step_by(2).collect()
 }

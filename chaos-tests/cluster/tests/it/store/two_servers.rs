@@ -1,4 +1,4 @@
-//! Two servers and a witness: `docs/two-servers.md`, `docs/runbooks/one-of-two-lost.md`.
+//! Two servers and a witness: `docs/topologies.md`, `docs/runbooks/one-of-two-lost.md`.
 
 use std::fs;
 use std::time::Duration;

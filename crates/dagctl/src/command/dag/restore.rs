@@ -78,7 +78,7 @@ pub async fn run(
     if !file.exists() {
         return Err(Failure::new(Exit::Failed, "Cannot restore a DAG without its new definition.")
             .why(format!("{} does not exist", file.display()))
-            .next("dagctl dag restore --from dag.toml    (docs/install.md shows one)"));
+            .next("dagctl dag restore --from dag.toml    (docs/enrolment.md shows one)"));
     }
     let (dag, way) = (DagFile::read(&file)?, target.way_to(&file)?.within(deadline.clone()));
     let repository = args.point.repository.open().await?;
