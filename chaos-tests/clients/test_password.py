@@ -37,7 +37,7 @@ class Password(Webmail):
         self.sh(f"dagctl user add {ANN} --password-stdin", OLD)
         self.start_gateway()
         trust = f"$config['password_http_client'] = ['verify' => '{self.folder}/cert.pem', 'proxy' => ''];"
-        self.start_roundcube(documented("php", "logins.md").replace("mail.example.org", "localhost") + trust)
+        self.start_roundcube(documented("php", "users.md").replace("mail.example.org", "localhost") + trust)
         self.log_in(OLD)
         self.ask("_task=settings&_action=plugin.password")
         page = self.ask("_task=settings&_action=plugin.password-save", _curpasswd=OLD, _newpasswd=NEW, _confpasswd=NEW)

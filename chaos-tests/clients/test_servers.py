@@ -65,7 +65,8 @@ queue_run_delay = 1s
 minimal_backoff_time = 1s
 maximal_backoff_time = 2s
 """
-        self.write("postfix/main.cf", settings + more + documented("postfix").replace(":24", f":{port}"))
+        delivery = documented("postfix-delivery", "postfix.md").replace(":24", f":{port}")
+        self.write("postfix/main.cf", settings + more + delivery)
         self.sh("mkdir queue && postfix -c $PWD/postfix start")
         self.addCleanup(self.sh, "postfix -c $PWD/postfix stop")
 
@@ -74,7 +75,7 @@ maximal_backoff_time = 2s
         self.write("filter.sieve", 'require "fileinto"; fileinto "Trash";')
         version = self.sh("dovecot --version")[:3]
         settings = Template(DOVECOT[version] + DOVECOT_BOTH).substitute(at=self.folder)
-        settings += documented("dovecot-auth").replace("holdfast-front", "root")
+        settings += documented("dovecot-auth", "users.md").replace("holdfast-front", "root")
         self.write("dovecot.conf", settings + documented(f"dovecot-{version}") + documented("dovecot"))
         self.start("dovecot -F -c $PWD/dovecot.conf")
         self.until(lambda: listens(1143))
@@ -117,7 +118,7 @@ all:
   transport = holdfast
 begin transports
 """
-        self.write("exim.conf", settings + documented("exim"))
+        self.write("exim.conf", settings + documented("exim", "postfix.md"))
         said = self.sh("exim4 -C $PWD/exim.conf -v -odf -i ann+sent@example.org 2>&1", "Subject: Exim\n\n.\ntext\n")
         self.assertEqual(self.count("Sent", "BODY text"), 1, said)
 

@@ -1,4 +1,4 @@
-"""Postfix, Rspamd, Redis and ClamAV at two sites, as in docs/spam.md, while the active site is lost."""
+"""Postfix, Rspamd, Redis and ClamAV at two sites, as in docs/postfix.md, while the active site is lost."""
 
 import json
 import re
@@ -7,7 +7,7 @@ from mail_host import HostStage, MailHost, send
 from stage import ANN, documented, needs
 
 PASSWORD = "correct horse"
-GTUBE = re.search("--body '(.*)'", documented("sh(?=\nswaks)", "spam.md"))[1]
+GTUBE = re.search("--body '(.*)'", documented("sh(?=\nswaks)", "postfix.md"))[1]
 # Harmless text, which only the test's own signature recognises.
 VIRUS = "This sentence stands in for a virus."
 # What the test adds to the manual: a signature, rules that raise the score into the range of Junk and
@@ -29,8 +29,8 @@ class Site(MailHost):
     def __init__(self, stage: HostStage, number: int) -> None:
         super().__init__(stage, number, stage.DIRECTORY)
         self.sh("dagctl postfix apply")
-        self.sh(documented("rspamd", "spam.md"))
-        self.sh(documented("milter", "spam.md"))
+        self.sh(documented("rspamd", "postfix.md"))
+        self.sh(documented("milter", "postfix.md"))
         self.sh(ADDITIONS)
         self.start_gateway()
         self.redis = self.start("redis-server /etc/redis/redis.conf --daemonize no", "redis")

@@ -3,7 +3,7 @@
 //! All of it is looked up when somebody asks; only calls are counted as they come (see [`crate::calls`]).
 //! Of each database that has a copy here there are up to ten series, and one more for each reason for which calls
 //! to it were refused, so that a node with hundreds of them stays readable. No series names a mailbox or an
-//! address. `docs/monitoring.md` lists them all; a test compares.
+//! address. `docs/reference/metrics.md` lists them all; a test compares.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -103,11 +103,11 @@ async fn a_node_tells_its_numbers_and_a_balancer_where_to_go() {
 fn check_names(page: &str) {
     let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let names: BTreeSet<&str> = names.collect();
-    let manual = include_str!("../../../../docs/monitoring.md");
+    let manual = include_str!("../../../../docs/reference/metrics.md");
     for name in &names {
         assert!(
             manual.contains(&format!("`{name}`")),
-            "docs/monitoring.md does not explain {name}"
+            "docs/reference/metrics.md does not explain {name}"
         );
     }
     // Only a node with TLS has this one.

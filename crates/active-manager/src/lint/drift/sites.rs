@@ -80,7 +80,7 @@ fn rehearsal(state: &ControlState, site: &str, now_ms: u64) -> Observation {
         || "no rehearsal that moves a database to it has passed".into(),
         |ms| format!("a rehearsal last passed {} ago", span(Millis(now_ms.saturating_sub(ms)))),
     );
-    let advice = format!("`dagctl site rehearse {site} --canary` (see docs/rehearsal.md)");
+    let advice = format!("`dagctl site rehearse {site} --canary` (see docs/readiness.md)");
     let not_before_ms = proven_ms.unwrap_or_default();
     let observation =
         Observation::new(Code::RehearsalOld, &format!("site {site}"), "", found, &advice);
