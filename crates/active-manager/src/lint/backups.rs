@@ -27,7 +27,7 @@ impl Lint<'_> {
         } else if !backups.iter().flat_map(|record| &record.progress).any(|it| it.locked) {
             let names: Vec<&str> = backups.iter().map(BackupRecord::name).collect();
             let found = format!("no lock protects {}", names.join(", "));
-            let advice = "use an S3 bucket with Object Lock (see docs/backup-targets.md)";
+            let advice = "use an S3 bucket with Object Lock (see docs/backup.md)";
             self.of_dag(Code::BackupNotLocked, "backup", found, advice);
         }
         for record in &backups {
