@@ -245,10 +245,14 @@ fn maintenance_is_listed_by_its_window() {
 /// that does not repeat.
 #[test]
 fn the_pages_stay_small_with_a_full_history() {
-    let manual = include_str!("../../../../docs/internals/design.md")
-        .split_whitespace()
-        .collect::<Vec<_>>()
-        .join(" ");
+    let manual = concat!(
+        include_str!("../../../../docs/internals/design-replication.md"),
+        include_str!("../../../../docs/internals/design-storage.md"),
+        include_str!("../../../../docs/internals/design-backup.md")
+    )
+    .split_whitespace()
+    .collect::<Vec<_>>()
+    .join(" ");
     let mut prose = manual.chars().cycle();
     let mut words = |length| prose.by_ref().take(length).collect::<String>();
     let mut notes = Vec::new();
