@@ -1,6 +1,6 @@
 //! `bench read`: listing, sorting and searching real mail over IMAP, in turn with Dovecot.
 //!
-//! The parts are independent, and one that fails does not stop the others. docs/reference/benchmarks.md
+//! The parts are independent, and one that fails does not stop the others. docs/internals/benchmark-methods.md
 //! describes their methods.
 
 mod answer;

@@ -1,7 +1,7 @@
 //! `bench scale`: what size and distance cost, as ratios within one run.
 //!
 //! The measurements are independent. Each makes its own clusters and removes them when it ends, and
-//! one that fails does not stop the others. docs/reference/benchmarks.md describes their methods.
+//! one that fails does not stop the others. docs/internals/benchmark-methods.md describes their methods.
 
 pub mod backup;
 mod bytes;

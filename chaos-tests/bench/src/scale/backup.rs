@@ -1,6 +1,6 @@
 //! `bench backup`: what the backup costs and how quickly it restores, beside restic where that compares.
 //!
-//! The repository is a directory on the disk that is measured. docs/reference/benchmarks.md describes the methods.
+//! The repository is a directory on the disk that is measured. docs/internals/benchmark-methods.md describes the methods.
 
 mod agent;
 mod peer;
