@@ -1,20 +1,29 @@
 //! The documents lead somewhere: links between them with their anchors, paths and tests in backticks, and a row for
-//! each reason of an error.
+//! each reason of an error. Every page is in the table of contents, and the README's figures are the measured ones.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+const BENCHMARKS: &str = "docs/reference/benchmarks.md";
+/// The start of a page that only keeps a path alive which a released program prints.
+const POINTER: &str = "# This page has moved\n";
 
 /// Every dead link, missing file and missing test, in words.
 pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
     let mut problems = Vec::new();
     let functions = functions(root)?;
+    let contents = links(&read(root, "docs/SUMMARY.md")?);
     for document in documents(root)? {
         let text = std::fs::read_to_string(&document)
             .with_context(|| format!("read {}", document.display()))?;
         let name = document.strip_prefix(root).unwrap_or(&document).display().to_string();
+        if is_unlisted(&name, &text, &contents) {
+            problems.push(format!("{name}: docs/SUMMARY.md does not list this page"));
+        }
         for link in links(&text) {
             if let Some(problem) = broken(&link, &document)? {
                 problems.push(format!("{name}: broken link {link}: {problem}"));
@@ -32,16 +41,54 @@ pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
         }
     }
     problems.extend(unexplained_reasons(root)?);
+    problems.extend(missing_pages(root)?);
+    let (readme, benchmarks) = (read(root, "README.md")?, read(root, BENCHMARKS)?);
+    for figure in unmeasured(&readme, &benchmarks)? {
+        problems.push(format!("README.md: the figure {figure} is not in {BENCHMARKS}"));
+    }
     Ok(problems)
+}
+
+fn read(root: &Path, path: &str) -> anyhow::Result<String> {
+    std::fs::read_to_string(root.join(path)).with_context(|| format!("read {path}"))
+}
+
+/// Whether a page of the manual would be missing from the book.
+fn is_unlisted(name: &str, text: &str, contents: &[String]) -> bool {
+    name.strip_prefix("docs/").is_some_and(|page| {
+        page != "SUMMARY.md" && !text.starts_with(POINTER) && !contents.iter().any(|it| it == page)
+    })
+}
+
+/// The paths of pages that any tracked file mentions, and that do not exist.
+fn missing_pages(root: &Path) -> anyhow::Result<Vec<String>> {
+    let search = ["grep", "-I", "--only-matching", "--no-color", "-E", r"docs/[A-Za-z0-9/_-]+\.md"];
+    let output = Command::new("git").args(search).current_dir(root).output().context("run git")?;
+    ensure!(output.status.success(), "git grep: {}", String::from_utf8_lossy(&output.stderr));
+    let found = String::from_utf8_lossy(&output.stdout);
+    let mentions = found.lines().filter_map(|line| line.rsplit_once(':'));
+    let missing = mentions.filter(|(_, page)| !root.join(page).exists());
+    Ok(missing.map(|(file, page)| format!("{file}: there is no {page}")).collect())
+}
+
+/// The numbers in the README's section on performance that the benchmarks do not have.
+fn unmeasured<'a>(readme: &'a str, benchmarks: &str) -> anyhow::Result<Vec<&'a str>> {
+    let (_, rest) =
+        readme.split_once("\n## Performance\n").context("README.md has no section Performance")?;
+    let section = rest.split("\n## ").next().unwrap_or(rest);
+    let measured: HashSet<_> = numbers(benchmarks).collect();
+    Ok(numbers(section).filter(|number| !measured.contains(number)).collect())
+}
+
+fn numbers(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_ascii_digit() && c != ',' && c != '.');
+    words.map(|word| word.trim_matches([',', '.'])).filter(|word| !word.is_empty())
 }
 
 /// Whoever meets an error at night looks up its reason: each one has a row.
 fn unexplained_reasons(root: &Path) -> anyhow::Result<Vec<String>> {
-    let read = |path: &str| {
-        std::fs::read_to_string(root.join(path)).with_context(|| format!("read {path}"))
-    };
-    let (reasons, page) =
-        (read("crates/dag-api/src/reason.rs")?, read("docs/reference/errors.md")?);
+    let reasons = read(root, "crates/dag-api/src/reason.rs")?;
+    let page = read(root, "docs/reference/errors.md")?;
     let names = reasons.lines().filter_map(name_of_reason);
     let missing = names.filter(|name| !page.contains(&format!("\n| `{name}` |")));
     Ok(missing.map(|name| format!("docs/reference/errors.md: no row for {name}")).collect())
@@ -201,6 +248,35 @@ mod tests {
         for link in ["b.md", "a.md#rpo", "#Steps", "#steps-2", "#comment"] {
             assert!(broken(link, &page).unwrap().is_some(), "{link}");
         }
+    }
+
+    #[test]
+    fn a_page_is_listed_or_points_to_its_successor() {
+        let contents = links("- [Users](users.md)");
+        assert!(is_unlisted("docs/tls.md", "# TLS\n", &contents));
+        assert!(!is_unlisted("docs/tls.md", POINTER, &contents));
+        for name in ["docs/users.md", "docs/SUMMARY.md", "README.md"] {
+            assert!(!is_unlisted(name, "# Title\n", &contents), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_page_that_a_tracked_file_mentions_must_exist() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir(root.path().join("docs")).unwrap();
+        std::fs::write(root.path().join("docs/tls.md"), "").unwrap();
+        std::fs::write(root.path().join("unit"), "file:/usr/docs/users.md, docs/tls.md").unwrap();
+        for words in [["init", "--quiet"], ["add", "."]] {
+            assert!(Command::new("git").args(words).current_dir(&root).status().unwrap().success());
+        }
+        assert_eq!(missing_pages(root.path()).unwrap(), ["unit: there is no docs/users.md"]);
+    }
+
+    #[test]
+    fn a_figure_of_the_readme_is_a_whole_number_of_the_benchmarks() {
+        let readme = "1.95\n## Performance\n3,660 at 4 KB, 1,700, and 39.\n## Limits\n7 GB";
+        assert_eq!(unmeasured(readme, "| 4 KB | 3,660 | 1,503 | 0.39 |").unwrap(), ["1,700", "39"]);
+        assert!(unmeasured("## Speed\n4,400", "").is_err());
     }
 
     #[test]
