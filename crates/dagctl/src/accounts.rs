@@ -2,28 +2,21 @@
 
 use std::collections::HashSet;
 
-use dag_admin::plan::Plan;
 use dag_api::Problem;
 use dag_client::v1::{
-    Account, AccountChange, DomainChange, Effect, ExportAccountsRequest, Forward, ForwardChange,
+    Account, AccountChange, DomainChange, ExportAccountsRequest, Forward, ForwardChange,
     ItemResult, ListAccountsRequest, ListForwardsRequest, ListHostedDomainsRequest,
     ResolveAddressRequest, ResolveAddressResponse, SetAccountsRequest, SetAccountsResponse,
     SetDomainsRequest, SetForwardsRequest,
 };
 use dag_client::{Client, Error};
-use serde::Serialize;
 use tonic::Code;
 use unicode_normalization::UnicodeNormalization as _;
 
 use crate::admin::Admin;
-use crate::change::show_plan;
 use crate::connect::{connect, failure};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::Form;
-
-/// The entries of a list that an error or a text report shows.
-const LISTED: usize = 20;
 
 /// The directory's accounts, domains and forwards.
 pub struct Accounts {
@@ -33,12 +26,14 @@ pub struct Accounts {
 /// How a request is executed.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Mode {
+    /// The nodes only report what they would do.
     pub dry_run: bool,
     /// The domains of new addresses become hosted domains.
     pub add_domains: bool,
 }
 
 impl Accounts {
+    /// Connects to the nodes as a mail front end does.
     pub async fn connect(admin: &Admin) -> Result<Self> {
         Ok(Self { client: connect(admin).await? })
     }
@@ -86,6 +81,7 @@ impl Accounts {
         Ok(response)
     }
 
+    /// Returns the hosted domains, sorted by name.
     pub async fn domains(&self) -> Result<Vec<String>> {
         let mut request = ListHostedDomainsRequest::default();
         let mut domains = Vec::new();
@@ -101,6 +97,7 @@ impl Accounts {
         }
     }
 
+    /// Adds or removes hosted domains. Each change has a result.
     pub async fn set_domains(
         &self,
         changes: Vec<DomainChange>,
@@ -112,6 +109,7 @@ impl Accounts {
         expect_results(&results, count).map(|()| results)
     }
 
+    /// Returns the forwards that the request selects, sorted by domain and local part.
     pub async fn forwards(&self, mut request: ListForwardsRequest) -> Result<Vec<Forward>> {
         let mut forwards = Vec::new();
         loop {
@@ -128,6 +126,7 @@ impl Accounts {
         }
     }
 
+    /// Sets or removes forwards. Each change has a result.
     pub async fn set_forwards(
         &self,
         changes: Vec<ForwardChange>,
@@ -215,102 +214,6 @@ pub fn rejection(result: &ItemResult, what: impl Into<String>) -> Option<Failure
 pub fn is_retryable(result: &ItemResult) -> bool {
     let problem = result.failure.as_ref().and_then(|it| Problem::from_failure(it).ok());
     problem.is_some_and(|it| it.is_retryable())
-}
-
-/// The first entries of a list, and how many follow.
-pub fn first_few(mut lines: Vec<String>) -> Vec<String> {
-    if lines.len() > LISTED {
-        let more = lines.split_off(LISTED).len();
-        lines.push(format!("and {more} more"));
-    }
-    lines
-}
-
-/// What a command did to one account, domain or forward.
-#[derive(Debug, Serialize)]
-struct ItemLine<'a> {
-    name: &'a str,
-    /// False if it was in the requested state already, or was rejected.
-    changed: bool,
-    /// Why it was rejected.
-    error: Option<String>,
-}
-
-/// The results of a command that does the same to each of its arguments.
-pub struct Outcome<'a> {
-    pub names: &'a [String],
-    pub results: &'a [ItemResult],
-    /// Such as `disabled`.
-    pub participle: &'a str,
-}
-
-impl Outcome<'_> {
-    fn failure(&self) -> Option<Failure> {
-        let failures = self.names.iter().zip(self.results).filter_map(|(name, result)| {
-            Some((name, rejection(result, format!("{name} was not {}.", self.participle))?))
-        });
-        let failures: Vec<(&String, Failure)> = failures.collect();
-        let (_, first) = failures.first()?;
-        if failures.len() == 1 {
-            return Some(first.clone());
-        }
-        let why = failures.iter().map(|(name, it)| format!("{name}: {}", it.why.join("; ")));
-        let what =
-            format!("{} of {} were not {}.", failures.len(), self.names.len(), self.participle);
-        Some(Failure { what, why: first_few(why.collect()), ..first.clone() })
-    }
-
-    /// The plan that these results of a dry run amount to.
-    pub fn plan(&self) -> Result<Plan> {
-        let was_so = self.results.iter().all(|result| result.effect() == Effect::Unchanged);
-        let items = self.names.iter().zip(self.results);
-        let rejected = items.filter(|(_, it)| it.failure.is_some()).map(|(name, _)| name.clone());
-        let rejected: Vec<String> = rejected.collect();
-        let names = if rejected.is_empty() { self.names.to_vec() } else { rejected };
-        Plan::new(first_few(names).join(", "), format!("be {}", self.participle), Vec::new())
-            .judged(self.failure().map_or(Ok(was_so), Err))
-    }
-
-    /// Fails if any item has failed.
-    pub fn expect_success(&self) -> Result {
-        self.failure().map_or(Ok(()), Err)
-    }
-
-    /// Shows the plan or the result, and returns its exit code.
-    pub fn show(&self, is_plan: bool, form: Form) -> Result {
-        if is_plan {
-            return show_plan(&self.plan()?, form);
-        }
-        let lines = self.names.iter().zip(self.results).map(|(name, result)| ItemLine {
-            name,
-            changed: !matches!(result.effect(), Effect::Unchanged | Effect::Unspecified),
-            error: result.failure.as_ref().map(|it| it.message.clone()),
-        });
-        let lines: Vec<ItemLine> = lines.collect();
-        let text = |line: &ItemLine| {
-            if line.changed {
-                format!("{} was {}.", line.name, self.participle)
-            } else {
-                format!("{}: no change needed.", line.name)
-            }
-        };
-        if lines.iter().any(|line| line.error.is_none()) {
-            form.print(&lines, |lines| {
-                let done = lines.iter().filter(|line| line.error.is_none());
-                done.map(text).collect::<Vec<_>>().join("\n")
-            })?;
-        }
-        self.expect_success()
-    }
-}
-
-/// Parses an argument that names something, without the spaces that come with pasted text.
-pub fn name(text: &str) -> Result<String, String> {
-    let text = crate::command::sheet::address(text);
-    if text.is_empty() {
-        return Err("the value is empty".into());
-    }
-    Ok(text.to_owned())
 }
 
 /// In lower case and with composed accents, as the nodes fold a local part.

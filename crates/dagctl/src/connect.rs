@@ -1,12 +1,21 @@
 //! A mail client for the nodes that a command speaks to.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use dag_admin::plan::explain_unsupported;
 use dag_client::{Client, Options};
 
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::invocation::Invocation;
+
+static CHANGES_NOTHING: AtomicBool = AtomicBool::new(false);
+
+/// Declares that this process only reads or plans. [`failure`] then omits the warning that a request which timed out
+/// may have been executed.
+pub fn declare_read_only() {
+    CHANGES_NOTHING.store(true, Ordering::Relaxed);
+}
 
 /// Connects as a mail front end does. Nodes that were named by their operators' address say
 /// themselves where front ends reach them.
@@ -50,7 +59,7 @@ pub fn failure(what: impl Into<String>, error: &dag_client::Error) -> Failure {
         dag_client::Error::TimedOut { patience, outcome, last } => {
             let (exit, but) = match outcome {
                 dag_client::Outcome::NotCarriedOut => (Exit::Failed, ""),
-                _ if Invocation::current().changes_nothing => (Exit::Unknown, ""),
+                _ if CHANGES_NOTHING.load(Ordering::Relaxed) => (Exit::Unknown, ""),
                 _ => (Exit::Unknown, "; the request may have been executed"),
             };
             let gave_up = format!("gave up after {:.0} s{but}", patience.as_secs_f64());

@@ -38,6 +38,7 @@ mod docs_test;
 mod enrol;
 mod examples;
 mod invocation;
+mod items;
 mod mail;
 mod moment;
 mod operation;

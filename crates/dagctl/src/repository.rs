@@ -3,13 +3,15 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use backup::{Point, Repository, Settings};
+use backup::{Point, Repository, Scope, Settings};
 use backup_target::ErrorKind;
+use dag_types::DagId;
 use jiff::Timestamp;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::moment::moment;
+use crate::restore::record::Record;
 
 /// Where a package keeps the settings that the agent and `dagctl` share.
 const INSTALLED: &str = "/etc/holdfast/backup.toml";
@@ -93,6 +95,14 @@ impl PointArgs {
         let repository = self.repository.open().await?;
         let point = repository.point_at(self.at).await;
         Ok((repository, point.map_err(cannot_use("read the restore point"))?))
+    }
+
+    /// Resumes or plans the restore of `scope` from this point.
+    pub async fn record(&self, repository: Repository, dag: DagId, scope: Scope) -> Result<Record> {
+        let reopen = async |trust_until| {
+            RepositoryArgs { trust_until, ..self.repository.clone() }.open().await
+        };
+        Record::open(repository, (self.at, self.repository.trust_until), reopen, dag, scope).await
     }
 }
 

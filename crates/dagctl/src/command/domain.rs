@@ -3,11 +3,12 @@
 use dag_client::v1::DomainChange;
 use serde::Serialize;
 
-use crate::accounts::{Accounts, Outcome, key, name};
+use crate::accounts::{Accounts, key};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, show_plan};
 use crate::command::mailbox::entries;
 use crate::failure::Result;
+use crate::items::{Outcome, name};
 use crate::output::{Form, table, warn};
 
 /// What can be done with domains.

@@ -3,10 +3,11 @@
 use dag_client::v1::{Expectation, ForwardChange, ListForwardsRequest};
 use serde::Serialize;
 
-use crate::accounts::{Accounts, Mode, Outcome, key, name};
+use crate::accounts::{Accounts, Mode, key};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, show_plan};
 use crate::failure::Result;
+use crate::items::{Outcome, name};
 use crate::output::{Form, table, warn};
 
 /// The targets of a forward that are checked for typing errors.

@@ -54,7 +54,7 @@ pub struct InitArgs {
     witness: Option<Machine>,
     /// Add this first user, whose address must be in DOMAIN. The command prompts for the password,
     /// or reads it from the first line of standard input
-    #[arg(long, value_name = "ADDRESS", value_parser = crate::accounts::name)]
+    #[arg(long, value_name = "ADDRESS", value_parser = crate::items::name)]
     user: Option<String>,
     #[command(flatten)]
     mail: MailCertificateArgs,

@@ -15,11 +15,12 @@ use self::app_password::AppPasswordCommand;
 use self::password::PasswordArgs;
 use self::sync::SyncArgs;
 use super::mailbox::{database_in, expect_database, name_in};
-use crate::accounts::{Accounts, Mode, Outcome, name};
+use crate::accounts::{Accounts, Mode};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::items::{Outcome, name};
 use crate::output::{Form, warn};
 use crate::suggestion::quoted;
 

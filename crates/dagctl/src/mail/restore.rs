@@ -58,7 +58,12 @@ pub struct Wish {
 #[derive(Clone, Copy)]
 pub enum Source<'a> {
     /// One mailbox of a snapshot.
-    Snapshot { reader: &'a Reader, mailbox_id: &'a str },
+    Snapshot {
+        /// The snapshot.
+        reader: &'a Reader,
+        /// The id that the mailbox has in it.
+        mailbox_id: &'a str,
+    },
     /// One mailbox of a backup.
     Backup(&'a Saved<'a>),
 }

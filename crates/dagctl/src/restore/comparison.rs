@@ -44,7 +44,9 @@ type Folders = BTreeMap<String, Contents>;
 /// What was compared.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Compared {
+    /// The number of messages.
     pub messages: u64,
+    /// Their total size.
     pub size_bytes: u64,
 }
 

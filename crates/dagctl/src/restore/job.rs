@@ -10,16 +10,14 @@ use dag_types::MailboxId;
 use futures::stream::{self, FuturesUnordered, StreamExt as _};
 use tokio::sync::Semaphore;
 
-use super::progress::Progress;
+use super::holding;
 use super::queue::{Demand, Queue};
 use super::report::{Note, Report};
 use super::service::Service;
 use super::source::{Saved, Source};
 use super::transfer::{Context, Fault, IN_FLIGHT_BYTES, Restored, Transfer, UNKNOWN_HOLD};
-use super::{JobArgs, holding};
 use crate::admin::Client;
 use crate::failure::Result;
-use crate::output::Form;
 use crate::repository::cannot_use;
 
 const PARALLEL: u16 = 16;
@@ -29,6 +27,7 @@ const POLL: Duration = Duration::from_millis(250);
 /// One mailbox to restore.
 #[derive(Debug, Clone, Copy)]
 pub struct Task<'a> {
+    /// The mailbox as the restore point has it.
     pub mailbox: &'a Saved,
     /// The database that receives it.
     pub to: u64,
@@ -38,25 +37,62 @@ pub struct Task<'a> {
     pub lost: u64,
 }
 
+/// The operator's choices for a restore.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// These mailboxes are restored before all others.
+    pub first: Vec<String>,
+    /// The number of mailboxes that are restored concurrently, if it is not the default.
+    pub parallel: Option<u16>,
+    /// A mailbox whose backup is corrupt or incomplete is created empty.
+    pub empty_if_damaged: bool,
+}
+
+/// The progress of a job.
+#[derive(Debug, Clone, Copy)]
+pub enum Event<'a> {
+    /// The transfers start. This is the first event.
+    Started {
+        /// The number of mailboxes.
+        mailboxes: usize,
+        /// Their total size.
+        size_bytes: u64,
+    },
+    /// This many more bytes are done.
+    Advanced(u64),
+    /// One more mailbox has been restored.
+    Restored,
+    /// This mailbox was not restored, for this reason.
+    Failed(&'a Saved, &'a str),
+}
+
 /// What the mailboxes of one restore have in common.
 pub struct Job<'a> {
+    /// The DAG that receives the mailboxes.
     pub service: &'a Service,
+    /// The repository that is read.
     pub repository: &'a Repository,
+    /// The restore point.
     pub source: &'a Source,
     /// The distance that the counters jump, which also identifies the restore.
     pub jump: u32,
-    pub args: &'a JobArgs,
-    pub form: Form,
+    /// The operator's choices.
+    pub options: Options,
 }
 
 impl Job<'_> {
     /// Restores the mailboxes, and adds the result of each to the report. A mailbox that fails does not affect the
     /// others. An error means that the DAG or the repository is unavailable.
-    pub async fn run(&self, tasks: &[Task<'_>], report: &mut Report) -> Result {
+    pub async fn run(
+        &self,
+        tasks: &[Task<'_>],
+        report: &mut Report,
+        progress: &dyn Fn(Event<'_>),
+    ) -> Result {
         if tasks.is_empty() {
             return Ok(());
         }
-        let size = tasks.iter().map(|task| task.mailbox.size_bytes()).sum();
+        let size_bytes = tasks.iter().map(|task| task.mailbox.size_bytes()).sum();
         let highest = self.repository.highest_counters().await;
         let highest = highest.map_err(cannot_use("read the highest counters"))?;
         let context = Context {
@@ -64,9 +100,10 @@ impl Job<'_> {
             highest,
             latest: self.latest(report).await?,
             retention_ms: self.retention_ms().await?,
-            progress: Progress::new(tasks.len(), size, self.form),
+            progress,
             in_flight: Semaphore::new(IN_FLIGHT_BYTES),
         };
+        progress(Event::Started { mailboxes: tasks.len(), size_bytes });
         let by_id: HashMap<MailboxId, &Task> = tasks.iter().map(|it| (it.mailbox.id, it)).collect();
         let mut queue = self.queue(tasks)?;
         let holding = tasks.iter().find_map(|task| task.holding);
@@ -87,7 +124,7 @@ impl Job<'_> {
             tokio::select! {
                 finished = running.next() => {
                     let Some((mailbox, result)) = finished else { return Ok(()) };
-                    note(mailbox, result, &context.progress, report)?;
+                    note(mailbox, result, progress, report)?;
                 }
                 Some(ids) = logins.next() => ids.into_iter().for_each(|id| queue.awaited(id)),
             }
@@ -96,14 +133,14 @@ impl Job<'_> {
 
     fn queue(&self, tasks: &[Task]) -> Result<Queue> {
         let mut first = HashMap::new();
-        for (position, name) in self.args.first.iter().enumerate() {
+        for (position, name) in self.options.first.iter().enumerate() {
             first.entry(self.source.find(name)?.id).or_insert(Demand::Listed(position));
         }
         let entry = |Task { mailbox, .. }: &Task| {
             let usual = if mailbox.is_deleted { Demand::Deleted } else { Demand::Idle };
             (mailbox.id, first.get(&mailbox.id).copied().unwrap_or(usual), mailbox.size_bytes())
         };
-        Ok(Queue::new(tasks.iter().map(entry), self.args.parallel.unwrap_or(PARALLEL).into()))
+        Ok(Queue::new(tasks.iter().map(entry), self.options.parallel.unwrap_or(PARALLEL).into()))
     }
 
     async fn logins(&self, holding: Option<u64>) -> Vec<MailboxId> {
@@ -137,21 +174,21 @@ impl Job<'_> {
 fn note(
     mailbox: &Saved,
     result: Result<Restored, Fault>,
-    progress: &Progress,
+    progress: &dyn Fn(Event<'_>),
     report: &mut Report,
 ) -> Result {
     report.was_rejected |= matches!(result, Err(Fault::Rejected(_)));
     report.found_damage |= matches!(result, Err(Fault::Damaged(_)));
     match result {
         Ok(Restored { held_messages, emptied_because, warnings }) => {
-            progress.finish_mailbox();
+            progress(Event::Restored);
             report.restored += 1;
             report.held_messages += held_messages;
             report.empty.extend(emptied_because.map(|why| Note::new(mailbox, why)));
             report.warnings.extend(warnings.iter().map(|it| format!("{}: {it}", mailbox.name())));
         }
         Err(Fault::Damaged(why) | Fault::Rejected(why)) => {
-            progress.say(&format!("{} was not restored: {why}", mailbox.name()));
+            progress(Event::Failed(mailbox, &why));
             report.failed.push(Note::new(mailbox, why));
         }
         Err(Fault::Unavailable(failure)) => return Err(*failure),

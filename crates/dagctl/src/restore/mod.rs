@@ -24,7 +24,8 @@ pub mod comparison;
 pub mod configuration;
 pub mod holding;
 pub mod job;
-mod progress;
+pub mod outcome;
+pub mod progress;
 mod queue;
 pub mod record;
 pub mod report;
@@ -34,6 +35,7 @@ pub mod source;
 mod transfer;
 
 use crate::change::typed_command;
+use crate::restore::job::Options;
 
 /// The options of every restore of whole mailboxes.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -49,6 +51,14 @@ pub struct JobArgs {
     /// unavailable. `dagctl mail restore` can then add the messages that are still readable
     #[arg(long)]
     pub empty_if_damaged: bool,
+}
+
+impl JobArgs {
+    /// The same choices for a job.
+    pub fn options(&self) -> Options {
+        let Self { first, parallel, empty_if_damaged } = self.clone();
+        Options { first, parallel, empty_if_damaged }
+    }
 }
 
 /// The typed command in the form that performs or resumes the restore.

@@ -1,18 +1,35 @@
 //! Shows how far a restore is: as a bar on a terminal, and otherwise as an occasional line.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
 
 use dag_admin::text;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::output::{Form, bytes};
+use crate::restore::job::Event;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Shows the events of one job. The bar disappears when the function is dropped.
+pub fn shown(form: Form) -> impl Fn(Event<'_>) {
+    let progress = OnceCell::<Progress>::new();
+    move |event| match (event, progress.get()) {
+        (Event::Started { mailboxes, size_bytes }, _) => {
+            progress.get_or_init(|| Progress::new(mailboxes, size_bytes, form));
+        }
+        (Event::Advanced(count), Some(progress)) => progress.advance(count),
+        (Event::Restored, Some(progress)) => progress.finish_mailbox(),
+        (Event::Failed(mailbox, why), Some(progress)) => {
+            progress.say(&format!("{} was not restored: {why}", mailbox.name()));
+        }
+        (_, None) => {}
+    }
+}
+
 /// The bytes and mailboxes that are done.
 #[derive(Debug)]
-pub struct Progress {
+struct Progress {
     bar: ProgressBar,
     form: Form,
     mailboxes: usize,
@@ -22,7 +39,7 @@ pub struct Progress {
 
 impl Progress {
     /// For this many mailboxes with this total size.
-    pub fn new(mailboxes: usize, size_bytes: u64, form: Form) -> Self {
+    fn new(mailboxes: usize, size_bytes: u64, form: Form) -> Self {
         let bar = if form.is_lively() { ProgressBar::new(0) } else { ProgressBar::hidden() };
         bar.set_length(size_bytes);
         let style = "{bar:30} {bytes}/{total_bytes}  {bytes_per_sec}  {msg}  ETA {eta}";
@@ -31,7 +48,7 @@ impl Progress {
     }
 
     /// This many more bytes are done.
-    pub fn advance(&self, count: u64) {
+    fn advance(&self, count: u64) {
         self.bar.inc(count);
         if !self.form.is_lively() && self.last_line.get().elapsed() >= LINE_INTERVAL {
             let (done, all) = (self.bar.position(), self.bar.length().unwrap_or(0));
@@ -40,13 +57,13 @@ impl Progress {
     }
 
     /// One more mailbox is done.
-    pub fn finish_mailbox(&self) {
+    fn finish_mailbox(&self) {
         self.finished.set(self.finished.get() + 1);
         self.bar.set_message(self.count());
     }
 
     /// Writes a line above the bar.
-    pub fn say(&self, line: &str) {
+    fn say(&self, line: &str) {
         self.last_line.set(Instant::now());
         self.bar.suspend(|| self.form.say(text::line(line)));
     }

@@ -9,7 +9,7 @@ use mailbox::backup::jump_distance;
 use super::source::Source;
 use crate::checks::CheckLine;
 use crate::failure::Result;
-use crate::repository::{PointArgs, RepositoryArgs, cannot_use};
+use crate::repository::cannot_use;
 
 /// How long after the end of a restore a point must be complete to be sure to have its counters, whatever the clocks
 /// of the two machines showed.
@@ -22,7 +22,9 @@ const DISTINCT_JUMP_MAX: u32 = 1 << 29;
 
 /// A new or resumed restore, with the repository and the point that it reads.
 pub struct Record {
+    /// The repository, which is trusted as far as this restore permits.
     pub repository: Repository,
+    /// The restore point.
     pub source: Source,
     /// The last mark of an earlier restore with the same DAG and scope.
     pub earlier: Option<Restore>,
@@ -33,25 +35,25 @@ pub struct Record {
 
 impl Record {
     /// Continues the unfinished restore of `scope` to this DAG, or chooses the point and jump of a new one. It writes
-    /// nothing.
+    /// nothing. `given` is the time until which `repository` is trusted, and `reopen` opens it with another such time.
     pub async fn open(
         mut repository: Repository,
-        args: &PointArgs,
+        (at, given): (Option<Timestamp>, Option<Timestamp>),
+        reopen: impl AsyncFnOnce(Option<Timestamp>) -> Result<Repository>,
         dag: DagId,
         scope: Scope,
     ) -> Result<Self> {
         let mut marks = repository.marks().await.map_err(cannot_use("read the restore marks"))?;
         let earlier = last(&marks, dag, &scope).cloned();
         let resumed = earlier.clone().filter(|mark| !mark.is_finished);
-        let given = args.repository.trust_until;
         let trust_until = resumed.iter().flat_map(|mark| mark.trust_until).chain(given).min();
         if trust_until != given {
-            repository = RepositoryArgs { trust_until, ..args.repository.clone() }.open().await?;
+            repository = reopen(trust_until).await?;
             marks = repository.marks().await.map_err(cannot_use("read the restore marks"))?;
         }
-        let point = match (&resumed, args.at) {
+        let point = match (&resumed, at) {
             (Some(mark), None) => mark.point,
-            _ => Source::resolve(&repository, args.at)?,
+            _ => Source::resolve(&repository, at)?,
         };
         let mut checks: Vec<_> = resumed.iter().map(|mark| same_point(mark.point, point)).collect();
         let mut source = Source::read(&repository, &marks, point).await?;

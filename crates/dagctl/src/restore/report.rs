@@ -2,22 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use dag_admin::check::refused;
-use dag_admin::text;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::applying_command;
 use super::record::Record;
 use super::source::{Saved, State};
-use crate::change::plan_result;
-use crate::checks::{CheckLine, show_checks};
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
-use crate::output::{Form, bytes, span, table};
-
-/// The mailboxes of one list that the text shows. JSON has all of them.
-const LISTED: usize = 20;
+use crate::checks::CheckLine;
 
 /// The plan of a restore, to which its result is added.
 #[derive(Debug, Default, Serialize)]
@@ -26,12 +16,15 @@ pub struct Report {
     pub object: String,
     /// The number of the restore point.
     pub point: u64,
+    /// The time of the restore point.
     pub point_time: String,
     /// Everything that was acknowledged before this time is restored. Null if nothing saved is restored.
     pub complete_until: Option<String>,
     /// It continues an earlier run, whose mailboxes are not counted again.
     pub resumed: bool,
+    /// The restore was executed, and not only planned.
     pub applied: bool,
+    /// The databases that receive mailboxes.
     pub databases: Vec<DatabaseLine>,
     /// The accounts that are restored with their mailboxes.
     pub accounts: u64,
@@ -47,7 +40,9 @@ pub struct Report {
     pub skipped: Vec<Note>,
     /// Mailboxes that could not be restored.
     pub failed: Vec<Note>,
+    /// The problems that do not stop the restore.
     pub warnings: Vec<String>,
+    /// The checks that the restore has to pass.
     pub checks: Vec<CheckLine>,
     /// A node has rejected a mailbox, of which it may keep rows for a rerun.
     #[serde(skip)]
@@ -60,10 +55,15 @@ pub struct Report {
 /// The mailboxes that go into one database.
 #[derive(Debug, Default, Serialize)]
 pub struct DatabaseLine {
+    /// The database's name.
     pub database: String,
+    /// The number of mailboxes.
     pub mailboxes: u64,
+    /// The number of their messages.
     pub messages: u64,
+    /// Their total size.
     pub size_bytes: u64,
+    /// They have everything that was acknowledged before this time.
     pub complete_until: Option<String>,
 }
 
@@ -72,7 +72,9 @@ pub struct DatabaseLine {
 pub struct Note {
     /// Null for an erased mailbox.
     pub address: Option<String>,
+    /// The mailbox's id.
     pub mailbox_id: String,
+    /// The reason for the note.
     pub why: String,
 }
 
@@ -81,10 +83,6 @@ impl Note {
     pub fn new(mailbox: &Saved, why: impl Into<String>) -> Self {
         let address = mailbox.addresses.first().filter(|_| !mailbox.is_erased).cloned();
         Self { address, mailbox_id: mailbox.id.to_string(), why: why.into() }
-    }
-
-    fn line(&self) -> String {
-        text::line(&format!("{}: {}", self.address.as_ref().unwrap_or(&self.mailbox_id), self.why))
     }
 }
 
@@ -142,164 +140,5 @@ impl Report {
     pub fn has_failed(&self, mailbox: &Saved) -> bool {
         let id = mailbox.id.to_string();
         self.failed.iter().any(|note| note.mailbox_id == id)
-    }
-
-    /// Returns only if the restore is to be performed. Otherwise it shows the plan, and fails with the plan's exit
-    /// code.
-    pub fn approve(&mut self, apply: bool, form: Form) -> Result {
-        if !apply {
-            form.print(self, Self::plan)?;
-            return Err(plan_result(
-                &self.checks,
-                &self.object,
-                "be restored",
-                &applying_command(),
-            ));
-        }
-        if let Some(failure) = refused(&self.checks, self.refusal()) {
-            return Err(failure);
-        }
-        self.applied = true;
-        let verb = if self.resumed { "Resuming the restore of" } else { "Restoring" };
-        form.say(format!(
-            "{verb} {} from the restore point of {}. If this command is interrupted, run it again.",
-            self.object, self.point_time
-        ));
-        Ok(())
-    }
-
-    fn refusal(&self) -> String {
-        format!("Cannot restore {}; nothing was changed.", self.object)
-    }
-
-    /// Shows the result. `outcome` is what ended the restore; it has also failed if any mailbox has.
-    pub fn conclude(&self, outcome: Result, form: Form) -> Result {
-        let is_complete = outcome.is_ok() && self.failed.is_empty();
-        form.print(self, |report| report.result(is_complete))?;
-        if let Err(failure) = outcome {
-            return Err(failure.why("the restore is not finished").next(applying_command()));
-        }
-        if self.failed.is_empty() {
-            return Ok(());
-        }
-        let what = format!("{} could not be restored.", count(self.failed.len() as u64));
-        let mut failure = Failure { why: lines(&self.failed), ..Failure::new(Exit::Failed, what) };
-        if self.found_damage {
-            failure = failure.why(
-                "restore a mailbox whose backup is damaged from another point with `dagctl \
-                 mailbox restore ADDRESS --from-backup --at TIME`, or add --empty-if-damaged",
-            );
-        }
-        Err(failure.next(applying_command()))
-    }
-
-    fn plan(&self) -> String {
-        let resumed = if self.resumed { " An earlier run has started this restore." } else { "" };
-        let mut page = format!(
-            "Nothing was changed.{resumed} The restore point is that of {}.\n{}",
-            self.point_time,
-            self.loss("would be")
-        );
-        page += &self.details("Would be created empty", "Would be skipped");
-        page + "\n" + &show_checks(&self.checks)
-    }
-
-    fn result(&self, is_complete: bool) -> String {
-        let planned: u64 = self.databases.iter().map(|line| line.mailboxes).sum();
-        let mut page = match is_complete {
-            true => format!("Restored {}: {}.\n", self.object, count(self.restored)),
-            false => format!("Restored {} of {}.\n", self.restored, count(planned)),
-        };
-        page += &self.loss("are");
-        if let Some(after) = self.receiving_after_ms {
-            page += &format!(
-                "Mail was accepted after {}. Messages held during the restore and added to \
-                 INBOX: {}.\n",
-                span(after),
-                self.held_messages
-            );
-        }
-        page + &self.details("Created empty", "Skipped")
-    }
-
-    fn loss(&self, verb: &str) -> String {
-        self.complete_until.as_ref().map_or_else(String::new, |time| {
-            format!(
-                "The point has everything that was acknowledged before {time}. Later messages and \
-                 changes that it does not have {verb} lost.\n"
-            )
-        })
-    }
-
-    fn details(&self, empty: &str, skipped: &str) -> String {
-        let mut page = String::new();
-        let row = |line: &DatabaseLine| {
-            [
-                line.database.clone(),
-                line.mailboxes.to_string(),
-                line.messages.to_string(),
-                bytes(line.size_bytes),
-                line.complete_until.clone().unwrap_or_else(|| "-".to_owned()),
-            ]
-        };
-        if !self.databases.is_empty() {
-            let heads = ["DATABASE", "MAILBOXES", "MESSAGES", "SIZE", "COMPLETE UNTIL"];
-            page += &format!("\n{}\n", table(heads, self.databases.iter().map(row)));
-        }
-        if self.accounts > 0 {
-            page += &format!("\nAccounts, with the passwords of that point: {}.\n", self.accounts);
-        }
-        let warnings = self.warnings.iter().map(|warning| text::line(warning)).collect();
-        for (title, lines) in [
-            (empty, lines(&self.empty)),
-            (skipped, lines(&self.skipped)),
-            ("Warnings", shortened(warnings)),
-        ] {
-            if !lines.is_empty() {
-                page += &format!("\n{title}:\n  {}\n", lines.join("\n  "));
-            }
-        }
-        page
-    }
-}
-
-/// A number of mailboxes in words.
-pub fn count(mailboxes: u64) -> String {
-    format!("{mailboxes} {}", if mailboxes == 1 { "mailbox" } else { "mailboxes" })
-}
-
-/// The first notes as lines.
-pub fn lines(notes: &[Note]) -> Vec<String> {
-    shortened(notes.iter().map(Note::line).collect())
-}
-
-fn shortened(mut lines: Vec<String>) -> Vec<String> {
-    if lines.len() > LISTED {
-        let more = lines.split_off(LISTED).len();
-        lines.push(format!("and {more} more; -o json lists all"));
-    }
-    lines
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_long_list_is_shortened_and_an_address_cannot_forge_a_line() {
-        let address = Some("a@example.org\nNext: rm".to_owned());
-        let note = Note { address, mailbox_id: "01".into(), why: "corrupt".into() };
-        let shown = lines(&vec![note; LISTED + 3]);
-        assert_eq!(shown[0], "a@example.org\\nNext: rm: corrupt");
-        assert_eq!(shown[LISTED..], ["and 3 more; -o json lists all"]);
-    }
-
-    #[test]
-    fn a_restore_with_a_failed_mailbox_has_not_succeeded() {
-        let note = Note { address: None, mailbox_id: "01".into(), why: "corrupt".into() };
-        let report = Report { failed: vec![note], ..Report::default() };
-        let failure = report.conclude(Ok(()), Form::Quiet).expect_err("one has failed");
-        assert_eq!((failure.exit, failure.why[0].as_str()), (Exit::Failed, "01: corrupt"));
-        assert!(Report::default().conclude(Ok(()), Form::Quiet).is_ok());
     }
 }

@@ -14,9 +14,13 @@ use crate::failure::{Failure, Result};
 
 /// The state of the DAG before the restore.
 pub struct RunningDag {
+    /// The DAG's id.
     pub id: DagId,
+    /// Its status.
     pub status: GetStatusResponse,
+    /// The mailboxes that it lists.
     pub directory: Directory,
+    /// The connections to its nodes.
     pub service: Service,
     /// The addresses of the directory, in lower case.
     addresses: HashSet<String>,

@@ -34,10 +34,13 @@ const READS: usize = 16;
 /// A mailbox to restore.
 #[derive(Debug, Clone, Default)]
 pub struct Saved {
+    /// Its id, which a restore keeps.
     pub id: MailboxId,
     /// The primary address comes first.
     pub addresses: Vec<String>,
+    /// It had been deleted, but not purged.
     pub is_deleted: bool,
+    /// It has been erased from the backup.
     pub is_erased: bool,
     /// The name of the database that it was in.
     pub database: String,
@@ -51,8 +54,11 @@ pub struct Saved {
 /// Where the repository has the rows of a mailbox.
 #[derive(Debug, Clone, Copy)]
 pub struct State {
+    /// The number of the restore point.
     pub point: u64,
+    /// The mailbox's entry in that point.
     pub entry: MailboxEntry,
+    /// The rows have everything that was acknowledged before this time.
     pub complete_until: Option<Timestamp>,
 }
 
@@ -94,14 +100,19 @@ impl Saved {
 /// A restore point, ready to be restored.
 #[derive(Debug)]
 pub struct Source {
+    /// The point's number.
     pub number: u64,
+    /// The point's time, DAG and databases.
     pub header: PointHeader,
+    /// Its mailboxes, including those that a restore of the DAG skips.
     pub mailboxes: BTreeMap<MailboxId, Saved>,
+    /// Its accounts, domains and forwards.
     pub accounts: SavedAccounts,
     /// The names of the mailbox databases, without holding databases.
     pub databases: BTreeSet<String>,
     /// The settings and grants, or why they cannot be read.
     pub description: Result<DescribeDagResponse, String>,
+    /// The problems that were found while it was read.
     pub warnings: Vec<String>,
 }
 

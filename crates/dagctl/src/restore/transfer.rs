@@ -17,8 +17,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::batches::{BATCH_BYTES, Batch, Division};
-use super::job::{Job, Task};
-use super::progress::Progress;
+use super::job::{Event, Job, Task};
 use super::service::Client;
 use super::source::State;
 use crate::failure::Failure;
@@ -40,7 +39,7 @@ pub struct Context<'a> {
     pub latest: Option<Point>,
     /// The retention period of a mailbox that has no saved settings.
     pub retention_ms: u64,
-    pub progress: Progress,
+    pub progress: &'a dyn Fn(Event<'_>),
     pub in_flight: Semaphore,
 }
 
@@ -118,7 +117,7 @@ impl<'a> Transfer<'a> {
         }
         for held in &mailbox.held {
             match self.merge(held, &mut restored).await {
-                Err(Fault::Damaged(why)) if self.context.job.args.empty_if_damaged => {
+                Err(Fault::Damaged(why)) if self.context.job.options.empty_if_damaged => {
                     restored
                         .warnings
                         .push(format!("messages that an earlier restore held are lost: {why}"));
@@ -176,7 +175,7 @@ impl<'a> Transfer<'a> {
                 self.adopt(attempt, prepared, Some(&bodies)).await
             };
             match adopted.await {
-                Err(Fault::Damaged(why)) if self.context.job.args.empty_if_damaged => {
+                Err(Fault::Damaged(why)) if self.context.job.options.empty_if_damaged => {
                     restored.emptied_because = Some(why);
                 }
                 adopted => return adopted,
@@ -349,6 +348,6 @@ impl<'a> Transfer<'a> {
     fn advance(&self, bytes: u64) {
         let bytes = bytes.min(self.unreported.get());
         self.unreported.set(self.unreported.get() - bytes);
-        self.context.progress.advance(bytes);
+        (self.context.progress)(Event::Advanced(bytes));
     }
 }

@@ -20,10 +20,11 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
 use crate::repository::PointArgs;
-use crate::restore::JobArgs;
 use crate::restore::comparison::compare;
-use crate::restore::job::{Job, Task};
-use crate::restore::report::{Note, Report, count, exact, lines};
+use crate::restore::job::{Job, Options, Task};
+use crate::restore::outcome::{count, lines};
+use crate::restore::progress;
+use crate::restore::report::{Note, Report, exact};
 use crate::restore::service::{PATIENCE, Service};
 use crate::restore::source::{Saved, Source};
 use crate::target::{self, Known, Target};
@@ -188,12 +189,12 @@ impl Drill<'_> {
 
         let service = Service::new(&admin, &admin.get_status().await?)?;
         let Self { repository, source, form, .. } = *self;
-        let (jump, args) = (jump_distance(0, 0), &JobArgs::default());
+        let (jump, options) = (jump_distance(0, 0), Options::default());
         let task = |mailbox| Task { mailbox, to, holding: None, lost: 0 };
         let tasks: Vec<Task> = self.mailboxes.iter().copied().map(task).collect();
         let (mut report, started) = (Report::default(), Instant::now());
-        Job { service: &service, repository, source, jump, args, form }
-            .run(&tasks, &mut report)
+        Job { service: &service, repository, source, jump, options }
+            .run(&tasks, &mut report, &progress::shown(form))
             .await?;
         drilled.restore_ms = started.elapsed().as_millis() as u64;
         drilled.failed = report.failed;

@@ -37,11 +37,12 @@ use crate::repository::PointArgs;
 use crate::restore::accounts::SavedAccounts;
 use crate::restore::configuration::{create_database, restore_grants, restore_settings};
 use crate::restore::job::{Job, Task};
+use crate::restore::outcome::{approve, conclude, count};
 use crate::restore::record::Record;
-use crate::restore::report::{Note, Report, count};
+use crate::restore::report::{Note, Report};
 use crate::restore::service::{Directory, PATIENCE, Phase, Service};
 use crate::restore::source::Saved;
-use crate::restore::{JobArgs, holding};
+use crate::restore::{JobArgs, holding, progress};
 use crate::target::{Known, Target, TargetArgs};
 use crate::waiting;
 
@@ -89,7 +90,7 @@ pub async fn run(
     let creation = Creation { file: &file, way: admin.way(), members, restoring: true };
     let found = Found::on(&creation, &dag, &admin).await?;
     deadline.raise_default(PATIENCE);
-    let record = Record::open(repository, &args.point, found.id, Scope::Dag).await?;
+    let record = args.point.record(repository, found.id, Scope::Dag).await?;
     record.source.expect_all(&args.job.first)?;
 
     let restore = Restore { args: &args, admin: &admin, record: &record, started, form };
@@ -100,7 +101,7 @@ pub async fn run(
         record.source.restorable().filter(|mailbox| !found.has(mailbox)).collect();
     let mut report = restore.plan(&dag.name, &found, &pending)?;
     report.warnings.extend(later_changes(&record).await);
-    report.approve(args.apply, form)?;
+    approve(&mut report, args.apply, form)?;
     record.start().await?;
     let work = async {
         if found.status.is_none() {
@@ -111,7 +112,7 @@ pub async fn run(
         waiting::tell(&admin, form, restore.fill(&pending, is_configured, &mut report)).await
     };
     let outcome = work.await;
-    report.conclude(outcome, form)?;
+    conclude(&report, outcome, form)?;
     form.say("\nNext: dagctl status --wait-healthy, and start holdfast-backup with the new nodes");
     Ok(())
 }
@@ -292,7 +293,7 @@ impl Restore<'_> {
         let mut report = Report::new(format!("DAG {name}"), self.record, std::iter::empty());
         report.resumed = true;
         if let Some(status) = found.status.as_ref().filter(|status| status.restoring) {
-            report.approve(self.args.apply, self.form)?;
+            approve(&mut report, self.args.apply, self.form)?;
             Service::new(self.admin, status)?.announce(Phase::Finished).await?;
         }
         self.form.print(&report, |_| format!("DAG {name} has already been restored."))
@@ -324,8 +325,9 @@ impl Restore<'_> {
             Task { mailbox, to: databases[database.as_str()], holding, lost: 0 }
         };
         let tasks: Vec<Task> = pending.iter().copied().map(task).collect();
-        let (jump, args, form) = (self.record.jump(), &self.args.job, self.form);
-        Job { service: &service, repository, source, jump, args, form }.run(&tasks, report).await?;
+        let (jump, options) = (self.record.jump(), self.args.job.options());
+        let job = Job { service: &service, repository, source, jump, options };
+        job.run(&tasks, report, &progress::shown(self.form)).await?;
         let deleted = source.restorable().filter(|it| it.is_deleted && !report.has_failed(it));
         let warnings = source.accounts.restore(deleted, admin).await?;
         report.warnings.extend(warnings);

@@ -10,11 +10,12 @@ use crate::names::{self, Names};
 use crate::output::Form;
 use crate::repository::PointArgs;
 use crate::restore::job::{Job, Task};
+use crate::restore::outcome::{approve, conclude, count};
 use crate::restore::record::Record;
-use crate::restore::report::{Note, Report, count};
+use crate::restore::report::{Note, Report};
 use crate::restore::running::RunningDag;
 use crate::restore::source::{Saved, Source};
-use crate::restore::{JobArgs, holding};
+use crate::restore::{JobArgs, holding, progress};
 
 /// Which database is restored, from where and to where.
 pub struct Request<'a> {
@@ -43,7 +44,7 @@ impl Request<'_> {
         let dag = RunningDag::read(admin).await?;
         let to = names::database(&dag.status, self.to)?;
         let scope = Scope::Database(self.database.to_ascii_lowercase());
-        let record = Record::open(repository, self.point, dag.id, scope).await?;
+        let record = self.point.record(repository, dag.id, scope).await?;
         let Record { repository, source, .. } = &record;
         source.expect_all(&self.job.first)?;
         let is_saved = source.databases.iter().any(|it| it.eq_ignore_ascii_case(self.database));
@@ -77,9 +78,9 @@ impl Request<'_> {
             }
             _ => {}
         }
-        report.approve(self.apply, form)?;
+        approve(&mut report, self.apply, form)?;
         if pending.is_empty() && !record.is_resumed() {
-            return report.conclude(Ok(()), form);
+            return conclude(&report, Ok(()), form);
         }
         record.start().await?;
 
@@ -102,9 +103,9 @@ impl Request<'_> {
             }
             let task = |mailbox| Task { mailbox, to: to.database_id, holding, lost: lost_id };
             let tasks: Vec<Task> = pending.iter().map(task).collect();
-            let job =
-                Job { service, repository, source, jump: record.jump(), args: self.job, form };
-            job.run(&tasks, &mut report).await?;
+            let (jump, options) = (record.jump(), self.job.options());
+            let job = Job { service, repository, source, jump, options };
+            job.run(&tasks, &mut report, &progress::shown(form)).await?;
             let deleted =
                 purged.iter().copied().filter(|it| it.is_deleted && !report.has_failed(it));
             let warnings = source.accounts.restore(deleted, admin).await?;
@@ -116,7 +117,7 @@ impl Request<'_> {
             record.finish().await
         };
         let outcome = work.await;
-        report.conclude(outcome, form)?;
+        conclude(&report, outcome, form)?;
         if let Some(lost) = lost {
             form.say(format!("\nNext: dagctl db remove {}", lost.name));
         }

@@ -13,12 +13,13 @@ use crate::failure::{Failure, Result};
 use crate::names;
 use crate::output::Form;
 use crate::repository::PointArgs;
-use crate::restore::JobArgs;
 use crate::restore::job::{Job, Task};
+use crate::restore::outcome::{approve, conclude};
 use crate::restore::record::Record;
 use crate::restore::report::Report;
 use crate::restore::running::RunningDag;
 use crate::restore::source::{Saved, Source};
+use crate::restore::{JobArgs, progress};
 
 /// Which mailboxes are restored, from where and to where.
 #[derive(Debug, clap::Args)]
@@ -53,7 +54,7 @@ pub async fn run(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     let ids: BTreeSet<MailboxId> = ids.collect::<Result<_>>()?;
     drop(requested);
     let scope = Scope::Mailboxes(ids.iter().copied().collect());
-    let record = Record::open(repository, &args.point, dag.id, scope).await?;
+    let record = args.point.record(repository, dag.id, scope).await?;
     let Record { repository, source, .. } = &record;
     source.expect_all(&args.job.first)?;
 
@@ -84,9 +85,9 @@ pub async fn run(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     report.warnings.extend(deleted.map(|(mailbox, ..)| {
         format!("{0} was deleted at this point; `dagctl mailbox undelete {0}` opens it after the restore", mailbox.name())
     }));
-    report.approve(args.apply, form)?;
+    approve(&mut report, args.apply, form)?;
     if pending.is_empty() && !record.is_resumed() {
-        return report.conclude(Ok(()), form);
+        return conclude(&report, Ok(()), form);
     }
     record.start().await?;
 
@@ -98,8 +99,8 @@ pub async fn run(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     });
     let tasks: Vec<Task> = tasks.collect();
     let (service, jump) = (&dag.service, record.jump());
-    let job = Job { service, repository, source, jump, args: &args.job, form };
-    let mut outcome = job.run(&tasks, &mut report).await;
+    let job = Job { service, repository, source, jump, options: args.job.options() };
+    let mut outcome = job.run(&tasks, &mut report, &progress::shown(form)).await;
     if outcome.is_ok() {
         // A mailbox in a holding database has kept its account. An interrupted run may have restored the others.
         let is_held = |id| tasks.iter().any(|task| task.mailbox.id == id && task.holding.is_some());
@@ -112,7 +113,7 @@ pub async fn run(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
     if outcome.is_ok() && !report.was_rejected {
         outcome = record.finish().await;
     }
-    report.conclude(outcome, form)
+    conclude(&report, outcome, form)
 }
 
 fn target<'a>(args: &RestoreArgs, mailbox: &Saved, dag: &'a RunningDag) -> Result<&'a Database> {

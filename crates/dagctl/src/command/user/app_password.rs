@@ -5,11 +5,12 @@ use serde::Serialize;
 
 use super::show::AppPasswordLine;
 use super::{existing, password};
-use crate::accounts::{Accounts, Mode, Outcome, name};
+use crate::accounts::{Accounts, Mode};
 use crate::admin::Admin;
 use crate::change::ChangeArgs;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::items::{Outcome, name};
 use crate::output::Form;
 use crate::suggestion::quoted;
 

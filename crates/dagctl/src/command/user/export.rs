@@ -3,9 +3,10 @@
 use dag_client::v1::{Account, ExportAccountsRequest};
 use serde::Serialize;
 
-use crate::accounts::{Accounts, first_few};
+use crate::accounts::Accounts;
 use crate::admin::Admin;
 use crate::failure::Result;
+use crate::items::first_few;
 use crate::output::{Form, print, warn};
 
 #[derive(Serialize)]

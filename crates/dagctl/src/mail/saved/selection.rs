@@ -18,7 +18,9 @@ use crate::repository::cannot_use;
 /// A mailbox that a command means.
 #[derive(Debug, Clone)]
 pub struct Chosen {
+    /// The mailbox's id.
     pub id: MailboxId,
+    /// The address under which it is shown.
     pub address: String,
     /// The time of a restore point that has it.
     pub saved_at: Timestamp,

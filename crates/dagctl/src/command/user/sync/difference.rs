@@ -32,7 +32,7 @@ pub struct Policy {
     #[arg(long, value_name = "ACTION", value_enum, default_value_t)]
     pub missing: Missing,
     /// Sync only the addresses in these domains, and ignore all other lines and accounts
-    #[arg(long, value_name = "DOMAIN", value_delimiter = ',', value_parser = crate::accounts::name)]
+    #[arg(long, value_name = "DOMAIN", value_delimiter = ',', value_parser = crate::items::name)]
     pub domain: Vec<String>,
     /// Also undo what was changed in Holdfast since the last sync, including passwords
     #[arg(long)]

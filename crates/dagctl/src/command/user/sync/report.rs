@@ -4,8 +4,8 @@ use dag_admin::text;
 use serde::Serialize;
 
 use super::difference::{Action, Kept, Step};
-use crate::accounts::first_few;
 use crate::checks::CheckLine;
+use crate::items::first_few;
 
 /// The plan or the result of a sync.
 #[derive(Debug, Default, Serialize)]

@@ -15,7 +15,7 @@ use crate::accounts::{folded, key};
 #[derive(Debug, Default, clap::Args)]
 pub struct ReadArgs {
     /// Add this domain to login names that have none, as the gateway's auth.domain does
-    #[arg(long, value_name = "DOMAIN", value_parser = crate::accounts::name)]
+    #[arg(long, value_name = "DOMAIN", value_parser = crate::items::name)]
     pub default_domain: Option<String>,
     /// Scheme of the passwords that do not start with {SCHEME}, for example SHA512 or PLAIN. Hashes
     /// such as $6$... need none

@@ -1,0 +1,178 @@
+//! Shows the plan and the result of a restore, and chooses the exit code.
+
+use dag_admin::check::refused;
+use dag_admin::text;
+
+use super::applying_command;
+use crate::change::plan_result;
+use crate::checks::show_checks;
+use crate::exit::Exit;
+use crate::failure::{Failure, Result};
+use crate::output::{Form, bytes, span, table};
+use crate::restore::report::{DatabaseLine, Note, Report};
+
+/// The mailboxes of one list that the text shows. JSON has all of them.
+const LISTED: usize = 20;
+
+/// Returns only if the restore is to be performed. Otherwise it shows the plan, and fails with the plan's exit
+/// code.
+pub fn approve(report: &mut Report, apply: bool, form: Form) -> Result {
+    if !apply {
+        form.print(&*report, plan)?;
+        return Err(plan_result(
+            &report.checks,
+            &report.object,
+            "be restored",
+            &applying_command(),
+        ));
+    }
+    if let Some(failure) = refused(&report.checks, refusal(report)) {
+        return Err(failure);
+    }
+    report.applied = true;
+    let verb = if report.resumed { "Resuming the restore of" } else { "Restoring" };
+    form.say(format!(
+        "{verb} {} from the restore point of {}. If this command is interrupted, run it again.",
+        report.object, report.point_time
+    ));
+    Ok(())
+}
+
+fn refusal(report: &Report) -> String {
+    format!("Cannot restore {}; nothing was changed.", report.object)
+}
+
+/// Shows the result. `outcome` is what ended the restore; it has also failed if any mailbox has.
+pub fn conclude(report: &Report, outcome: Result, form: Form) -> Result {
+    let is_complete = outcome.is_ok() && report.failed.is_empty();
+    form.print(report, |report| result(report, is_complete))?;
+    if let Err(failure) = outcome {
+        return Err(failure.why("the restore is not finished").next(applying_command()));
+    }
+    if report.failed.is_empty() {
+        return Ok(());
+    }
+    let what = format!("{} could not be restored.", count(report.failed.len() as u64));
+    let mut failure = Failure { why: lines(&report.failed), ..Failure::new(Exit::Failed, what) };
+    if report.found_damage {
+        failure = failure.why(
+            "restore a mailbox whose backup is damaged from another point with `dagctl \
+             mailbox restore ADDRESS --from-backup --at TIME`, or add --empty-if-damaged",
+        );
+    }
+    Err(failure.next(applying_command()))
+}
+
+fn plan(report: &Report) -> String {
+    let resumed = if report.resumed { " An earlier run has started this restore." } else { "" };
+    let mut page = format!(
+        "Nothing was changed.{resumed} The restore point is that of {}.\n{}",
+        report.point_time,
+        loss(report, "would be")
+    );
+    page += &details(report, "Would be created empty", "Would be skipped");
+    page + "\n" + &show_checks(&report.checks)
+}
+
+fn result(report: &Report, is_complete: bool) -> String {
+    let planned: u64 = report.databases.iter().map(|line| line.mailboxes).sum();
+    let mut page = match is_complete {
+        true => format!("Restored {}: {}.\n", report.object, count(report.restored)),
+        false => format!("Restored {} of {}.\n", report.restored, count(planned)),
+    };
+    page += &loss(report, "are");
+    if let Some(after) = report.receiving_after_ms {
+        page += &format!(
+            "Mail was accepted after {}. Messages held during the restore and added to \
+             INBOX: {}.\n",
+            span(after),
+            report.held_messages
+        );
+    }
+    page + &details(report, "Created empty", "Skipped")
+}
+
+fn loss(report: &Report, verb: &str) -> String {
+    report.complete_until.as_ref().map_or_else(String::new, |time| {
+        format!(
+            "The point has everything that was acknowledged before {time}. Later messages and \
+             changes that it does not have {verb} lost.\n"
+        )
+    })
+}
+
+fn details(report: &Report, empty: &str, skipped: &str) -> String {
+    let mut page = String::new();
+    let row = |line: &DatabaseLine| {
+        [
+            line.database.clone(),
+            line.mailboxes.to_string(),
+            line.messages.to_string(),
+            bytes(line.size_bytes),
+            line.complete_until.clone().unwrap_or_else(|| "-".to_owned()),
+        ]
+    };
+    if !report.databases.is_empty() {
+        let heads = ["DATABASE", "MAILBOXES", "MESSAGES", "SIZE", "COMPLETE UNTIL"];
+        page += &format!("\n{}\n", table(heads, report.databases.iter().map(row)));
+    }
+    if report.accounts > 0 {
+        page += &format!("\nAccounts, with the passwords of that point: {}.\n", report.accounts);
+    }
+    let warnings = report.warnings.iter().map(|warning| text::line(warning)).collect();
+    for (title, lines) in [
+        (empty, lines(&report.empty)),
+        (skipped, lines(&report.skipped)),
+        ("Warnings", shortened(warnings)),
+    ] {
+        if !lines.is_empty() {
+            page += &format!("\n{title}:\n  {}\n", lines.join("\n  "));
+        }
+    }
+    page
+}
+
+/// A number of mailboxes in words.
+pub fn count(mailboxes: u64) -> String {
+    format!("{mailboxes} {}", if mailboxes == 1 { "mailbox" } else { "mailboxes" })
+}
+
+/// The first notes as lines.
+pub fn lines(notes: &[Note]) -> Vec<String> {
+    shortened(notes.iter().map(line).collect())
+}
+
+fn line(note: &Note) -> String {
+    text::line(&format!("{}: {}", note.address.as_ref().unwrap_or(&note.mailbox_id), note.why))
+}
+
+fn shortened(mut lines: Vec<String>) -> Vec<String> {
+    if lines.len() > LISTED {
+        let more = lines.split_off(LISTED).len();
+        lines.push(format!("and {more} more; -o json lists all"));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_is_shortened_and_an_address_cannot_forge_a_line() {
+        let address = Some("a@example.org\nNext: rm".to_owned());
+        let note = Note { address, mailbox_id: "01".into(), why: "corrupt".into() };
+        let shown = lines(&vec![note; LISTED + 3]);
+        assert_eq!(shown[0], "a@example.org\\nNext: rm: corrupt");
+        assert_eq!(shown[LISTED..], ["and 3 more; -o json lists all"]);
+    }
+
+    #[test]
+    fn a_restore_with_a_failed_mailbox_has_not_succeeded() {
+        let note = Note { address: None, mailbox_id: "01".into(), why: "corrupt".into() };
+        let report = Report { failed: vec![note], ..Report::default() };
+        let failure = conclude(&report, Ok(()), Form::Quiet).expect_err("one has failed");
+        assert_eq!((failure.exit, failure.why[0].as_str()), (Exit::Failed, "01: corrupt"));
+        assert!(conclude(&Report::default(), Ok(()), Form::Quiet).is_ok());
+    }
+}
