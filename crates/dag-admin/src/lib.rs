@@ -10,6 +10,10 @@
 //! | [`identity`] | who the caller is to the nodes |
 //! | [`plan`], [`check`] | dry runs, and what they found |
 //! | [`change`] | plans and execution of switchover, drain, seed and site activation |
+//! | [`connect`], [`reader`], [`folders`] | a mail client for the same nodes; reading a mailbox; its folders by their paths |
+//! | [`accounts`] | calls for accounts, domains and forwards |
+//! | [`snapshots`] | databases as they were, asked of every node |
+//! | [`databases`] | creating databases, and waiting until they are mounted |
 //! | [`operation`] | long operations, and following them |
 //! | [`verdict`] | the conclusion from a status: how the DAG is, why, and what to do |
 //! | [`view`] | the status of nodes, databases, copies, gates and sites, and the events |
@@ -23,21 +27,27 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod accounts;
 pub mod admin;
 pub mod change;
 pub mod check;
+pub mod connect;
 pub mod customer;
+pub mod databases;
 pub mod deadline;
 mod dial;
 pub mod evidence;
 pub mod exit;
 pub mod failure;
+pub mod folders;
 pub mod identity;
 pub mod names;
 pub mod obstacles;
 pub mod operation;
 pub mod plan;
+pub mod reader;
 mod round;
+pub mod snapshots;
 pub mod target;
 pub mod text;
 pub mod time;

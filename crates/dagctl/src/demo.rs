@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dag_admin::connect::{connect, failure};
+use dag_admin::databases::{await_mounted, create_one};
+use dag_admin::reader;
 use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::Client;
 use serde::Serialize;
@@ -16,12 +19,10 @@ use testkit::{Lifetime, LocalCluster, UpOptions};
 
 use crate::admin::Admin;
 use crate::command::{dag, db, local, status};
-use crate::connect::{connect, failure};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::deliver::{Mail, Report, deliver};
 use crate::mail::progress::Progress;
-use crate::mail::reader;
 use crate::output::{Form, bytes};
 use crate::suggestion::quoted;
 use crate::target;
@@ -136,10 +137,10 @@ impl Story<'_> {
         times.dag_created_seconds = begin.elapsed().as_secs_f64();
         let begin = Instant::now();
         for name in DATABASES {
-            db::create_one(name, &[], None, admin).await?;
+            create_one(name, &[], None, admin).await?;
         }
         times.databases_created_seconds = begin.elapsed().as_secs_f64();
-        db::await_mounted(&DATABASES, admin).await?;
+        await_mounted(&DATABASES, admin).await?;
         status::wait_healthy(admin).await?;
         self.form.say(format!(
             "DAG created in {:.1} s, databases {} in {:.1} s.",
@@ -331,7 +332,7 @@ async fn create_mailboxes(client: &Client, admin: &Admin) -> Result {
 }
 
 async fn active_of(database: &str, admin: &Admin) -> Result<String> {
-    let mounted = db::await_mounted(&[database], admin).await?;
+    let mounted = await_mounted(&[database], admin).await?;
     Ok(mounted.into_iter().find_map(|line| line.active).expect("it is mounted"))
 }
 

@@ -128,7 +128,7 @@ impl Invocation {
     /// Makes it the invocation of this process.
     pub fn install(self) {
         if self.changes_nothing {
-            crate::connect::declare_read_only();
+            dag_admin::connect::declare_read_only();
         }
         CURRENT.set(self).expect("a process has one command line");
     }

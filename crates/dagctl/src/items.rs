@@ -1,10 +1,10 @@
 //! The arguments and the results of commands that change several accounts, domains or forwards.
 
+use dag_admin::accounts::rejection;
 use dag_admin::plan::Plan;
 use dag_client::v1::{Effect, ItemResult};
 use serde::Serialize;
 
-use crate::accounts::rejection;
 use crate::change::show_plan;
 use crate::failure::{Failure, Result};
 use crate::output::Form;

@@ -11,8 +11,7 @@
 //! | [`change`] | the one way of every command that changes something: plan, begin, follow, show |
 //! | [`operation`] | the progress of long operations |
 //! | [`command`] | one file per noun: local, dag, db, status, copies, mailbox, mail |
-//! | [`accounts`] | calls for accounts, domains and forwards |
-//! | [`snapshots`] | databases as they were, asked of every node |
+//! | [`items`] | the results of changes to accounts, domains and forwards |
 //! | [`repository`] | which backup repository and restore point a command reads |
 //! | [`restore`] | restoring whole mailboxes from a backup |
 //! | [`mail`] | files of mail, the import, reading mailboxes |
@@ -25,12 +24,10 @@
 // Text leaves through `output`, which escapes it.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-mod accounts;
 mod change;
 mod checks;
 mod cli;
 mod command;
-mod connect;
 mod definition;
 mod demo;
 #[cfg(test)]
@@ -47,7 +44,6 @@ mod profile;
 mod reference;
 mod repository;
 mod restore;
-mod snapshots;
 mod suggestion;
 mod target;
 mod usage;

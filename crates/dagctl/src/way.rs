@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-pub use dag_admin::way::{Way, check_private, lost};
+pub use dag_admin::way::{Way, check_private};
 use testkit::LocalCluster;
 use testkit::record::FILE;
 

@@ -15,14 +15,13 @@ mod survive;
 pub mod verify;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use dag_admin::databases::{await_mounted, create_one, creation};
 use dag_admin::plan::{dry_run, is_unsupported, unreachable_warning};
 use dag_admin::view::databases::{DatabaseLine, line};
 use dag_api::admin::v1::proposed_change::Request;
-use dag_api::admin::v1::{
-    CreateDatabaseRequest, Database, GetStatusResponse, RemoveDatabaseRequest,
-};
+use dag_api::admin::v1::{Database, GetStatusResponse, RemoveDatabaseRequest};
 
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, Plan, show_plan};
@@ -199,7 +198,8 @@ async fn create(
     if plan {
         let status = admin.get_status().await?;
         let nodes = places(copies, &status)?;
-        let requests = names.iter().map(|name| creation(name, &nodes, survive, admin));
+        let requests =
+            names.iter().map(|name| creation(name, &nodes, survive.map(Into::into), admin));
         let planned = dry_run(requests.map(Request::CreateDatabase).collect(), admin).await;
         let nodes = match planned.as_deref() {
             Ok([only]) => &only.copy_nodes,
@@ -228,7 +228,7 @@ async fn create(
     for name in names {
         // Each copy that is made counts for where the next one goes.
         let copies = places(copies, &admin.get_status().await?)?;
-        create_one(name, &copies, survive, admin).await?;
+        create_one(name, &copies, survive.map(Into::into), admin).await?;
     }
     let lines = await_mounted(names, admin).await?;
     form.print(&lines, |lines| show(lines))?;
@@ -267,65 +267,6 @@ fn places(copies: &[String], status: &GetStatusResponse) -> Result<Vec<u64>> {
         return Err(Failure::new(Exit::Usage, what).why(why).next(next));
     }
     Ok(nodes[..count].to_vec())
-}
-
-/// Waits until databases that were just made are mounted: then mail can go in.
-pub async fn await_mounted(names: &[impl AsRef<str>], admin: &Admin) -> Result<Vec<DatabaseLine>> {
-    let end = Instant::now() + admin.patience();
-    loop {
-        let status = admin.get_status().await?;
-        let known = Names::of(&status);
-        let is_wanted = |db: &&Database| names.iter().any(|name| name.as_ref() == db.name);
-        let found = status.databases.iter().filter(is_wanted);
-        let lines: Vec<_> = found.map(|database| line(database, &known)).collect();
-        // Until the witness votes, the first copy does so alone; with a node away that lasts.
-        let logs = status
-            .witness_logs
-            .iter()
-            .filter(|log| lines.iter().any(|line| line.database_id == log.database_id));
-        let votes = logs.clone().all(|log| log.voter)
-            || status.nodes.iter().any(|node| !node.reachable && node.last_heard_ms > 3_000)
-            || Instant::now() >= end;
-        if votes && lines.len() == names.len() && lines.iter().all(|line| line.active.is_some()) {
-            return Ok(lines);
-        }
-        if Instant::now() >= end {
-            let what = "The databases were created, but not all of them are mounted yet.";
-            return Err(Failure::new(Exit::Unknown, what).next("dagctl status --watch"));
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-fn creation(
-    name: &str,
-    copies: &[u64],
-    survive: Option<Survive>,
-    admin: &Admin,
-) -> CreateDatabaseRequest {
-    CreateDatabaseRequest {
-        holding: false,
-        name: name.to_owned(),
-        copy_nodes: copies.to_vec(),
-        survive: survive.map_or(0, Into::into),
-        request_id: uuid::Uuid::new_v4().to_string(),
-        reason: admin.way().reason.clone(),
-    }
-}
-
-/// Makes one database; the default placement when no nodes are named.
-pub async fn create_one(
-    name: &str,
-    copies: &[u64],
-    survive: Option<Survive>,
-    admin: &Admin,
-) -> Result<Database> {
-    let request = creation(name, copies, survive, admin);
-    let what = format!("Cannot create database {name}.");
-    let answer = admin.change(&what, CREATE, &request, Client::create_database).await?;
-    answer.database.ok_or_else(|| {
-        Failure::new(Exit::Failed, what).why("the node's response contains no database")
-    })
 }
 
 async fn list(admin: &Admin, form: Form) -> Result {

@@ -1,9 +1,9 @@
 //! `dagctl domain`: the domains for which mail is received.
 
+use dag_admin::accounts::{Accounts, key};
 use dag_client::v1::DomainChange;
 use serde::Serialize;
 
-use crate::accounts::{Accounts, key};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, show_plan};
 use crate::command::mailbox::entries;

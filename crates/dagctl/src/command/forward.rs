@@ -1,9 +1,9 @@
 //! `dagctl forward`: addresses whose mail goes to other addresses, and catch-alls.
 
+use dag_admin::accounts::{Accounts, Mode, key};
 use dag_client::v1::{Expectation, ForwardChange, ListForwardsRequest};
 use serde::Serialize;
 
-use crate::accounts::{Accounts, Mode, key};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, show_plan};
 use crate::failure::Result;

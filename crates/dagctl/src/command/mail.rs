@@ -9,6 +9,8 @@ mod trace;
 
 use std::path::Path;
 
+use dag_admin::connect::{cannot, connect};
+use dag_admin::reader;
 use dag_client::Client;
 use dag_client::v1::MessageMeta;
 use serde::Serialize;
@@ -18,10 +20,9 @@ use crate::checks::CheckLine;
 use crate::command::mail::export::ExportArgs;
 use crate::command::mail::import::ImportArgs;
 use crate::command::mail::trace::TraceArgs;
-use crate::connect::{cannot, connect};
 use crate::failure::Result;
 use crate::mail::export::{flag_names, internal_date};
-use crate::mail::{headline, reader};
+use crate::mail::headline;
 use crate::output::{Form, print_message};
 
 /// What can be done with mail.

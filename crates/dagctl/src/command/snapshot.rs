@@ -2,7 +2,10 @@
 
 use std::time::Instant;
 
+use dag_admin::folders::path;
 use dag_admin::plan::explain_unsupported;
+use dag_admin::reader::named;
+use dag_admin::snapshots::{CALL, Client, Holder, Listed, Reader, find, holders, list, millis};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::plan_snapshot_change_request::Request;
 use dag_api::mailbox::v1::{Mailbox, MessageMeta};
@@ -14,13 +17,10 @@ use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{flag_names, internal_date};
-use crate::mail::folders::path;
 use crate::mail::headline;
 use crate::mail::progress::Progress;
-use crate::mail::reader::named;
 use crate::names::{self, Names};
 use crate::output::{Form, bytes, hex, print_message, span, table};
-use crate::snapshots::{CALL, Client, Holder, Listed, Reader, find, holders, list, millis};
 
 /// What can be done with snapshots.
 #[derive(Debug, clap::Subcommand)]

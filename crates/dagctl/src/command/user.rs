@@ -7,6 +7,7 @@ mod show;
 mod sync;
 
 use active_manager::address::Address;
+use dag_admin::accounts::{Accounts, Mode};
 use dag_client::v1::{AccountChange, Expectation, TextList};
 use dag_types::DatabaseId;
 use serde::Serialize;
@@ -15,7 +16,6 @@ use self::app_password::AppPasswordCommand;
 use self::password::PasswordArgs;
 use self::sync::SyncArgs;
 use super::mailbox::{database_in, expect_database, name_in};
-use crate::accounts::{Accounts, Mode};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, typed_command};
 use crate::exit::Exit;

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use dag_admin::connect::{cannot, connect};
+use dag_admin::databases::{await_mounted, create_one};
 use dag_api::Reason;
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::admin::v1::{
@@ -17,9 +19,7 @@ use tokio::time::timeout;
 
 use crate::admin::{Admin, Client};
 use crate::change::ChangeArgs;
-use crate::command::db;
 use crate::command::node::members;
-use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;
@@ -98,11 +98,11 @@ pub async fn grant(machines: impl IntoIterator<Item = &Machine>, admin: &Admin) 
 /// Gives a new DAG its first database and its first domain.
 pub async fn furnish(layout: &Layout, admin: &Admin) -> Result {
     limit_servers(admin).await?;
-    match db::create_one(DATABASE, &[], None, admin).await {
+    match create_one(DATABASE, &[], None, admin).await {
         Err(failure) if failure.reason != Some(Reason::DatabaseExists.as_str()) => {
             return Err(failure);
         }
-        _ => db::await_mounted(&[DATABASE], admin).await?,
+        _ => await_mounted(&[DATABASE], admin).await?,
     };
     let what = format!("add the domain {}", layout.domain);
     let changes = vec![DomainChange { name: layout.domain.clone(), remove: false }];

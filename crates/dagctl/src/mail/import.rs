@@ -21,6 +21,8 @@ use std::io;
 use std::path::Path;
 use std::time::Instant;
 
+use dag_admin::connect::failure;
+use dag_admin::folders::levels;
 use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::v1::{Folder, ListRecoverableItemsRequest, SpecialUse};
 use dag_client::{Client, Error};
@@ -36,9 +38,7 @@ use self::known::{Choice, Content, Known, Settled, content_of};
 use self::mailbox::{Target, content};
 pub use self::report::Report;
 use self::report::{Files, Ignored, Mode};
-use crate::connect::failure;
 use crate::failure::{Failure, Result};
-use crate::mail::folders::levels;
 use crate::mail::progress::Progress;
 
 /// Mails that are read ahead.

@@ -2,12 +2,10 @@
 
 pub mod deliver;
 pub mod export;
-pub mod folders;
 pub mod headline;
 pub mod import;
 pub mod places;
 pub mod progress;
-pub mod reader;
 pub mod restore;
 pub mod saved;
 pub mod stopped_node;

@@ -7,9 +7,8 @@
 
 use std::path::PathBuf;
 
+use dag_admin::folders::levels;
 use dag_client::v1::{Folder, Mailbox};
-
-use crate::mail::folders::levels;
 
 /// Bytes of one name; file systems take 255, and an ending is added to some.
 const NAME_MAX: usize = 200;

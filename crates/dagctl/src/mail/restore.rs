@@ -15,19 +15,18 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use dag_admin::connect::failure;
+use dag_admin::folders::{Folders, path};
+use dag_admin::reader::named;
+use dag_admin::snapshots::Reader;
 use dag_client::v1::{Appended, Folder, MessageMeta, UidSet};
 use dag_client::{Append, Client};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
-use crate::connect::failure;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::folders::Folders;
-use crate::mail::folders::path;
-use crate::mail::reader::named;
 use crate::mail::saved::Saved;
-use crate::snapshots::Reader;
 
 /// Messages that are on their way at the same time.
 const IN_FLIGHT: usize = 8;

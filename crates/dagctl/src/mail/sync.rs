@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::time::Instant;
 
+use dag_admin::connect::failure;
 use dag_client::Client;
 use dag_client::v1::SpecialUse;
 use mail_imap::{Account, Error, Folder, Role, State};
@@ -28,7 +29,6 @@ use mail_imap::{Account, Error, Folder, Role, State};
 use self::listing::Sightings;
 use self::record::Record;
 use self::verify::MovedMessages;
-use crate::connect::failure;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::import::brought::record as record_of;

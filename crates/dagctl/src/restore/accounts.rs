@@ -9,6 +9,7 @@ use active_manager::directory::accounts::{
 };
 use backup::Point;
 use bytes::Bytes;
+use dag_admin::accounts::{Accounts, Mode, is_retryable, rejection};
 use dag_client::ITEMS_MAX;
 use dag_client::v1::{
     AccountChange, AppPassword, DomainChange, Effect, Expectation, ForwardChange, ItemResult,
@@ -17,7 +18,6 @@ use dag_client::v1::{
 use prost::Message;
 
 use super::source::Saved;
-use crate::accounts::{Accounts, Mode, is_retryable, rejection};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};

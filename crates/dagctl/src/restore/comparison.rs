@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use backup::Repository;
+use dag_admin::folders::path;
+use dag_admin::snapshots::millis;
 use dag_client::Client;
 use dag_client::v1::{Folder, MessageMeta};
 use dag_types::MailboxId;
@@ -13,8 +15,6 @@ use mailbox::query::{self, MessageFilter};
 use mailbox::{Fault, limits};
 
 use super::source::Saved;
-use crate::mail::folders::path;
-use crate::snapshots::millis;
 
 /// The messages that are fetched concurrently.
 const FETCHES: usize = 16;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use backup::Scope;
+use dag_admin::databases::await_mounted;
 use dag_api::admin::v1::{
     CreateDatabaseRequest, Database, EmptyHoldingDatabaseRequest, GetStatusResponse,
     HoldMailboxesRequest, ListAwaitedMailboxesRequest, RemoveDatabaseRequest,
@@ -14,7 +15,6 @@ use super::configuration::create_database;
 use super::service::{Client, Service};
 use super::source::Saved;
 use crate::admin;
-use crate::command::db::await_mounted;
 use crate::failure::Result;
 
 /// The name of the holding database in a restore of the whole DAG.

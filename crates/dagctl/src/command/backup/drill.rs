@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use backup::Repository;
+use dag_admin::connect::connect;
+use dag_admin::databases::{await_mounted, create_one};
 use dag_admin::deadline::Deadline;
 use dag_admin::way::CONNECT;
 use dag_api::admin::v1::backup_service_client::BackupServiceClient;
@@ -14,8 +16,7 @@ use testkit::{Lifetime, LocalCluster, UpOptions, shipped};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::admin::Admin;
-use crate::command::{dag, db, local};
-use crate::connect::connect;
+use crate::command::{dag, local};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
@@ -184,8 +185,8 @@ impl Drill<'_> {
     async fn restore_and_compare(&self, cluster: &LocalCluster, drilled: &mut Drilled) -> Result {
         let admin = Admin::new(target::of(cluster)?, None).at_least(PATIENCE);
         dag::create(&cluster.dag_file(), admin.way(), false, PATIENCE, Form::Quiet).await?;
-        let to = db::create_one("drill", &[], None, &admin).await?.database_id;
-        db::await_mounted(&["drill"], &admin).await?;
+        let to = create_one("drill", &[], None, &admin).await?.database_id;
+        await_mounted(&["drill"], &admin).await?;
 
         let service = Service::new(&admin, &admin.get_status().await?)?;
         let Self { repository, source, form, .. } = *self;

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use backup::Scope;
+use dag_admin::databases::await_mounted;
 use dag_admin::deadline::Deadline;
 use dag_admin::view::status::knows_databases;
 use dag_api::admin::v1::{
@@ -26,7 +27,6 @@ use super::{Creation, problems, readable_by_all};
 use crate::admin::{Admin, get_node};
 use crate::change::ChangeArgs;
 use crate::checks::CheckLine;
-use crate::command::db::await_mounted;
 use crate::definition::definition;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};

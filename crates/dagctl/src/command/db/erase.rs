@@ -10,6 +10,7 @@ mod report;
 use std::cell::RefCell;
 use std::time::Duration;
 
+use dag_admin::snapshots;
 use dag_api::admin::v1::erase_copy_request::Target;
 use dag_api::admin::v1::{
     CopyStatus, DatabaseCopy, GetStatusResponse, PrepareErasureRequest, PrepareErasureResponse,
@@ -27,7 +28,6 @@ use crate::change::{ChangeArgs, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;
-use crate::snapshots;
 
 /// The name of the database that maps addresses to mailboxes.
 const DIRECTORY: &str = "directory";

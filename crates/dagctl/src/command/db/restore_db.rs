@@ -1,6 +1,7 @@
 //! `dagctl db restore`: a database that no copy is left of goes on from a snapshot, or its mailboxes come into
 //! another one.
 
+use dag_admin::snapshots::{CALL, Client, Holder, find, millis};
 use dag_api::admin::v1::{
     ReformDatabaseRequest, RestoreDatabaseRequest, RestoreDatabaseResponse, Snapshot, SnapshotState,
 };
@@ -16,7 +17,6 @@ use crate::names::Names;
 use crate::output::Form;
 use crate::repository::FromBackupArgs;
 use crate::restore::JobArgs;
-use crate::snapshots::{CALL, Client, Holder, find, millis};
 use crate::time::time;
 use crate::waiting::wait_until_over;
 

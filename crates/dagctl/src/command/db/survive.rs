@@ -27,12 +27,18 @@ pub enum Survive {
     Site,
 }
 
-impl From<Survive> for i32 {
+impl From<Survive> for api::Survive {
     fn from(survive: Survive) -> Self {
         match survive {
-            Survive::Node => api::Survive::Node.into(),
-            Survive::Site => api::Survive::Site.into(),
+            Survive::Node => Self::Node,
+            Survive::Site => Self::Site,
         }
+    }
+}
+
+impl From<Survive> for i32 {
+    fn from(survive: Survive) -> Self {
+        api::Survive::from(survive).into()
     }
 }
 

@@ -9,23 +9,24 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
+use dag_admin::connect::{cannot, connect};
+use dag_admin::folders::path;
+use dag_admin::reader;
+use dag_admin::snapshots::Reader;
 use dag_client::v1::{Folder, Mailbox};
 use dag_client::{Client, Fetched};
 use futures::TryStreamExt as _;
 use mail_files::INDEX_ENDING;
 
 use crate::admin::Admin;
-use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{ExportForm, Target};
-use crate::mail::folders::path;
+use crate::mail::places;
 use crate::mail::saved::Saved;
 use crate::mail::stopped_node::StoppedNode;
-use crate::mail::{places, reader};
 use crate::output::{Form, bytes};
 use crate::repository::FromBackupArgs;
-use crate::snapshots::Reader;
 
 /// What goes where.
 #[derive(Debug, clap::Args)]

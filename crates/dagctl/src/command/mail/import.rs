@@ -10,6 +10,7 @@ mod server;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dag_admin::connect::failure;
 use dag_admin::plan::is_unsupported;
 use dag_api::Reason;
 use dag_client::Client;
@@ -18,7 +19,6 @@ use self::files::FileArgs;
 use self::server::ServerArgs;
 use crate::admin::Admin;
 use crate::command::mailbox::{check_is_database, create, database_id, plan};
-use crate::connect::failure;
 use crate::failure::Result;
 use crate::mail::import::exclusions::Exclusions;
 use crate::mail::import::report::Mode;

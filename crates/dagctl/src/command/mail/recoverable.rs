@@ -4,7 +4,10 @@ mod database;
 
 use std::collections::HashSet;
 
+use dag_admin::connect::{cannot, connect, rejected_plan};
+use dag_admin::folders::{Folders, path};
 use dag_admin::plan::Plan;
+use dag_admin::reader;
 use dag_client::Client;
 use dag_client::v1::{
     Folder, ListRecoverableItemsRequest, Mailbox, PlanItemRestoreRequest, RecoverableItem,
@@ -16,11 +19,9 @@ use serde::Serialize;
 use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
 use crate::checks::CheckLine;
-use crate::connect::{cannot, connect, rejected_plan};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::folders::{Folders, path};
-use crate::mail::{headline, reader};
+use crate::mail::headline;
 use crate::moment::moment;
 use crate::output::{Form, bytes, table};
 

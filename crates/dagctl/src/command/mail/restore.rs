@@ -4,6 +4,8 @@ mod deletions;
 
 use std::time::Duration;
 
+use dag_admin::connect::connect;
+use dag_admin::snapshots::Reader;
 use dag_client::Client;
 use dag_client::v1::Folder;
 use jiff::Timestamp;
@@ -11,7 +13,6 @@ use serde_json::json;
 
 use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
-use crate::connect::connect;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::progress::Progress;
@@ -21,7 +22,6 @@ use crate::mail::saved::{Saved, exact, warnings};
 use crate::moment::moment;
 use crate::output::{Form, bytes, table, warn};
 use crate::repository::{FromBackupArgs, cannot_use};
-use crate::snapshots::Reader;
 
 /// The least time that a restore waits for a node to take over.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use dag_admin::connect::{cannot, connect, failure};
 use dag_admin::plan::{Plan, is_unsupported};
 use dag_api::Reason;
 use dag_api::admin::v1::GetStatusResponse;
@@ -20,7 +21,6 @@ use tokio::sync::OnceCell;
 use super::{MailboxLine, address_list, database_in, expect_database, name_in, plan, show};
 use crate::admin::Admin;
 use crate::change::{show_plan, typed_command};
-use crate::connect::{cannot, connect, failure};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names;

@@ -1,5 +1,6 @@
 //! `dagctl mailbox delete`, `undelete`, `purge`, `add-address`, `remove-address` and `move`.
 
+use dag_admin::connect::{cannot, connect};
 use dag_admin::plan::unmounted_warning;
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::Client;
@@ -13,7 +14,6 @@ use serde::Serialize;
 use crate::admin::Admin;
 use crate::change::{show_plan, show_plan_for, typed_command};
 use crate::command::mailbox::{database_id, database_name, plan};
-use crate::connect::{cannot, connect};
 use crate::failure::{Failure, Result};
 use crate::output::Form;
 use crate::time::time;

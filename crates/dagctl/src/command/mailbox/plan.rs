@@ -1,12 +1,12 @@
 //! `--plan` for the commands that change mailboxes: a dry run of the requests that the command would send.
 
+use dag_admin::connect::{cannot, connect, rejected_plan};
 use dag_admin::plan::{Plan, is_unsupported};
 use dag_api::mailbox::v1::plan_mailbox_change_request::Request;
 use dag_client::{Client, Error, Reason};
 
 use crate::admin::Admin;
 use crate::change::show_plan;
-use crate::connect::{cannot, connect, rejected_plan};
 use crate::failure::Result;
 use crate::output::Form;
 

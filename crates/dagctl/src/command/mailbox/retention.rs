@@ -1,5 +1,6 @@
 //! `dagctl mailbox apply-retention`: gives existing mailboxes the retention period of new ones.
 
+use dag_admin::connect::{cannot, connect};
 use dag_api::admin::v1::{GetSettingsRequest, MailboxEntry};
 use dag_client::FieldMask;
 use dag_client::v1::{MailboxSettings, UpdateMailboxRequest};
@@ -9,7 +10,6 @@ use serde::Serialize;
 use super::entries;
 use crate::admin::{Admin, Client};
 use crate::change::{plan_result, typed_command};
-use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;

@@ -1,11 +1,11 @@
 //! `dagctl user app-password`: generated passwords that can be revoked one at a time.
 
+use dag_admin::accounts::{Accounts, Mode};
 use dag_client::v1::{AccountChange, AppPassword, ItemResult};
 use serde::Serialize;
 
 use super::show::AppPasswordLine;
 use super::{existing, password};
-use crate::accounts::{Accounts, Mode};
 use crate::admin::Admin;
 use crate::change::ChangeArgs;
 use crate::exit::Exit;

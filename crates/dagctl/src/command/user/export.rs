@@ -1,9 +1,9 @@
 //! `dagctl user export`: the accounts with their hashes, in a form that Dovecot, the gateway and `user sync` read.
 
+use dag_admin::accounts::Accounts;
 use dag_client::v1::{Account, ExportAccountsRequest};
 use serde::Serialize;
 
-use crate::accounts::Accounts;
 use crate::admin::Admin;
 use crate::failure::Result;
 use crate::items::first_few;

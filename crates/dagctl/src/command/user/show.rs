@@ -1,11 +1,11 @@
 //! `dagctl user show` and `dagctl user list`.
 
+use dag_admin::accounts::Accounts;
 use dag_api::admin::v1::GetStatusResponse;
 use dag_client::v1::{Account, AppPassword, ListAccountsRequest};
 use dag_types::DatabaseId;
 use serde::Serialize;
 
-use crate::accounts::Accounts;
 use crate::admin::Admin;
 use crate::command::mailbox::name_in;
 use crate::failure::Result;

@@ -18,6 +18,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use dag_admin::accounts::{Accounts, Mode, is_retryable, rejection};
 use dag_admin::check::refused;
 use dag_client::v1::{ExportAccountsRequest, ItemResult};
 use futures::stream::{self, StreamExt as _};
@@ -25,7 +26,6 @@ use futures::stream::{self, StreamExt as _};
 use self::difference::{Action, Difference, Policy, Step};
 use self::report::{InvalidLine, Rejected, Report};
 use self::source::{ReadArgs, Secret, Source};
-use crate::accounts::{Accounts, Mode, is_retryable, rejection};
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, typed_command};
 use crate::checks::CheckLine;

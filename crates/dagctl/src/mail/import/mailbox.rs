@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use dag_admin::folders::{Folders, levels, usual_use};
 use dag_client::v1::{Folder, SpecialUse, UpdateFolderRequest};
 use dag_client::{Client, Error, FieldMask, Reason};
 use mail_files::Numbers;
@@ -10,7 +11,6 @@ use super::known::Content;
 use super::names::adapt;
 use super::report::{Mode, Report};
 use super::roles::{Candidate, handovers};
-use crate::mail::folders::{Folders, levels, usual_use};
 
 /// The mailbox. Folders have numbers here, whether they are there yet or not.
 pub struct Target<'a> {

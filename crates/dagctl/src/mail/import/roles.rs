@@ -1,8 +1,7 @@
 //! Decides which imported folder is the one for sent mail, drafts, junk, trash and the archive.
 
+use dag_admin::folders::usual_use;
 use dag_client::v1::{Folder, SpecialUse};
-
-use crate::mail::folders::usual_use;
 
 /// A folder of the mailbox, and what the source knows about it.
 pub struct Candidate<'f> {

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use backup::RowChange;
 use bytes::Bytes;
+use dag_admin::folders::path;
 use dag_client::v1::{Folder, MessageMeta};
 use dag_types::Millis;
 use mailbox::keys::table;
@@ -15,7 +16,6 @@ use mailbox::{Fault, flags};
 
 use super::replay::Visit;
 use super::rows::{self, Rows, place_of};
-use crate::mail::folders::path;
 use crate::mail::restore::{Content, Original, content};
 
 /// Receives expunged messages whose folder no restore point has.

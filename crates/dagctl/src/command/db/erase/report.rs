@@ -1,6 +1,7 @@
 //! What an erasure did or would do, what it spares, and its exit code.
 
 use dag_admin::plan::warned;
+use dag_admin::snapshots::millis;
 use dag_admin::view::copies::is_well;
 use dag_api::admin::v1::{GetStatusResponse, PrepareErasureResponse, Snapshot};
 use serde::Serialize;
@@ -12,7 +13,6 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::table;
-use crate::snapshots::millis;
 use crate::time::time;
 
 /// Stands for the name of a database where the trash of removed databases is meant.

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use dag_admin::connect::failure;
 use dag_client::Client;
 use futures::{StreamExt as _, TryStreamExt as _};
 
-use crate::connect::failure;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 

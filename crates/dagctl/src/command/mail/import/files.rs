@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use dag_admin::connect::connect;
 use dag_client::Client;
 use mail_files::{Kind, Scope, User, Users, find_users};
 
@@ -11,7 +12,6 @@ use super::aliases::Aliases;
 use super::outcome::{self, OfUser};
 use super::{ImportArgs, PATIENCE, mailbox, map};
 use crate::admin::Admin;
-use crate::connect::connect;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::import::exclusions::Exclusions;

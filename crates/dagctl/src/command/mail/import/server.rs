@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dag_admin::connect::connect;
 use dag_client::Client;
 use futures::{StreamExt as _, TryStreamExt as _};
 use mail_imap::{Access, Error, Fingerprint, Login, Secret, Server};
@@ -15,7 +16,6 @@ use super::outcome::{self, OfUser};
 use super::{ImportArgs, PATIENCE, mailbox};
 use crate::admin::Admin;
 use crate::command::mail::accounts::{self, Entry};
-use crate::connect::connect;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::import::report::{RUN_AGAIN, Report};

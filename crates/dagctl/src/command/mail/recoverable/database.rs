@@ -1,5 +1,6 @@
 //! `dagctl mail recover --db`: the same recovery in every mailbox of a database.
 
+use dag_admin::connect::connect;
 use dag_admin::plan::Plan;
 use dag_client::Client;
 use futures::{StreamExt as _, stream};
@@ -11,7 +12,6 @@ use super::{
 use crate::admin::Admin;
 use crate::change::typed_command;
 use crate::command::mailbox::entries;
-use crate::connect::connect;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup::{Point, Repository};
+use dag_admin::connect::{cannot, connect};
 use dag_client::{Client, Reason};
 use dag_types::{DatabaseId, MailboxId, Millis};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -12,7 +13,6 @@ use serde::Serialize;
 
 use super::{RestoreArgs, complete_unless, planned};
 use crate::admin::Admin;
-use crate::connect::{cannot, connect};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::restore::{self, FolderPlan, Restore, Scope, Source, Wish};

@@ -7,11 +7,11 @@ use std::collections::HashMap;
 use std::fmt;
 
 use credentials::Password;
+use dag_admin::accounts::key;
 use dag_client::v1::{Account, AccountChange, Expectation, TextList};
 use serde::Serialize;
 
 use super::source::{Entry, Problem, Secret, Source};
-use crate::accounts::key;
 
 /// What happens to an account that an earlier sync brought and that the source no longer lists.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]

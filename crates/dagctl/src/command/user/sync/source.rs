@@ -7,9 +7,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use active_manager::address::Address;
 use credentials::{Password, passwd};
+use dag_admin::accounts::{folded, key};
 
 use super::table::Table;
-use crate::accounts::{folded, key};
 
 /// How the lines are interpreted.
 #[derive(Debug, Default, clap::Args)]

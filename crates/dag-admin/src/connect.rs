@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dag_admin::plan::explain_unsupported;
 use dag_client::{Client, Options};
 
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::plan::explain_unsupported;
 
 static CHANGES_NOTHING: AtomicBool = AtomicBool::new(false);
 

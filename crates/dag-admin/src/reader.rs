@@ -7,8 +7,7 @@ use futures::stream::{StreamExt as _, TryStreamExt as _};
 use crate::connect::cannot;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::folders::is_same;
-use crate::mail::folders::path;
+use crate::folders::{is_same, path};
 use crate::names::suggestion;
 
 /// Messages that are fetched at the same time.

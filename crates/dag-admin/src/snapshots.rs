@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use dag_admin::way::CONNECT;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::snapshot_service_client::SnapshotServiceClient;
 use dag_api::limits::{MESSAGE_BYTES_MAX, PAGE_MAX, WIRE_BYTES_MAX};
@@ -22,7 +21,7 @@ use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::suggestion;
-use crate::way::{Way, lost};
+use crate::way::{CONNECT, Way, lost};
 
 /// The generated client.
 pub type Client = SnapshotServiceClient<InterceptedService<Channel, WithReason>>;
