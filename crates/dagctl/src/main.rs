@@ -13,7 +13,7 @@
 //! | [`command`] | one file per noun: local, dag, db, status, copies, mailbox, mail |
 //! | [`items`] | the results of changes to accounts, domains and forwards |
 //! | [`repository`] | which backup repository and restore point a command reads |
-//! | [`restore`] | restoring whole mailboxes from a backup |
+//! | [`restore`] | the options and the output of a restore of whole mailboxes |
 //! | [`mail`] | files of mail, the import, reading mailboxes |
 //! | [`demo`] | the whole story in a minute |
 //! | [`waiting`] | what a command waits for, said while it waits |

@@ -1,17 +1,15 @@
 //! The options that select a backup repository and a restore point, and how a command opens them.
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use backup::{Point, Repository, Scope, Settings};
-use backup_target::ErrorKind;
+use backup_restore::record::Record;
+use backup_restore::repository::cannot_use;
 use dag_types::DagId;
 use jiff::Timestamp;
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::moment::moment;
-use crate::restore::record::Record;
 
 /// Where a package keeps the settings that the agent and `dagctl` share.
 const INSTALLED: &str = "/etc/holdfast/backup.toml";
@@ -103,18 +101,5 @@ impl PointArgs {
             RepositoryArgs { trust_until, ..self.repository.clone() }.open().await
         };
         Record::open(repository, (self.at, self.repository.trust_until), reopen, dag, scope).await
-    }
-}
-
-/// Turns an error of the repository into a failure. `what` is a verb and its object, such as `read mailbox ann`.
-pub fn cannot_use<E: Into<backup::Error>>(what: impl Display) -> impl FnOnce(E) -> Failure {
-    move |error| {
-        let error: backup::Error = error.into();
-        let exit = match &error {
-            backup::Error::Target(error) if error.kind == ErrorKind::TimedOut => Exit::Unknown,
-            _ => Exit::Failed,
-        };
-        let failure = Failure::new(exit, format!("Cannot {what}.")).why(&error);
-        Failure { reason: Some(error.code()), ..failure }
     }
 }

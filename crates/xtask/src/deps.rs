@@ -123,6 +123,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "active-manager",
             "backup",
+            "backup-restore",
             "backup-target",
             "credentials",
             "dag-admin",
@@ -180,6 +181,20 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("backup-rules", &["dag-types", "mailbox"]),
+    (
+        "backup-restore",
+        &[
+            "active-manager",
+            "backup",
+            "backup-target",
+            "dag-admin",
+            "dag-api",
+            "dag-client",
+            "dag-types",
+            "host-port",
+            "mailbox",
+        ],
+    ),
     (
         "backup-agent",
         &[

@@ -6,7 +6,5 @@ pub mod headline;
 pub mod import;
 pub mod places;
 pub mod progress;
-pub mod restore;
-pub mod saved;
 pub mod stopped_node;
 pub mod sync;

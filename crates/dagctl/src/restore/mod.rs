@@ -1,41 +1,11 @@
-//! Restores whole mailboxes from a backup, with their UIDs. `dag restore`, `db restore`, `mailbox restore` and
-//! `backup drill` differ only in which mailboxes they select and in what they prepare.
-//!
-//! Nothing is kept on this machine. A rerun learns the restore point and the jump from the repository's marks, and
-//! learns from the directory which mailboxes are done.
-//!
-//! | Module | Responsibility |
-//! | --- | --- |
-//! | [`record`] | the marks of a restore, and the distance of its jump |
-//! | [`source`] | what a restore point has of each mailbox |
-//! | [`service`] | calls to the node that can handle them |
-//! | [`running`] | a DAG that is in service during the restore |
-//! | [`configuration`] | databases, settings and grants |
-//! | [`accounts`] | accounts, domains and forwards |
-//! | [`holding`] | the database that receives mail in the meantime |
-//! | [`job`] | many mailboxes in parallel, in the order of [`queue`] |
-//! | [`transfer`] | one mailbox, in the requests that [`batches`] forms |
-//! | [`report`] | the plan and the result |
-//! | [`comparison`] | whether a restored mailbox equals the saved one |
+//! The options, the progress and the output of the commands that restore whole mailboxes with [`backup_restore`].
 
-pub mod accounts;
-mod batches;
-pub mod comparison;
-pub mod configuration;
-pub mod holding;
-pub mod job;
 pub mod outcome;
 pub mod progress;
-mod queue;
-pub mod record;
-pub mod report;
-pub mod running;
-pub mod service;
-pub mod source;
-mod transfer;
+
+use backup_restore::job::Options;
 
 use crate::change::typed_command;
-use crate::restore::job::Options;
 
 /// The options of every restore of whole mailboxes.
 #[derive(Debug, Clone, Default, clap::Args)]

@@ -1,5 +1,6 @@
 //! Shows the plan and the result of a restore, and chooses the exit code.
 
+use backup_restore::report::{DatabaseLine, Note, Report};
 use dag_admin::check::refused;
 use dag_admin::text;
 
@@ -9,7 +10,6 @@ use crate::checks::show_checks;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span, table};
-use crate::restore::report::{DatabaseLine, Note, Report};
 
 /// The mailboxes of one list that the text shows. JSON has all of them.
 const LISTED: usize = 20;

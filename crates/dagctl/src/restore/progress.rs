@@ -3,11 +3,11 @@
 use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
 
+use backup_restore::job::Event;
 use dag_admin::text;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::output::{Form, bytes};
-use crate::restore::job::Event;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -4,6 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use backup::Repository;
+use backup_restore::comparison::compare;
+use backup_restore::job::{Job, Options, Task};
+use backup_restore::report::{Note, Report, exact};
+use backup_restore::service::{PATIENCE, Service};
+use backup_restore::source::{Saved, Source};
 use dag_admin::connect::connect;
 use dag_admin::databases::{await_mounted, create_one};
 use dag_admin::deadline::Deadline;
@@ -21,13 +26,8 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
 use crate::repository::PointArgs;
-use crate::restore::comparison::compare;
-use crate::restore::job::{Job, Options, Task};
 use crate::restore::outcome::{count, lines};
 use crate::restore::progress;
-use crate::restore::report::{Note, Report, exact};
-use crate::restore::service::{PATIENCE, Service};
-use crate::restore::source::{Saved, Source};
 use crate::target::{self, Known, Target};
 use crate::way::Way;
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use backup::{Erasure, Error, Mark, Marks, Point, Repository, Settings};
+use backup_restore::repository::cannot_use;
 use dag_types::MailboxId;
 use jiff::Timestamp;
 use mailbox::query::get_mailbox;
@@ -12,7 +13,6 @@ use super::subject::{Life, SubjectArgs};
 use crate::checks::CheckLine;
 use crate::failure::Result;
 use crate::output::Form;
-use crate::repository::cannot_use;
 
 /// A rollup repeats the rows of a day's segments, so it is written and locked up to this much later.
 const LAST_ROLLUP: Duration = Duration::from_secs(86_400);

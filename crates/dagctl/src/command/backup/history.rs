@@ -1,6 +1,11 @@
 //! `dagctl backup history`: when messages arrived in a mailbox and when they left it.
 
 use backup::{Repository, RowChange};
+use backup_restore::repository::cannot_use;
+use backup_restore::saved::replay::{Visit, replay};
+use backup_restore::saved::selection::Whose;
+use backup_restore::saved::timeline::{Sighting, Timeline};
+use backup_restore::saved::{exact, warnings};
 use jiff::Timestamp;
 use mailbox::Fault;
 use mailbox::keys::table;
@@ -9,13 +14,9 @@ use serde::Serialize;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::headline;
-use crate::mail::saved::replay::{Visit, replay};
-use crate::mail::saved::selection::Whose;
-use crate::mail::saved::timeline::{Sighting, Timeline};
-use crate::mail::saved::{exact, warnings};
 use crate::moment::moment;
 use crate::output::{self, Form, bytes};
-use crate::repository::{PointArgs, cannot_use};
+use crate::repository::PointArgs;
 
 /// Which mailbox, and which part of its history.
 #[derive(Debug, clap::Args)]

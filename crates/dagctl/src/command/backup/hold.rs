@@ -3,6 +3,7 @@
 //! The mark is written first, because it stops the agent from deleting. The locks are extended afterwards.
 
 use backup::{Hold, Kind, Mark, Repository};
+use backup_restore::repository::cannot_use;
 use backup_target::{CONFIG, VersionId};
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
@@ -14,7 +15,6 @@ use crate::checks::CheckLine;
 use crate::failure::Result;
 use crate::moment::moment;
 use crate::output::{Form, bytes};
-use crate::repository::cannot_use;
 
 /// How many locks are extended concurrently.
 const CONCURRENT: usize = 32;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
 use backup::{Config, Repository, Settings, Tls};
+use backup_restore::repository::cannot_use;
 use backup_target::{CONFIG, Location};
 use dag_admin::identity::who_am_i;
 use dag_types::DagId;
@@ -21,7 +22,7 @@ use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;
-use crate::repository::{SettingsArgs, cannot_use};
+use crate::repository::SettingsArgs;
 use crate::suggestion::quoted;
 use crate::way::TlsArgs;
 

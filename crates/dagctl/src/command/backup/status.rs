@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use backup::{Error, Kind, MarkKind, Point, PointInfo, Problem, Repository, Settings};
+use backup_restore::repository::cannot_use;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use serde::Serialize;
@@ -11,7 +12,7 @@ use super::days;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
-use crate::repository::{RepositoryArgs, cannot_use};
+use crate::repository::RepositoryArgs;
 
 /// A backup is behind when it is older than this and than three intervals, as in `dagctl status`.
 const BEHIND: Duration = Duration::from_secs(600);

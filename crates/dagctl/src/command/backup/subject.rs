@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use backup::{Error, HEAD, Kind, MailboxEntry, MailboxRef, Point, Repository};
+use backup_restore::repository::cannot_use;
 use dag_types::MailboxId;
 use jiff::Timestamp;
 
@@ -11,7 +12,7 @@ use crate::checks::CheckLine;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::moment::moment;
-use crate::repository::{SettingsArgs, cannot_use};
+use crate::repository::SettingsArgs;
 
 /// Which mailbox is meant, and whether the command only plans.
 #[derive(Debug, clap::Args)]

@@ -1,6 +1,12 @@
 //! `dagctl db restore --from-backup`: the mailboxes of a lost database are restored into another one.
 
 use backup::Scope;
+use backup_restore::holding;
+use backup_restore::job::{Job, Task};
+use backup_restore::record::Record;
+use backup_restore::report::{Note, Report};
+use backup_restore::running::RunningDag;
+use backup_restore::source::{Saved, Source};
 use dag_api::admin::v1::{CopyStatus, CreateDatabaseRequest, Database, GetStatusResponse};
 
 use crate::admin::Admin;
@@ -9,13 +15,8 @@ use crate::failure::Result;
 use crate::names::{self, Names};
 use crate::output::Form;
 use crate::repository::PointArgs;
-use crate::restore::job::{Job, Task};
 use crate::restore::outcome::{approve, conclude, count};
-use crate::restore::record::Record;
-use crate::restore::report::{Note, Report};
-use crate::restore::running::RunningDag;
-use crate::restore::source::{Saved, Source};
-use crate::restore::{JobArgs, holding, progress};
+use crate::restore::{JobArgs, progress};
 
 /// Which database is restored, from where and to where.
 pub struct Request<'a> {

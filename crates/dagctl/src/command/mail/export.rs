@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
+use backup_restore::saved::Saved;
 use dag_admin::connect::{cannot, connect};
 use dag_admin::folders::path;
 use dag_admin::reader;
@@ -23,7 +24,6 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{ExportForm, Target};
 use crate::mail::places;
-use crate::mail::saved::Saved;
 use crate::mail::stopped_node::StoppedNode;
 use crate::output::{Form, bytes};
 use crate::repository::FromBackupArgs;

@@ -4,6 +4,10 @@ mod deletions;
 
 use std::time::Duration;
 
+use backup_restore::repository::cannot_use;
+use backup_restore::restore::{self, FolderPlan, Restore, Scope, Source, Wish};
+use backup_restore::saved::selection::Whose;
+use backup_restore::saved::{Saved, exact, warnings};
 use dag_admin::connect::connect;
 use dag_admin::snapshots::Reader;
 use dag_client::Client;
@@ -16,12 +20,9 @@ use crate::change::{plan_result, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::progress::Progress;
-use crate::mail::restore::{self, FolderPlan, Restore, Scope, Source, Wish};
-use crate::mail::saved::selection::Whose;
-use crate::mail::saved::{Saved, exact, warnings};
 use crate::moment::moment;
 use crate::output::{Form, bytes, table, warn};
-use crate::repository::{FromBackupArgs, cannot_use};
+use crate::repository::FromBackupArgs;
 
 /// The least time that a restore waits for a node to take over.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -3,6 +3,11 @@
 use std::collections::BTreeSet;
 
 use backup::Scope;
+use backup_restore::job::{Job, Task};
+use backup_restore::record::Record;
+use backup_restore::report::Report;
+use backup_restore::running::RunningDag;
+use backup_restore::source::{Saved, Source};
 use dag_api::admin::v1::Database;
 use dag_types::MailboxId;
 
@@ -13,12 +18,7 @@ use crate::failure::{Failure, Result};
 use crate::names;
 use crate::output::Form;
 use crate::repository::PointArgs;
-use crate::restore::job::{Job, Task};
 use crate::restore::outcome::{approve, conclude};
-use crate::restore::record::Record;
-use crate::restore::report::Report;
-use crate::restore::running::RunningDag;
-use crate::restore::source::{Saved, Source};
 use crate::restore::{JobArgs, progress};
 
 /// Which mailboxes are restored, from where and to where.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use backup::{Key, Settings};
+use backup_restore::repository::cannot_use;
 use backup_target::Location;
 
 use super::refusal;
@@ -14,7 +15,6 @@ use crate::change::typed_command;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::warn;
-use crate::repository::cannot_use;
 
 /// The user of the packaged service.
 const AGENT: &str = "holdfast-backup";

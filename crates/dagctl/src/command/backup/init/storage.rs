@@ -5,6 +5,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use backup::{Config, Settings};
+use backup_restore::repository::cannot_use;
 use backup_target::s3::Verdict;
 use backup_target::{Error, ErrorKind, Location, S3, Target};
 use serde::Serialize;
@@ -14,7 +15,6 @@ use super::refusal;
 use crate::change::typed_command;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::repository::cannot_use;
 
 /// Stands for the agent's user in the printed policy.
 pub const PRINCIPAL: &str = "AGENT-ARN";

@@ -6,6 +6,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use backup::{MailboxRef, Point, Repository};
+use backup_restore::repository::cannot_use;
+use backup_restore::saved::selection::Whose;
+use backup_restore::saved::{Saved, exact, is_of_mailbox, warnings};
 use dag_client::v1::Mailbox;
 use dag_types::MailboxId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -17,10 +20,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::index_of;
 use crate::mail::places::mailbox_place;
-use crate::mail::saved::selection::Whose;
-use crate::mail::saved::{Saved, exact, is_of_mailbox, warnings};
 use crate::output::{Form, bytes};
-use crate::repository::cannot_use;
 
 /// Mailboxes that are read at the same time.
 const AT_ONCE: usize = 4;

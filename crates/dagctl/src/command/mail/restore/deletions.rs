@@ -4,6 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup::{Point, Repository};
+use backup_restore::repository::cannot_use;
+use backup_restore::restore::{self, FolderPlan, Restore, Scope, Source, Wish};
+use backup_restore::saved::replay::{Replayed, replay};
+use backup_restore::saved::selection::{Chosen, Whose};
+use backup_restore::saved::timeline::Census;
+use backup_restore::saved::{exact, warnings};
 use dag_admin::connect::{cannot, connect};
 use dag_client::{Client, Reason};
 use dag_types::{DatabaseId, MailboxId, Millis};
@@ -15,13 +21,7 @@ use super::{RestoreArgs, complete_unless, planned};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::restore::{self, FolderPlan, Restore, Scope, Source, Wish};
-use crate::mail::saved::replay::{Replayed, replay};
-use crate::mail::saved::selection::{Chosen, Whose};
-use crate::mail::saved::timeline::Census;
-use crate::mail::saved::{exact, warnings};
 use crate::output::{Form, bytes, table};
-use crate::repository::cannot_use;
 
 /// Mailboxes that are restored at the same time.
 const AT_ONCE: usize = 4;

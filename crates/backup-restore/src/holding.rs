@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use backup::Scope;
+use dag_admin::admin;
 use dag_admin::databases::await_mounted;
+use dag_admin::failure::Result;
 use dag_api::admin::v1::{
     CreateDatabaseRequest, Database, EmptyHoldingDatabaseRequest, GetStatusResponse,
     HoldMailboxesRequest, ListAwaitedMailboxesRequest, RemoveDatabaseRequest,
@@ -14,8 +16,6 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use super::configuration::create_database;
 use super::service::{Client, Service};
 use super::source::Saved;
-use crate::admin;
-use crate::failure::Result;
 
 /// The name of the holding database in a restore of the whole DAG.
 pub const OF_DAG: &str = "restore-holding";

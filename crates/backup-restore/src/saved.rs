@@ -7,13 +7,13 @@ pub mod timeline;
 
 use backup::{Point, Repository, SavedMailbox};
 use bytes::Bytes;
+use dag_admin::exit::Exit;
+use dag_admin::failure::{Failure, Result};
 use dag_client::v1::{Folder, MessageMeta};
 use dag_types::MailboxId;
 use futures::{Stream, StreamExt as _};
 use mailbox::Fault;
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
 use crate::repository::cannot_use;
 use rows::Rows;
 

@@ -2,13 +2,13 @@
 //! point from expiring, tell the agent about a new DAG, and make later restores jump further.
 
 use backup::{Mark, Marks, PointHeader, Repository, Restore, Scope};
+use dag_admin::check::CheckLine;
+use dag_admin::failure::Result;
 use dag_types::DagId;
 use jiff::{SignedDuration, Timestamp};
 use mailbox::backup::jump_distance;
 
 use super::source::Source;
-use crate::checks::CheckLine;
-use crate::failure::Result;
 use crate::repository::cannot_use;
 
 /// How long after the end of a restore a point must be complete to be sure to have its counters, whatever the clocks

@@ -1,13 +1,13 @@
 //! Reads one mailbox at every restore point at which it changed.
 
 use backup::{Error, MailboxEntry, Point, Repository, RowChange, SavedMailbox, Step};
+use dag_admin::failure::Result;
 use dag_types::MailboxId;
 use jiff::Timestamp;
 use mailbox::Fault;
 
 use super::rows::Rows;
 use super::{Saved, inconsistent, is_of_mailbox};
-use crate::failure::Result;
 use crate::repository::cannot_use;
 
 /// The mailbox at one restore point.

@@ -10,6 +10,9 @@ use active_manager::directory::accounts::{
 use backup::Point;
 use bytes::Bytes;
 use dag_admin::accounts::{Accounts, Mode, is_retryable, rejection};
+use dag_admin::admin::Admin;
+use dag_admin::exit::Exit;
+use dag_admin::failure::{Failure, Result};
 use dag_client::ITEMS_MAX;
 use dag_client::v1::{
     AccountChange, AppPassword, DomainChange, Effect, Expectation, ForwardChange, ItemResult,
@@ -18,9 +21,6 @@ use dag_client::v1::{
 use prost::Message;
 
 use super::source::Saved;
-use crate::admin::Admin;
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
 
 /// The size after which a request takes no more items.
 const REQUEST_BYTES: usize = 1 << 20;

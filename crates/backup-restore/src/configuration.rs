@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use dag_admin::admin::{Admin, Client};
+use dag_admin::exit::Exit;
+use dag_admin::failure::{Failure, Result};
 use dag_api::admin::v1::{
     AccessChange, ChangeAccessRequest, ChangeSettingsRequest, CreateDatabaseRequest, DagSettings,
     Database, Grant, Survive,
 };
-
-use crate::admin::{Admin, Client};
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
 
 const ATTEMPT: Duration = Duration::from_secs(15);
 /// The most names that one change of access may have.

@@ -16,6 +16,8 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use dag_admin::connect::failure;
+use dag_admin::exit::Exit;
+use dag_admin::failure::{Failure, Result};
 use dag_admin::folders::{Folders, path};
 use dag_admin::reader::named;
 use dag_admin::snapshots::Reader;
@@ -24,9 +26,7 @@ use dag_client::{Append, Client};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
-use crate::mail::saved::Saved;
+use crate::saved::Saved;
 
 /// Messages that are on their way at the same time.
 const IN_FLIGHT: usize = 8;

@@ -129,5 +129,5 @@ fn api_folder(folder: query::Folder) -> Folder {
 }
 
 fn damaged(key: &[u8], detail: impl ToString) -> Fault {
-    Fault::DamagedRecord { key: crate::output::hex(key), detail: detail.to_string() }
+    Fault::DamagedRecord { key: dag_admin::words::hex(key), detail: detail.to_string() }
 }

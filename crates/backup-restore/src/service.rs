@@ -5,6 +5,9 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dag_admin::admin::Admin;
+use dag_admin::exit::Exit;
+use dag_admin::failure::{Failure, Result};
 use dag_admin::way::CONNECT;
 use dag_api::admin::v1::restore_service_client::RestoreServiceClient;
 use dag_api::admin::v1::{
@@ -17,10 +20,6 @@ use host_port::HostPort;
 use tonic::metadata::BinaryMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
-
-use crate::admin::Admin;
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
 
 /// The generated client.
 pub type Client = RestoreServiceClient<Channel>;

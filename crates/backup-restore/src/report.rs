@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use dag_admin::check::CheckLine;
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::record::Record;
 use super::source::{Saved, State};
-use crate::checks::CheckLine;
 
 /// The plan of a restore, to which its result is added.
 #[derive(Debug, Default, Serialize)]

@@ -5,6 +5,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use backup::{Point, Repository};
+use dag_admin::admin::Client;
+use dag_admin::failure::Result;
 use dag_api::admin::v1::GetSettingsRequest;
 use dag_types::MailboxId;
 use futures::stream::{self, FuturesUnordered, StreamExt as _};
@@ -16,8 +18,6 @@ use super::report::{Note, Report};
 use super::service::Service;
 use super::source::{Saved, Source};
 use super::transfer::{Context, Fault, IN_FLIGHT_BYTES, Restored, Transfer, UNKNOWN_HOLD};
-use crate::admin::Client;
-use crate::failure::Result;
 use crate::repository::cannot_use;
 
 const PARALLEL: u16 = 16;

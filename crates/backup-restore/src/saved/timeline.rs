@@ -16,7 +16,7 @@ use mailbox::{Fault, flags};
 
 use super::replay::Visit;
 use super::rows::{self, Rows, place_of};
-use crate::mail::restore::{Content, Original, content};
+use crate::restore::{Content, Original, content};
 
 /// Receives expunged messages whose folder no restore point has.
 const ORPHANS: &str = "Recovered";

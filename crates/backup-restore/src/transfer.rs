@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use backup::{Body, Highest, MailboxRef, Point, SavedBodies, SavedMailbox, Scanned};
+use dag_admin::failure::Failure;
 use dag_api::admin::v1::{
     AdoptRowsRequest, BeginMailboxRequest, FinishMailboxRequest, HandOverMailboxRequest,
     HeldMessage, MergeHeldMessagesRequest, RestoreStep, RestoredRow,
@@ -20,7 +21,6 @@ use super::batches::{BATCH_BYTES, Batch, Division};
 use super::job::{Event, Job, Task};
 use super::service::Client;
 use super::source::State;
-use crate::failure::Failure;
 use crate::repository::cannot_use;
 
 /// The bytes that all transfers together have in flight. Deliveries share the nodes' budget with them.

@@ -11,7 +11,7 @@ use mailbox::records::MailboxSettings;
 use mailbox::{Command, Operation, Outcome};
 
 use super::*;
-use crate::mail::saved::rows::Rows;
+use crate::saved::rows::Rows;
 
 const ID: MailboxId = MailboxId([7; 16]);
 const INBOX: u32 = 1;

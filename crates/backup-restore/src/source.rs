@@ -8,6 +8,10 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use backup::{MailboxEntry, MailboxRef, Marks, Point, PointHeader, Repository, Restore};
+use dag_admin::check::CheckLine;
+use dag_admin::exit::Exit;
+use dag_admin::failure::{Failure, Result};
+use dag_admin::words::quoted;
 use dag_api::admin::v1::{DescribeDagResponse, DirectoryEntry, Survive};
 use dag_types::{DagId, DagVersion, DatabaseId, MailboxId};
 use futures::stream::{self, StreamExt as _};
@@ -18,11 +22,7 @@ use prost::Message as _;
 use super::accounts::SavedAccounts;
 use super::holding;
 use super::report::exact;
-use crate::checks::CheckLine;
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
 use crate::repository::cannot_use;
-use crate::suggestion::quoted;
 
 /// Why a mailbox cannot be entered in the directory.
 pub const DISPLACED: &str = "its addresses belong to other mailboxes";

@@ -5,14 +5,14 @@ use std::fmt;
 
 use active_manager::directory::MailboxRecord;
 use backup::{Point, Repository};
+use dag_admin::exit::Exit;
+use dag_admin::failure::{Failure, Result};
 use dag_api::Reason;
 use dag_types::MailboxId;
 use jiff::Timestamp;
 use unicode_normalization::UnicodeNormalization as _;
 
 use super::exact;
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
 use crate::repository::cannot_use;
 
 /// A mailbox that a command means.

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use dag_admin::admin::Admin;
+use dag_admin::check::CheckLine;
+use dag_admin::exit::Exit;
+use dag_admin::failure::{Failure, Result};
 use dag_api::admin::v1::{Database, GetStatusResponse};
 use dag_types::{DagId, DagVersion, DatabaseId};
 
 use super::service::{Directory, PATIENCE, Service};
 use super::source::{DISPLACED, Saved, Source};
-use crate::admin::Admin;
-use crate::checks::CheckLine;
-use crate::exit::Exit;
-use crate::failure::{Failure, Result};
 
 /// The state of the DAG before the restore.
 pub struct RunningDag {
