@@ -52,7 +52,7 @@ pub use item::{Item, Ledger, LeftOut, Mail, Tally};
 pub use maildir::Numbers;
 pub use marks::Marks;
 pub use mbox::write as write_mbox;
-pub use names::{INBOX, from_utf7 as folder_name};
+pub use names::INBOX;
 pub use read::Kind;
 pub use sorter::{Sorter, temporary};
 pub use tree::{Scope, Survey, survey};

@@ -1,7 +1,5 @@
 //! The names of folders, as programs write them.
 
-use mail_parser::decoders::base64::base64_decode;
-
 /// The folder that every mailbox has.
 pub const INBOX: &str = "INBOX";
 
@@ -44,50 +42,9 @@ pub(crate) fn is_domain(name: &str) -> bool {
         && name.rsplit_once('.').is_some_and(|(_, top)| is_top(top) && !is_copy(top))
 }
 
-/// A name in the encoding that IMAP and Maildirs have for letters beyond ASCII (RFC 3501 5.1.3). What is not
-/// in it stays as it is.
-pub fn from_utf7(name: &str) -> String {
-    let mut decoded = String::with_capacity(name.len());
-    let mut rest = name;
-    while let Some((before, behind)) = rest.split_once('&') {
-        let Some((letters, after)) = behind.split_once('-') else { break };
-        decoded.push_str(before);
-        match letters {
-            "" => decoded.push('&'),
-            _ => match utf16(letters) {
-                Some(text) => decoded.push_str(&text),
-                None => return name.to_owned(),
-            },
-        }
-        rest = after;
-    }
-    decoded + rest
-}
-
-fn utf16(letters: &str) -> Option<String> {
-    let padded = letters.replace(',', "/") + &"===="[..(4 - letters.len() % 4) % 4];
-    let bytes = base64_decode(padded.as_bytes())?;
-    let units = bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
-    String::from_utf16(&units.collect::<Vec<_>>()).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_of_maildirs_are_decoded() {
-        for (name, decoded) in [
-            ("Entw&APw-rfe", "Entwürfe"),
-            ("A &- B", "A & B"),
-            ("&U,BTFw-", "台北"),
-            ("&2DzfiA-", "🎈"),
-            ("Entwürfe & mehr", "Entwürfe & mehr"),
-            ("A&!-", "A&!-"),
-        ] {
-            assert_eq!(from_utf7(name), decoded);
-        }
-    }
 
     #[test]
     fn an_inbox_is_known_in_other_languages() {

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fs, io};
 
+use mail_mime::from_utf7;
+
 use crate::index::{self, ExportedFolder, FolderFacts};
 use crate::item::{Item, Ledger, LeftOut};
 use crate::layout::{Layout, Spot, file_spot};
 use crate::links::{Boundary, Destination};
 use crate::listing::{self, Entry, Identity, identity, name_of, why};
-use crate::names::{from_utf7, is_domain, is_inbox};
+use crate::names::{is_domain, is_inbox};
 use crate::{maildir, metadata};
 
 /// Files that a server writes only at the top of an account.

@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use mail_files::{INBOX, folder_name};
+use mail_files::INBOX;
+use mail_mime::from_utf7;
 
 use crate::response::Value;
 
@@ -103,9 +104,9 @@ impl Named {
         let levels: Vec<String> = match self.delimiter.as_str() {
             "" => Vec::new(),
             // A server may end names with the delimiter.
-            sign => name.split(sign).filter(|level| !level.is_empty()).map(folder_name).collect(),
+            sign => name.split(sign).filter(|level| !level.is_empty()).map(from_utf7).collect(),
         };
-        if levels.is_empty() { vec![folder_name(&name)] } else { levels }
+        if levels.is_empty() { vec![from_utf7(&name)] } else { levels }
     }
 }
 

@@ -26,6 +26,7 @@
 //! | `thread.rs` | what makes two messages one conversation |
 //! | `order.rs` | the order of SORT and the trees of THREAD |
 //! | `words.rs` | words of the header, as hashes that can be searched for |
+//! | `utf7.rs` | folder names in modified UTF-7 |
 #![forbid(unsafe_code)]
 
 pub mod address;
@@ -48,6 +49,7 @@ mod structure;
 mod text;
 mod thread;
 mod transfer;
+mod utf7;
 mod words;
 
 use dag_api::mailbox::v1::{BodyPart, Envelope};
@@ -60,6 +62,7 @@ pub use section::{Section, find};
 pub use seek::{Conversion, may_have_binary};
 pub use structure::structure;
 pub use transfer::{UnknownEncoding, decode, is_identity};
+pub use utf7::{from_utf7, utf7};
 pub use words::{FIELDS, tokens_of};
 
 /// Bounds of what is taken out of one message.

@@ -137,7 +137,7 @@ impl<'a> Session<'a> {
 
     /// A folder's path from the name that the client gave.
     pub fn path(&self, name: &str) -> String {
-        with_inbox(if self.is_rev2 { name.to_owned() } else { mail_files::folder_name(name) })
+        with_inbox(if self.is_rev2 { name.to_owned() } else { mail_mime::from_utf7(name) })
     }
 
     /// The same for a folder that is to get this name. LIST would show a name with a stray `&` differently
@@ -145,7 +145,7 @@ impl<'a> Session<'a> {
     pub fn new_path(&self, name: &str) -> Result<String> {
         if !self.is_rev2
             && name.contains('&')
-            && write::utf7(&mail_files::folder_name(name)) != name
+            && mail_mime::utf7(&mail_mime::from_utf7(name)) != name
         {
             let why = "the name is not in modified UTF-7; write an ampersand as &-";
             return Err(Failure::no(Code::Cannot, why));
@@ -158,7 +158,7 @@ impl<'a> Session<'a> {
         match path {
             INBOX => INBOX.into(),
             _ if self.is_rev2 => write::quoted(path),
-            _ => write::quoted(&write::utf7(path)),
+            _ => write::quoted(&mail_mime::utf7(path)),
         }
     }
 }

@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::io::Write as _;
 
-use base64::prelude::*;
 use dag_client::Timestamp;
 
 use super::command::SYSTEM_FLAGS;
@@ -94,20 +93,6 @@ pub fn quoted(text: &str) -> String {
         "\"{}\"",
         text.replace('\\', "\\\\").replace('"', "\\\"").replace(['\0', '\r', '\n'], " ")
     )
-}
-
-/// RFC 3501 5.1.3.
-pub fn utf7(name: &str) -> String {
-    let is_plain = |unit: &u16| (0x20..0x7f).contains(unit);
-    let units: Vec<u16> = name.encode_utf16().collect();
-    let encode = |run: &[u16]| match is_plain(&run[0]) {
-        true => String::from_utf16_lossy(run).replace('&', "&-"),
-        false => {
-            let bytes: Vec<u8> = run.iter().flat_map(|unit| unit.to_be_bytes()).collect();
-            format!("&{}-", BASE64_STANDARD_NO_PAD.encode(bytes).replace('/', ","))
-        }
-    };
-    units.chunk_by(|one, next| is_plain(one) == is_plain(next)).map(encode).collect()
 }
 
 /// Without the brackets.

@@ -17,21 +17,6 @@ fn a_string_is_quoted_or_else_a_literal() {
     assert_eq!(Vec::new().nstring("").put(' ').nstring("a"), b"NIL \"a\"");
 }
 
-/// RFC 3501 5.1.3.
-#[test]
-fn names_are_written_in_modified_utf7() {
-    for (name, written) in [
-        ("~peter/mail/台北/日本語", "~peter/mail/&U,BTFw-/&ZeVnLIqe-"),
-        ("R&D", "R&-D"),
-        ("Entwürfe", "Entw&APw-rfe"),
-        ("🎈", "&2DzfiA-"),
-        ("", ""),
-    ] {
-        assert_eq!(utf7(name), written);
-        assert_eq!(mail_files::folder_name(written), name);
-    }
-}
-
 /// RFC 9051 2.3.2.
 #[test]
 fn keywords_keep_their_spelling_unless_it_was_lost() {
