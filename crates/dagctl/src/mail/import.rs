@@ -39,7 +39,6 @@ use self::mailbox::{Target, content};
 pub use self::report::Report;
 use self::report::{Files, Ignored, Mode};
 use crate::failure::{Failure, Result};
-use crate::mail::progress::Progress;
 
 /// Mails that are read ahead.
 const READ_AHEAD: usize = 16;
@@ -70,6 +69,17 @@ pub struct Import<'a> {
     pub records: &'a Path,
 }
 
+/// The progress of an import.
+#[derive(Debug, Clone, Copy)]
+pub enum Event {
+    /// This many more bytes of the source have been read.
+    Read(u64),
+    /// This many messages of the source are in the mailbox now.
+    Present(u64),
+    /// Every message has been processed.
+    End,
+}
+
 /// What the reading thread hands over.
 enum Read {
     Item(Item, Content),
@@ -94,7 +104,7 @@ struct Work<'a> {
 
 impl Import<'_> {
     /// Brings in what a survey found. What cannot be read or stored ends nothing.
-    pub async fn run(&self, mut found: Survey, progress: &Progress) -> Result<Report> {
+    pub async fn run(&self, mut found: Survey, progress: &dyn Fn(Event)) -> Result<Report> {
         let begun = Instant::now();
         let unreadable = |error| self.unreadable(&error);
         let target = match self.mailbox {
@@ -123,7 +133,7 @@ impl Import<'_> {
         if self.mode == Mode::Import {
             work.make_folders(folders).await?;
         }
-        progress.end();
+        progress(Event::End);
         work.target.doubt_empty_source(self.mode, &mut work.report);
         work.target.finish(&mut work.report).await.map_err(|error| self.failed(&error))?;
         work.report.end(begun.elapsed(), work.target.made());
@@ -228,7 +238,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    async fn bring(&mut self, mut reads: mpsc::Receiver<Read>, progress: &Progress) -> Result {
+    async fn bring(&mut self, mut reads: mpsc::Receiver<Read>, progress: &dyn Fn(Event)) -> Result {
         let (mut flying, mut busy, mut more) = (FuturesUnordered::new(), Vec::new(), true);
         let mut last = Instant::now();
         loop {
@@ -265,7 +275,7 @@ impl<'a> Work<'a> {
                     self.report.gap(std::mem::replace(&mut last, Instant::now()).elapsed());
                     busy.retain(|folder| *folder != sent.folder);
                     self.account(sent)?;
-                    progress.tell(self.report.stored + self.report.already_there);
+                    progress(Event::Present(self.report.stored + self.report.already_there));
                 }
             }
         }
@@ -276,12 +286,17 @@ impl<'a> Work<'a> {
         Goal { client, address, folder, keeps_uids, turn: self.turn.clone() }
     }
 
-    fn take(&mut self, item: Item, mut content: Content, progress: &Progress) -> io::Result<()> {
+    fn take(
+        &mut self,
+        item: Item,
+        mut content: Content,
+        progress: &dyn Fn(Event),
+    ) -> io::Result<()> {
         let Item::Mail(mut mail, holder) = item else {
             note(&mut self.report, item);
             return Ok(());
         };
-        progress.add(mail.weight);
+        progress(Event::Read(mail.weight));
         self.report.in_source += 1;
         if self.known.knows_any() && !self.known.knows(content)? {
             let other = with_other_endings(&mail.content);

@@ -35,7 +35,6 @@ use crate::mail::import::brought::record as record_of;
 use crate::mail::import::exclusions::Exclusions;
 use crate::mail::import::mailbox::Target;
 use crate::mail::import::report::{Ignored, Mode, Report};
-use crate::mail::progress::AccountProgress;
 
 /// The most rounds in which folders are visited.
 const ROUNDS_MAX: u32 = 4;
@@ -65,7 +64,16 @@ pub struct Sync<'a> {
     /// The server's sizes are only estimates.
     pub ignores_sizes: bool,
     /// Counts the messages.
-    pub progress: &'a AccountProgress,
+    pub progress: &'a dyn Fn(Event),
+}
+
+/// The progress of a run.
+#[derive(Debug, Clone, Copy)]
+pub enum Event {
+    /// This many more messages are to be processed.
+    Expected(u64),
+    /// This many more messages have been processed.
+    Processed(u64),
 }
 
 /// A failure of the DAG or of the record. Failures of the other server go into the report instead.
@@ -187,7 +195,7 @@ impl Run<'_> {
             }
             for (_, condition) in &changed {
                 if let Condition::Present(state) = condition {
-                    self.sync.progress.expect(state.exists.into());
+                    (self.sync.progress)(Event::Expected(state.exists.into()));
                 }
             }
             self.moved = MovedMessages::default();

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::{bytes, table};
+use crate::output::bytes;
 
 /// Lines of one kind that are shown one by one; `-o json` has them all.
 const SHOWN_MAX: usize = 20;
@@ -237,20 +237,8 @@ impl Report {
         lines
     }
 
-    /// For people.
-    pub fn text(&self, address: &str, mode: Mode) -> String {
-        let mut lines = vec![self.headline(address, mode)];
-        lines.extend(self.changes(mode));
-        lines.extend(self.notes());
-        if self.folders.len() > 1 {
-            let row = |(folder, count): (&String, &u64)| [folder.clone(), count.to_string()];
-            lines.push(String::new());
-            lines.push(table(["FOLDER", "MESSAGES"], self.folders.iter().map(row)));
-        }
-        lines.join("\n")
-    }
-
-    fn headline(&self, address: &str, mode: Mode) -> String {
+    /// Summarises the counts in one line.
+    pub fn headline(&self, address: &str, mode: Mode) -> String {
         let Self { stored, already_there, failed, seconds, rate, .. } = self;
         let source = format!("{address}: {} in the source", mails(self.in_source));
         let size = bytes(self.bytes);
@@ -432,7 +420,7 @@ mod tests {
         report.ignore_folder(Ignored::Excluded, "Trash".to_owned());
         report.ignore_folder(Ignored::Excluded, "Trash".to_owned());
         assert_eq!(exit(&report, Mode::Import), Exit::Done);
-        assert!(report.text("ann", Mode::Import).contains("Excluded: Trash."));
+        assert!(report.notes().iter().any(|note| note == "Excluded: Trash."));
         report.in_source += 1;
         report.skip("INBOX UID 2".to_owned(), "it is empty".to_owned());
         assert_eq!(

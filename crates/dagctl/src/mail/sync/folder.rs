@@ -13,7 +13,7 @@ use super::listing::{Entries, Entry};
 use super::merge::{FlagsId, Marking, Pair, Parting};
 use super::record::Record;
 use super::spill::Cursor;
-use super::{Stop, Sync};
+use super::{Event, Stop, Sync};
 use crate::mail::import::keywords;
 use crate::mail::import::report::{Mode, Report};
 
@@ -69,7 +69,7 @@ impl Task<'_> {
         while let Some(entry) = self.entries.next(&mut cursor)? {
             if entry.is_elsewhere || self.settle(entry).await? {
                 self.entries.settle(entry.uid)?;
-                self.sync.progress.advance(1);
+                (self.sync.progress)(Event::Processed(1));
             } else {
                 needed += 1;
             }

@@ -6,7 +6,6 @@ use std::time::Instant;
 use mail_files::{Mail, Marks, Numbers};
 use mail_imap::{Account, Bodies};
 
-use super::Stop;
 use super::body::{accept, shortfall};
 use super::folder::Task;
 use super::holdings::{Digest, digests};
@@ -14,6 +13,7 @@ use super::listing::{Entry, flags_there};
 use super::merge::{Flags, Pair};
 use super::spill::Cursor;
 use super::verify::MovedMessages;
+use super::{Event, Stop};
 use crate::mail::import::batch::{Batches, Goal, Wanted};
 use crate::mail::import::known::content_of;
 use crate::mail::import::report::Mode;
@@ -70,7 +70,7 @@ impl Task<'_> {
             (bodies, full) = tokio::try_join!(read, work)?;
             if let Some(why) = stopped.or(full) {
                 self.books.skip_many(count, &self.path, why);
-                self.sync.progress.advance(count);
+                (self.sync.progress)(Event::Processed(count));
                 break;
             }
             if next.is_empty() {
@@ -104,7 +104,7 @@ impl Task<'_> {
         messages: BTreeMap<u32, Result<mail_imap::Message, mail_imap::Error>>,
         smaller: &mut u64,
     ) -> Result<Vec<Arrival>, Stop> {
-        self.sync.progress.advance(messages.len() as u64);
+        (self.sync.progress)(Event::Processed(messages.len() as u64));
         let mut arrivals = Vec::new();
         for (uid, message) in messages {
             let entry = self.entries.get(uid)?.expect("only listed messages are read");

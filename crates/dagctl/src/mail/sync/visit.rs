@@ -9,7 +9,7 @@ use mail_imap::{Account, Folder, Listing, State};
 use super::folder::Task;
 use super::holdings::Holdings;
 use super::listing::Entries;
-use super::{Condition, Run, Stop, Visit};
+use super::{Condition, Event, Run, Stop, Visit};
 use crate::mail::import::report::{Ignored, Mode, Report};
 
 /// UIDs are kept free for mails that still come there while others come here. So no number ever names two.
@@ -49,7 +49,7 @@ impl Run<'_> {
                 let unlisted = u64::from(listing.state.exists.saturating_sub(listing.count));
                 books.in_source = u64::from(listing.count - entries.elsewhere) + unlisted;
                 books.ignore(Ignored::InAnotherFolder, entries.elsewhere.into());
-                self.sync.progress.advance(unlisted);
+                (self.sync.progress)(Event::Processed(unlisted));
                 match error {
                     Some(error) if unlisted > 0 => {
                         books.skip_many(unlisted, &origin, error.to_string())

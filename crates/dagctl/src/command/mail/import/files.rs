@@ -15,7 +15,7 @@ use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::import::exclusions::Exclusions;
-use crate::mail::import::{Import, Report, report_of};
+use crate::mail::import::{Event, Import, Report, report_of};
 use crate::mail::progress::Progress;
 use crate::output::Form;
 
@@ -182,7 +182,12 @@ async fn one(
         mailbox,
         records: &args.records(admin),
     };
-    import.run(found, &progress).await
+    let show = |event| match event {
+        Event::Read(bytes) => progress.add(bytes),
+        Event::Present(messages) => progress.tell(messages),
+        Event::End => progress.end(),
+    };
+    import.run(found, &show).await
 }
 
 fn mixed(address: &str, maildirs: &[PathBuf]) -> Failure {

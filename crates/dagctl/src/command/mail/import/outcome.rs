@@ -48,10 +48,23 @@ pub fn of_one(address: &str, report: &Report, mode: Mode, form: Form) -> Result 
     let result = report.check(mode);
     form.print(report, |report| {
         let verdict = verdict(mode, result.is_ok(), &[report]);
-        report.text(address, mode) + &verdict
+        text(report, address, mode) + &verdict
     })?;
     result?;
     end(mode, report.has_changes(), &format!("Mailbox {address}"))
+}
+
+/// For people.
+fn text(report: &Report, address: &str, mode: Mode) -> String {
+    let mut lines = vec![report.headline(address, mode)];
+    lines.extend(report.changes(mode));
+    lines.extend(report.notes());
+    if report.folders.len() > 1 {
+        let row = |(folder, count): (&String, &u64)| [folder.clone(), count.to_string()];
+        lines.push(String::new());
+        lines.push(table(["FOLDER", "MESSAGES"], report.folders.iter().map(row)));
+    }
+    lines.join("\n")
 }
 
 /// Ends the import of many mailboxes. `outside` accounts for the files that belong to no user.

@@ -20,7 +20,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::import::report::{RUN_AGAIN, Report};
 use crate::mail::progress::AccountProgress;
-use crate::mail::sync::Sync;
+use crate::mail::sync::{Event, Sync};
 use crate::output::{Form, span};
 
 /// How mail is read from a server.
@@ -247,7 +247,10 @@ impl Migration<'_> {
             exclusions: &args.exclusions(),
             allowed_deletions: args.server.allow_deletions,
             ignores_sizes: args.server.ignore_sizes,
-            progress,
+            progress: &|event| match event {
+                Event::Expected(messages) => progress.expect(messages),
+                Event::Processed(messages) => progress.advance(messages),
+            },
         };
         let mut report = sync.run(&mut source).await?;
         source.close().await;
