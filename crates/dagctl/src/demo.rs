@@ -159,7 +159,7 @@ impl Story<'_> {
             };
             return Ok((0..self.args.count).map(mail).collect());
         };
-        let found = mail_files::Scope { merge: true, ..Default::default() }
+        let found = mail_import::files::Scope { merge: true, ..Default::default() }
             .survey(std::slice::from_ref(path));
         let size = found.bytes;
         if size > MAIL_BYTES_MAX {
@@ -174,8 +174,8 @@ impl Story<'_> {
                 .next("dagctl mail import    (has no such limit)"));
         }
         let mut mails = Vec::new();
-        found.read(mail_files::Kind::Auto, MESSAGE_BYTES_MAX, |item| {
-            if let mail_files::Item::Mail(mail, _) = item {
+        found.read(mail_import::files::Kind::Auto, MESSAGE_BYTES_MAX, |item| {
+            if let mail_import::files::Item::Mail(mail, _) = item {
                 mails.push(Mail { origin: mail.origin, content: mail.content.into() });
             }
             true

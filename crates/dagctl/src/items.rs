@@ -101,7 +101,7 @@ impl Outcome<'_> {
 
 /// Parses an argument that names something, without the spaces that come with pasted text.
 pub fn name(text: &str) -> Result<String, String> {
-    let text = crate::command::sheet::address(text);
+    let text = mail_import::sheet::address(text);
     if text.is_empty() {
         return Err("the value is empty".into());
     }

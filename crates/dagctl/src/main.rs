@@ -14,7 +14,7 @@
 //! | [`items`] | the results of changes to accounts, domains and forwards |
 //! | [`repository`] | which backup repository and restore point a command reads |
 //! | [`restore`] | the options and the output of a restore of whole mailboxes |
-//! | [`mail`] | files of mail, the import, reading mailboxes |
+//! | [`mail`] | exports, progress bars and the demo's deliveries |
 //! | [`demo`] | the whole story in a minute |
 //! | [`waiting`] | what a command waits for, said while it waits |
 //! | [`usage`] | the right form of a command that was mistyped |

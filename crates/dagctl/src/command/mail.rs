@@ -1,6 +1,5 @@
 //! `dagctl mail`: mails in, mails out.
 
-mod accounts;
 pub mod export;
 mod import;
 mod recoverable;

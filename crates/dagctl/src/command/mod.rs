@@ -28,7 +28,6 @@ pub mod ops;
 pub mod postfix;
 pub mod report;
 pub mod seed;
-pub mod sheet;
 pub mod site;
 pub mod snapshot;
 pub mod status;

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use dag_client::Fetched;
 use dag_client::v1::{MessageMeta, SystemFlag};
-use mail_files::INDEX_ENDING;
+use mail_import::files::INDEX_ENDING;
 
 use crate::failure::Result;
 
@@ -99,7 +99,12 @@ impl Target {
             }
             Place::Mbox(file) => {
                 let date = internal_date(message).unwrap_or_default();
-                mail_files::write_mbox(file, &message.envelope_from, date, &fetched.content)?;
+                mail_import::files::write_mbox(
+                    file,
+                    &message.envelope_from,
+                    date,
+                    &fetched.content,
+                )?;
             }
             Place::Maildir { keywords } => {
                 let letters = letters(message, keywords);
@@ -212,16 +217,23 @@ mod tests {
             let root = tempfile::tempdir().expect("a folder");
             let into = exported(root.path(), kind, name, &mails);
             let mut found = Vec::new();
-            mail_files::survey(&[into]).read(mail_files::Kind::Auto, 1 << 20, |item| {
-                match item {
-                    mail_files::Item::Mail(mail, _) => found.push(*mail),
-                    item => assert!(matches!(item, mail_files::Item::Metadata(_)), "{item:?}"),
-                }
-                true
-            });
+            mail_import::files::survey(&[into]).read(
+                mail_import::files::Kind::Auto,
+                1 << 20,
+                |item| {
+                    match item {
+                        mail_import::files::Item::Mail(mail, _) => found.push(*mail),
+                        item => assert!(
+                            matches!(item, mail_import::files::Item::Metadata(_)),
+                            "{item:?}"
+                        ),
+                    }
+                    true
+                },
+            );
             let contents: Vec<&[u8]> = found.iter().map(|mail| mail.content.as_slice()).collect();
             assert_eq!(contents, mails, "{kind:?}");
-            for mail_files::Mail { marks, .. } in &found {
+            for mail_import::files::Mail { marks, .. } in &found {
                 let date = marks.received.map(jiff::Timestamp::as_second);
                 assert_eq!((marks.seen, date), (true, Some(1_700_000_000)), "{kind:?}");
                 assert_eq!(marks.keywords, ["work", "later"], "{kind:?}");

@@ -1,10 +1,8 @@
-//! Mails from files and other servers into mailboxes, and back.
+//! Exports of mail, the progress bars of commands that move mail, and the deliveries of the demo.
 
 pub mod deliver;
 pub mod export;
 pub mod headline;
-pub mod import;
 pub mod places;
 pub mod progress;
 pub mod stopped_node;
-pub mod sync;

@@ -17,7 +17,7 @@ use dag_admin::snapshots::Reader;
 use dag_client::v1::{Folder, Mailbox};
 use dag_client::{Client, Fetched};
 use futures::TryStreamExt as _;
-use mail_files::INDEX_ENDING;
+use mail_import::files::INDEX_ENDING;
 
 use crate::admin::Admin;
 use crate::exit::Exit;

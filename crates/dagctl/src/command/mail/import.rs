@@ -1,7 +1,6 @@
 //! `dagctl mail import`: files or an account of a server into one mailbox, or the mails of many users each into
 //! their own.
 
-mod aliases;
 mod files;
 mod map;
 mod outcome;
@@ -14,14 +13,14 @@ use dag_admin::connect::failure;
 use dag_admin::plan::is_unsupported;
 use dag_api::Reason;
 use dag_client::Client;
+use mail_import::import::exclusions::Exclusions;
+use mail_import::import::report::Mode;
 
 use self::files::FileArgs;
 use self::server::ServerArgs;
 use crate::admin::Admin;
 use crate::command::mailbox::{check_is_database, create, database_id, plan};
 use crate::failure::Result;
-use crate::mail::import::exclusions::Exclusions;
-use crate::mail::import::report::Mode;
 use crate::output::Form;
 
 /// How an import goes.

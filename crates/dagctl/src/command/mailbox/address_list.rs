@@ -6,8 +6,7 @@
 use std::collections::HashMap;
 
 use active_manager::address::Address;
-
-use crate::command::sheet::{self, Row, Sheet, title, trimmed};
+use mail_import::sheet::{self, Row, Sheet, title, trimmed};
 
 /// Titles of the address column, best first, in lower case and without punctuation.
 const ADDRESS_TITLES: [&str; 11] = [

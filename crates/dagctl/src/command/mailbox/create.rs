@@ -161,8 +161,8 @@ async fn plan_each(
 
 fn read(file: &Path) -> Result<Vec<address_list::Entry>> {
     let path = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
-    let text =
-        mail_files::read_sheet(path).map_err(|error| unusable(file, vec![error.to_string()]));
+    let text = mail_import::files::read_sheet(path)
+        .map_err(|error| unusable(file, vec![error.to_string()]));
     address_list::parse(&text?).map_err(|problems| unusable(file, problems))
 }
 

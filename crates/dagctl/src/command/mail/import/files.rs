@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use dag_admin::connect::connect;
 use dag_client::Client;
-use mail_files::{Kind, Scope, User, Users, find_users};
+use mail_import::aliases::Aliases;
+use mail_import::files::{Kind, Scope, User, Users, find_users};
+use mail_import::import::exclusions::Exclusions;
+use mail_import::import::{Event, Import, Report, report_of};
 
-use super::aliases::Aliases;
 use super::outcome::{self, OfUser};
 use super::{ImportArgs, PATIENCE, mailbox, map};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::import::exclusions::Exclusions;
-use crate::mail::import::{Event, Import, Report, report_of};
 use crate::mail::progress::Progress;
 use crate::output::Form;
 

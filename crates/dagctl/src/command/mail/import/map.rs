@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use mail_files::Assignment;
+use mail_import::files::Assignment;
+use mail_import::sheet::{self, Row, Sheet, ends_in_domain, trimmed};
 
-use crate::command::sheet::{self, Row, Sheet, ends_in_domain, trimmed};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 
@@ -47,7 +47,7 @@ fn pairs(value: &str) -> Result<Vec<(String, String, String)>, String> {
     if let Some((path, address)) = value.rsplit_once('=').filter(|_| !Path::new(value).is_file()) {
         return Ok(vec![(String::new(), path.to_owned(), address.to_owned())]);
     }
-    let text = mail_files::read_sheet(Path::new(value)).map_err(|error| {
+    let text = mail_import::files::read_sheet(Path::new(value)).map_err(|error| {
         format!("it is not PATH=ADDRESS, and cannot be read as a file: {error}")
     })?;
     let sheet = sheet::read(&text)?;

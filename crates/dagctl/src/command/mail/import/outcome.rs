@@ -1,12 +1,12 @@
 //! Prints the reports of an import, and ends the command with the exit code that they justify.
 
+use mail_import::import::report::{Mode, RUN_AGAIN, Report};
 use serde::Serialize;
 
 use crate::change::{plan_result, typed_command};
 use crate::command::mail::quota_not_checked;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::import::report::{Mode, RUN_AGAIN, Report};
 use crate::output::{Form, table};
 
 /// Reasons that are shown for each of many users.

@@ -9,18 +9,18 @@ use std::time::Duration;
 use dag_admin::connect::connect;
 use dag_client::Client;
 use futures::{StreamExt as _, TryStreamExt as _};
-use mail_imap::{Access, Error, Fingerprint, Login, Secret, Server};
+use mail_import::accounts::{self, Entry};
+use mail_import::aliases::Aliases;
+use mail_import::imap::{Access, Error, Fingerprint, Login, Secret, Server};
+use mail_import::import::report::{RUN_AGAIN, Report};
+use mail_import::sync::{Event, Sync};
 
-use super::aliases::Aliases;
 use super::outcome::{self, OfUser};
 use super::{ImportArgs, PATIENCE, mailbox};
 use crate::admin::Admin;
-use crate::command::mail::accounts::{self, Entry};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::import::report::{RUN_AGAIN, Report};
 use crate::mail::progress::AccountProgress;
-use crate::mail::sync::{Event, Sync};
 use crate::output::{Form, span};
 
 /// How mail is read from a server.
@@ -123,7 +123,7 @@ impl ServerArgs {
             }
             return rpassword::prompt_password(format!("Password for {of}: ")).map_err(refused);
         };
-        let text = mail_files::read_list(file)
+        let text = mail_import::files::read_list(file)
             .map_err(|error| refused(format!("{}: {error}", file.display())))?;
         match text.lines().next() {
             Some(line) if !line.is_empty() => Ok(line.to_owned()),
@@ -233,7 +233,7 @@ impl Migration<'_> {
             on_pause: &on_pause,
         };
         // Nothing is made for an account that cannot be read.
-        let source = mail_imap::Account::open(access).await;
+        let source = mail_import::imap::Account::open(access).await;
         let mut source = source.map_err(|error| cannot_read(login, &error))?;
         let sync = Sync {
             client,

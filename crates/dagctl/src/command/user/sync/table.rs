@@ -1,7 +1,8 @@
 //! Rows as `mysql -B`, `psql -At` and `sqlite3` print them, with or without a header, and as CSV.
 
+use mail_import::sheet::{title, trimmed};
+
 use super::source::Fields;
-use crate::command::sheet::{title, trimmed};
 
 const SEPARATORS: [char; 4] = ['\t', '|', ',', ';'];
 /// The columns of a table without a header. The last is optional.

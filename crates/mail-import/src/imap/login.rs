@@ -1,0 +1,107 @@
+//! The command that logs in: with a password, as a master user, or with an OAuth token.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::imap::connection::Command;
+use crate::imap::error::Error;
+
+/// The longest time that a token command may take.
+const TOKEN_COMMAND_MAX: Duration = Duration::from_secs(60);
+/// The variable that tells a token command whose token is needed.
+const LOGIN_VARIABLE: &str = "HOLDFAST_IMPORT_LOGIN";
+
+/// Who reads.
+#[derive(Clone)]
+pub struct Login {
+    /// Whose mail.
+    pub user: String,
+    /// Who logs in for them, where the server has such an account.
+    pub master: Option<String>,
+    /// Of whoever logs in.
+    pub secret: Secret,
+}
+
+/// The proof of a login. A token expires, so it is obtained again for each connection.
+#[derive(Clone)]
+pub enum Secret {
+    /// A password.
+    Password(String),
+    /// A file that contains an OAuth access token.
+    TokenFile(PathBuf),
+    /// A shell command that prints one.
+    TokenCommand(String),
+}
+
+impl Login {
+    pub(crate) async fn command(&self) -> Result<Command, Error> {
+        let user = &self.user;
+        let text = match (&self.secret, &self.master) {
+            (Secret::Password(password), None) => {
+                let login = Command::new("LOGIN").string(user.as_bytes());
+                let escaped = password.replace('\\', "\\\\").replace('"', "\\\"");
+                return Ok(login.string(password.as_bytes()).hiding(&escaped).hiding(password));
+            }
+            // RFC 4616: whose mail, who logs in, the password.
+            (Secret::Password(password), Some(master)) => {
+                return Ok(sasl("PLAIN", &format!("{user}\0{master}\0{password}"), password));
+            }
+            (Secret::TokenFile(file), _) => crate::files::read_list(file)
+                .map_err(|error| Error::Token(format!("{}: {error}", file.display())))?,
+            (Secret::TokenCommand(command), _) => run(command, user).await.map_err(Error::Token)?,
+        };
+        let token = token(&text).map_err(|why| Error::Token(why.to_owned()))?;
+        Ok(sasl("XOAUTH2", &format!("user={user}\x01auth=Bearer {token}\x01\x01"), token))
+    }
+}
+
+fn sasl(mechanism: &str, response: &str, secret: &str) -> Command {
+    let encoded = STANDARD.encode(response);
+    let command = Command::new(format!("AUTHENTICATE {mechanism}"));
+    command.then(encoded.as_bytes()).hiding(&encoded).hiding(secret)
+}
+
+async fn run(command: &str, user: &str) -> Result<String, String> {
+    let mut shell = tokio::process::Command::new("sh");
+    shell.args(["-c", command]).env(LOGIN_VARIABLE, user).stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(TOKEN_COMMAND_MAX, shell.output())
+        .await
+        .map_err(|_| format!("the command did not finish within {TOKEN_COMMAND_MAX:?}"))?
+        .map_err(|error| format!("the command cannot be started: {error}"))?;
+    if !output.status.success() {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let last = errors.trim().lines().last().unwrap_or("it printed no error");
+        return Err(format!("the command failed ({}): {last:.300}", output.status));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn token(text: &str) -> Result<&str, &'static str> {
+    let text = text.trim().trim_matches('"');
+    let token = text.strip_prefix("Bearer ").unwrap_or(text);
+    match token.as_bytes() {
+        [] => Err("the file or the command's output is empty"),
+        [b'{', ..] => Err("this is JSON; supply only the value of its field access_token"),
+        bytes if bytes.iter().all(u8::is_ascii_graphic) => Ok(token),
+        _ => Err("expected one access token on one line, and nothing else"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_read_as_tools_print_it() {
+        for text in ["ya29.a-b", "ya29.a-b\r\n", "\"ya29.a-b\"\n", "Bearer ya29.a-b"] {
+            assert_eq!(token(text), Ok("ya29.a-b"));
+        }
+        for text in ["\n", "{\"access_token\":\"a\"}", "a\nb"] {
+            assert!(token(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! The mailbox that an import goes to: its folders, and what is in them.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use dag_admin::folders::{Folders, levels, usual_use};
+use dag_client::v1::{Folder, SpecialUse, UpdateFolderRequest};
+use dag_client::{Client, Error, FieldMask, Reason};
+
+use super::known::Content;
+use super::names::adapt;
+use super::report::{Mode, Report};
+use super::roles::{Candidate, handovers};
+use crate::files::Numbers;
+
+/// The mailbox. Folders have numbers here, whether they are there yet or not.
+pub struct Target<'a> {
+    client: &'a Client,
+    address: &'a str,
+    folders: Folders<'a>,
+    numbers: HashMap<Vec<String>, u32>,
+    paths: Vec<Vec<String>>,
+    /// What folders are for, where the source says it.
+    uses: HashMap<u32, SpecialUse>,
+    /// Folders that mail programs do not show at the source.
+    hidden: HashSet<u32>,
+    /// Whether a folder took over the numbers that it has in the source.
+    numbered: HashMap<u32, bool>,
+    /// The folders that this import has asked for.
+    imported: HashSet<u32>,
+    /// The numbers of folders whose names had to change, by their names in the source.
+    adapted: BTreeMap<String, u32>,
+}
+
+/// How a mail is known, by the digest that the mailbox tells.
+pub fn content(blake3: &[u8]) -> Option<Content> {
+    blake3.get(..16)?.try_into().ok()
+}
+
+impl<'a> Target<'a> {
+    /// A mailbox that is not there yet.
+    pub fn empty(client: &'a Client, address: &'a str) -> Self {
+        let folders = Folders::none(client, address);
+        Self {
+            client,
+            address,
+            folders,
+            numbers: HashMap::new(),
+            paths: Vec::new(),
+            uses: HashMap::new(),
+            hidden: HashSet::new(),
+            numbered: HashMap::new(),
+            imported: HashSet::new(),
+            adapted: BTreeMap::new(),
+        }
+    }
+
+    /// Reads which folders the mailbox has.
+    pub async fn open(client: &'a Client, address: &'a str) -> Result<Self, Error> {
+        let folders = Folders::read(client, address).await?;
+        Ok(Self { folders, ..Self::empty(client, address) })
+    }
+
+    /// The number of a folder with these names from the top, which are adapted if necessary.
+    pub fn number(&mut self, path: &[String]) -> u32 {
+        if let Some(number) = self.numbers.get(path) {
+            return *number;
+        }
+        let adapted = adapt(path);
+        if adapted != path {
+            let number = self.number(&adapted);
+            self.adapted.insert(path.join("/"), number);
+            self.numbers.insert(path.to_vec(), number);
+            return number;
+        }
+        let number = self.paths.len() as u32;
+        self.paths.push(path.to_vec());
+        self.numbers.insert(path.to_vec(), number);
+        number
+    }
+
+    /// The number of the folder with this ID, under the name that it has now.
+    pub fn number_by_id(&mut self, id: &str) -> Option<u32> {
+        let all = self.folders.all();
+        let folder = all.iter().find(|folder| folder.folder_id == id)?;
+        let path: Vec<String> = levels(folder, all).into_iter().map(str::to_owned).collect();
+        Some(self.number(&path))
+    }
+
+    /// A verification that compared nothing says nothing about a mailbox that has mail.
+    pub fn doubt_empty_source(&self, mode: Mode, report: &mut Report) {
+        let has_mail = self.folders.all().iter().any(|folder| folder.exists > 0);
+        if mode == Mode::Verify && has_mail && report.in_source + report.failed == 0 {
+            let why = "it has no messages to compare, although the mailbox has some; check the path, \
+                       the login and the exclusions, and that the account was not emptied";
+            report.fail("the source".to_owned(), why.to_owned());
+        }
+    }
+
+    /// The names of a folder from the top.
+    pub fn levels(&self, number: u32) -> &[String] {
+        &self.paths[number as usize]
+    }
+
+    /// The names of a folder, joined.
+    pub fn path(&self, number: u32) -> String {
+        self.paths[number as usize].join("/")
+    }
+
+    /// The source says what a folder is for. An export can say that it has no role.
+    pub fn is_for(&mut self, number: u32, special_use: SpecialUse) {
+        self.uses.insert(number, special_use);
+    }
+
+    /// The source has a folder that mail programs do not show.
+    pub fn hide(&mut self, number: u32) {
+        self.hidden.insert(number);
+    }
+
+    /// The folder, if it is there.
+    pub fn find(&self, number: u32) -> Option<&Folder> {
+        self.folders.find(&self.paths[number as usize])
+    }
+
+    /// The folder, made where it is not there.
+    pub async fn folder(&mut self, number: u32) -> Result<Folder, Error> {
+        let path = self.paths[number as usize].clone();
+        let mut folder = Folder::default();
+        // The source may know something of each of those above it, too.
+        for depth in 1..=path.len() {
+            let above = self.number(&path[..depth]);
+            folder = self.one_folder(above).await?;
+        }
+        Ok(folder)
+    }
+
+    /// The same where the one above it is there.
+    async fn one_folder(&mut self, number: u32) -> Result<Folder, Error> {
+        let path = &self.paths[number as usize];
+        let usual = match path.as_slice() {
+            [name] => usual_use(name),
+            _ => SpecialUse::Unspecified,
+        };
+        // A name is only a guess, which must not take a role that the source gives to another folder.
+        let is_claimed = self.uses.values().any(|stated| *stated == usual);
+        let usual = if is_claimed { SpecialUse::Unspecified } else { usual };
+        let special_use = self.uses.get(&number).copied().unwrap_or(usual);
+        self.imported.insert(number);
+        let made = self.folders.made;
+        let folder = self.folders.make(path, special_use).await?;
+        if self.folders.made > made && !self.hidden.contains(&number) {
+            let update = UpdateFolderRequest {
+                folder: Some(Folder { subscribed: true, ..folder.clone() }),
+                update_mask: Some(FieldMask { paths: vec!["subscribed".into()] }),
+                ..UpdateFolderRequest::default()
+            };
+            self.client.update_folder(self.address, update).await?;
+        }
+        Ok(folder)
+    }
+
+    /// The folder with the numbers that it has where the mails come from, so that mail programs need not download
+    /// them again. False: it has numbers of its own.
+    pub async fn folder_with(
+        &mut self,
+        number: u32,
+        numbers: Option<Numbers>,
+    ) -> Result<(Folder, bool), Error> {
+        let mut folder = self.folder(number).await?;
+        let Some(Numbers { uid_validity, uid_next }) = numbers else { return Ok((folder, false)) };
+        if let Some(keeps) = self.numbered.get(&number) {
+            return Ok((folder, *keeps));
+        }
+        let update = UpdateFolderRequest {
+            folder: Some(Folder {
+                folder_id: folder.folder_id.clone(),
+                uid_validity,
+                uid_next,
+                ..Folder::default()
+            }),
+            update_mask: Some(FieldMask { paths: vec!["uid_validity".into(), "uid_next".into()] }),
+            ..UpdateFolderRequest::default()
+        };
+        let keeps = match self.client.update_folder(self.address, update).await {
+            Ok(_) => true,
+            // It had messages before, or a node is too old.
+            Err(error) if error.problem().is_some() => false,
+            Err(error) => return Err(error),
+        };
+        if keeps {
+            folder.uid_validity = uid_validity;
+            self.folders.replace(&folder);
+        }
+        self.numbered.insert(number, keeps);
+        Ok((folder, keeps))
+    }
+
+    /// Ends an import: gives the imported folders their roles, and reports adapted names and new
+    /// UIDs. It changes nothing if no folder was asked for, as in a plan.
+    pub async fn finish(&mut self, report: &mut Report) -> Result<(), Error> {
+        report.renumbered = self.renumbered();
+        for (name, number) in &self.adapted {
+            let why = format!("its name in Holdfast is {}", self.path(*number));
+            report.adapted.push((format!("folder {name}"), why));
+        }
+        if self.imported.is_empty() {
+            return Ok(());
+        }
+        let id = |number: &u32| Some((self.find(*number)?.folder_id.as_str(), *number));
+        let numbers: HashMap<&str, u32> = self.imported.iter().filter_map(id).collect();
+        let folders = self.client.folders(self.address).await?;
+        let candidates = folders.iter().map(|folder| {
+            let number = numbers.get(folder.folder_id.as_str());
+            let stated = number.and_then(|number| self.uses.get(number)).copied();
+            Candidate { folder, is_imported: number.is_some(), stated }
+        });
+        for handover in handovers(&candidates.collect::<Vec<_>>()) {
+            if let Some(from) = handover.from {
+                self.set_role(from, SpecialUse::Unspecified).await?;
+            }
+            self.set_role(handover.to, handover.role).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_role(&self, folder: &Folder, role: SpecialUse) -> Result<(), Error> {
+        let update = UpdateFolderRequest {
+            folder: Some(Folder { special_use: role.into(), ..folder.clone() }),
+            update_mask: Some(FieldMask { paths: vec!["special_use".into()] }),
+            ..UpdateFolderRequest::default()
+        };
+        match self.client.update_folder(self.address, update).await {
+            // Another import or the user has assigned the role in the meantime.
+            Err(error)
+                if error.problem().is_some_and(|it| it.reason == Reason::SpecialUseTaken) =>
+            {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    }
+
+    /// Folders that had numbers of their own, so that the mails have other UIDs than where they come from.
+    pub fn renumbered(&self) -> Vec<String> {
+        let own = self.numbered.iter().filter(|(_, keeps)| !**keeps);
+        let mut paths: Vec<String> = own.map(|(number, _)| self.path(*number)).collect();
+        paths.sort();
+        paths
+    }
+
+    /// How many folders were made.
+    pub fn made(&self) -> u64 {
+        self.folders.made
+    }
+}
