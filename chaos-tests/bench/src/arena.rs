@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::{GetStatusRequest, GetStatusResponse};
 use dag_api::mailbox::v1::Recipient;
@@ -14,7 +15,7 @@ use dag_types::DatabaseId;
 use tempfile::TempDir;
 use testkit::authority::{Authority, CLIENTS_AUTHORITY, FOLDER, OPERATOR, TlsFiles};
 use testkit::scratch::bins;
-use testkit::shape::{Setting, Shape, Timeouts};
+use testkit::shape::{Setting, Shape};
 use testkit::{Lifetime, LocalCluster, UpOptions};
 use tonic::transport::{Channel, Endpoint};
 

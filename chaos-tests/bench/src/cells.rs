@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use dag_admin::dag_file::Timeouts;
 use rustix::process::getpid;
 use serde::{Deserialize, Serialize};
 use testkit::figures::Figures;
-use testkit::shape::{Setting, Timeouts};
+use testkit::shape::Setting;
 
 use crate::arena::Arena;
 use crate::limits;

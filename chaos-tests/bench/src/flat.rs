@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use dag_admin::dag_file::Timeouts;
 use serde::{Deserialize, Serialize};
-use testkit::shape::Timeouts;
 
 use crate::arena::Arena;
 use crate::cells::size_name;

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use dag_admin::dag_file::Timeouts;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use testkit::Lifetime;
 use testkit::authority::Authority;
 use testkit::figures::Figures;
 use testkit::mail::Pool;
-use testkit::shape::Timeouts;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::CertificateDer;

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use dag_admin::dag_file::Timeouts;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{DeliverHeader, DeliverMessageRequest, Recipient};
 use serde::{Deserialize, Serialize};
 use testkit::Lifetime;
 use testkit::mail::Pool;
-use testkit::shape::Timeouts;
 use tokio::sync::mpsc;
 use tonic::Request;
 

@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use dag_admin::dag_file::Timeouts;
 use dag_client::Delivery;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use serde::{Deserialize, Serialize};
 use testkit::Lifetime;
 use testkit::mail::Pool;
-use testkit::shape::Timeouts;
 
 use crate::arena::Arena;
 use crate::disk;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use dag_admin::dag_file::Timeouts;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{
     AppendBatchItem, AppendBatchRequest, FetchMessageRequest, Folder, GetChangesRequest,
@@ -20,7 +21,6 @@ use rustix::process::getpid;
 use serde::{Deserialize, Serialize};
 use testkit::figures::Figures;
 use testkit::mail::Pool;
-use testkit::shape::Timeouts;
 use tonic::transport::Channel;
 
 use crate::arena::{Arena, Target};

@@ -62,7 +62,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use testkit::shape::{Setting, Timeouts};
+use dag_admin::dag_file::Timeouts;
+use testkit::shape::Setting;
 
 use crate::cells::{Cells, Grid};
 use crate::report::{Line, Report};

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use dag_admin::dag_file::Timeouts;
 use serde::{Deserialize, Serialize};
 use testkit::Lifetime;
-use testkit::shape::Timeouts;
 
 use crate::arena::Arena;
 use crate::hundred;

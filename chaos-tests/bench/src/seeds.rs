@@ -9,11 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::CopyStatus;
 use serde::{Deserialize, Serialize};
 use testkit::Lifetime;
 use testkit::figures::Figures;
-use testkit::shape::{Setting, Timeouts};
+use testkit::shape::Setting;
 
 use crate::arena::Arena;
 use crate::load::{self, Supply, Way, Window};

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use testkit::Lifetime;
-use testkit::shape::Timeouts;
 
 use crate::arena::Arena;
 use crate::hundred;

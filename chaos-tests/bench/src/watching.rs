@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use dag_admin::dag_file::Timeouts;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::watch_mailboxes_response::Event;
 use dag_api::mailbox::v1::{
@@ -17,7 +18,6 @@ use dag_api::mailbox::v1::{
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use testkit::mail::Pool;
-use testkit::shape::Timeouts;
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
 

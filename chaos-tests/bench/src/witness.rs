@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use dag_admin::dag_file::Timeouts;
 use testkit::Lifetime;
 use testkit::figures::Figures;
-use testkit::shape::Timeouts;
 
 use crate::arena::Arena;
 use crate::load::{self, Supply, Way, Window};

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`target`], [`way`] | which nodes are asked, and whether with TLS |
 //! | [`admin`] | calls of the admin service, to any node or to the one that leads |
+//! | [`dag_file`] | `dag.toml`, from which a DAG is created |
 //! | [`deadline`] | how long a command may take |
 //! | [`identity`] | who the caller is to the nodes |
 //! | [`plan`], [`check`] | dry runs, and what they found |
@@ -33,6 +34,7 @@ pub mod change;
 pub mod check;
 pub mod connect;
 pub mod customer;
+pub mod dag_file;
 pub mod databases;
 pub mod deadline;
 mod dial;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser as _;
 use clap::error::{ContextKind, ErrorKind};
+use dag_admin::dag_file::DagFile;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use testkit::sample::{Fallback, Key, Sample};
-use testkit::shape::DagFile;
 
 use crate::cli::Cli;
 use crate::reference;

@@ -50,7 +50,7 @@ pub struct UpOptions {
     /// Settings that differ from the shape's, the same on every node.
     pub settings: Vec<Setting>,
     /// Whether the DAG gets other timeouts than the shape's.
-    pub timeouts: Option<crate::shape::Timeouts>,
+    pub timeouts: Option<dag_admin::dag_file::Timeouts>,
     /// Whether the nodes speak TLS, with certificates made for them.
     pub tls: bool,
 }

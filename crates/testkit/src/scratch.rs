@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use anyhow::{Context as _, bail, ensure};
+use dag_admin::dag_file::Timeouts;
 use tempfile::TempDir;
 
 use crate::cluster::{LocalCluster, UpOptions, find_program};
 use crate::process::Lifetime;
-use crate::shape::{Setting, Shape, Timeouts};
+use crate::shape::{Setting, Shape};
 
 /// The variable that names the folder of the programs under test.
 pub const BINS: &str = "HOLDFAST_BIN";

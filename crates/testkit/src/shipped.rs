@@ -1,8 +1,9 @@
 //! The shapes of `cluster-configs/` as they are part of the program, which may run anywhere.
 
 use anyhow::Context as _;
+use dag_admin::dag_file::DagFile;
 
-use crate::shape::{DagFile, Shape};
+use crate::shape::Shape;
 
 /// A file of a shape: its name without `.toml`, and its text.
 type File = (&'static str, &'static str);

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use dag_admin::dag_file::{DagFile, Timeouts};
 use dag_api::admin::v1 as admin;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::mailbox::v1 as mail;
@@ -13,7 +14,7 @@ use tempfile::TempDir;
 use testkit::cluster::{LocalCluster, UpOptions};
 use testkit::process::Lifetime;
 use testkit::scratch::JOURNAL;
-use testkit::shape::{DagFile, Shape, Timeouts};
+use testkit::shape::Shape;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
@@ -393,7 +394,7 @@ pub fn founder(node: admin::NodeIdentity) -> admin::FoundingMember {
 }
 
 fn definition(dag: &DagFile) -> admin::DagDefinition {
-    let node = |(node, witness): (&testkit::shape::NodeEntry, bool)| admin::NodeDefinition {
+    let node = |(node, witness): (&dag_admin::dag_file::NodeEntry, bool)| admin::NodeDefinition {
         node_id: node.id,
         name: node.name.clone(),
         site: node.site.clone(),

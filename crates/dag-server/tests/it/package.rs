@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use testkit::shape::{DagFile, Shape};
+use dag_admin::dag_file::DagFile;
+use testkit::shape::Shape;
 use testkit::{Lifetime, LocalCluster, UpOptions};
 
 use crate::cluster::bins;

@@ -11,6 +11,7 @@ mod version;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use dag_admin::dag_file::{DagFile, NodeEntry};
 use dag_admin::deadline::Deadline;
 use dag_admin::view::status::knows_databases;
 use dag_api::Problem;
@@ -23,7 +24,6 @@ use dag_api::admin::v1::{
 use dag_types::DatabaseId;
 use futures::future::join_all;
 use serde::Serialize;
-use testkit::shape::{DagFile, NodeEntry};
 use tonic::{Response, Status};
 
 use crate::admin::{Admin, Client, attempt, get_node};

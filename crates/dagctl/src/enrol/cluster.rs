@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use dag_admin::connect::{cannot, connect};
+use dag_admin::dag_file::{DagFile, NodeEntry, SiteEntry, Timeouts};
 use dag_admin::databases::{await_mounted, create_one};
 use dag_api::Reason;
 use dag_api::admin::v1::change_activation_request::Change;
@@ -13,7 +14,6 @@ use dag_api::admin::v1::{
 };
 use dag_client::v1::{DomainChange, SetDomainsRequest};
 use enrolment::layout::{Kind, Layout, Machine, Port, Purpose, Terms};
-use testkit::shape::{DagFile, NodeEntry, SiteEntry, Timeouts};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::ask;
+use dag_admin::dag_file::Timeouts;
 use serde_json::Value;
 use testkit::ready::get_node;
 use testkit::scratch::Scratch;
-use testkit::shape::Timeouts;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_the_loss_of_most_disks_nothing_mounts_and_the_message_names_the_command()

@@ -21,6 +21,7 @@ use backup_restore::record::Record;
 use backup_restore::report::{Note, Report};
 use backup_restore::service::{Directory, PATIENCE, Phase, Service};
 use backup_restore::source::Saved;
+use dag_admin::dag_file::{DagFile, NodeEntry};
 use dag_admin::databases::await_mounted;
 use dag_admin::deadline::Deadline;
 use dag_admin::view::status::knows_databases;
@@ -29,7 +30,6 @@ use dag_api::admin::v1::{
 };
 use dag_types::{DagId, DagVersion};
 use futures::future::join_all;
-use testkit::shape::{DagFile, NodeEntry};
 
 use super::{Creation, problems, readable_by_all};
 use crate::admin::{Admin, get_node};

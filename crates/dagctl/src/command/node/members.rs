@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use dag_admin::dag_file::DagFile;
 use dag_api::admin::v1::{JoinKind, JoinNodeRequest, RemoveNodeRequest};
 use serde::Serialize;
-use testkit::shape::DagFile;
 
 use crate::admin::{Admin, Client};
 use crate::change::{Change, ChangeArgs, Object};
