@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::{Authority, CLIENTS_AUTHORITY, FOLDER, OPERATOR, TlsFiles};
 use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::{GetStatusRequest, GetStatusResponse};
@@ -13,7 +14,6 @@ use dag_api::mailbox::v1::Recipient;
 use dag_client::{Client, Options, Tls};
 use dag_types::DatabaseId;
 use tempfile::TempDir;
-use testkit::authority::{Authority, CLIENTS_AUTHORITY, FOLDER, OPERATOR, TlsFiles};
 use testkit::scratch::bins;
 use testkit::shape::{Setting, Shape};
 use testkit::{Lifetime, LocalCluster, UpOptions};

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::Authority;
 use dag_admin::dag_file::Timeouts;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use testkit::Lifetime;
-use testkit::authority::Authority;
 use testkit::figures::Figures;
 use testkit::mail::Pool;
 use tokio::sync::Mutex;

@@ -10,11 +10,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use certificates::authority::Authority;
 use dag_types::DatabaseId;
 use futures::FutureExt as _;
 use futures::future::try_join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use testkit::authority::Authority;
 use testkit::figures::Figures;
 use testkit::mail::Pool;
 use tokio::time::{sleep, timeout};

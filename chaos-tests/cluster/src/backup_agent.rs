@@ -9,9 +9,9 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
+use certificates::authority::TlsFiles;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-use testkit::authority::TlsFiles;
 use testkit::process::{Lifetime, start};
 use testkit::scratch::{KEEP, ScratchCluster};
 

@@ -11,10 +11,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
+use certificates::authority::{AUTHORITY, Authority, TlsFiles};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
-use testkit::authority::{AUTHORITY, Authority, TlsFiles};
 use testkit::process::{Lifetime, start};
 use testkit::scratch::{KEEP, ScratchCluster};
 

@@ -7,10 +7,10 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::{AUTHORITY, Authority, FOLDER, TlsFiles};
 use dag_api::{Problem, Reason};
 use dag_client::{Client, Options, Tls};
 use serde_json::Value;
-use testkit::authority::{AUTHORITY, Authority, FOLDER, TlsFiles};
 use testkit::scratch::{Scratch, ScratchCluster};
 use tonic::Status;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use active_manager::access::{Name, Nameless, Signer, host_of};
 use anyhow::{Context as _, anyhow, ensure};
+use certificates::pem;
 use dag_admin::way::{Way, check_private};
-use server_tls::pem;
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};

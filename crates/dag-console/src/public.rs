@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use certificates::{ServerCertificate, Source};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use server_tls::{ServerCertificate, Source};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 

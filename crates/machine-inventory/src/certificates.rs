@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use server_tls::pem;
+use certificates::pem;
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::SubjectAltName;

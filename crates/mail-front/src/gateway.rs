@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use certificates::ServerCertificate;
 use dag_client::{Client, Error, Notifications, Options, Place, Queue, Reason, Tls};
-use server_tls::ServerCertificate;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use certificates::{ServerCertificate, Source};
 use ipnet::IpNet;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
-use server_tls::{ServerCertificate, Source};
 
 pub use self::drift::Drift;
 pub use self::postfix::Postfix;

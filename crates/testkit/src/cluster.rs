@@ -21,10 +21,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use certificates::authority::{self, TlsFiles};
 use host_port::HostPort;
 use rustix::process::Signal;
 
-use crate::authority::{self, TlsFiles};
 use crate::figures::Figures;
 use crate::process::{Lifetime, ProcessName, start};
 use crate::record::{FILE, NodeRecord, Record};

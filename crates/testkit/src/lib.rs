@@ -4,7 +4,6 @@
 //! | --- | --- |
 //! | [`shape`] | reads a folder of `cluster-configs/`: a DAG and the settings of its nodes |
 //! | [`shipped`] | the same, as part of the program |
-//! | [`authority`] | certificates of a cluster on this machine |
 //! | [`subnet`] | claims a free range of loopback addresses |
 //! | [`process`] | starts processes and names them so that no stranger is ever signalled |
 //! | [`cluster`] | a cluster: up, kill, pause, restart, down |
@@ -16,7 +15,6 @@
 //! | [`sample`] | the annotated configuration files of `packaging/`, checked against the code |
 //! | [`scratch`] | a cluster of a test, in a temporary folder, gone with the test |
 
-pub mod authority;
 pub mod cluster;
 pub mod figures;
 pub mod http;

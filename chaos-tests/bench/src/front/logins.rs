@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::Authority;
 use dag_client::v1::{AccountChange, SetAccountsRequest};
 use futures::future::try_join_all;
-use testkit::authority::Authority;
 
 use super::{Gateway, ROUNDS};
 use crate::arena::Arena;

@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use certificates::authority::Authority;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use testkit::authority::Authority;
 use testkit::figures::Figures;
 
 use super::mail::Corpus;

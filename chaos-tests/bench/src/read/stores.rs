@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::Context as _;
-use testkit::authority::Authority;
+use certificates::authority::Authority;
 
 use super::index;
 use super::mail::Corpus;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::Authority;
 use futures::future::try_join_all;
-use testkit::authority::Authority;
 
 use super::dovecot::{self, Dovecot};
 use super::{Ratio, Run, megabytes, stop, stored_bytes};

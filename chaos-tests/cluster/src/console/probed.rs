@@ -6,8 +6,8 @@ use std::ops::{Deref, DerefMut};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
+use certificates::authority::TlsFiles;
 use serde_json::Value;
-use testkit::authority::TlsFiles;
 use testkit::scratch::Scratch;
 
 use super::{Console, MONTH, certificate};

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::access::{Name, Signer};
+use certificates::pem::{self, Loaded, chain, key, load};
 use dag_types::Millis;
 use serde::Deserialize;
-use server_tls::pem::{self, Loaded, chain, key, load};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};

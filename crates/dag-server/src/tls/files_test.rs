@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::SystemTime;
 
+use certificates::authority::{Authority, Issued};
 use tempfile::TempDir;
-use testkit::authority::{Authority, Issued};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::rustls::{ClientConfig, HandshakeKind};
 use tokio_rustls::{TlsAcceptor, TlsConnector};

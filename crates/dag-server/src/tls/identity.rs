@@ -41,7 +41,7 @@ pub fn identity(
 }
 
 fn name(certificate: &CertificateDer<'_>, signer: Signer) -> Result<Name, Nameless> {
-    let names = server_tls::pem::common_names(certificate).ok_or(Nameless::Unprintable)?;
+    let names = certificates::pem::common_names(certificate).ok_or(Nameless::Unprintable)?;
     Name::of_subject(signer, &names)
 }
 

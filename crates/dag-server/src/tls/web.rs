@@ -6,9 +6,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use certificates::{ServerCertificate, Source};
 use dag_types::Millis;
 use serde::Deserialize;
-use server_tls::{ServerCertificate, Source};
 use tokio_rustls::rustls::ServerConfig;
 
 use super::files::{self, Warning};

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use certificates::authority::{Authority, TlsFiles};
 use dag_api::admin::v1 as admin;
 use dag_api::mailbox::v1 as mail;
 use dag_client::tls::Trouble;
 use dag_client::{Client, Options, Tls};
-use testkit::authority::{Authority, TlsFiles};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::cluster::{Nodes, until};

@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use active_manager::access::{Name, Signer, host_of};
+use certificates::authority::{
+    AUTHORITY, Authority, CLIENTS_AUTHORITY, TlsFiles, make_authorities,
+};
 use dag_admin::dag_file::DagFile;
 use host_port::HostPort;
 use serde::Serialize;
-use testkit::authority::{AUTHORITY, Authority, CLIENTS_AUTHORITY, TlsFiles, make_authorities};
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};

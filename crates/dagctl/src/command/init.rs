@@ -8,13 +8,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use certificates::authority::make_authorities;
 use dag_admin::dag_file::Timeouts;
 use dag_admin::deadline::Deadline;
 use enrolment::layout::{Kind, Layout, Machine, PORT_OFFSET_MAX, Purpose, Terms, is_name};
 use enrolment::ledger::{Ledger, Phase};
 use enrolment::refusal::Refusal;
 use serde::Serialize;
-use testkit::authority::make_authorities;
 
 use crate::admin::Admin;
 use crate::change::typed_command;

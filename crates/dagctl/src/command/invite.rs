@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use certificates::authority::{Issued, names_issuer};
 use dag_admin::deadline::Deadline;
 use dag_api::admin::v1::GetStatusResponse;
 use enrolment::layout::{Kind, Layout, Machine, Purpose, Terms, is_name};
 use enrolment::ledger::Ledger;
 use enrolment::refusal::Refusal;
 use serde::{Deserialize, Serialize};
-use testkit::authority::{Issued, names_issuer};
 
 use crate::admin::Admin;
 use crate::change::typed_command;
@@ -328,7 +328,7 @@ fn read_signer(place: &Place, days: u64) -> Result<Signer> {
     let signer = Signer::read(&directory, days)?;
     let trusted = place::read(&place.profile().join("authority.pem"))?.unwrap_or_default();
     let own = pin_of(signer.authority.pem())?;
-    let trusted = server_tls::pem::chain(&trusted).unwrap_or_default();
+    let trusted = certificates::pem::chain(&trusted).unwrap_or_default();
     if !trusted.iter().any(|certificate| enrolment::token::pin(certificate) == own) {
         return Err(missing("belongs to another cluster"));
     }

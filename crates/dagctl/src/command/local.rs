@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use certificates::authority::FOLDER as TLS_FOLDER;
 use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::NodeState;
 use serde::Serialize;
-use testkit::authority::FOLDER as TLS_FOLDER;
 use testkit::cluster::STOPPED;
 use testkit::record::FILE;
 use testkit::shape::{Setting, Shape};

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use certificates::authority::names_issuer;
 use enrolment::layout::{Kind, Port, Purpose, Terms};
 use enrolment::message::Welcome;
-use testkit::authority::names_issuer;
 
 use super::configuration::{self, POSTFIX_SOCKETS};
 use super::place::{self, Access, Place, create_directory};

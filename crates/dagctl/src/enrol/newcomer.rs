@@ -1,12 +1,12 @@
 //! The steps of `dagctl join`. Each is recorded before the next begins, so the same command resumes.
 
+use certificates::authority::generate_key;
 use dag_api::admin::v1::NodeState;
 use enrolment::admission::Receipt;
 use enrolment::layout::{Kind, Port, Purpose, Terms};
 use enrolment::message::{PublicKeys, Request, Response, Welcome};
 use enrolment::refusal::Refusal;
 use enrolment::token::Token;
-use testkit::authority::generate_key;
 
 use super::inspection::{check_system, check_token};
 use super::installation::{Installation, PrivateKeys, TERMS};

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use certificates::authority::{AUTHORITY, Authority, CLIENTS_AUTHORITY, Issued, PublicKey};
+use certificates::{ServerCertificate, Source, pem};
 use enrolment::layout::{Kind, Terms};
 use enrolment::message::{PublicKeys, RESPONSE_MAX, Welcome};
-use server_tls::{ServerCertificate, Source, pem};
-use testkit::authority::{AUTHORITY, Authority, CLIENTS_AUTHORITY, Issued, PublicKey};
 
 use super::{date, now};
 use crate::exit::Exit;

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use certificates::authority::Authority;
+use certificates::pem;
 use enrolment::message::{RESPONSE_MAX, Request, Response, frame, frame_length};
 use enrolment::refusal::Refusal;
 use enrolment::token::{Pin, Token, pin};
 use prost::Message as _;
-use server_tls::pem;
-use testkit::authority::Authority;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;

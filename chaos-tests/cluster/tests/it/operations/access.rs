@@ -49,7 +49,8 @@ async fn claimed_name(cluster: &Secured) -> anyhow::Result<()> {
 }
 
 async fn same_name_of_two_authorities(cluster: &Secured) -> anyhow::Result<()> {
-    let signer = testkit::authority::Authority::read(&cluster.certificates(), "clients-authority")?;
+    let signer =
+        certificates::authority::Authority::read(&cluster.certificates(), "clients-authority")?;
     signer.issue("operator", &[])?.write(&cluster.certificates(), "twin")?;
     let error = cluster
         .client_as("twin")?

@@ -4,11 +4,11 @@ use std::process::Output;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::{Authority, CLIENTS_AUTHORITY};
 use cluster::secured::{ANN, CALM, Secured};
 use cluster::states::{ASKED, FROZEN, Stage, State};
 use cluster::{ask, wait};
 use serde_json::Value;
-use testkit::authority::{Authority, CLIENTS_AUTHORITY};
 use testkit::scratch::Scratch;
 
 fn text(output: &Output) -> String {

@@ -6,11 +6,11 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::{Authority, TlsFiles};
 use cluster::ask;
 use cluster::console::{Browser, Console, Page};
 use cluster::secured::{ANN, CALM, Secured};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
-use testkit::authority::{Authority, TlsFiles};
 use testkit::scratch::Scratch;
 
 /// Each of these names has the role of the same name.

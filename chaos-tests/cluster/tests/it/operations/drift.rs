@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::Authority;
 use cluster::ask;
 use cluster::console::{Gateway, Probed};
 use cluster::secured::{CALM, Secured};
 use dag_api::Reason;
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::authority::Authority;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::upgrade::{SECOND_RELEASE, released};

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use certificates::authority::Authority;
+use certificates::pem;
 use cluster::front::Wire;
 use cluster::wait;
 use rustix::process::Signal;
 use serde_json::Value;
-use server_tls::pem;
 use tempfile::TempDir;
-use testkit::authority::Authority;
 use testkit::process::{Lifetime, ProcessName, start};
 use testkit::scratch::bins;
 use testkit::subnet::{self, Subnet};

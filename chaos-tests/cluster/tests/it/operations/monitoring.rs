@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::Authority;
 use cluster::damage::{flip_bit, in_log};
 use cluster::prometheus::{self, Prometheus, RULES};
 use cluster::sites::{ALPHA, BETA};
@@ -19,7 +20,6 @@ use cluster::{ask, trial};
 use dag_client::{Client, Delivery};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use serde_json::Value;
-use testkit::authority::Authority;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const ANN: &str = "ann@example.org";

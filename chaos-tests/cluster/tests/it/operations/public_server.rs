@@ -8,13 +8,13 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::Authority;
 use cluster::ask;
 use cluster::console::{Browser, Page};
 use cluster::public::PublicServer;
 use cluster::secured::CALM;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use tempfile::TempDir;
-use testkit::authority::Authority;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const SERVED: &str = "directory = 'www'\n";

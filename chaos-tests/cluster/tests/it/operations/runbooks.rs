@@ -3,11 +3,11 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::Authority;
 use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::trial::{Trial, now};
 use cluster::wait;
 use cluster::{ask, work};
-use testkit::authority::Authority;
 use testkit::scratch::Scratch;
 
 use crate::store::snapshots::{self, ADDRESS, Filed};

@@ -5,11 +5,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use certificates::authority;
 use cluster::front::{Front, Wire};
 use cluster::secured::Secured;
 use cluster::{ask, wait};
 use serde_json::Value;
-use testkit::authority;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const ANN: &str = "ann@example.org";

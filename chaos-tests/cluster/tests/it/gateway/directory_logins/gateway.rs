@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context as _, bail, ensure};
 use base64::prelude::*;
+use certificates::authority::{Authority, TlsFiles};
 use cluster::ask;
 use cluster::front::{IMAP, READING_ROOM, WEB, Wire};
 use cluster::gateway::GatewayProcess;
 use cluster::secured::CALM;
-use testkit::authority::{Authority, TlsFiles};
 use testkit::scratch::ScratchCluster;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -66,7 +66,7 @@ impl Gateway {
         }
         fs::write(folder.join("masters"), "boss:{PLAIN}boss's secret")?;
         let mut roots = RootCertStore::empty();
-        let chain = server_tls::pem::chain(authority.pem().as_bytes());
+        let chain = certificates::pem::chain(authority.pem().as_bytes());
         roots.add_parsable_certificates(chain.map_err(anyhow::Error::msg)?);
         let tls = ClientConfig::builder_with_provider(ring::default_provider().into())
             .with_safe_default_protocol_versions()?

@@ -3,9 +3,12 @@
 //! [`ServerCertificate`] is for listeners that ask clients for no certificate. It may come from any CA, so only its
 //! form and its key are checked. An expired certificate still loads: that must not stop a server from starting.
 //! Listeners that authenticate their clients build their own configuration from the parts in [`pem`].
+//!
+//! [`authority`] creates CAs and issues their certificates.
 
 #![forbid(unsafe_code)]
 
+pub mod authority;
 pub mod pem;
 
 use std::path::PathBuf;
@@ -15,6 +18,9 @@ use std::time::Duration;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::{Error, ServerConfig};
+
+/// Log filters that were written for the earlier name of this crate still match its events.
+const LOG_TARGET: &str = "server_tls";
 
 /// Where a certificate comes from, and how it is offered.
 #[derive(Debug, Clone)]
@@ -84,12 +90,12 @@ impl ServerCertificate {
             Ok(loaded) if loaded.chain == state.chain => state.reload_failure = None,
             Ok(loaded) => {
                 *state = loaded;
-                tracing::info!("reloaded {section}.certificate; new connections use it");
+                tracing::info!(target: LOG_TARGET, "reloaded {section}.certificate; new connections use it");
             }
             Err(problems) => {
                 let error = problems.join("; ");
                 if state.reload_failure.as_ref() != Some(&error) {
-                    tracing::error!(%error, "cannot reload {section}.certificate; the previous one stays in use");
+                    tracing::error!(target: LOG_TARGET, %error, "cannot reload {section}.certificate; the previous one stays in use");
                 }
                 state.reload_failure = Some(error);
             }
