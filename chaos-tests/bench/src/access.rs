@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
-use testkit::figures::Figures;
+use local_cluster::figures::Figures;
 use testkit::scratch::bins;
 
 use crate::arena::{Arena, FRONT_END};

@@ -13,10 +13,10 @@ use dag_api::admin::v1::{GetStatusRequest, GetStatusResponse};
 use dag_api::mailbox::v1::Recipient;
 use dag_client::{Client, Options, Tls};
 use dag_types::DatabaseId;
+use local_cluster::shape::{Setting, Shape};
+use local_cluster::{Lifetime, LocalCluster, UpOptions};
 use tempfile::TempDir;
 use testkit::scratch::bins;
-use testkit::shape::{Setting, Shape};
-use testkit::{Lifetime, LocalCluster, UpOptions};
 use tonic::transport::{Channel, Endpoint};
 
 /// The name in the certificate of [`Arena::channel`].
@@ -167,7 +167,7 @@ impl Arena {
         populate: impl FnOnce(&Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<Self> {
         let (bins, databases, copies) = (layout.bins.clone(), layout.databases, layout.copies);
-        let exists = folder.join(testkit::record::FILE).exists();
+        let exists = folder.join(local_cluster::record::FILE).exists();
         let mut cluster = if exists {
             LocalCluster::open(folder)?
         } else {

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use dag_admin::dag_file::Timeouts;
+use local_cluster::figures::Figures;
+use local_cluster::shape::Setting;
 use rustix::process::getpid;
 use serde::{Deserialize, Serialize};
-use testkit::figures::Figures;
-use testkit::shape::Setting;
 
 use crate::arena::Arena;
 use crate::limits;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures::future::try_join_all;
-use testkit::figures::Figures;
+use local_cluster::figures::Figures;
 
 use crate::arena::Arena;
 use crate::cells::{MAILBOXES, size_name, wanted};
@@ -91,7 +91,7 @@ pub async fn beside_postgres(
 fn systems(against: &[PathBuf]) -> anyhow::Result<Vec<(String, System)>> {
     let mut systems = vec![("Holdfast".to_owned(), System::Holdfast(testkit::scratch::bins()?))];
     for folder in against {
-        testkit::cluster::find_program(folder, "holdfastd")?;
+        local_cluster::cluster::find_program(folder, "holdfastd")?;
         systems.push((folder.display().to_string(), System::Holdfast(folder.clone())));
     }
     let mut add =

@@ -11,10 +11,10 @@ use anyhow::{Context as _, ensure};
 use cluster::console::{Browser, Console, Page};
 use cluster::secured::Secured;
 use cluster::sites::{ALPHA, BETA};
+use local_cluster::LocalCluster;
+use local_cluster::figures::Figures;
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::LocalCluster;
-use testkit::figures::Figures;
 use testkit::scratch::ScratchCluster;
 
 use self::reader::Readers;

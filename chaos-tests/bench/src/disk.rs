@@ -74,12 +74,12 @@ mod tests {
         for directory in [&log, &state] {
             fs::create_dir(directory).expect("a directory");
         }
-        fs::write(log.join("bodies"), testkit::mail::mixed(1)).expect("a file");
+        fs::write(log.join("bodies"), local_cluster::mail::mixed(1)).expect("a file");
         let bodies = allocated(folder.path(), &[]).expect("a size");
         fs::hard_link(log.join("bodies"), state.join("bodies")).expect("a link");
         assert!(bodies > 0);
         assert_eq!(allocated(folder.path(), &[]).expect("a size"), bodies);
-        fs::write(log.join("segment"), testkit::mail::mixed(2)).expect("a file");
+        fs::write(log.join("segment"), local_cluster::mail::mixed(2)).expect("a file");
         assert!(allocated(folder.path(), &[]).expect("a size") > bodies);
         assert_eq!(allocated(folder.path(), &["log"]).expect("a size"), bodies);
     }

@@ -15,9 +15,9 @@ use certificates::authority::Authority;
 use dag_admin::dag_file::Timeouts;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use testkit::Lifetime;
-use testkit::figures::Figures;
-use testkit::mail::Pool;
+use local_cluster::Lifetime;
+use local_cluster::figures::Figures;
+use local_cluster::mail::Pool;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -132,7 +132,7 @@ impl Gateway {
         let mut command =
             Command::new(testkit::scratch::bins()?.canonicalize()?.join("holdfast-front"));
         command.args(["--config", "front.toml"]).current_dir(folder);
-        let process = testkit::process::start(command, Lifetime::WithParent)?;
+        let process = local_cluster::process::start(command, Lifetime::WithParent)?;
         let gateway = Self { process, lmtp, imap, imaps };
         wait_listening(gateway.lmtp).await.context("holdfast-front did not start")?;
         wait_listening(gateway.imap).await.context("holdfast-front did not start")?;

@@ -9,9 +9,9 @@ use anyhow::ensure;
 use dag_admin::dag_file::Timeouts;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{DeliverHeader, DeliverMessageRequest, Recipient};
+use local_cluster::Lifetime;
+use local_cluster::mail::Pool;
 use serde::{Deserialize, Serialize};
-use testkit::Lifetime;
-use testkit::mail::Pool;
 use tokio::sync::mpsc;
 use tonic::Request;
 

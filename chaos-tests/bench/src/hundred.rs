@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use dag_admin::dag_file::Timeouts;
 use dag_client::Delivery;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
+use local_cluster::Lifetime;
+use local_cluster::mail::Pool;
 use serde::{Deserialize, Serialize};
-use testkit::Lifetime;
-use testkit::mail::Pool;
 
 use crate::arena::Arena;
 use crate::disk;

@@ -18,7 +18,7 @@ use dag_api::mailbox::v1::{
 };
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
 use hdrhistogram::Histogram;
-use testkit::mail::Pool;
+use local_cluster::mail::Pool;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;

@@ -17,10 +17,10 @@ use dag_api::mailbox::v1::{
     UidSet,
 };
 use hdrhistogram::Histogram;
+use local_cluster::figures::Figures;
+use local_cluster::mail::Pool;
 use rustix::process::getpid;
 use serde::{Deserialize, Serialize};
-use testkit::figures::Figures;
-use testkit::mail::Pool;
 use tonic::transport::Channel;
 
 use crate::arena::{Arena, Target};

@@ -63,7 +63,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use dag_admin::dag_file::Timeouts;
-use testkit::shape::Setting;
+use local_cluster::shape::Setting;
 
 use crate::cells::{Cells, Grid};
 use crate::report::{Line, Report};

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use dag_admin::dag_file::Timeouts;
+use local_cluster::Lifetime;
 use serde::{Deserialize, Serialize};
-use testkit::Lifetime;
 
 use crate::arena::Arena;
 use crate::hundred;

@@ -14,9 +14,9 @@ use certificates::authority::Authority;
 use dag_types::DatabaseId;
 use futures::FutureExt as _;
 use futures::future::try_join_all;
+use local_cluster::figures::Figures;
+use local_cluster::mail::Pool;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use testkit::figures::Figures;
-use testkit::mail::Pool;
 use tokio::time::{sleep, timeout};
 
 use crate::arena::{Arena, Layout};

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use clap::builder::PossibleValuesParser;
-use testkit::cluster::find_program;
+use local_cluster::cluster::find_program;
 
 use crate::arena::Arena;
 use crate::disk;

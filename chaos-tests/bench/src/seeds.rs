@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::CopyStatus;
+use local_cluster::Lifetime;
+use local_cluster::figures::Figures;
+use local_cluster::shape::Setting;
 use serde::{Deserialize, Serialize};
-use testkit::Lifetime;
-use testkit::figures::Figures;
-use testkit::shape::Setting;
 
 use crate::arena::Arena;
 use crate::load::{self, Supply, Way, Window};

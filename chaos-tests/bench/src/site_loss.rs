@@ -6,9 +6,9 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, ensure};
 use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
+use local_cluster::Lifetime;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use testkit::Lifetime;
 
 use crate::arena::Arena;
 use crate::hundred;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use dag_client::{Client, Delivery};
-use testkit::mail::Pool;
+use local_cluster::mail::Pool;
 use tokio::task::JoinHandle;
 
 use crate::arena::Arena;

@@ -16,8 +16,8 @@ use dag_api::mailbox::v1::{
     DeliverHeader, DeliverMessageRequest, MailboxRef, WatchMailboxesRequest, WatchedMailbox,
 };
 use hdrhistogram::Histogram;
+use local_cluster::mail::Pool;
 use serde::{Deserialize, Serialize};
-use testkit::mail::Pool;
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use dag_admin::dag_file::Timeouts;
-use testkit::Lifetime;
-use testkit::figures::Figures;
+use local_cluster::Lifetime;
+use local_cluster::figures::Figures;
 
 use crate::arena::Arena;
 use crate::load::{self, Supply, Way, Window};

@@ -10,9 +10,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use certificates::authority::TlsFiles;
+use local_cluster::process::{Lifetime, start};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-use testkit::process::{Lifetime, start};
 use testkit::scratch::{KEEP, ScratchCluster};
 
 use crate::ask::{self, Ending};

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use certificates::authority::{AUTHORITY, Authority, TlsFiles};
+use local_cluster::process::{Lifetime, start};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
-use testkit::process::{Lifetime, start};
 use testkit::scratch::{KEEP, ScratchCluster};
 
 pub use self::http::{Browser, Page, Stream};

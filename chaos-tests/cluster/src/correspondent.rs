@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use testkit::mail::dense_lines;
+use local_cluster::mail::dense_lines;
 use testkit::scratch::ScratchCluster;
 
 use crate::front::{Front, Wire};

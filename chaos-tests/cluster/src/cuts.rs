@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
-use testkit::cluster::LocalCluster;
+use local_cluster::cluster::LocalCluster;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 /// Set where a test runs in a network of its own.

@@ -10,8 +10,8 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use local_cluster::Lifetime;
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::Lifetime;
 
 use crate::wait;
 
@@ -127,7 +127,7 @@ passdb {{
         ensure!(owned.success(), "cannot give {} to Dovecot's user", folder.display());
         let mut command = command(program, folder)?;
         command.arg("-F").stdout(log.try_clone()?).stderr(log);
-        let process = testkit::process::start(command, Lifetime::WithParent)?;
+        let process = local_cluster::process::start(command, Lifetime::WithParent)?;
         let dovecot = Self { folder: folder.to_owned(), process, port: imap.port() };
         let listens = async || wait::expect(TcpStream::connect(imap).is_ok(), || dovecot.log());
         wait::until_async(Duration::from_secs(30), listens).await?;

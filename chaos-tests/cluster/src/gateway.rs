@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 
 use anyhow::{Context as _, ensure};
+use local_cluster::process::{Lifetime, start};
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::process::{Lifetime, start};
 
 use crate::front::{IMAP, PROBE_PASSWORD, WEB, Wire};
 use crate::secured::CALM;

@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use local_cluster::cluster::LocalCluster;
 use serde_json::Value;
-use testkit::cluster::LocalCluster;
 use testkit::http;
 
 use crate::wait;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use anyhow::Context as _;
-use testkit::process::{Lifetime, start};
+use local_cluster::process::{Lifetime, start};
 
 use crate::ask;
 use crate::console::Browser;

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use testkit::cluster::LocalCluster;
+use local_cluster::cluster::LocalCluster;
 
 use crate::cuts::{ip, user};
 

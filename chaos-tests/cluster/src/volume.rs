@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
+use local_cluster::process::{Lifetime, start};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
-use testkit::process::{Lifetime, start};
 use testkit::scratch::ScratchCluster;
 
 /// Mounts an ext4 on every folder that is named, says so, and stays.

@@ -16,7 +16,7 @@ use history::op::{
     Answer, AppendedAt, Change, Op, Outcome, Place, ReadMode, Seen, SeenMessage, StoreResult, Token,
 };
 use history::{Recorder, op};
-use testkit::mail::{Dice, Template};
+use local_cluster::mail::{Dice, Template};
 use tokio::task::JoinSet;
 
 use crate::trial::{Trial, now};

@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dag_node::store::machine::View;
 use dag_types::{Chain, LogId, MailboxId, Millis};
+use local_cluster::mail::Pool;
 use mailbox::command::{Content, CreateMailbox, Deliver, Parsed, Recipient};
 use mailbox::{Command, Operation};
 use prost::Message as _;
 use storage::state::rocks::{SharedResources, StateBudget};
 use storage::state::{self, StateEngine, StateStore};
-use testkit::mail::Pool;
 
 #[path = "../../replication/src/overlay.rs"]
 #[allow(dead_code)]

@@ -14,8 +14,8 @@ use dag_admin::databases::{await_mounted, create_one};
 use dag_admin::reader;
 use dag_api::limits::MESSAGE_BYTES_MAX;
 use dag_client::Client;
+use local_cluster::{Lifetime, LocalCluster, UpOptions};
 use serde::Serialize;
-use testkit::{Lifetime, LocalCluster, UpOptions};
 
 use crate::admin::Admin;
 use crate::command::{dag, db, local, status};
@@ -154,7 +154,7 @@ impl Story<'_> {
     fn mails(&self) -> Result<Vec<Mail>> {
         let Some(path) = &self.args.mail else {
             let mail = |number| {
-                let content = testkit::mail::mixed(number).into();
+                let content = local_cluster::mail::mixed(number).into();
                 Mail { origin: format!("generated mail {number}"), content }
             };
             return Ok((0..self.args.count).map(mail).collect());

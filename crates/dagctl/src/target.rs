@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 pub use dag_admin::target::{Known, Target};
 use host_port::HostPort;
+use local_cluster::LocalCluster;
+use local_cluster::record::FILE;
 use serde::Deserialize;
-use testkit::LocalCluster;
-use testkit::record::FILE;
 
 use crate::cli::GLOBAL;
 use crate::exit::Exit;

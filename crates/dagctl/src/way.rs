@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 pub use dag_admin::way::{Way, check_private};
-use testkit::LocalCluster;
-use testkit::record::FILE;
+use local_cluster::LocalCluster;
+use local_cluster::record::FILE;
 
 use crate::cli::GLOBAL;
 use crate::exit::Exit;

@@ -56,8 +56,8 @@ const OWNERS: [(&str, &[&str]); 8] = [
     ("stateright", &["model"]),
 ];
 
-/// Edges between our own crates, outside of tests. `testkit` and what lies under `chaos-tests/` stand
-/// above everything and may use any crate.
+/// Edges between our own crates, outside of tests. What lies under `chaos-tests/` stands above everything and
+/// may use any crate. No crate of this list may use one of those, so no shipped program does.
 const EDGES: &[(&str, &[&str])] = &[
     ("credentials", &[]),
     ("backup-target", &[]),
@@ -101,6 +101,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("replication", &["dac", "dag-api", "dag-format", "dag-types", "seeding", "storage"]),
     ("dag-client", &["dag-api", "dag-types", "fair-queue"]),
     ("dag-admin", &["active-manager", "dag-api", "dag-client", "dag-types", "host-port", "units"]),
+    ("local-cluster", &["certificates", "dag-admin", "dag-api", "host-port"]),
     (
         "dag-console",
         &[
@@ -131,9 +132,9 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-types",
             "enrolment",
             "host-port",
+            "local-cluster",
             "mail-import",
             "mailbox",
-            "testkit",
             "units",
         ],
     ),
@@ -263,7 +264,8 @@ fn foreign_use(package: &Package, ours: &BTreeSet<&str>) -> Vec<String> {
 fn unlisted_edges(package: &Package, ours: &BTreeSet<&str>) -> Vec<String> {
     let name = package.name.as_str();
     let Some((_, allowed)) = EDGES.iter().find(|(from, _)| *from == name) else {
-        return Vec::new();
+        let is_for_tests = package.manifest_path.iter().nth_back(2) == Some("chaos-tests");
+        return Vec::from_iter((!is_for_tests).then(|| format!("{name} is missing from EDGES")));
     };
     normal(package)
         .filter(|used| ours.contains(used) && !allowed.contains(used))

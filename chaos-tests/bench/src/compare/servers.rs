@@ -7,11 +7,11 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use local_cluster::Lifetime;
+use local_cluster::process::{self, ProcessName};
+use local_cluster::subnet::{self, Subnet};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-use testkit::Lifetime;
-use testkit::process::{self, ProcessName};
-use testkit::subnet::{self, Subnet};
 
 /// Servers of each system.
 pub const COUNT: usize = 3;

@@ -5,8 +5,8 @@ use std::io::{BufWriter, Write as _};
 use std::path::Path;
 
 use jiff::Timestamp;
+use local_cluster::LocalCluster;
 use serde_json::{Value, json};
-use testkit::LocalCluster;
 
 const DAY: u64 = 86_400;
 const SOURCES: usize = 48;

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use cluster::console::{Console, Probed};
+use local_cluster::figures::Figures;
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::figures::Figures;
 
 use super::{Add, Stage};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use testkit::mail::Pool;
+use local_cluster::mail::Pool;
 use tokio::runtime::Builder;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use futures::future::select_ok;
+use local_cluster::Lifetime;
+use local_cluster::mail::Pool;
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::Lifetime;
-use testkit::mail::Pool;
 use tokio::time::{sleep, timeout};
 
 use super::{GIVE_UP, Run, Service};

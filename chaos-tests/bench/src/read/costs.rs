@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use certificates::authority::Authority;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use testkit::figures::Figures;
+use local_cluster::figures::Figures;
 
 use super::mail::Corpus;
 use super::rows::{self, SELECT, SORT, STATUS, Terms};

@@ -40,7 +40,7 @@ pub struct Options {
 /// Makes the chosen measurements. Fails at the end if any of them failed.
 pub async fn run(folder: &Path, options: Options, report: &mut Report) -> anyhow::Result<()> {
     let Options { parts, size, rounds, corpus } = options;
-    testkit::cluster::find_program(&testkit::scratch::bins()?, agent::PROGRAM)?;
+    local_cluster::cluster::find_program(&testkit::scratch::bins()?, agent::PROGRAM)?;
     let options = super::Options { parts, size, rounds, corpus, databases: 1, against: None };
     super::run_steps(folder, &options, &STEPS, report).await
 }

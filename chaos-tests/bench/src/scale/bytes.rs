@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use dag_api::limits::MESSAGES_PER_CALL_MAX;
 use dag_client::Expunge;
 use dag_client::v1::{UidRange, UidSet};
-use testkit::Lifetime;
-use testkit::mail::{self, Dice, Pool};
+use local_cluster::Lifetime;
+use local_cluster::mail::{self, Dice, Pool};
 
 use super::fill::Filler;
 use super::{Ratio, Run, bytes_read, megabytes, stop, stored_bytes, turns};

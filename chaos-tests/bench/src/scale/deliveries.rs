@@ -1,7 +1,7 @@
 //! What must not get worse: the rate of deliveries, and the gap at a failover.
 
 use anyhow::Context as _;
-use testkit::Lifetime;
+use local_cluster::Lifetime;
 
 use super::{Ratio, Run, turns};
 use crate::arena::Arena;

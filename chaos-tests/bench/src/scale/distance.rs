@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use futures::future::try_join_all;
-use testkit::Lifetime;
-use testkit::mail::Pool;
+use local_cluster::Lifetime;
+use local_cluster::mail::Pool;
 
 use super::fill::Filler;
 use super::proxy::{self, Link};

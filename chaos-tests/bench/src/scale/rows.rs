@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use testkit::mail::{Pool, SIZE_MIN};
+use local_cluster::mail::{Pool, SIZE_MIN};
 
 use super::fill::Filler;
 use super::{Ratio, Run, Stretch, bytes_read};

@@ -10,11 +10,11 @@ use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::mailbox::v1 as mail;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::{Problem, Reason};
+use local_cluster::cluster::{LocalCluster, UpOptions};
+use local_cluster::process::Lifetime;
+use local_cluster::shape::Shape;
 use tempfile::TempDir;
-use testkit::cluster::{LocalCluster, UpOptions};
-use testkit::process::Lifetime;
 use testkit::scratch::JOURNAL;
-use testkit::shape::Shape;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 

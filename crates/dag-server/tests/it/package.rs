@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use dag_admin::dag_file::DagFile;
-use testkit::shape::Shape;
-use testkit::{Lifetime, LocalCluster, UpOptions};
+use local_cluster::shape::Shape;
+use local_cluster::{Lifetime, LocalCluster, UpOptions};
 
 use crate::cluster::bins;
 

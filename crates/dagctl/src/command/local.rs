@@ -7,11 +7,11 @@ use std::time::Duration;
 use certificates::authority::FOLDER as TLS_FOLDER;
 use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::NodeState;
+use local_cluster::cluster::STOPPED;
+use local_cluster::record::FILE;
+use local_cluster::shape::{Setting, Shape};
+use local_cluster::{Lifetime, LocalCluster, UpOptions, shipped};
 use serde::Serialize;
-use testkit::cluster::STOPPED;
-use testkit::record::FILE;
-use testkit::shape::{Setting, Shape};
-use testkit::{Lifetime, LocalCluster, UpOptions, shipped};
 
 use crate::admin::get_node;
 use crate::exit::Exit;

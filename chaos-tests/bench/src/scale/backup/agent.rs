@@ -7,8 +7,8 @@ use std::process::{Child, Command};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
+use local_cluster::Lifetime;
 use tempfile::TempDir;
-use testkit::Lifetime;
 
 use crate::arena::Arena;
 
@@ -61,7 +61,7 @@ impl Agent {
     pub async fn once(&self) -> anyhow::Result<()> {
         let mut command = self.command()?;
         command.arg("--once");
-        let mut process = testkit::process::start(command, Lifetime::WithParent)?;
+        let mut process = local_cluster::process::start(command, Lifetime::WithParent)?;
         let status = tokio::task::spawn_blocking(move || process.wait()).await??;
         ensure!(status.success(), "{PROGRAM} --once: {status}: {}", self.log());
         Ok(())
@@ -70,7 +70,7 @@ impl Agent {
     /// Starts the agent, and waits until everything that was acknowledged before is restorable.
     pub async fn start(&mut self) -> anyhow::Result<()> {
         let started = now()?;
-        self.process = Some(testkit::process::start(self.command()?, Lifetime::WithParent)?);
+        self.process = Some(local_cluster::process::start(self.command()?, Lifetime::WithParent)?);
         while !(self.complete_until().await.is_ok_and(|time| time > started)
             && self.metric("unprotected_mailboxes").await.is_ok_and(|count| count == 0.0))
         {

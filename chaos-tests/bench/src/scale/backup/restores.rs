@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use dag_client::{Delivery, Reason};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use testkit::Lifetime;
-use testkit::mail::Pool;
+use local_cluster::Lifetime;
+use local_cluster::mail::Pool;
 
 use super::agent::Agent;
 use super::within;
@@ -35,7 +35,11 @@ impl Restore {
         command.arg("--from").arg(arena.cluster.folder().join("dag.toml"));
         command.stdout(Stdio::null()).stderr(File::create(&log)?);
         let begin = Instant::now();
-        Ok(Self { process: testkit::process::start(command, Lifetime::WithParent)?, log, begin })
+        Ok(Self {
+            process: local_cluster::process::start(command, Lifetime::WithParent)?,
+            log,
+            begin,
+        })
     }
 
     /// Waits until the command has succeeded, and returns how many seconds it took.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use dag_client::{Delivery, Session};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use testkit::mail::{Pool, SIZE_MIN};
+use local_cluster::mail::{Pool, SIZE_MIN};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::agent::Agent;

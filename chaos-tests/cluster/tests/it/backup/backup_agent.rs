@@ -13,10 +13,10 @@ use cluster::secured::{ANN, Secured};
 use cluster::sites::{ALPHA, ANNA, BETA, fill};
 use cluster::trial::{Trial, client};
 use dag_client::Client;
+use local_cluster::mail::{Dice, dense_lines};
 use mailbox::keys::{self, table};
 use mailbox::records::{EmailRecord, MessageRecord};
 use prost::Message as _;
-use testkit::mail::{Dice, dense_lines};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::sent::insist;

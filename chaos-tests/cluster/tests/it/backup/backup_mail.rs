@@ -14,8 +14,8 @@ use cluster::front::{Front, Wire};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
 use dag_client::Delivery;
+use local_cluster::mail::{dense_lines, mixed};
 use serde_json::{Value, json};
-use testkit::mail::{dense_lines, mixed};
 use testkit::scratch::Scratch;
 
 const ANN: &str = "ann@example.org";

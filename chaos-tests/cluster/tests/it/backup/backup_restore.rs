@@ -19,9 +19,9 @@ use cluster::trial::client;
 use dag_client::v1::{GetChangesRequest, MailboxSettings, MessageMeta, UidSet};
 use dag_client::{Append, Client, Delivery, Expunge, Reason};
 use dag_types::MailboxId;
+use local_cluster::mail::{dense_lines, mixed};
 use mailbox::flags;
 use serde_json::Value;
-use testkit::mail::{dense_lines, mixed};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 /// The commands that these tests plan and then execute.

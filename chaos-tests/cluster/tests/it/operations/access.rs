@@ -274,7 +274,7 @@ async fn a_node_enforces_what_it_has_applied_without_a_quorum_and_from_its_start
     cluster.kill(&leader)?;
     let address = cluster.node(&leader)?.admin;
     let mut eve = DagAdminServiceClient::new(cluster.channel_as("eve", address)?);
-    cluster.launch(&[leader], testkit::process::Lifetime::WithParent)?;
+    cluster.launch(&[leader], local_cluster::process::Lifetime::WithParent)?;
     let end = Instant::now() + CALM;
     let first = loop {
         match eve.list_events(ListEventsRequest::default()).await {

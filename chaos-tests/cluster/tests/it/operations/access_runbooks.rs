@@ -11,9 +11,9 @@ use cluster::secured::{ANN, CALM, Secured};
 use dag_api::Reason;
 use dag_api::mailbox::v1::UpdateMailboxRequest;
 use dag_client::{Client, Delivery};
+use local_cluster::mail::mixed;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use testkit::mail::mixed;
 use testkit::scratch::{Scratch, bins};
 use tokio::task::JoinHandle;
 

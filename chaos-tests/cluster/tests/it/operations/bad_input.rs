@@ -56,7 +56,7 @@ async fn expect_unharmed(desk: &Desk) -> anyhow::Result<()> {
 async fn a_body_of_another_size_or_digest_is_refused_by_name() -> anyhow::Result<()> {
     let _turn = cluster::turn().await;
     let mut desk = desk().await?;
-    let content = testkit::mail::mixed(1);
+    let content = local_cluster::mail::mixed(1);
     let right = blake3::hash(&content).as_bytes().to_vec();
     let wrong = blake3::hash(b"another").as_bytes().to_vec();
     for (size, digest) in [(content.len() as u64 + 1, right.clone()), (content.len() as u64, wrong)]
@@ -76,7 +76,7 @@ async fn a_chunk_with_another_checksum_fails_its_message_and_not_the_session() -
 {
     let _turn = cluster::turn().await;
     let mut desk = desk().await?;
-    let content = testkit::mail::mixed(2);
+    let content = local_cluster::mail::mixed(2);
     let frame = |id: &str, crc32: u32| DeliverMessagesRequest {
         delivery_id: id.into(),
         header: Some(DeliverHeader {

@@ -13,8 +13,8 @@ use cluster::sites::ALPHA;
 use cluster::{ask, trial};
 use dag_client::{Client, Delivery};
 use jiff::Timestamp;
+use local_cluster::mail::dense_lines;
 use serde_json::{Value, json};
-use testkit::mail::dense_lines;
 use testkit::scratch::{Scratch, ScratchCluster};
 use tokio::task::JoinHandle;
 

@@ -16,12 +16,12 @@ use certificates::authority::Authority;
 use certificates::pem;
 use cluster::front::Wire;
 use cluster::wait;
+use local_cluster::process::{Lifetime, ProcessName, start};
+use local_cluster::subnet::{self, Subnet};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
-use testkit::process::{Lifetime, ProcessName, start};
 use testkit::scratch::bins;
-use testkit::subnet::{self, Subnet};
 use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 /// Is added to every port.

@@ -18,7 +18,10 @@ fn mails(scratch: &Path) -> anyhow::Result<PathBuf> {
     let folder = scratch.join("mails");
     std::fs::create_dir(&folder)?;
     for number in 0..3_000 {
-        std::fs::write(folder.join(format!("{number:05}.eml")), testkit::mail::mixed(number))?;
+        std::fs::write(
+            folder.join(format!("{number:05}.eml")),
+            local_cluster::mail::mixed(number),
+        )?;
     }
     Ok(folder)
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::front::{Front, Wire};
+use local_cluster::mail::dense_lines;
 use serde_json::Value;
-use testkit::mail::dense_lines;
 use testkit::scratch::Scratch;
 
 const CALM: Duration = Duration::from_secs(120);

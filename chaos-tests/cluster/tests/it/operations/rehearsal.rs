@@ -13,8 +13,8 @@ use cluster::console::{Gateway, Probed};
 use cluster::front::Wire;
 use cluster::secured::{CALM, Secured};
 use cluster::{ask, wait};
+use local_cluster::process::Lifetime;
 use serde_json::Value;
-use testkit::process::Lifetime;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::operations::console_signals::expect_alert;

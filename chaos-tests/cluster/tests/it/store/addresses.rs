@@ -6,8 +6,8 @@ use anyhow::ensure;
 use cluster::ask;
 use cluster::mail::deliver_one;
 use cluster::trial::client;
+use local_cluster::mail::mixed;
 use serde_json::Value;
-use testkit::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const ADDRESS: &str = "ann@example.org";

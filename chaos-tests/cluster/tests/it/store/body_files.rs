@@ -10,7 +10,7 @@ use cluster::{ask, trial};
 use dag_client::Client;
 use dag_client::v1::SearchMessageTraceRequest;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use testkit::mail::{Template, mixed};
+use local_cluster::mail::{Template, mixed};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::damage::files_of;

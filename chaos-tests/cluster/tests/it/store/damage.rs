@@ -23,7 +23,7 @@ const ADDRESS: &str = "reader@example.org";
 async fn deliver(cluster: &ScratchCluster, numbers: std::ops::Range<u64>) -> anyhow::Result<()> {
     let client = trial::client(cluster, Duration::from_secs(20))?;
     for number in numbers {
-        deliver_one(&client, format!("mail-{number}"), ADDRESS, testkit::mail::mixed(number))
+        deliver_one(&client, format!("mail-{number}"), ADDRESS, local_cluster::mail::mixed(number))
             .await?;
     }
     Ok(())
@@ -37,7 +37,10 @@ async fn expect_mails(cluster: &ScratchCluster, count: u64) -> anyhow::Result<()
     ensure!(listed.len() as u64 == count, "{} mails instead of {count}", listed.len());
     for (number, message) in (0..).zip(&listed) {
         let fetched = client.fetch(ADDRESS, &inbox.folder_id, message.uid).await?;
-        ensure!(fetched.content[..] == testkit::mail::mixed(number)[..], "mail {number} differs");
+        ensure!(
+            fetched.content[..] == local_cluster::mail::mixed(number)[..],
+            "mail {number} differs"
+        );
     }
     Ok(())
 }

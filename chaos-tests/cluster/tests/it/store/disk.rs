@@ -15,7 +15,7 @@ use testkit::scratch::{Scratch, ScratchCluster};
 const ADDRESS: &str = "reader@example.org";
 
 async fn deliver(client: &Client, number: u64, size: usize) -> Result<(), dag_client::Error> {
-    let content = testkit::mail::Template::new(number + 1, size).stamped(number);
+    let content = local_cluster::mail::Template::new(number + 1, size).stamped(number);
     deliver_one(client, format!("mail-{number}"), ADDRESS, content).await.map(|_| ())
 }
 

@@ -12,8 +12,8 @@ use cluster::work::{Load, Work, database_id};
 use cluster::{ask, cuts, wait};
 use dag_client::Delivery;
 use history::event::Phase;
+use local_cluster::mail::{Template, mixed};
 use serde_json::Value;
-use testkit::mail::{Template, mixed};
 use testkit::scratch::Scratch;
 
 const DATABASES: [&str; 2] = ["DB1", "DB2"];

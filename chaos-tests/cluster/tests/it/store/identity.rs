@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::ask;
-use testkit::LocalCluster;
+use local_cluster::LocalCluster;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,8 +9,8 @@ use anyhow::{Context as _, ensure};
 use cluster::trial::{Trial, now};
 use cluster::{ask, wait};
 use history::event::Phase;
+use local_cluster::ready::get_node;
 use serde_json::Value;
-use testkit::ready::get_node;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::members::{led_by_another, misses, nodes};

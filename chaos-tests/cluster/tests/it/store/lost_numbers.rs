@@ -9,7 +9,7 @@ use cluster::mail::deliver_one;
 use cluster::trial::client;
 use dag_client::v1::GetChangesRequest;
 use dag_client::{Client, Reason};
-use testkit::mail::mixed;
+use local_cluster::mail::mixed;
 use testkit::scratch::Scratch;
 
 const ADDRESS: &str = "ann@example.org";

@@ -11,7 +11,7 @@ use cluster::mail::deliver_one;
 use cluster::trial::client;
 use cluster::{ask, wait};
 use dag_client::{Client, Delivery};
-use testkit::mail::mixed;
+use local_cluster::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
 use tokio::task::JoinHandle;
 

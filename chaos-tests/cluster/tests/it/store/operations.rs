@@ -127,7 +127,7 @@ async fn a_suspended_copy_rests_until_it_is_resumed() -> anyhow::Result<()> {
     let mails = tempfile::tempdir()?;
     for number in 0..50 {
         let file = mails.path().join(format!("{number}.eml"));
-        std::fs::write(file, testkit::mail::mixed(number))?;
+        std::fs::write(file, local_cluster::mail::mixed(number))?;
     }
     let import = format!("mail import {} --to a@example.org --create", mails.path().display());
     ensure!(ask::json(&cluster, &import)?["stored"] == 50);

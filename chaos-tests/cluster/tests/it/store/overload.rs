@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::{ask, trial, wait};
 use dag_client::{Client, Delivery, Reason};
-use testkit::mail::Template;
+use local_cluster::mail::Template;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const CLIENTS: u64 = 1_024;

@@ -87,7 +87,7 @@ async fn a_database_with_a_copy_in_each_site_moves_to_another_folder() -> anyhow
     let mails = tempfile::tempdir()?;
     for number in 0..20 {
         let file = mails.path().join(format!("{number}.eml"));
-        std::fs::write(file, testkit::mail::mixed(number))?;
+        std::fs::write(file, local_cluster::mail::mixed(number))?;
     }
     let import = format!("mail import {} --to a@example.org --create", mails.path().display());
     ensure!(ask::json(&cluster, &import)?["stored"] == 20);

@@ -15,10 +15,10 @@ use dag_client::v1::{FieldText, SystemFlag};
 use dag_client::{Append, Client, Delivery};
 use dag_types::{DagVersion, ReadableVersions};
 use futures::future::try_join_all;
+use local_cluster::cluster::LocalCluster;
+use local_cluster::mail::{dense_lines, mixed};
+use local_cluster::process::Lifetime;
 use serde_json::{Value, json};
-use testkit::cluster::LocalCluster;
-use testkit::mail::{dense_lines, mixed};
-use testkit::process::Lifetime;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::searched;

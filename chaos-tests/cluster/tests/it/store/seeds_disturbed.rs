@@ -7,8 +7,8 @@ use cluster::trial::{Promise, Trial, now};
 use cluster::work::{Load, Work};
 use cluster::{ask, cuts, number, work};
 use history::event::Phase;
+use local_cluster::mail::Dice;
 use serde_json::Value;
-use testkit::mail::Dice;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::seeding::{begin, copy, ended, every_mail_is_there, fill, operation, replica};

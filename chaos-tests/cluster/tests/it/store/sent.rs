@@ -8,7 +8,7 @@ use cluster::mail::deliver_one;
 use cluster::{ask, trial};
 use dag_client::Client;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use testkit::mail::Template;
+use local_cluster::mail::Template;
 use testkit::scratch::ScratchCluster;
 
 pub const ANN: &str = "ann@example.org";

@@ -8,8 +8,8 @@ use cluster::sickness::{drop_large_packets, prepare_slow_disks, slow_disk};
 use cluster::volume::Volumes;
 use cluster::wait;
 use cluster::{ask, cuts};
+use local_cluster::mail::dense_lines;
 use serde_json::Value;
-use testkit::mail::dense_lines;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const WITHIN: Duration = Duration::from_secs(90);

@@ -16,7 +16,7 @@ async fn a_mail_goes_in_and_comes_out_byte_for_byte() -> anyhow::Result<()> {
     for number in 0..20 {
         std::fs::write(
             folder.path().join(format!("{number:02}.eml")),
-            testkit::mail::mixed(number),
+            local_cluster::mail::mixed(number),
         )?;
     }
     let from = folder.path().to_string_lossy().into_owned();
@@ -25,7 +25,7 @@ async fn a_mail_goes_in_and_comes_out_byte_for_byte() -> anyhow::Result<()> {
     let list = ask::json(&cluster, "mail list a@example.org")?;
     let uid = list[7]["uid"].as_u64().unwrap_or_default().to_string();
     let fetched = cluster.try_dagctl(["mail", "fetch", "a@example.org", uid.as_str()])?.stdout;
-    let sent = (0..20).map(testkit::mail::mixed).any(|mail| mail == fetched);
+    let sent = (0..20).map(local_cluster::mail::mixed).any(|mail| mail == fetched);
     ensure!(sent, "what came back was never sent");
     ask::expect_equal(&cluster, "DB1", 1)
 }

@@ -31,7 +31,7 @@ impl Filed {
         let client = trial::client(cluster, Duration::from_secs(30))?;
         for number in 0..mails {
             let id = format!("filed-{number}");
-            let sent = Delivery::new(id, [ADDRESS], testkit::mail::mixed(number));
+            let sent = Delivery::new(id, [ADDRESS], local_cluster::mail::mixed(number));
             let report = client.deliver(sent).await?;
             ensure!(report.all_stored(), "{report:?}");
         }
@@ -40,11 +40,11 @@ impl Filed {
         for number in 0..mails / 2 {
             let folder = if number % 2 == 0 { &sent } else { &below };
             let large = if number == 3 {
-                testkit::mail::dense_lines(1, 3 << 20).into()
+                local_cluster::mail::dense_lines(1, 3 << 20).into()
             } else {
                 Vec::new()
             };
-            let content = [testkit::mail::mixed(1_000 + number), large].concat();
+            let content = [local_cluster::mail::mixed(1_000 + number), large].concat();
             let at = 1_600_000_000 + number as i64;
             client
                 .append(

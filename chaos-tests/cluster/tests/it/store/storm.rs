@@ -6,7 +6,7 @@ use cluster::trial::{Promise, Trial, now};
 use cluster::work::{Load, Work};
 use cluster::{ask, number};
 use history::event::Phase;
-use testkit::mail::Dice;
+use local_cluster::mail::Dice;
 use testkit::scratch::Scratch;
 
 /// Rounds of every day; the full run sets `HOLDFAST_STORMS=20`.

@@ -13,7 +13,7 @@ use cluster::work::{Load, Work};
 use cluster::{ask, wait};
 use dag_types::ReadableVersions;
 use history::event::Phase;
-use testkit::mail::mixed;
+use local_cluster::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::{compression, snapshots};

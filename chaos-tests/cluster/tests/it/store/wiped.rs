@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::ask;
 use dag_admin::dag_file::Timeouts;
+use local_cluster::ready::get_node;
 use serde_json::Value;
-use testkit::ready::get_node;
 use testkit::scratch::Scratch;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,9 +15,9 @@ use dag_admin::deadline::Deadline;
 use dag_admin::way::CONNECT;
 use dag_api::admin::v1::backup_service_client::BackupServiceClient;
 use dag_api::admin::v1::{BackupDrill, ReportDrillRequest};
+use local_cluster::{Lifetime, LocalCluster, UpOptions, shipped};
 use mailbox::backup::jump_distance;
 use serde::Serialize;
-use testkit::{Lifetime, LocalCluster, UpOptions, shipped};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::admin::Admin;

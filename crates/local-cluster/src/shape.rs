@@ -239,11 +239,12 @@ mod tests {
 
     #[test]
     fn every_shape_of_this_tree_agrees_with_itself() {
-        let folders: Vec<PathBuf> = fs::read_dir(crate::scratch::shapes())
-            .expect("the shapes")
-            .map(|entry| entry.expect("an entry").path())
-            .filter(|path| path.is_dir())
-            .collect();
+        let folders: Vec<PathBuf> =
+            fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-configs"))
+                .expect("the shapes")
+                .map(|entry| entry.expect("an entry").path())
+                .filter(|path| path.is_dir())
+                .collect();
         assert!(folders.len() >= 5, "{folders:?}");
         for folder in folders {
             let shape = Shape::read(&folder).expect("a shape");

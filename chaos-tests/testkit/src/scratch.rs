@@ -6,11 +6,10 @@ use std::process::{Command, Output};
 
 use anyhow::{Context as _, bail, ensure};
 use dag_admin::dag_file::Timeouts;
+use local_cluster::cluster::{LocalCluster, UpOptions, find_program};
+use local_cluster::process::Lifetime;
+use local_cluster::shape::{Setting, Shape};
 use tempfile::TempDir;
-
-use crate::cluster::{LocalCluster, UpOptions, find_program};
-use crate::process::Lifetime;
-use crate::shape::{Setting, Shape};
 
 /// The variable that names the folder of the programs under test.
 pub const BINS: &str = "HOLDFAST_BIN";

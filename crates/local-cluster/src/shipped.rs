@@ -53,7 +53,9 @@ mod tests {
 
     #[test]
     fn every_shape_of_the_tree_is_part_of_the_program() {
-        let folders = std::fs::read_dir(crate::scratch::shapes()).expect("the shapes");
+        let folders =
+            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-configs"))
+                .expect("the shapes");
         let folders = folders.map(|entry| entry.expect("an entry").path());
         let mut found = 0;
         for folder in folders.filter(|path| path.is_dir()) {

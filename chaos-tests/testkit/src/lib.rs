@@ -1,0 +1,13 @@
+//! Helpers that the tests of several crates and the benchmark share. No shipped program uses them.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`http`] | asks a program by HTTP |
+//! | [`power`] | a disk whose power goes off |
+//! | [`sample`] | the annotated configuration files of `packaging/`, checked against the code |
+//! | [`scratch`] | a cluster of a test, in a temporary folder, gone with the test |
+
+pub mod http;
+pub mod power;
+pub mod sample;
+pub mod scratch;
