@@ -7,6 +7,8 @@
 //! keeps those steps in `version-N.gz`, and `tests/replay.rs` replays them from then on. A file of a released
 //! version is never recorded again.
 
+mod state;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,6 +18,8 @@ use std::path::Path;
 use bytes::Bytes;
 use dag_types::{LogId, Write};
 use prost::{Enumeration, Message};
+
+pub use state::State;
 
 /// The state of a machine.
 pub type Rows = BTreeMap<Bytes, Bytes>;

@@ -8,8 +8,9 @@ use std::iter::repeat;
 use std::ops::Bound;
 use std::path::Path;
 
-use active_manager::{control, directory, read_command};
+use active_manager::{control, directory};
 use bytes::{Buf as _, Bytes};
+use dag_types::change::read_command;
 use dag_types::{DagVersion, LogId, StateView, Write};
 use mailbox::command::version_in;
 use mailbox::{Fault, MailboxView};

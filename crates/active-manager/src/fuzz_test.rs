@@ -6,8 +6,10 @@ use std::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::LogId;
+use dag_types::change::Fault;
 use fuzzing::{Target, all, kind};
 use prost::Message;
+use recorded::State;
 
 use crate::control::access::{AccessEntry, ChangeAccess};
 use crate::control::audit::{NoteEvents, NotedEvent};
@@ -17,8 +19,7 @@ use crate::control::command::*;
 use crate::control::definition::{NodeDefinition, example};
 use crate::control::drift::{Acceptance, ForgottenGateway, Revocation};
 use crate::control::{ControlState, Settings};
-use crate::test_state::State;
-use crate::{Fault, control, directory};
+use crate::{control, directory};
 
 const NOW: u64 = 1_700_000_000_000;
 

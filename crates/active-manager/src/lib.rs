@@ -51,7 +51,6 @@ pub mod access;
 pub mod address;
 pub mod balance;
 pub mod best_copy;
-mod change;
 pub mod check;
 pub mod claim;
 pub mod control;
@@ -80,7 +79,6 @@ pub mod reform;
 pub mod rehearsal;
 pub mod removal;
 pub mod report;
-mod request;
 pub mod restore;
 #[cfg(test)]
 mod scene;
@@ -89,9 +87,5 @@ pub mod seed_course;
 pub mod site;
 pub mod snapshot;
 pub mod takeover;
-#[cfg(test)]
-mod test_state;
 pub mod tolerance;
 pub mod witness;
-
-pub use change::{Applied, CommandFault, Digest, Fault, read_command};

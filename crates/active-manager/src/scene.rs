@@ -6,6 +6,7 @@ use alloc::vec;
 
 use bytes::Bytes;
 use dag_types::{CopyStatus, DatabaseId, LogId, Millis, NodeId, ReadableVersions};
+use recorded::State;
 
 use crate::control::command::Founder;
 use crate::control::definition::example;
@@ -14,7 +15,6 @@ use crate::control::{
     Rejection, apply,
 };
 use crate::report::{ControlReport, CopyReport, GateReport, NodeReport, Reports, WitnessReport};
-use crate::test_state::State;
 
 pub(crate) const NOW: u64 = 1_700_000_000_000;
 pub(crate) const TERM: u64 = 7;

@@ -16,6 +16,9 @@
 //! | [`LogId`], [`Chain`] | a position in a database's log, and the hash of all that stands before it |
 //! | [`Role`], [`Roles`] | what a caller may do |
 //! | [`Millis`] | an instant or a span, handed in by the caller |
+//!
+//! The control group and the directory also share [`change`], which collects the writes of a command, and
+//! [`request`], which remembers request ids.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -25,6 +28,7 @@ extern crate std;
 
 mod campaign_order;
 mod candidacy;
+pub mod change;
 mod copy;
 mod dag_version;
 pub mod fitness;
@@ -35,6 +39,7 @@ mod log_id;
 mod mutant;
 pub mod probe;
 mod registry;
+pub mod request;
 mod role;
 mod series;
 mod time;

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use dag_types::change::{Change, Fault, read, read_table};
 use dag_types::{DagVersion, LogId, Mutant, Role, Roles, StateView};
 
 use super::apply::Verdict;
@@ -13,7 +14,6 @@ use super::command::Command;
 use super::record::{AuditRow, DAG, DagRecord, text_key};
 use super::response::FailedCheck;
 use crate::access::{Grant, Name};
-use crate::change::{Change, Fault, read, read_table};
 
 pub(crate) const ACCESS: &[u8] = &[0x23];
 const GRANTS: u8 = 0x24;

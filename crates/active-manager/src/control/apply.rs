@@ -5,6 +5,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
+use dag_types::request::{self, Seen};
 use dag_types::{Boot, DagVersion, DatabaseId, Generation, LogId, NodeId, StateView, StoreId};
 use prost::Message;
 
@@ -29,10 +31,8 @@ use super::{
     apply_members as members, apply_operation as operation, apply_reform as reform, apply_removal,
     apply_seed as seed, apply_site as site, apply_version, apply_witness, audit, backup, merge,
 };
-use crate::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
 use crate::check::refusal;
 use crate::placement::{self, PlacedCopy, Placement, Wish};
-use crate::request::{self, Seen};
 use crate::witness::layout;
 
 /// The effect of one entry of the control log. The same input gives the same output, for ever.

@@ -7,6 +7,7 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, LogId, NodeId, StateView};
 
 use super::activation::{
@@ -22,7 +23,6 @@ use super::command::{
 use super::record::{DATABASES, DatabaseRecord, NodeRecord, ReplicaRecord, number_key};
 use super::response::{FailedCheck, NoDag, Rejection, UnknownNode};
 use super::state::ControlState;
-use crate::change::{Change, Fault};
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 

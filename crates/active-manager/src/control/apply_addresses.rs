@@ -1,11 +1,11 @@
 //! A node's addresses change, as an operator gave them after a renumbering.
 
 use dag_types::StateView;
+use dag_types::change::{Change, Fault, read};
 
 use super::apply::Verdict;
 use super::command::SetAddresses;
 use super::record::{NODES, NodeRecord, number_key};
-use crate::change::{Change, Fault, read};
 
 pub(super) fn set<V: StateView>(
     change: &mut Change<'_, V>,

@@ -16,6 +16,7 @@
 use alloc::format;
 use alloc::string::String;
 
+use dag_types::change::{Change, Fault};
 use dag_types::{LogId, NodeId, StateView, StoreId};
 
 use super::activation::OPENINGS;
@@ -28,7 +29,6 @@ use super::definition::{NodeDefinition, is_host_and_port, is_name};
 use super::record::{COUNTERS, Counters, NODES, NodeRecord, ReplicaRecord, SiteRecord, number_key};
 use super::response::{FailedCheck, NoDag, Rejection};
 use super::state::ControlState;
-use crate::change::{Change, Fault};
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 

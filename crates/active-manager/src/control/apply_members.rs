@@ -15,6 +15,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, LogId, NodeId, StateView};
 
 use super::activation::{CopyPolicy, NODE_POLICIES, OPENINGS};
@@ -24,7 +25,6 @@ use super::command::{PlaceControlVoters, RemoveNode, RetireNode};
 use super::record::{DatabaseRecord, NODES, NodeRecord, number_key};
 use super::response::{FailedCheck, NoDag, Rejection, UnknownNode};
 use super::state::ControlState;
-use crate::change::{Change, Fault};
 use crate::placement::VOTERS_MAX;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;

@@ -4,6 +4,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use dag_types::change::{Change, Fault, decode, read};
+use dag_types::request::{self, Seen};
 use dag_types::{LogId, StateView};
 use prost::Message;
 
@@ -18,8 +20,6 @@ use super::record::{COUNTERS, Counters, DatabaseRecord, number_key};
 use super::rehearsal;
 use super::response::{FailedCheck, NoDag, OperationBegun, Outcome, Rejection, RequestIdReused};
 use super::state::ControlState;
-use crate::change::{Change, Fault, decode, read};
-use crate::request::{self, Seen};
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 

@@ -18,6 +18,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::change::{Change, Fault};
 use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView};
 
 use super::apply::{Verdict, put_database};
@@ -31,7 +32,6 @@ use super::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
 use super::response::{FailedCheck, NoDag, Rejection};
 use super::seed::SeedRecord;
 use super::state::ControlState;
-use crate::change::{Change, Fault};
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 

@@ -1,6 +1,7 @@
 //! A database is removed. That it is empty, and stays so, was seen to in its own log before.
 
 use dag_types::StateView;
+use dag_types::change::{Change, Fault};
 
 use super::activation::{CopyPolicy, DATABASE_POLICIES};
 use super::apply::Verdict;
@@ -9,7 +10,6 @@ use super::command::RemoveDatabase;
 use super::record::{DATABASES, NAMES, number_key, text_key};
 use super::response::{FailedCheck, NoDag, Rejection};
 use super::state::ControlState;
-use crate::change::{Change, Fault};
 
 /// What had its name and its place in the control log has neither any more; nodes put its copies into the
 /// trash.

@@ -1,12 +1,12 @@
 //! The flag that marks a DAG while it is restored from a backup.
 
 use dag_types::StateView;
+use dag_types::change::{Change, Fault, read};
 
 use super::apply::Verdict;
 use super::command::SetRestoring;
 use super::record::{DAG, DagRecord};
 use super::response::{NoDag, Rejection};
-use crate::change::{Change, Fault, read};
 
 pub(super) fn set<V: StateView>(
     change: &mut Change<'_, V>,

@@ -7,7 +7,8 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use dag_types::{DatabaseId, LogId, NodeId, StateView, StoreId};
+use dag_types::change::{Change, Fault};
+use dag_types::{DatabaseId, LogId, NodeId, StateView, StoreId, request};
 use prost::Message;
 
 use super::activation::CopyPolicy;
@@ -20,9 +21,7 @@ use super::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
 use super::response::{FailedCheck, NoDag, OperationBegun, Outcome, Rejection};
 use super::seed::{SeedPhase, SeedRecord};
 use super::state::ControlState;
-use crate::change::{Change, Fault};
 use crate::placement::{self, Wish};
-use crate::request;
 use crate::witness::layout;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;

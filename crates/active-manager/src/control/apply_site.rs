@@ -13,6 +13,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use dag_types::change::{Change, Fault};
 use dag_types::{ActivationId, DagVersion, DatabaseId, LogId, NodeId, Series, StateView};
 
 use super::apply::{Verdict, put_database};
@@ -28,7 +29,6 @@ use super::record::{
 };
 use super::response::{FailedCheck, NoDag, Rejection};
 use super::state::ControlState;
-use crate::change::{Change, Fault};
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 

@@ -5,6 +5,7 @@
 
 use alloc::vec::Vec;
 
+use dag_types::change::{Applied, Change, Fault};
 use dag_types::{DagVersion, DatabaseId, Lineage, LogId, Series, StateView};
 
 use super::activation::OPENINGS;
@@ -14,7 +15,6 @@ use super::audit;
 use super::command::{Command, Order};
 use super::record::{DAG, DagRecord, LINEAGE, LineageLink, NODES, NodeRecord, number_key};
 use super::state::ControlState;
-use crate::change::{Applied, Change, Fault};
 
 /// What a control group is formed of. It stands on the former's disk before the link is complete.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -2,10 +2,11 @@
 
 use std::vec;
 
+use recorded::State;
+
 use super::*;
 use crate::control::definition::example;
 use crate::control::state;
-use crate::test_state::State;
 
 const NOW: u64 = 1_700_000_000_000;
 

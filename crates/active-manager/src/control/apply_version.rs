@@ -1,5 +1,6 @@
 //! The DAG's version is raised. It never goes back: what the newer version says may stand in any log by then.
 
+use dag_types::change::{Change, Fault, read};
 use dag_types::{DagVersion, LogId, StateView};
 
 use super::apply::Verdict;
@@ -7,7 +8,6 @@ use super::apply_operation::wrong_term;
 use super::command::RaiseVersion;
 use super::record::{DAG, DagRecord};
 use super::response::{NoDag, Rejection};
-use crate::change::{Change, Fault, read};
 
 pub(super) fn raise<V: StateView>(
     change: &mut Change<'_, V>,

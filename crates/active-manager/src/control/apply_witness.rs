@@ -2,6 +2,7 @@
 
 use alloc::format;
 
+use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, NodeId, StateView};
 
 use super::apply::{Verdict, put_database};
@@ -10,7 +11,6 @@ use super::command::{Command, PlaceWitness, SetSurvive};
 use super::record::{COUNTERS, Counters, DatabaseRecord, NodeRecord, ReplicaRecord, Survive};
 use super::response::{FailedCheck, NoDag, Rejection};
 use super::state::ControlState;
-use crate::change::{Change, Fault};
 use crate::witness::layout;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;

@@ -5,6 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::change::{Change, Fault, read};
 use dag_types::{LogId, StateView};
 
 use super::apply::Verdict;
@@ -12,7 +13,6 @@ use super::command::{
     Command, EndReform, NoteSnapshot, Order, RecordMove, ReformDatabase, SnapshotNote,
 };
 use super::record::{AUDIT, AuditRow, COUNTERS, Counters, number_key};
-use crate::change::{Change, Fault, read};
 
 const NOTED: u8 = 0x25;
 

@@ -8,11 +8,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::StateView;
+use dag_types::change::{Change, Fault, read, read_table};
 
 use super::apply::Verdict;
 use super::record::text_key;
 use super::response::FailedCheck;
-use crate::change::{Change, Fault, read, read_table};
 
 pub(crate) const BACKUPS: u8 = 0x26;
 

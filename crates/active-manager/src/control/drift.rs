@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::StateView;
+use dag_types::change::{Change, Fault, read, read_table};
 
 use super::apply::Verdict;
 use super::command::Command;
 use super::record::text_key;
 use super::response::FailedCheck;
-use crate::change::{Change, Fault, read, read_table};
 
 const ACCEPTANCES: u8 = 0x28;
 const FORGOTTEN_GATEWAYS: u8 = 0x29;

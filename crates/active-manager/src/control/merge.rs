@@ -11,6 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::change::{Change, Fault, read};
 use dag_types::{DagVersion, DatabaseId, Generation, NodeId, StateView};
 
 use super::LinkKind;
@@ -19,7 +20,6 @@ use super::command::EndMerge;
 use super::record::number_key;
 use super::response::FailedCheck;
 use super::state::ControlState;
-use crate::change::{Change, Fault, read};
 
 pub(crate) const LOSSES: u8 = 0x21;
 pub(crate) const MERGES: u8 = 0x22;

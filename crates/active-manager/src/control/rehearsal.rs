@@ -7,6 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use dag_types::change::{Change, Fault, read_table};
 use dag_types::{DagVersion, StateView};
 
 use super::apply::Verdict;
@@ -16,7 +17,6 @@ use super::operation::{Operation, OperationKind, parent_of};
 use super::record::number_key;
 use super::response::{FailedCheck, Outcome};
 use super::state::ControlState;
-use crate::change::{Change, Fault, read_table};
 use crate::site::SITES;
 
 pub(crate) const REHEARSALS: u8 = 0x27;

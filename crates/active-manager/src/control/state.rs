@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use dag_types::change::{Fault, decode, read, read_table};
 use dag_types::{
     ChainProblem, DatabaseId, Generation, Lineage, LineageChain, NodeId, RegisteredNode,
     RegisteredSite, Registry, Series, StateView,
@@ -25,7 +26,6 @@ use super::record::{
 };
 use super::rehearsal::{REHEARSALS, RehearsalRecord};
 use super::seed::{SEEDS, SeedPhase, SeedRecord};
-use crate::change::{Fault, decode, read, read_table};
 use crate::placement::{Dag, Node};
 
 /// The DAG at one position of the control log.

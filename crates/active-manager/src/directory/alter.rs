@@ -6,6 +6,7 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use dag_types::change::{Change, Fault, read};
 use dag_types::{DatabaseId, StateView};
 
 use super::apply::{Verdict, shown};
@@ -16,7 +17,6 @@ use super::response::{
 };
 use super::{accounts, moves, query};
 use crate::address::Address;
-use crate::change::{Change, Fault, read};
 
 /// The addresses that one mailbox may have.
 pub(crate) const ADDRESSES_MAX: usize = 256;

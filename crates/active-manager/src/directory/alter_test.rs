@@ -5,10 +5,10 @@ use std::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::{LogId, MailboxId};
+use recorded::State;
 
 use super::*;
 use crate::directory::{Command, Confirm, Order, Reserve, apply};
-use crate::test_state::State;
 
 const NOW: u64 = 1_700_000_000_000;
 

@@ -3,6 +3,8 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
+use dag_types::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
+use dag_types::request::{self, Seen};
 use dag_types::{LogId, StateView};
 
 use super::alter::{self, add_to_count};
@@ -14,8 +16,6 @@ use super::response::{
 };
 use super::{accounts, moves, placing, query};
 use crate::address::Address;
-use crate::change::{Applied, Change, Digest, Fault, decode, read, read_digest};
-use crate::request::{self, Seen};
 
 /// How long a reservation belongs to its request alone. Longer than any request is worked on.
 pub const RESERVED_MS: u64 = 60_000;

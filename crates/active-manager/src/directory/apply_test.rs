@@ -5,9 +5,9 @@ use std::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::DatabaseId;
+use recorded::State;
 
 use super::*;
-use crate::test_state::State;
 
 const NOW: u64 = 1_700_000_000_000;
 

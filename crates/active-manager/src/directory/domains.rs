@@ -3,11 +3,11 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
+use dag_types::change::Fault;
 use dag_types::{DatabaseId, MailboxId, StateView};
 
 use super::query::page_by_id;
 use super::record::MailboxRecord;
-use crate::change::Fault;
 
 /// Records that are held in memory at a time.
 const RECORDS_PER_SCAN: usize = 500;
@@ -69,10 +69,10 @@ mod tests {
 
     use dag_types::Write;
     use prost::Message as _;
+    use recorded::State;
 
     use super::*;
     use crate::directory::record::mailbox_key;
-    use crate::test_state::State;
 
     fn record(number: u128, database: u64, addresses: &[&str]) -> MailboxRecord {
         MailboxRecord {

@@ -9,6 +9,7 @@
 
 use alloc::vec::Vec;
 
+use dag_types::change::{Change, Fault, read, read_table};
 use dag_types::{Generation, LogId, StateView};
 
 use super::alter::add_to_count;
@@ -16,7 +17,6 @@ use super::apply::Verdict;
 use super::command::{Claim, EndMove, Move, Relocate};
 use super::record::{FormerHome, MOVES, MailboxRecord, MoveRecord, mailbox_key, move_key};
 use super::response::{NoMailbox, NotMoving, Outcome, Rejection};
-use crate::change::{Change, Fault, read, read_table};
 
 /// All moves that are not over.
 pub fn all<V: StateView>(view: &V) -> Result<Vec<MoveRecord>, Fault<V::Error>> {

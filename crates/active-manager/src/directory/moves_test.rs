@@ -4,10 +4,10 @@ use std::vec;
 
 use bytes::Bytes;
 use dag_types::{DatabaseId, LogId, MailboxId};
+use recorded::State;
 
 use super::*;
 use crate::directory::{Command, Confirm, Order, Reserve, Retire, apply, query};
-use crate::test_state::State;
 
 #[derive(Default)]
 struct Directory(State);

@@ -9,6 +9,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::change::{Change, Fault};
 use dag_types::{MailboxId, StateView};
 
 use super::alter::{ADDRESSES_MAX, add_to_count, forget_record};
@@ -20,7 +21,6 @@ use super::response::{
     Altered, InvalidAddress, LastAddress, NoDatabase, NoMailbox, Outcome, Placed, Rejection,
 };
 use crate::address::Address;
-use crate::change::{Change, Fault};
 
 /// The entry of a mailbox, unless it is only reserved, or was deleted and can no longer be undeleted.
 pub fn listed<V: StateView>(

@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use dag_types::change::{Fault, decode, read, read_table};
 use dag_types::{DatabaseId, MailboxId, StateView};
 
 use super::record::{
@@ -10,7 +11,6 @@ use super::record::{
     mailbox_key,
 };
 use crate::address::Address;
-use crate::change::{Fault, decode, read, read_table};
 
 /// The mailbox of an address, reserved ones included.
 pub fn by_address<V: StateView>(

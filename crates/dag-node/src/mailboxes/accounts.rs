@@ -24,7 +24,7 @@ const STEP: Duration = Duration::from_secs(10);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 const PAGE: usize = 1_000;
 
-type Fault = active_manager::Fault<StateError>;
+type Fault = dag_types::change::Fault<StateError>;
 
 impl Node {
     /// The stamp of a change to an account, a domain or a forward.

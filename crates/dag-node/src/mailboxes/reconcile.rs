@@ -150,7 +150,7 @@ async fn compare(
     let found = node.blocking(move || {
         let view = View(&*view);
         let here = all_here(&view).map_err(|fault| status::fault(&fault, database))?;
-        let unreadable = |fault: active_manager::Fault<StateError>| {
+        let unreadable = |fault: dag_types::change::Fault<StateError>| {
             Problem::new(Reason::RecordCorrupt, fault.to_string()).database(DatabaseId::DIRECTORY)
         };
         let records = directory::query::all(&View(&*directory)).map_err(unreadable)?;

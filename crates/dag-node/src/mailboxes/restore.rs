@@ -319,7 +319,7 @@ fn mailbox_id(bytes: &Bytes) -> Result<MailboxId, BadMessage> {
     id.ok_or(BadMessage { field: "mailbox_id", wanted: "16 bytes that are not all zero" })
 }
 
-fn directory_fault(fault: &active_manager::Fault<StateError>) -> Problem {
+fn directory_fault(fault: &dag_types::change::Fault<StateError>) -> Problem {
     Problem::new(Reason::RecordCorrupt, fault.to_string()).database(DIRECTORY)
 }
 

@@ -110,7 +110,7 @@ impl Machine for DirectoryMachine {
         command: &Bytes,
     ) -> Result<Effect, MachineFault> {
         let command: directory::Command =
-            active_manager::read_command(command.clone()).map_err(fault)?;
+            dag_types::change::read_command(command.clone()).map_err(fault)?;
         let applied = directory::apply(&View(view), at, &command).map_err(fault)?;
         Ok(Effect { writes: applied.writes, reply: applied.response.encode_to_vec().into() })
     }
@@ -133,7 +133,7 @@ impl Machine for ControlMachine {
         command: &Bytes,
     ) -> Result<Effect, MachineFault> {
         let command: control::Command =
-            active_manager::read_command(command.clone()).map_err(fault)?;
+            dag_types::change::read_command(command.clone()).map_err(fault)?;
         let applied = control::apply(&View(view), at, &command).map_err(fault)?;
         Ok(Effect { writes: applied.writes, reply: applied.response.encode_to_vec().into() })
     }

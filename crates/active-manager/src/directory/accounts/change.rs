@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::change::{Change, Fault};
 use dag_types::{MailboxId, StateView};
 
 use super::order::{
@@ -15,7 +16,6 @@ use super::record::{
 };
 use super::reservation::{self, Home};
 use super::{feed, names};
-use crate::change::{Change, Fault};
 use crate::directory::apply::Verdict;
 use crate::directory::query;
 use crate::directory::record::MailboxRecord;

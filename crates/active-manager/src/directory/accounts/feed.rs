@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::StateView;
+use dag_types::change::{Change, Fault, read};
 
 use super::record::{account, key};
-use crate::change::{Change, Fault, read};
 use crate::directory::record::MailboxKey;
 
 const FEED: u8 = 0x17;

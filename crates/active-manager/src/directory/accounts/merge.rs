@@ -11,6 +11,7 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use dag_types::change::{Change, Fault};
 use dag_types::{MailboxId, StateView};
 
 use super::feed;
@@ -19,7 +20,6 @@ use super::record::{
     ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
     key, page, row,
 };
-use crate::change::{Change, Fault};
 use crate::directory::apply::Verdict;
 use crate::directory::query;
 use crate::directory::response::Outcome;

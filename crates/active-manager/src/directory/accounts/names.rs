@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::StateView;
+use dag_types::change::{Change, Fault};
 
 use super::order::{
     Effect, Expectation, ForwardChange, ItemResult, ItemResults, Refusal, SetDomains, SetForwards,
@@ -12,7 +13,6 @@ use super::record::{
     DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp, is_hosted, key, name_id, row,
 };
 use super::routing;
-use crate::change::{Change, Fault};
 use crate::directory::apply::Verdict;
 use crate::directory::response::Outcome;
 

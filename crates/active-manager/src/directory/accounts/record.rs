@@ -8,8 +8,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::StateView;
-
-use crate::change::{Fault, decode, read};
+use dag_types::change::{Fault, decode, read};
 
 /// The table of [`AccountRecord`], by mailbox id.
 pub const ACCOUNTS: u8 = 0x14;

@@ -2,11 +2,11 @@
 
 use alloc::string::ToString;
 
+use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, MailboxId, StateView};
 
 use super::order::{AccountChange, Refusal, SetAccounts};
 use crate::address::Address;
-use crate::change::{Change, Fault};
 use crate::directory::alter::{add_to_count, forget_record};
 use crate::directory::apply::{RESERVED_MS, is_gone, shown};
 use crate::directory::query;

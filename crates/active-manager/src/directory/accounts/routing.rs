@@ -16,11 +16,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use dag_types::StateView;
+use dag_types::change::Fault;
 
 use super::order::{ItemResult, Refusal};
 use super::record::{ForwardRecord, Target, forward, is_hosted};
 use crate::address::Address;
-use crate::change::Fault;
 use crate::directory::query;
 use crate::directory::record::MailboxRecord;
 

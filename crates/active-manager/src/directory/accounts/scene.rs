@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::LogId;
+use recorded::State;
 
 use super::merge::Reader;
 use super::routing::{self, Resolution, Spelling};
 use super::*;
 use crate::address::Address;
 use crate::directory::{self, Command, Order, Outcome, query};
-use crate::test_state::State;
 
 pub(super) const ANN: &str = "ann@a.example";
 pub(super) const BOB: &str = "bob@a.example";

@@ -35,7 +35,7 @@ const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
 /// The longest time for a call that has several steps. Each step is still limited like a whole ordinary call.
 const STEPS: Duration = Duration::from_secs(9);
 
-type Fault = active_manager::Fault<StateError>;
+type Fault = dag_types::change::Fault<StateError>;
 
 impl MailboxServer {
     /// The service for accounts, to add to a server.

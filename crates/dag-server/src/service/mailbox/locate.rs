@@ -158,10 +158,10 @@ pub(super) fn stored_form(node: &Node, text: &str) -> Result<String, Problem> {
 }
 
 pub(super) fn directory_fault(
-    fault: &active_manager::Fault<storage::state::StateError>,
+    fault: &dag_types::change::Fault<storage::state::StateError>,
 ) -> Problem {
     match fault {
-        active_manager::Fault::Store(error) => {
+        dag_types::change::Fault::Store(error) => {
             status::fault(&ReadFault::Store(error.clone()), DIRECTORY)
         }
         other => {

@@ -1,22 +1,23 @@
-//! A state in memory for the tests of this crate.
+//! A state in memory for the tests of the control group and the directory.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use core::convert::Infallible;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use bytes::Bytes;
+use dag_types::change::{Digest, read_digest};
 use dag_types::{LogId, StateView, Write};
-use recorded::Machine;
 
-use crate::change::{Digest, read_digest};
+use crate::Machine;
 
+/// The rows of a machine.
 #[derive(Default, Clone)]
-pub(crate) struct State {
+pub struct State {
     rows: BTreeMap<Bytes, Bytes>,
 }
 
 impl State {
-    pub(crate) fn write(&mut self, writes: Vec<Write>) {
+    /// Applies the writes of a command.
+    pub fn write(&mut self, writes: Vec<Write>) {
         for write in writes {
             match write {
                 Write::Put { key, value } => self.rows.insert(key, value),
@@ -26,25 +27,27 @@ impl State {
     }
 
     /// Writes what a command gave, and keeps the step for the recording of a release.
-    pub(crate) fn write_step(
+    pub fn write_step(
         &mut self,
         machine: Machine,
         at: LogId,
         command: &impl prost::Message,
         writes: Vec<Write>,
     ) {
-        recorded::record(machine, &self.rows, at, command, &writes);
+        crate::record(machine, &self.rows, at, command, &writes);
         self.write(writes);
     }
 
     /// The kept digest must be the one that counting from nothing gives.
-    pub(crate) fn check_digest(&self) {
+    pub fn check_digest(&self) {
         let others = self.rows.iter().filter(|(key, _)| key.as_ref() != [0x1f]);
         let counted = Digest::of_records(others.map(|(key, value)| (&key[..], &value[..])));
         assert_eq!(read_digest(self).unwrap(), counted);
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Returns the number of rows.
+    #[expect(clippy::len_without_is_empty)]
+    pub fn len(&self) -> usize {
         self.rows.len()
     }
 }

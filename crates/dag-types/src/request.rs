@@ -7,17 +7,17 @@
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
-use dag_types::StateView;
 use prost::Message;
 
+use crate::StateView;
 use crate::change::{Change, Fault, read};
 
 /// How long a request id is remembered.
-pub(crate) const REMEMBERED_MS: u64 = 24 * 60 * 60 * 1000;
+pub const REMEMBERED_MS: u64 = 24 * 60 * 60 * 1000;
 /// Old requests that one new request forgets: more than one, so that the table shrinks.
 const FORGOTTEN_AT_ONCE: usize = 4;
 /// Bytes of a request id.
-pub(crate) const REQUEST_ID_BYTES_MAX: usize = 128;
+pub const REQUEST_ID_BYTES_MAX: usize = 128;
 
 const BY_ID: u8 = 0xc0;
 const BY_TIME: u8 = 0xc1;
@@ -34,7 +34,7 @@ struct Remembered {
 }
 
 /// What is known of a request id.
-pub(crate) enum Seen {
+pub enum Seen {
     /// Nothing: carry it out.
     New,
     /// It was carried out, and this was the answer.
@@ -44,11 +44,12 @@ pub(crate) enum Seen {
 }
 
 /// Whether a text may be a request id: 1 to 128 visible ASCII characters.
-pub(crate) fn is_request_id(id: &str) -> bool {
+pub fn is_request_id(id: &str) -> bool {
     (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_graphic())
 }
 
-pub(crate) fn seen<V: StateView>(
+/// Looks up a request id, and compares the content of the request with that of its first use.
+pub fn seen<V: StateView>(
     view: &V,
     request_id: &str,
     content: &[u8],
@@ -62,16 +63,13 @@ pub(crate) fn seen<V: StateView>(
 }
 
 /// The answer that a request got, whatever it asked.
-pub(crate) fn answer<V: StateView>(
-    view: &V,
-    request_id: &str,
-) -> Result<Option<Bytes>, Fault<V::Error>> {
+pub fn answer<V: StateView>(view: &V, request_id: &str) -> Result<Option<Bytes>, Fault<V::Error>> {
     let known: Option<Remembered> = read(view, &by_id(request_id), "a remembered request")?;
     Ok(known.map(|known| known.response))
 }
 
 /// Remembers the answer to a request, and forgets a few old ones.
-pub(crate) fn remember<V: StateView>(
+pub fn remember<V: StateView>(
     change: &mut Change<'_, V>,
     at_ms: u64,
     request_id: &str,

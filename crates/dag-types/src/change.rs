@@ -10,9 +10,10 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
-use dag_types::{StateView, Write};
 use prost::Message;
 use thiserror::Error;
+
+use crate::{StateView, Write};
 
 /// What a command does: the writes for the batch, and the answer to whoever proposed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,11 +76,11 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Where every machine of this crate keeps its digest. The digest does not count itself.
+/// Where every machine that uses this module keeps its digest. The digest does not count itself.
 const DIGEST_KEY: &[u8] = &[0x1f];
 
 /// The digest as the last applied command left it.
-pub(crate) fn read_digest<V: StateView>(view: &V) -> Result<Digest, Fault<V::Error>> {
+pub fn read_digest<V: StateView>(view: &V) -> Result<Digest, Fault<V::Error>> {
     let stored = view.get(DIGEST_KEY).map_err(Fault::Store)?;
     Ok(Digest(stored.map_or(0, |bytes| {
         let bytes: [u8; 16] = bytes.as_ref().try_into().expect("a digest has sixteen bytes");
@@ -88,7 +89,7 @@ pub(crate) fn read_digest<V: StateView>(view: &V) -> Result<Digest, Fault<V::Err
 }
 
 /// Reads a record, where there is one.
-pub(crate) fn read<V: StateView, M: Message + Default>(
+pub fn read<V: StateView, M: Message + Default>(
     view: &V,
     key: &[u8],
     what: &'static str,
@@ -99,7 +100,6 @@ pub(crate) fn read<V: StateView, M: Message + Default>(
     }
 }
 
-/// Reads all records of a table, in the order of their keys.
 /// A command as it stands in a log. What this program does not know is a fault: passing over it would make
 /// this copy another one than its siblings.
 pub fn read_command<M: Message + Default>(bytes: Bytes) -> Result<M, CommandFault> {
@@ -122,7 +122,8 @@ pub enum CommandFault {
     Newer,
 }
 
-pub(crate) fn read_table<V: StateView, M: Message + Default>(
+/// Reads all records of a table, in the order of their keys.
+pub fn read_table<V: StateView, M: Message + Default>(
     view: &V,
     table: u8,
     what: &'static str,
@@ -145,15 +146,13 @@ pub(crate) fn read_table<V: StateView, M: Message + Default>(
     }
 }
 
-pub(crate) fn decode<E, M: Message + Default>(
-    what: &'static str,
-    bytes: Bytes,
-) -> Result<M, Fault<E>> {
+/// Decodes a record. `what` names it in the fault.
+pub fn decode<E, M: Message + Default>(what: &'static str, bytes: Bytes) -> Result<M, Fault<E>> {
     M::decode(bytes).map_err(|source| Fault::Unreadable { what, source })
 }
 
 /// The changes of the command that is being applied.
-pub(crate) struct Change<'v, V> {
+pub struct Change<'v, V> {
     view: &'v V,
     writes: BTreeMap<Bytes, Option<Bytes>>,
 }
@@ -177,17 +176,18 @@ impl<V: StateView> StateView for Change<'_, V> {
 }
 
 impl<'v, V: StateView> Change<'v, V> {
-    pub(crate) fn new(view: &'v V) -> Self {
+    /// Starts a command on this state.
+    pub fn new(view: &'v V) -> Self {
         Self { view, writes: BTreeMap::new() }
     }
 
     /// The state before the command.
-    pub(crate) fn before(&self) -> &'v V {
+    pub fn before(&self) -> &'v V {
         self.view
     }
 
     /// A record as this command leaves it so far; empty where there is none.
-    pub(crate) fn pending_or_before<M: Message + Default>(
+    pub fn pending_or_before<M: Message + Default>(
         &self,
         key: &[u8],
         what: &'static str,
@@ -199,16 +199,18 @@ impl<'v, V: StateView> Change<'v, V> {
         }
     }
 
-    pub(crate) fn put(&mut self, key: impl Into<Bytes>, record: &impl Message) {
+    /// Writes a record.
+    pub fn put(&mut self, key: impl Into<Bytes>, record: &impl Message) {
         self.writes.insert(key.into(), Some(record.encode_to_vec().into()));
     }
 
-    pub(crate) fn delete(&mut self, key: impl Into<Bytes>) {
+    /// Deletes a record.
+    pub fn delete(&mut self, key: impl Into<Bytes>) {
         self.writes.insert(key.into(), None);
     }
 
     /// Closes the command: adds the digest that holds after it.
-    pub(crate) fn finish<R>(self, response: R) -> Result<Applied<R>, Fault<V::Error>> {
+    pub fn finish<R>(self, response: R) -> Result<Applied<R>, Fault<V::Error>> {
         if self.writes.is_empty() {
             return Ok(Applied { writes: Vec::new(), response });
         }
