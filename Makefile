@@ -145,7 +145,7 @@ recording: prepare ## At a release: what the commands of its DAG version write, 
 	@test -n "$(VERSION)" || { echo "Give the DAG version that is released: make recording VERSION=4"; exit 2; }
 	@! test -e chaos-tests/recorded/version-$(VERSION).gz || { echo "Version $(VERSION) is recorded already, and is frozen."; exit 2; }
 	rm -rf target/recording && mkdir -p target/recording
-	HOLDFAST_RECORD=$(CURDIR)/target/recording $(BUILD) test --locked -p mailbox -p active-manager --lib --test it 9>&2
+	HOLDFAST_RECORD=$(CURDIR)/target/recording $(BUILD) test --locked -p mailbox -p active-manager -p directory --lib --test it 9>&2
 	cat target/recording/* | gzip -9n >chaos-tests/recorded/version-$(VERSION).gz
 
 .PHONY: lint

@@ -8,7 +8,7 @@ use std::iter::repeat;
 use std::ops::Bound;
 use std::path::Path;
 
-use active_manager::{control, directory};
+use active_manager::control;
 use bytes::{Buf as _, Bytes};
 use dag_types::change::read_command;
 use dag_types::{DagVersion, LogId, StateView, Write};

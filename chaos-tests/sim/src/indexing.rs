@@ -9,7 +9,6 @@
 
 use std::time::Duration;
 
-use active_manager::directory::{Confirm, Move, Order, Reserve, moves};
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::query::Condition;
@@ -19,6 +18,7 @@ use dag_node::store::bodies::compress_content;
 use dag_node::store::index::IndexStatistics;
 use dag_node::store::machine::View;
 use dag_types::{DatabaseId, MailboxId};
+use directory::{Confirm, Move, Order, Reserve, moves};
 use mailbox::Operation;
 use mailbox::command::{
     Content, CreateMailbox, Deliver, Expunge, Parsed, Recipient, UidRange, id_bytes,

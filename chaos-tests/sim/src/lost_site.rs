@@ -14,12 +14,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use active_manager::directory::accounts::{self, AccountChange, Effect, SetAccounts};
-use active_manager::directory::{Order, Outcome as DirectoryOutcome};
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_node::store::machine::View;
 use dag_types::{DatabaseId, MailboxId};
+use directory::accounts::{self, AccountChange, Effect, SetAccounts};
+use directory::{Order, Outcome as DirectoryOutcome};
 use history::op::Seen;
 use mailbox::command::{Content, CreateMailbox, Deliver, Parsed, Recipient};
 use mailbox::{Operation, Outcome};
@@ -525,7 +525,7 @@ impl Scene<'_> {
             ..SetAccounts::default()
         };
         let order = Some(Order::SetAccounts(order));
-        let command = active_manager::directory::Command { at_ms: node.directory_stamp().0, order };
+        let command = directory::Command { at_ms: node.directory_stamp().0, order };
         let database_id = DatabaseId::DIRECTORY.0;
         let request =
             api::ProposeCommandRequest { database_id, command: command.encode_to_vec().into() };
@@ -536,7 +536,7 @@ impl Scene<'_> {
         });
         self.world.until(5_000, |_| !asking.is_empty());
         let reply = asking.try_recv().ok()??.into_inner().reply;
-        match active_manager::directory::Response::decode(reply).ok()?.outcome? {
+        match directory::Response::decode(reply).ok()?.outcome? {
             DirectoryOutcome::Items(results) => Some(results.items[0].effect()),
             _ => None,
         }

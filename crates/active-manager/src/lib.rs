@@ -1,13 +1,11 @@
-//! The DAG's own state: what the control group and the directory replicate, and every decision
-//! about it. Pure.
+//! The DAG's own state: what the control group replicates, and every decision about it. Pure.
 //!
-//! Two machines live here. Each takes the state before a command and gives the writes and the
-//! response, the same on every copy, for ever; neither reads a clock, a random source or a file.
+//! Its machine takes the state before a command and gives the writes and the response, the same on
+//! every copy, for ever; it reads no clock, no random source and no file.
 //!
 //! | module | what it holds |
 //! | --- | --- |
 //! | [`control`] | nodes, sites, lineage, databases, replica ids, audit: the only authority on them |
-//! | [`directory`] | address to mailbox to database |
 //! | [`access`] | names, and who may call what |
 //! | [`placement`] | where the copies and the voters of a database stand, and those of the control group |
 //! | [`report`] | how nodes and copies stand right now, as they were heard |
@@ -36,7 +34,6 @@
 //! | [`health`] | everything that is wrong, with stable codes |
 //! | [`lint`] | what is wrong with layout and settings while everything still works |
 //! | [`names`] | the known names nearest to a mistyped one |
-//! | [`address`] | which addresses are the same mailbox |
 //!
 //! A refused command is a response that says why (a *rejection*). An error of `apply` is a fault of
 //! the store or an unreadable record: nothing is written, and the copy fails.
@@ -48,7 +45,6 @@ extern crate alloc;
 extern crate std;
 
 pub mod access;
-pub mod address;
 pub mod balance;
 pub mod best_copy;
 pub mod check;
@@ -56,7 +52,6 @@ pub mod claim;
 pub mod control;
 pub mod course;
 pub mod dag_clock;
-pub mod directory;
 pub mod drain;
 pub mod eligibility;
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use active_manager::directory::MailboxRecord;
-use active_manager::directory::accounts::{ACCOUNTS, DOMAINS, FORWARDS};
 use anyhow::Context as _;
 use backup_rules::{Directory, Listing};
 use bytes::Bytes;
 use dag_types::{DagId, DatabaseId};
+use directory::MailboxRecord;
+use directory::accounts::{ACCOUNTS, DOMAINS, FORWARDS};
 use prost::Message as _;
 
 use crate::mirror::DirectoryRows;

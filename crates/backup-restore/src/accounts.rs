@@ -4,9 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use active_manager::directory::accounts::{
-    ACCOUNTS, AccountRecord, DOMAINS, DomainRecord, FORWARDS, ForwardRecord,
-};
 use backup::Point;
 use bytes::Bytes;
 use dag_admin::accounts::{Accounts, Mode, is_retryable, rejection};
@@ -17,6 +14,9 @@ use dag_client::ITEMS_MAX;
 use dag_client::v1::{
     AccountChange, AppPassword, DomainChange, Effect, Expectation, ForwardChange, ItemResult,
     TextList,
+};
+use directory::accounts::{
+    ACCOUNTS, AccountRecord, DOMAINS, DomainRecord, FORWARDS, ForwardRecord,
 };
 use prost::Message;
 

@@ -75,7 +75,7 @@ impl Customer {
         if matches!(local, "" | "*") {
             return Ok(Self::Domain(domain));
         }
-        let address = active_manager::address::Address::parse(&format!("{local}@{domain}"));
+        let address = directory::address::Address::parse(&format!("{local}@{domain}"));
         Ok(Self::Mailbox(address.map_err(|_| EXPECTED)?.as_str().to_owned()))
     }
 

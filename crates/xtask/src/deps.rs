@@ -13,12 +13,13 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 use crate::layers;
 
 /// Crates whose decisions must be the same on every copy, for ever.
-const PURE: [&str; 9] = [
+const PURE: [&str; 10] = [
     "mail-index",
     "enrolment",
     "dag-types",
     "mailbox",
     "active-manager",
+    "directory",
     "dac",
     "imap-state",
     "backup-rules",
@@ -64,9 +65,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("certificates", &[]),
     ("dag-types", &[]),
     ("compression", &[]),
-    ("backup", &["active-manager", "backup-target", "dag-types", "mailbox", "units"]),
+    ("backup", &["backup-target", "dag-types", "directory", "mailbox", "units"]),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
+    ("directory", &["dag-types"]),
     ("dac", &["dag-types"]),
     ("dag-format", &["dag-types"]),
     ("dag-api", &["dag-types"]),
@@ -100,7 +102,18 @@ const EDGES: &[(&str, &[&str])] = &[
     ("seeding", &["dag-format", "dag-types", "storage"]),
     ("replication", &["dac", "dag-api", "dag-format", "dag-types", "seeding", "storage"]),
     ("dag-client", &["dag-api", "dag-types", "fair-queue"]),
-    ("dag-admin", &["active-manager", "dag-api", "dag-client", "dag-types", "host-port", "units"]),
+    (
+        "dag-admin",
+        &[
+            "active-manager",
+            "dag-api",
+            "dag-client",
+            "dag-types",
+            "directory",
+            "host-port",
+            "units",
+        ],
+    ),
     ("local-cluster", &["certificates", "dag-admin", "dag-api", "host-port"]),
     (
         "dag-console",
@@ -130,6 +143,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-api",
             "dag-client",
             "dag-types",
+            "directory",
             "enrolment",
             "host-port",
             "local-cluster",
@@ -147,6 +161,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-api",
             "dag-format",
             "dag-types",
+            "directory",
             "fair-queue",
             "imap-state",
             "mail-index",
@@ -166,6 +181,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-api",
             "dag-node",
             "dag-types",
+            "directory",
             "fair-queue",
             "imap-state",
             "machine-inventory",
@@ -182,13 +198,13 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "backup-restore",
         &[
-            "active-manager",
             "backup",
             "backup-target",
             "dag-admin",
             "dag-api",
             "dag-client",
             "dag-types",
+            "directory",
             "host-port",
             "mailbox",
         ],
@@ -196,7 +212,6 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "backup-agent",
         &[
-            "active-manager",
             "backup",
             "backup-rules",
             "backup-target",
@@ -204,6 +219,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-api",
             "dag-client",
             "dag-types",
+            "directory",
             "host-port",
             "mailbox",
             "service-manager",

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use active_manager::directory::MailboxRecord as Listed;
 use anyhow::{Context as _, ensure};
 use backup_rules::Kind;
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use dag_api::admin::v1::{
     ReportBackupRequest, ReportBackupResponse,
 };
 use dag_types::{DagId, DatabaseId, LogId, MailboxId, Millis, NodeId, Write};
+use directory::MailboxRecord as Listed;
 use futures::FutureExt as _;
 use futures::future::ready;
 use mailbox::backup::{mailbox_of, sum};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use active_manager::directory::MailboxRecord;
 use backup::{Point, Repository};
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
 use dag_api::Reason;
 use dag_types::MailboxId;
+use directory::MailboxRecord;
 use jiff::Timestamp;
 use unicode_normalization::UnicodeNormalization as _;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use active_manager::directory::MailboxRecord;
 use bytes::Bytes;
 use dag_types::MailboxId;
+use directory::MailboxRecord;
 use futures::{FutureExt as _, StreamExt as _};
 use jiff::Timestamp;
 use mailbox::backup::Counters;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_manager::directory::MailboxRecord;
 use backup_target::{Memory, Target};
 use bytes::Bytes;
 use dag_types::{DagId, DatabaseId, LogId, MailboxId, Millis, Write};
+use directory::MailboxRecord;
 use futures::StreamExt as _;
 use fuzzing::Dice;
 use jiff::Timestamp;

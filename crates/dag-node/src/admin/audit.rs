@@ -6,10 +6,10 @@ use active_manager::control::state::{audit, audit_from, next_audit_number};
 use active_manager::control::{
     AuditRow, ControlState, Operation, OperationState, move_object, operation_of,
 };
-use active_manager::directory::query;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
+use directory::query;
 
 use crate::access::caller::involves;
 use crate::cluster::reports::seeds;

@@ -1,9 +1,9 @@
 //! The number of mailboxes in each domain and database, from this node's own copy of the directory.
 
-use active_manager::directory::DomainCounts;
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
+use directory::DomainCounts;
 
 use super::AdminService;
 use crate::request::status;

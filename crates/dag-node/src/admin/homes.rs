@@ -2,10 +2,10 @@
 //!
 //! It is paged by mailbox ID, because a page token contains the last key of its page.
 
-use active_manager::directory::{MailboxRecord, query};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, Role};
+use directory::{MailboxRecord, query};
 use tonic::Request;
 
 use super::AdminService;

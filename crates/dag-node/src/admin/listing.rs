@@ -1,11 +1,11 @@
 //! The directory, page by page, from this node's own copy.
 
-use active_manager::address::Address;
-use active_manager::directory::{MailboxRecord, moves, query};
 use dag_api::admin::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
 use dag_types::change::Fault;
+use directory::address::Address;
+use directory::{MailboxRecord, moves, query};
 use storage::state::StateError;
 use tokio::time::Instant;
 

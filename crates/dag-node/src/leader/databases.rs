@@ -5,7 +5,6 @@
 
 use active_manager::control::command::RemoveDatabase;
 use active_manager::control::{CreateDatabase, Order, Outcome, Rejection, Response};
-use active_manager::directory;
 use active_manager::report::CopyReport;
 use dag_api::Problem;
 use dag_api::admin::v1 as api;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::{ControlState, LinkKind};
-use active_manager::directory::accounts::merge::Reader;
-use active_manager::directory::accounts::{MergeAccounts, Merged, SetAccounts, Stamp, expired};
-use active_manager::directory::{MailboxRecord, Order, Outcome, query};
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
+use directory::accounts::merge::Reader;
+use directory::accounts::{MergeAccounts, Merged, SetAccounts, Stamp, expired};
+use directory::{MailboxRecord, Order, Outcome, query};
 use mailbox::command::ReadHistories;
 use mailbox::response::Presence;
 use storage::state::StateError;

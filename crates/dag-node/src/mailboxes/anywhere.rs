@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_manager::directory;
 use bytes::Bytes;
 use dag_api::admin::v1::ProposeCommandRequest;
 use dag_api::{Problem, Reason, Retry};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use active_manager::directory::{moves, query};
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
 use dag_types::DatabaseId;
+use directory::{moves, query};
 
 use crate::node::Node;
 use crate::store::machine::View;

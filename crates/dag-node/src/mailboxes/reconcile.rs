@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::control::{ControlState, DatabaseRecord};
-use active_manager::directory::{self, MailboxRecord, moves};
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, Generation, MailboxId};
+use directory::{MailboxRecord, moves};
 use mailbox::command::{ChangeAddresses, CreateMailbox, DeleteMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome, query};
 use replication::Group;

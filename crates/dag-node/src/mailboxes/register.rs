@@ -1,9 +1,9 @@
 //! Mailboxes that the directory lost with a site get their addresses back.
 
-use active_manager::directory::{ChangeAddresses, Confirm, Order, Outcome, Rejection, Reserve};
 use bytes::Bytes;
 use dag_api::Problem;
 use dag_types::{DatabaseId, MailboxId};
+use directory::{ChangeAddresses, Confirm, Order, Outcome, Rejection, Reserve};
 use mailbox::command::id_bytes;
 use tokio::time::Instant;
 

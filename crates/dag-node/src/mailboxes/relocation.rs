@@ -21,10 +21,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use active_manager::directory::{self, Claim, EndMove, MoveRecord, Order, Relocate, moves};
 use bytes::Bytes;
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, MailboxId};
+use directory::{Claim, EndMove, MoveRecord, Order, Relocate, moves};
 use mailbox::command::{
     AdoptMailbox, AdoptRows, ChangeAddresses, CreateMailbox, LeaveMailbox, PurgeMailbox,
     SealMailbox, id_bytes,

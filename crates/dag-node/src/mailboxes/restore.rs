@@ -16,11 +16,11 @@ mod holding;
 
 use std::sync::Arc;
 
-use active_manager::directory::{self, MailboxRecord, Order, Place, PlacedMailbox, placing, query};
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::{BadMessage, Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId};
+use directory::{MailboxRecord, Order, Place, PlacedMailbox, placing, query};
 use mailbox::{Operation, Outcome};
 use storage::state::{StateError, StateRead};
 use tokio::time::Instant;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use active_manager::{control, directory};
+use active_manager::control;
 use dag_api::{Problem, Reason};
 use dag_types::{DagVersion, DatabaseId, MailboxId, Millis, NodeId};
 use replication::{NotActive, ProposeError, ReadError};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use active_manager::{control, directory};
+use active_manager::control;
 use bytes::Bytes;
 use dag_types::{DatabaseId, LogId, MailboxId, Write};
 use prost::Message as _;

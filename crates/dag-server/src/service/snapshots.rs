@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use active_manager::control::command::NoteSnapshot;
-use active_manager::directory::{Move, Order};
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::snapshot_service_server::{SnapshotService, SnapshotServiceServer};
@@ -24,6 +23,7 @@ use dag_node::request::named::named;
 use dag_node::request::text::{PageToken, need_folder_id, page_size};
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId, Millis, NodeId, Role};
+use directory::{Move, Order};
 use futures::{Stream, StreamExt as _, stream};
 use seeding::snapshot::{Kept, Shelf, SnapshotId};
 use tokio::sync::mpsc;

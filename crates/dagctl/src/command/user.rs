@@ -6,10 +6,10 @@ mod password;
 mod show;
 mod sync;
 
-use active_manager::address::Address;
 use dag_admin::accounts::{Accounts, Mode};
 use dag_client::v1::{AccountChange, Expectation, TextList};
 use dag_types::DatabaseId;
+use directory::address::Address;
 use serde::Serialize;
 
 use self::app_password::AppPasswordCommand;

@@ -8,10 +8,10 @@ use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-use active_manager::directory::record::BACKED_UP;
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_types::{MailboxId, probe};
+use directory::record::BACKED_UP;
 use mailbox::backup::{RowSum, mailbox_of};
 use mailbox::keys::{self, OF_MAILBOXES};
 use storage::state::{Row, StateRead};

@@ -3,9 +3,9 @@
 use active_manager::control::{
     Conflicts, ControlState, LossRecord, MergeRecord, SiteRecord, voters,
 };
-use active_manager::directory::query;
 use dag_api::admin::v1 as api;
 use dag_types::{DatabaseId, MailboxId, NodeId};
+use directory::query;
 
 use crate::node::{Member, Node};
 use crate::store::machine::View;

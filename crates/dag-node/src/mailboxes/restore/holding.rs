@@ -1,6 +1,6 @@
 //! The holding database is filled with empty mailboxes, and emptied when all of them have been handed over.
 
-use active_manager::directory::query as directory;
+use ::directory::query as directory;
 use dag_api::admin::v1 as api;
 use dag_api::limits::HELD_PER_CALL_MAX;
 use dag_api::{Problem, Reason};

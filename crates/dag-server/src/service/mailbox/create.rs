@@ -6,10 +6,6 @@
 
 use std::time::Duration;
 
-use active_manager::directory::{
-    Command, Confirm, Order, Outcome as DirectoryOutcome, Reservation, Reserve,
-    Response as DirectoryResponse,
-};
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
@@ -18,6 +14,10 @@ use dag_node::access::Caller;
 use dag_node::request::admission::Kind;
 use dag_node::request::status;
 use dag_types::{DatabaseId, MailboxId, Role};
+use directory::{
+    Command, Confirm, Order, Outcome as DirectoryOutcome, Reservation, Reserve,
+    Response as DirectoryResponse,
+};
 use mailbox::command::CreateMailbox;
 use mailbox::{Outcome, query};
 use prost::Message as _;

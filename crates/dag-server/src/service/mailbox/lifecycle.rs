@@ -3,10 +3,6 @@
 //! The directory's active node conducts what concerns directory and database, in an order in which a caller
 //! that goes away half way leaves nothing wrong: a repetition finishes it.
 
-use active_manager::address::Address;
-use active_manager::directory::{
-    self, ChangeAddresses, Forget, MailboxRecord, Move, MoveRecord, Order, Retire, moves, query,
-};
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason, Token};
 use dag_node::access::Caller;
@@ -14,6 +10,10 @@ use dag_node::access::audit_outbox::BegunChange;
 use dag_node::request::status;
 use dag_node::store::machine::View;
 use dag_types::{DatabaseId, Millis};
+use directory::address::Address;
+use directory::{
+    ChangeAddresses, Forget, MailboxRecord, Move, MoveRecord, Order, Retire, moves, query,
+};
 use mailbox::command::{DeleteMailbox, PurgeMailbox, UndeleteMailbox};
 use mailbox::{Operation, Outcome};
 use tokio::time::Instant;

@@ -5,9 +5,7 @@
 //! nowhere is said by the directory's active copy alone, because front ends bounce mail on that
 //! word.
 
-use active_manager::address::Address;
 use active_manager::control::{LineageLink, LinkKind};
-use active_manager::directory::{MailboxRecord, query};
 use dag_api::mailbox::v1 as api;
 use dag_api::mailbox::v1::locate_mailbox_request::Mailbox as Subject;
 use dag_api::{Problem, Reason, Token};
@@ -16,6 +14,8 @@ use dag_node::request::admission::Kind;
 use dag_node::request::{calls, status};
 use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId, probe};
+use directory::address::Address;
+use directory::{MailboxRecord, query};
 use storage::state::StateRead;
 use tokio::time::Instant;
 

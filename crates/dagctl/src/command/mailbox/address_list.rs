@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use active_manager::address::Address;
+use directory::address::Address;
 use mail_import::sheet::{self, Row, Sheet, title, trimmed};
 
 /// Titles of the address column, best first, in lower case and without punctuation.

@@ -34,7 +34,7 @@ const SLOW: Duration = Duration::from_millis(800);
 /// share its log entries and read barriers, which more than halves their cost.
 const GROUP_MAX: usize = 32;
 /// Outlasts the reservations that an interrupted run has left, unless `--timeout` is given.
-const PATIENCE: Duration = Duration::from_millis(active_manager::directory::RESERVED_MS + 15_000);
+const PATIENCE: Duration = Duration::from_millis(directory::RESERVED_MS + 15_000);
 /// Problems that an error lists.
 const LISTED: usize = 20;
 const REPORT_EVERY: Duration = Duration::from_secs(5);

@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use active_manager::directory::accounts::routing::ADDRESSES_MAX;
-use active_manager::directory::accounts::{Effect, ItemResult, ItemResults, Refusal};
-use active_manager::directory::{self, Command, Order, Outcome};
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::request::admission::Kind;
 use dag_node::store::machine::View;
 use dag_types::{LogId, MailboxId};
+use directory::accounts::routing::ADDRESSES_MAX;
+use directory::accounts::{Effect, ItemResult, ItemResults, Refusal};
+use directory::{Command, Order, Outcome};
 use prost::Message as _;
 use tokio::time::Instant;
 

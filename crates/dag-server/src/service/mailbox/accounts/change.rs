@@ -2,11 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use active_manager::directory::accounts::{
-    self, ACCOUNTS, AccountChange, AccountRecord, DomainChange, Effect, Expectation, FORWARDS,
-    ForwardRecord, ItemResult, Refusal, SetAccounts, SetDomains, SetForwards, Stamp,
-};
-use active_manager::directory::{Order, placing};
 use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
@@ -14,6 +9,11 @@ use dag_node::access::Caller;
 use dag_node::request::{deadline, status};
 use dag_node::store::machine::View;
 use dag_types::{DagVersion, DatabaseId, MailboxId};
+use directory::accounts::{
+    self, ACCOUNTS, AccountChange, AccountRecord, DomainChange, Effect, Expectation, FORWARDS,
+    ForwardRecord, ItemResult, Refusal, SetAccounts, SetDomains, SetForwards, Stamp,
+};
+use directory::{Order, placing};
 use futures::{StreamExt as _, stream};
 use mailbox::Outcome;
 use mailbox::command::CreateMailbox;

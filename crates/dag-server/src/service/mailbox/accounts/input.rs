@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use active_manager::address::Address;
-use active_manager::directory::accounts::{
-    APP_PASSWORDS_MAX, AccountChange, Expectation, ForwardChange, NewAppPassword, Target, TextList,
-};
-use active_manager::directory::{MailboxRecord, query};
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::store::machine::View;
 use dag_types::MailboxId;
+use directory::accounts::{
+    APP_PASSWORDS_MAX, AccountChange, Expectation, ForwardChange, NewAppPassword, Target, TextList,
+};
+use directory::address::Address;
+use directory::{MailboxRecord, query};
 
 use super::super::probe;
 use super::Fault;

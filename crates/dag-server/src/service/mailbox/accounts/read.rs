@@ -2,12 +2,6 @@
 
 use std::time::Duration;
 
-use active_manager::directory::accounts::routing::{self, ADDRESSES_MAX, Resolution, Spelling};
-use active_manager::directory::accounts::{
-    self, ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord,
-    feed,
-};
-use active_manager::directory::{MailboxRecord, query};
 use bytes::Bytes;
 use dag_api::convert::timestamp;
 use dag_api::mailbox::v1 as api;
@@ -15,6 +9,12 @@ use dag_api::{Problem, Reason, Token};
 use dag_node::request::admission::Kind;
 use dag_node::store::machine::View;
 use dag_types::{DagVersion, MailboxId, Millis};
+use directory::accounts::routing::{self, ADDRESSES_MAX, Resolution, Spelling};
+use directory::accounts::{
+    self, ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord,
+    feed,
+};
+use directory::{MailboxRecord, query};
 use prost::Message as _;
 use tokio::time::Instant;
 

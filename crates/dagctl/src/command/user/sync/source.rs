@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use active_manager::address::Address;
 use credentials::{Password, passwd};
 use dag_admin::accounts::{folded, key};
+use directory::address::Address;
 
 use super::table::Table;
 

@@ -126,7 +126,7 @@ fn a_file_that_cannot_be_understood_is_rejected_as_a_whole() {
 mod fuzz {
     use std::collections::HashSet;
 
-    use active_manager::address::Address;
+    use directory::address::Address;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use proptest::test_runner::{Config, RngSeed};
 
 use super::scene::{ANN, BOB, Site, app, password, user, without_app};
 use super::*;
-use crate::directory::{Forget, Order, Retire};
+use crate::{Forget, Order, Retire};
 
 const HOUR_MS: u64 = 3_600_000;
 

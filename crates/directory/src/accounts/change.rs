@@ -16,12 +16,12 @@ use super::record::{
 };
 use super::reservation::{self, Home};
 use super::{feed, names};
-use crate::directory::apply::Verdict;
-use crate::directory::query;
-use crate::directory::record::MailboxRecord;
-use crate::directory::response::Outcome;
+use crate::apply::Verdict;
+use crate::query;
+use crate::record::MailboxRecord;
+use crate::response::Outcome;
 
-pub(in crate::directory) fn set_accounts<V: StateView>(
+pub(crate) fn set_accounts<V: StateView>(
     change: &mut Change<'_, V>,
     now_ms: u64,
     order: &SetAccounts,
@@ -35,7 +35,7 @@ pub(in crate::directory) fn set_accounts<V: StateView>(
 }
 
 /// Notes that a mailbox is deleted or undeleted. A merge does not repeat a deletion, but disables the account.
-pub(in crate::directory) fn retire<V: StateView>(
+pub(crate) fn retire<V: StateView>(
     change: &mut Change<'_, V>,
     mailbox: &[u8],
     is_deleted: bool,
@@ -51,7 +51,7 @@ pub(in crate::directory) fn retire<V: StateView>(
 }
 
 /// Removes the account of a mailbox that leaves the directory.
-pub(in crate::directory) fn forget<V: StateView>(
+pub(crate) fn forget<V: StateView>(
     change: &mut Change<'_, V>,
     mailbox: &[u8],
 ) -> Result<(), Fault<V::Error>> {

@@ -7,7 +7,7 @@ use dag_types::{DatabaseId, LogId, MailboxId};
 use recorded::State;
 
 use super::*;
-use crate::directory::{Command, Confirm, Order, Reserve, Retire, apply, query};
+use crate::{Command, Confirm, Order, Reserve, Retire, apply, query};
 
 #[derive(Default)]
 struct Directory(State);
@@ -78,7 +78,7 @@ fn a_mailbox_keeps_its_latest_homes_and_shows_that_it_had_more() {
             directory.run(Order::Relocate(Relocate { mailbox: ann(), move_id: 1, at_ms }));
         }
         directory.run(end(1));
-        let record = crate::directory::query::all(&directory.0).unwrap().remove(0);
+        let record = crate::query::all(&directory.0).unwrap().remove(0);
         record.former_homes.iter().map(|it| (it.database, it.until_ms)).collect::<Vec<_>>()
     };
     assert_eq!(homes_after(0), []);

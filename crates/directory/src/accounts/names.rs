@@ -13,14 +13,14 @@ use super::record::{
     DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp, is_hosted, key, name_id, row,
 };
 use super::routing;
-use crate::directory::apply::Verdict;
-use crate::directory::response::Outcome;
+use crate::apply::Verdict;
+use crate::response::Outcome;
 
 /// After one order has looked at this many addresses in search of loops, it postpones its other items. Logins wait
 /// while an order is applied.
 const ADDRESSES_PER_ORDER: usize = 20_000;
 
-pub(in crate::directory) fn set_domains<V: StateView>(
+pub(crate) fn set_domains<V: StateView>(
     change: &mut Change<'_, V>,
     order: &SetDomains,
 ) -> Verdict<V::Error> {
@@ -51,7 +51,7 @@ pub(super) fn set_domain<V: StateView>(
     Ok(if is_wanted { Effect::Created } else { Effect::Removed })
 }
 
-pub(in crate::directory) fn set_forwards<V: StateView>(
+pub(crate) fn set_forwards<V: StateView>(
     change: &mut Change<'_, V>,
     order: &SetForwards,
 ) -> Verdict<V::Error> {

@@ -21,8 +21,8 @@ use dag_types::change::Fault;
 use super::order::{ItemResult, Refusal};
 use super::record::{ForwardRecord, Target, forward, is_hosted};
 use crate::address::Address;
-use crate::directory::query;
-use crate::directory::record::MailboxRecord;
+use crate::query;
+use crate::record::MailboxRecord;
 
 /// The most addresses that one address may lead to, counting those of forwards on the way.
 pub const ADDRESSES_MAX: usize = 5_000;

@@ -20,9 +20,9 @@ use super::record::{
     ACCOUNTS, AccountRecord, AppPassword, DOMAINS, DomainRecord, FORWARDS, ForwardRecord, Stamp,
     key, page, row,
 };
-use crate::directory::apply::Verdict;
-use crate::directory::query;
-use crate::directory::response::Outcome;
+use crate::apply::Verdict;
+use crate::query;
+use crate::response::Outcome;
 
 const ROWS_PER_ORDER: usize = 500;
 
@@ -66,7 +66,7 @@ impl Reader {
     }
 }
 
-pub(in crate::directory) fn merge<V: StateView>(
+pub(crate) fn merge<V: StateView>(
     change: &mut Change<'_, V>,
     order: &MergeAccounts,
 ) -> Verdict<V::Error> {

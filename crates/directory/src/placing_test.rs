@@ -6,7 +6,7 @@ use dag_types::{DatabaseId, LogId};
 use recorded::State;
 
 use super::*;
-use crate::directory::{Command, Move, Order, Reserve, apply, moves};
+use crate::{Command, Move, Order, Reserve, apply, moves};
 
 const NOW: u64 = 1_700_000_000_000;
 const DB1: u64 = 16;

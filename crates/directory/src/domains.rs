@@ -72,7 +72,7 @@ mod tests {
     use recorded::State;
 
     use super::*;
-    use crate::directory::record::mailbox_key;
+    use crate::record::mailbox_key;
 
     fn record(number: u128, database: u64, addresses: &[&str]) -> MailboxRecord {
         MailboxRecord {

@@ -10,7 +10,7 @@ use dag_types::StateView;
 use dag_types::change::{Change, Fault, read};
 
 use super::record::{account, key};
-use crate::directory::record::MailboxKey;
+use crate::record::MailboxKey;
 
 const FEED: u8 = 0x17;
 /// How many changes the feed keeps.
@@ -49,7 +49,7 @@ pub fn since<V: StateView>(view: &V, known: u64) -> Result<Option<Vec<Bytes>>, F
 
 /// Notes that a mailbox is about to change. It writes nothing unless the mailbox has an account, so the orders of
 /// earlier DAG versions keep their effects.
-pub(in crate::directory) fn note<V: StateView>(
+pub(crate) fn note<V: StateView>(
     change: &mut Change<'_, V>,
     mailbox: &[u8],
 ) -> Result<(), Fault<V::Error>> {

@@ -7,10 +7,10 @@ use dag_types::{DatabaseId, MailboxId, StateView};
 
 use super::order::{AccountChange, Refusal, SetAccounts};
 use crate::address::Address;
-use crate::directory::alter::{add_to_count, forget_record};
-use crate::directory::apply::{RESERVED_MS, is_gone, shown};
-use crate::directory::query;
-use crate::directory::record::{MailboxKey, MailboxRecord, address_key, mailbox_key};
+use crate::alter::{add_to_count, forget_record};
+use crate::apply::{RESERVED_MS, is_gone, shown};
+use crate::query;
+use crate::record::{MailboxKey, MailboxRecord, address_key, mailbox_key};
 
 /// Holds the reservations of all accounts, so that any later attempt can finish one. No request has this id, because
 /// it has spaces.

@@ -25,12 +25,22 @@
 //! | 0x17 | (one), and a slot | [`accounts::feed`] |
 //! | 0x1f | (one) | the content digest |
 //! | 0xc0, 0xc1 | request id; time and request id | remembered requests |
+#![no_std]
+#![forbid(unsafe_code)]
+
+extern crate alloc;
+#[cfg(test)]
+extern crate std;
 
 pub mod accounts;
+pub mod address;
 mod alter;
 mod apply;
 pub mod command;
 mod domains;
+#[cfg(test)]
+#[path = "fuzz_test.rs"]
+mod fuzz;
 pub mod moves;
 pub mod placing;
 pub mod query;

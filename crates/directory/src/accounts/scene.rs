@@ -12,7 +12,7 @@ use super::merge::Reader;
 use super::routing::{self, Resolution, Spelling};
 use super::*;
 use crate::address::Address;
-use crate::directory::{self, Command, Order, Outcome, query};
+use crate::{Command, Order, Outcome, query};
 
 pub(super) const ANN: &str = "ann@a.example";
 pub(super) const BOB: &str = "bob@a.example";
@@ -101,7 +101,7 @@ impl Site {
     pub fn order(&mut self, order: Order) -> Outcome {
         self.now.ms += 10;
         let command = Command { at_ms: self.now.ms, order: Some(order) };
-        let applied = directory::apply(&self.state, LogId::default(), &command).unwrap();
+        let applied = crate::apply(&self.state, LogId::default(), &command).unwrap();
         self.written = applied.writes.len();
         self.state.write(applied.writes);
         applied.response.outcome.unwrap()
@@ -145,7 +145,7 @@ impl Site {
         self.items(Order::SetDomains(SetDomains { stamp: self.now, changes }))[0].effect()
     }
 
-    pub fn mailbox(&self, address: &str) -> Option<directory::MailboxRecord> {
+    pub fn mailbox(&self, address: &str) -> Option<crate::MailboxRecord> {
         query::by_address(&self.state, &Address::parse(address).unwrap()).unwrap()
     }
 

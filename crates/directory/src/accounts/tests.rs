@@ -7,7 +7,7 @@ use dag_types::DatabaseId;
 
 use super::scene::{ANN, BOB, Site, app, forwarding, password, user, without_app};
 use super::*;
-use crate::directory::{ChangeAddresses, Forget, Order, RESERVED_MS, Reserve, Retire, query};
+use crate::{ChangeAddresses, Forget, Order, RESERVED_MS, Reserve, Retire, query};
 
 fn expecting(expect: Expectation, change: AccountChange) -> AccountChange {
     AccountChange { expect: expect.into(), ..change }

@@ -8,7 +8,7 @@ use dag_types::{LogId, MailboxId};
 use recorded::State;
 
 use super::*;
-use crate::directory::{Command, Confirm, Order, Reserve, apply};
+use crate::{Command, Confirm, Order, Reserve, apply};
 
 const NOW: u64 = 1_700_000_000_000;
 
