@@ -1,5 +1,19 @@
 //! The transitions of the control group.
 
+mod activation;
+mod addresses;
+pub(super) mod joining;
+pub(super) mod members;
+pub(super) mod operation;
+pub(super) mod reform;
+mod removal;
+mod restoring;
+pub(super) mod seed;
+pub(super) mod site;
+pub(super) mod takeover;
+mod version;
+mod witness;
+
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -26,11 +40,7 @@ use super::response::{
     UnknownNode, UnknownStore,
 };
 use super::state::ControlState;
-use super::{
-    access, apply_activation as activation, apply_addresses, apply_joining as joining,
-    apply_members as members, apply_operation as operation, apply_reform as reform, apply_removal,
-    apply_seed as seed, apply_site as site, apply_version, apply_witness, audit, backup, merge,
-};
+use super::{access, audit, backup, merge};
 use crate::check::refusal;
 use crate::placement::{self, PlacedCopy, Placement, Wish};
 use crate::witness::layout;
@@ -64,22 +74,22 @@ pub fn apply<V: StateView>(
         Order::ReformDatabase(order) => reform::reform(&mut change, at, command, order)?,
         Order::EndReform(order) => reform::end(&mut change, at, order)?,
         Order::NoteSnapshot(order) => note_snapshot(&mut change, order)?,
-        Order::RemoveDatabase(order) => apply_removal::remove(&mut change, order)?,
+        Order::RemoveDatabase(order) => removal::remove(&mut change, order)?,
         Order::RestoreDatabase(order) => reform::restore(&mut change, at, command, order)?,
         Order::ReformFromOldCopy(order) => {
             reform::reform_from_old_copy(&mut change, at, command, order)?
         }
-        Order::RaiseVersion(order) => apply_version::raise(&mut change, at, order)?,
+        Order::RaiseVersion(order) => version::raise(&mut change, at, order)?,
         Order::ActivateSite(order) => site::activate(&mut change, at, command, order)?,
         Order::StartSite(order) => site::start(&mut change, at, order)?,
         Order::SettleVoters(order) => site::settle_voters(&mut change, at, order)?,
         Order::ConfirmLink(order) => site::confirm_link(&mut change, at, order)?,
         Order::EndMerge(order) => merge::end(&mut change, order)?,
-        Order::SetSurvive(order) => apply_witness::set_survive(&mut change, order)?,
-        Order::PlaceWitness(order) => apply_witness::place(&mut change, command, order)?,
+        Order::SetSurvive(order) => witness::set_survive(&mut change, order)?,
+        Order::PlaceWitness(order) => witness::place(&mut change, command, order)?,
         Order::ChangeAccess(order) => access::apply(&mut change, at, command, order)?,
         Order::NoteEvents(order) => audit::note_events(&mut change, at, order)?,
-        Order::SetAddresses(order) => apply_addresses::set(&mut change, order)?,
+        Order::SetAddresses(order) => addresses::set(&mut change, order)?,
         Order::AcceptDifference(order) => super::drift::accept(&mut change, command, order)?,
         Order::RevokeAcceptance(order) => super::drift::revoke(&mut change, order)?,
         Order::ForgetGateway(order) => super::drift::forget_gateway(&mut change, order)?,
@@ -87,7 +97,7 @@ pub fn apply<V: StateView>(
         Order::ForgetBackup(order) => backup::forget(&mut change, order)?,
         Order::NoteRehearsal(record) => super::rehearsal::note(&mut change, record)?,
         Order::BeginRehearsal(order) => super::rehearsal::begin(&mut change, command, order)?,
-        Order::SetRestoring(order) => super::apply_restoring::set(&mut change, order)?,
+        Order::SetRestoring(order) => restoring::set(&mut change, order)?,
         other => activation::change(&mut change, at, command, other)?,
     };
     let response = match verdict {
@@ -291,7 +301,7 @@ fn put_first_databases<V: StateView>(
         &mut counters,
     );
     if version >= DagVersion::WITNESS_VOTES {
-        apply_witness::equip(&mut directory, Survive::Unspecified, nodes, &mut counters);
+        witness::equip(&mut directory, Survive::Unspecified, nodes, &mut counters);
     }
     put_database(change, &directory);
     change.put(COUNTERS, &counters);
@@ -412,12 +422,12 @@ fn create_database<V: StateView>(
     database.holding = order.holding;
     database.canary = order.canary;
     if state.dag.version() >= DagVersion::WITNESS_VOTES {
-        apply_witness::equip(&mut database, order.survive(), &state.nodes, &mut counters);
+        witness::equip(&mut database, order.survive(), &state.nodes, &mut counters);
         if let Some(check) = refusal(&layout::checks(&state, &database), &order.name) {
             return Ok(Verdict::failed(check));
         }
         if !order.canary {
-            apply_witness::raise_directory(change, &state, database.survive());
+            witness::raise_directory(change, &state, database.survive());
         }
     }
     put_database(change, &database);

@@ -22,19 +22,6 @@
 pub mod access;
 pub mod activation;
 mod apply;
-mod apply_activation;
-mod apply_addresses;
-mod apply_joining;
-mod apply_members;
-mod apply_operation;
-mod apply_reform;
-mod apply_removal;
-mod apply_restoring;
-mod apply_seed;
-mod apply_site;
-mod apply_takeover;
-mod apply_version;
-mod apply_witness;
 pub mod audit;
 pub mod backup;
 pub mod command;
@@ -54,15 +41,15 @@ pub use activation::{
     ActivationPolicy, CopyPolicy, DatabasePolicy, Decided, Hook, Maintenance, MoveCause,
     NodePolicy, OpeningRecord, Settings,
 };
+pub(crate) use apply::joining::{address_taken, name_taken};
+pub(crate) use apply::members::unsettled;
+pub use apply::operation::operation_of;
+pub use apply::reform::{LEFT_BEHIND, last_opening, openings_of};
+pub use apply::seed::{copy_object, move_object};
+pub(crate) use apply::seed::{place_voters, without};
+pub use apply::site::{needs_settling, voters};
+pub use apply::takeover::{FormControl, form_control};
 pub use apply::{apply, digest};
-pub(crate) use apply_joining::{address_taken, name_taken};
-pub(crate) use apply_members::unsettled;
-pub use apply_operation::operation_of;
-pub use apply_reform::{LEFT_BEHIND, last_opening, openings_of};
-pub use apply_seed::{copy_object, move_object};
-pub(crate) use apply_seed::{place_voters, without};
-pub use apply_site::{needs_settling, voters};
-pub use apply_takeover::{FormControl, form_control};
 pub use command::{Command, CreateDag, CreateDatabase, Order, RegisterBoot};
 pub use definition::{Definition, FoundingReplica};
 pub use merge::{Conflicts, LossRecord, MergeRecord, MergeResult};

@@ -11,7 +11,7 @@ use dag_types::change::{Change, Fault, read_table};
 use dag_types::{DagVersion, StateView};
 
 use super::apply::Verdict;
-use super::apply_operation as operations;
+use super::apply::operation as operations;
 use super::command::{BeginOperation, Command};
 use super::operation::{Operation, OperationKind, parent_of};
 use super::record::number_key;

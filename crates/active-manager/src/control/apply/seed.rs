@@ -11,16 +11,15 @@ use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, LogId, NodeId, StateView, StoreId, request};
 use prost::Message;
 
-use super::activation::CopyPolicy;
-use super::apply::{Verdict, put_database};
-use super::apply_activation::decided;
-use super::apply_operation as operations;
-use super::command::{AdvanceSeed, Command, EndSeed, RemoveCopy, SeedCopy};
-use super::operation::{Operation, OperationKind, OperationState, StepRecord};
-use super::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
-use super::response::{FailedCheck, NoDag, OperationBegun, Outcome, Rejection};
-use super::seed::{SeedPhase, SeedRecord};
-use super::state::ControlState;
+use super::activation::decided;
+use super::{Verdict, operation as operations, put_database};
+use crate::control::activation::CopyPolicy;
+use crate::control::command::{AdvanceSeed, Command, EndSeed, RemoveCopy, SeedCopy};
+use crate::control::operation::{Operation, OperationKind, OperationState, StepRecord};
+use crate::control::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
+use crate::control::response::{FailedCheck, NoDag, OperationBegun, Outcome, Rejection};
+use crate::control::seed::{SeedPhase, SeedRecord};
+use crate::control::state::ControlState;
 use crate::placement::{self, Wish};
 use crate::witness::layout;
 
@@ -512,5 +511,5 @@ pub(crate) fn without(
 }
 
 #[cfg(test)]
-#[path = "apply_seed_test.rs"]
+#[path = "seed_test.rs"]
 mod tests;

@@ -8,13 +8,13 @@ use alloc::vec::Vec;
 use dag_types::change::{Applied, Change, Fault};
 use dag_types::{DagVersion, DatabaseId, Lineage, LogId, Series, StateView};
 
-use super::activation::OPENINGS;
-use super::apply::put_database;
-use super::apply_site::append_link;
-use super::audit;
-use super::command::{Command, Order};
-use super::record::{DAG, DagRecord, LINEAGE, LineageLink, NODES, NodeRecord, number_key};
-use super::state::ControlState;
+use super::put_database;
+use super::site::append_link;
+use crate::control::activation::OPENINGS;
+use crate::control::audit;
+use crate::control::command::{Command, Order};
+use crate::control::record::{DAG, DagRecord, LINEAGE, LineageLink, NODES, NodeRecord, number_key};
+use crate::control::state::ControlState;
 
 /// What a control group is formed of. It stands on the former's disk before the link is complete.
 #[derive(Clone, PartialEq, prost::Message)]

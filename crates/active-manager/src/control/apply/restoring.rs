@@ -3,10 +3,10 @@
 use dag_types::StateView;
 use dag_types::change::{Change, Fault, read};
 
-use super::apply::Verdict;
-use super::command::SetRestoring;
-use super::record::{DAG, DagRecord};
-use super::response::{NoDag, Rejection};
+use super::Verdict;
+use crate::control::command::SetRestoring;
+use crate::control::record::{DAG, DagRecord};
+use crate::control::response::{NoDag, Rejection};
 
 pub(super) fn set<V: StateView>(
     change: &mut Change<'_, V>,

@@ -3,9 +3,9 @@
 use dag_types::StateView;
 use dag_types::change::{Change, Fault, read};
 
-use super::apply::Verdict;
-use super::command::SetAddresses;
-use super::record::{NODES, NodeRecord, number_key};
+use super::Verdict;
+use crate::control::command::SetAddresses;
+use crate::control::record::{NODES, NodeRecord, number_key};
 
 pub(super) fn set<V: StateView>(
     change: &mut Change<'_, V>,

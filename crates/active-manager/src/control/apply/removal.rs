@@ -3,13 +3,13 @@
 use dag_types::StateView;
 use dag_types::change::{Change, Fault};
 
-use super::activation::{CopyPolicy, DATABASE_POLICIES};
-use super::apply::Verdict;
-use super::apply_seed::{copy_object, nothing_runs};
-use super::command::RemoveDatabase;
-use super::record::{DATABASES, NAMES, number_key, text_key};
-use super::response::{FailedCheck, NoDag, Rejection};
-use super::state::ControlState;
+use super::Verdict;
+use super::seed::{copy_object, nothing_runs};
+use crate::control::activation::{CopyPolicy, DATABASE_POLICIES};
+use crate::control::command::RemoveDatabase;
+use crate::control::record::{DATABASES, NAMES, number_key, text_key};
+use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::state::ControlState;
 
 /// What had its name and its place in the control log has neither any more; nodes put its copies into the
 /// trash.

@@ -5,12 +5,14 @@ use alloc::format;
 use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, NodeId, StateView};
 
-use super::apply::{Verdict, put_database};
-use super::apply_seed::{move_object, none_joins, nothing_runs};
-use super::command::{Command, PlaceWitness, SetSurvive};
-use super::record::{COUNTERS, Counters, DatabaseRecord, NodeRecord, ReplicaRecord, Survive};
-use super::response::{FailedCheck, NoDag, Rejection};
-use super::state::ControlState;
+use super::seed::{move_object, none_joins, nothing_runs};
+use super::{Verdict, put_database};
+use crate::control::command::{Command, PlaceWitness, SetSurvive};
+use crate::control::record::{
+    COUNTERS, Counters, DatabaseRecord, NodeRecord, ReplicaRecord, Survive,
+};
+use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::state::ControlState;
 use crate::witness::layout;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;

@@ -16,19 +16,19 @@ use alloc::vec::Vec;
 use dag_types::change::{Change, Fault};
 use dag_types::{ActivationId, DagVersion, DatabaseId, LogId, NodeId, Series, StateView};
 
-use super::apply::{Verdict, put_database};
-use super::apply_activation::decided;
-use super::apply_operation::{self as operations, wrong_term};
-use super::apply_seed::{none_joins, place_voters};
-use super::command::{ActivateSite, Command, ConfirmLink, SettleVoters, StartSite};
-use super::merge;
-use super::operation::{Operation, OperationKind};
-use super::record::{
+use super::activation::decided;
+use super::operation::{self as operations, wrong_term};
+use super::seed::{none_joins, place_voters};
+use super::{Verdict, put_database};
+use crate::control::command::{ActivateSite, Command, ConfirmLink, SettleVoters, StartSite};
+use crate::control::merge;
+use crate::control::operation::{Operation, OperationKind};
+use crate::control::record::{
     COUNTERS, Counters, DAG, DagRecord, DatabaseRecord, LINEAGE, LineageLink, LinkKind,
     ReplicaRecord, SITES, SiteRecord, number_key, text_key,
 };
-use super::response::{FailedCheck, NoDag, Rejection};
-use super::state::ControlState;
+use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::state::ControlState;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
@@ -96,7 +96,7 @@ pub(super) fn append_link<V: StateView>(
     counters.operations = first.max(counters.operations + 1);
     change.put(COUNTERS, &counters);
 
-    super::rehearsal::supersede(change, state, command);
+    crate::control::rehearsal::supersede(change, state, command);
     end_moves(change, state, command, &order.site);
     let operation = Operation {
         operation: counters.operations,
@@ -260,5 +260,5 @@ fn state_for<V: StateView>(
 }
 
 #[cfg(test)]
-#[path = "apply_site_test.rs"]
+#[path = "site_test.rs"]
 mod tests;

@@ -9,21 +9,23 @@ use dag_types::request::{self, Seen};
 use dag_types::{LogId, StateView};
 use prost::Message;
 
-use super::apply::Verdict;
-use super::apply_activation::decided;
-use super::apply_seed::{move_object, none_joins};
-use super::command::{BeginOperation, BeginStep, Command, EndOperation, EndStep, Ending};
-use super::operation::{
+use super::Verdict;
+use super::activation::decided;
+use super::seed::{move_object, none_joins};
+use crate::control::command::{BeginOperation, BeginStep, Command, EndOperation, EndStep, Ending};
+use crate::control::operation::{
     OPERATIONS, OPERATIONS_KEPT, Operation, OperationKind, OperationState, StepRecord,
 };
-use super::record::{COUNTERS, Counters, DatabaseRecord, number_key};
-use super::rehearsal;
-use super::response::{FailedCheck, NoDag, OperationBegun, Outcome, Rejection, RequestIdReused};
-use super::state::ControlState;
+use crate::control::record::{COUNTERS, Counters, DatabaseRecord, number_key};
+use crate::control::rehearsal;
+use crate::control::response::{
+    FailedCheck, NoDag, OperationBegun, Outcome, Rejection, RequestIdReused,
+};
+use crate::control::state::ControlState;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
-pub(super) fn begin<V: StateView>(
+pub(in crate::control) fn begin<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     order: &BeginOperation,
@@ -145,13 +147,13 @@ pub(super) fn forget_old<V: StateView>(
 }
 
 /// Ends an operation as failed, in the middle of whichever step it is.
-pub(super) fn abort<V: StateView>(
+pub(in crate::control) fn abort<V: StateView>(
     change: &mut Change<'_, V>,
     command: &Command,
     mut operation: Operation,
     outcome: String,
 ) {
-    super::apply_seed::end_step(&mut operation, command, false, &outcome);
+    super::seed::end_step(&mut operation, command, false, &outcome);
     operation.state = OperationState::Failed.into();
     operation.outcome = outcome;
     operation.ended_ms = command.at_ms.max(1);
@@ -324,5 +326,5 @@ pub(super) fn end<V: StateView>(
 }
 
 #[cfg(test)]
-#[path = "apply_operation_test.rs"]
+#[path = "operation_test.rs"]
 mod tests;

@@ -10,19 +10,19 @@ use alloc::vec::Vec;
 use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, LogId, NodeId, StateView};
 
-use super::activation::{
+use super::Verdict;
+use super::seed::none_joins;
+use crate::control::activation::{
     ActivationPolicy, COPY_POLICIES, CopyPolicy, DATABASE_POLICIES, DatabasePolicy, Decided,
     Maintenance, MoveCause, NODE_POLICIES, NodePolicy, OPENINGS, OpeningRecord, SETTINGS, Settings,
 };
-use super::apply::Verdict;
-use super::apply_seed::none_joins;
-use super::command::{
+use crate::control::command::{
     Command, CopySuspension, OpenGate, Order, PlaceVoters, RecordMove, SetDatabasePolicy,
     SetNodePolicy, SetPreference,
 };
-use super::record::{DATABASES, DatabaseRecord, NodeRecord, ReplicaRecord, number_key};
-use super::response::{FailedCheck, NoDag, Rejection, UnknownNode};
-use super::state::ControlState;
+use crate::control::record::{DATABASES, DatabaseRecord, NodeRecord, ReplicaRecord, number_key};
+use crate::control::response::{FailedCheck, NoDag, Rejection, UnknownNode};
+use crate::control::state::ControlState;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
@@ -437,5 +437,5 @@ fn record_move<V: StateView>(
 }
 
 #[cfg(test)]
-#[path = "apply_activation_test.rs"]
+#[path = "activation_test.rs"]
 mod tests;

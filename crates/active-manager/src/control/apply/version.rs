@@ -3,11 +3,11 @@
 use dag_types::change::{Change, Fault, read};
 use dag_types::{DagVersion, LogId, StateView};
 
-use super::apply::Verdict;
-use super::apply_operation::wrong_term;
-use super::command::RaiseVersion;
-use super::record::{DAG, DagRecord};
-use super::response::{NoDag, Rejection};
+use super::Verdict;
+use super::operation::wrong_term;
+use crate::control::command::RaiseVersion;
+use crate::control::record::{DAG, DagRecord};
+use crate::control::response::{NoDag, Rejection};
 
 pub(super) fn raise<V: StateView>(
     change: &mut Change<'_, V>,

@@ -19,16 +19,18 @@ use alloc::string::String;
 use dag_types::change::{Change, Fault};
 use dag_types::{LogId, NodeId, StateView, StoreId};
 
-use super::activation::OPENINGS;
-use super::apply::{Verdict, node_record, put_database};
-use super::apply_members::{control, forget, is_free, member, unsettled};
-use super::apply_operation::wrong_term;
-use super::apply_reform::last_opening;
-use super::command::{AdmitNode, DismissNode, Founder, SettleNode};
-use super::definition::{NodeDefinition, is_host_and_port, is_name};
-use super::record::{COUNTERS, Counters, NODES, NodeRecord, ReplicaRecord, SiteRecord, number_key};
-use super::response::{FailedCheck, NoDag, Rejection};
-use super::state::ControlState;
+use super::members::{control, forget, is_free, member, unsettled};
+use super::operation::wrong_term;
+use super::reform::last_opening;
+use super::{Verdict, node_record, put_database};
+use crate::control::activation::OPENINGS;
+use crate::control::command::{AdmitNode, DismissNode, Founder, SettleNode};
+use crate::control::definition::{NodeDefinition, is_host_and_port, is_name};
+use crate::control::record::{
+    COUNTERS, Counters, NODES, NodeRecord, ReplicaRecord, SiteRecord, number_key,
+};
+use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::state::ControlState;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
@@ -247,5 +249,5 @@ pub(super) fn dismiss<V: StateView>(
 }
 
 #[cfg(test)]
-#[path = "apply_joining_test.rs"]
+#[path = "joining_test.rs"]
 mod tests;

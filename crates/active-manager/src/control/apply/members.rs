@@ -18,13 +18,13 @@ use alloc::vec::Vec;
 use dag_types::change::{Change, Fault};
 use dag_types::{DatabaseId, LogId, NodeId, StateView};
 
-use super::activation::{CopyPolicy, NODE_POLICIES, OPENINGS};
-use super::apply::{Verdict, put_database};
-use super::apply_operation::wrong_term;
-use super::command::{PlaceControlVoters, RemoveNode, RetireNode};
-use super::record::{DatabaseRecord, NODES, NodeRecord, number_key};
-use super::response::{FailedCheck, NoDag, Rejection, UnknownNode};
-use super::state::ControlState;
+use super::operation::wrong_term;
+use super::{Verdict, put_database};
+use crate::control::activation::{CopyPolicy, NODE_POLICIES, OPENINGS};
+use crate::control::command::{PlaceControlVoters, RemoveNode, RetireNode};
+use crate::control::record::{DatabaseRecord, NODES, NodeRecord, number_key};
+use crate::control::response::{FailedCheck, NoDag, Rejection, UnknownNode};
+use crate::control::state::ControlState;
 use crate::placement::VOTERS_MAX;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
@@ -217,5 +217,5 @@ fn held(
 }
 
 #[cfg(test)]
-#[path = "apply_members_test.rs"]
+#[path = "members_test.rs"]
 mod tests;

@@ -21,17 +21,17 @@ use bytes::Bytes;
 use dag_types::change::{Change, Fault};
 use dag_types::{DagVersion, DatabaseId, LogId, NodeId, StateView};
 
-use super::apply::{Verdict, put_database};
-use super::apply_operation::{self as operations, wrong_term};
-use super::apply_seed::place_voters;
-use super::command::{
+use super::operation::{self as operations, wrong_term};
+use super::seed::place_voters;
+use super::{Verdict, put_database};
+use crate::control::command::{
     Command, EndReform, ReformDatabase, ReformFromOldCopy, RestoreDatabase, SeenOpening,
 };
-use super::merge::{self, LossRecord};
-use super::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
-use super::response::{FailedCheck, NoDag, Rejection};
-use super::seed::SeedRecord;
-use super::state::ControlState;
+use crate::control::merge::{self, LossRecord};
+use crate::control::record::{COUNTERS, Counters, DatabaseRecord, ReplicaRecord};
+use crate::control::response::{FailedCheck, NoDag, Rejection};
+use crate::control::seed::SeedRecord;
+use crate::control::state::ControlState;
 
 type Result<T, V> = core::result::Result<T, Fault<<V as StateView>::Error>>;
 
@@ -260,5 +260,5 @@ pub fn openings_of(state: &ControlState, nodes: &[NodeId]) -> Vec<SeenOpening> {
 }
 
 #[cfg(test)]
-#[path = "apply_reform_test.rs"]
+#[path = "reform_test.rs"]
 mod tests;
