@@ -1,4 +1,4 @@
-//! Points in time as they are typed.
+//! Points in time and periods as they are typed.
 
 use jiff::Timestamp;
 
@@ -15,6 +15,14 @@ pub fn moment(text: &str) -> Result<Timestamp, String> {
          or 2026-12-24T09:30+01:00"
             .into()
     })
+}
+
+/// Parses for how many days a certificate is valid.
+pub fn validity_days(text: &str) -> Result<u64, String> {
+    match units::duration::days(text).map_err(|error| error.to_string())? {
+        days @ 1..=36_500 => Ok(days),
+        _ => Err("a certificate must be valid for 1 to 36500 days".to_owned()),
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use dag_admin::target::{Known, Target};
 use enrolment::layout::{Layout, Port};
 use host_port::HostPort;
 use serde::Deserialize;
@@ -11,7 +12,6 @@ use serde::Deserialize;
 use crate::enrol::place::Place;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::target::{Known, Target};
 use crate::way::{self, TlsArgs};
 
 /// Its file in [`Place::profile`].

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::moment::validity_days;
 use crate::names::suggestion;
 use crate::output::{Form, table};
 use crate::target::TargetArgs;
@@ -288,14 +289,6 @@ fn date(moment: SystemTime) -> Option<String> {
 
 fn after(days: u64) -> SystemTime {
     SystemTime::now() + Duration::from_secs(days * 86_400)
-}
-
-/// Parses for how many days a certificate is valid.
-pub fn validity_days(text: &str) -> std::result::Result<u64, String> {
-    match units::duration::days(text).map_err(|error| error.to_string())? {
-        days @ 1..=36_500 => Ok(days),
-        _ => Err("a certificate must be valid for 1 to 36500 days".to_owned()),
-    }
 }
 
 /// An address or a host name, with a port or without.

@@ -18,6 +18,7 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::change::typed_command;
+use crate::command::postfix::apply_packaged;
 use crate::command::user::FirstUser;
 use crate::command::{dag, postfix};
 use crate::enrol::inspection::{check_system, is_local};
@@ -234,8 +235,8 @@ pub async fn run(args: &InitArgs, deadline: &Deadline, form: Form) -> Result {
     let work = async {
         inviter.await_others(Some(&own.name)).await?;
         let postfix = match inviter.open_token(&own.name).await? {
-            Some(token) => newcomer::join(&place, &token).await?.postfix,
-            None => newcomer::resume(&place).await?,
+            Some(token) => newcomer::join(&place, &token, apply_packaged).await?.postfix,
+            None => newcomer::resume(&place, apply_packaged).await?,
         };
         inviter.enter(Phase::Creating).await?;
         let created = create(args, &place, &layout, &own, user, deadline, form).await;

@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 
 use certificates::authority::{Issued, names_issuer};
 use dag_admin::deadline::Deadline;
-use dag_api::admin::v1::GetStatusResponse;
-use enrolment::layout::{Kind, Layout, Machine, Purpose, Terms, is_name};
+use dag_api::admin::v1::{GetStatusResponse, JoinKind, JoinNodeRequest};
+use enrolment::layout::{Kind, Layout, Machine, Port, Purpose, Terms, is_name};
 use enrolment::ledger::Ledger;
 use enrolment::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::Admin;
-use crate::change::typed_command;
+use crate::change::{ChangeArgs, typed_command};
 use crate::command::join::kind_name;
+use crate::command::node::members;
+use crate::command::postfix::apply_packaged;
 use crate::enrol::inspection::is_local;
 use crate::enrol::installation::TERMS;
 use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
@@ -260,14 +262,13 @@ pub async fn run(
         if !is_own {
             inviter.await_others(None).await?;
         } else if let Some(token) = inviter.open_token(&machine.name).await? {
-            postfix = newcomer::join(&place, &token).await?.postfix;
+            postfix = newcomer::join(&place, &token, apply_packaged).await?.postfix;
         } else {
-            postfix = newcomer::resume(&place).await?;
+            postfix = newcomer::resume(&place, apply_packaged).await?;
         }
         if args.changes_members() {
             let quiet = if form == Form::Json { Form::Quiet } else { form };
-            let added =
-                cluster::add_node(&terms, &admin.at_least(Duration::from_secs(120)), quiet).await;
+            let added = add_node(&terms, &admin.at_least(Duration::from_secs(120)), quiet).await;
             added.map_err(|it| {
                 it.next(format!("correct the cause, then run: {}", typed_command()))
             })?;
@@ -406,4 +407,33 @@ async fn remember_nodes(place: &Place, mut saved: Terms, admin: &Admin) -> Resul
         place::write(&file, Profile::text(&saved.layout).as_bytes(), Access::mode(0o600))?;
     }
     place::store(&place.profile().join(TERMS), &saved)
+}
+
+/// Makes a node that has been set up a member, and waits until it has its copies.
+async fn add_node(terms: &Terms, admin: &Admin, form: Form) -> Result {
+    let Terms { machine, layout, .. } = terms;
+    let admin_address = layout.address(machine, Port::Admin).to_string();
+    let request =
+        JoinNodeRequest { node_id: machine.id, admin_address, ..JoinNodeRequest::default() };
+    let how = ChangeArgs { plan: false, reason: admin.way().reason.clone() };
+    if terms.purpose() == Purpose::Replacement {
+        let request = JoinNodeRequest { kind: JoinKind::Replace.into(), ..request };
+        let words = (machine.name.as_str(), "be replaced", "has its copies again");
+        return members::carry(request, how, words, admin, form).await;
+    }
+    let status = admin.get_status().await?;
+    let request = JoinNodeRequest {
+        kind: JoinKind::New.into(),
+        name: machine.name.clone(),
+        site: machine.site.clone(),
+        witness: machine.kind() == Kind::Witness,
+        ..request
+    };
+    members::carry(request, how, (&machine.name, "join", "now a member"), admin, form).await?;
+    // Limits that an operator has removed from a larger cluster stay removed.
+    let others = status.nodes.iter().filter(|node| !node.witness).count();
+    if others == 2 || status.nodes.iter().any(|node| node.maximum_active > 0) {
+        cluster::limit_servers(admin).await?;
+    }
+    Ok(())
 }

@@ -8,6 +8,7 @@ use enrolment::refusal::Refusal;
 use enrolment::token::{TEXT_MAX, Token, TokenError};
 use serde::Serialize;
 
+use crate::command::postfix::apply_packaged;
 use crate::enrol::place::Place;
 use crate::enrol::{newcomer, refused};
 use crate::failure::Result;
@@ -43,7 +44,7 @@ pub async fn run(args: &JoinArgs, form: Form) -> Result {
             .next("copy the whole token again; it has not been used up")
     })?;
     let place = Place::choose(args.root.as_deref(), token.kind != Kind::Operator)?;
-    let arrival = newcomer::join(&place, &token).await?;
+    let arrival = newcomer::join(&place, &token, apply_packaged).await?;
     let joined = Joined {
         name: token.name.clone(),
         kind: kind_name(token.kind),

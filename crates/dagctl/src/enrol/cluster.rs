@@ -9,20 +9,17 @@ use dag_admin::databases::{await_mounted, create_one};
 use dag_api::Reason;
 use dag_api::admin::v1::change_activation_request::Change;
 use dag_api::admin::v1::{
-    AccessChange, ChangeAccessRequest, ChangeActivationRequest, GetStatusResponse, Grant, JoinKind,
-    JoinNodeRequest, NodeLimits, NodeStatus,
+    AccessChange, ChangeAccessRequest, ChangeActivationRequest, GetStatusResponse, Grant,
+    NodeLimits, NodeStatus,
 };
 use dag_client::v1::{DomainChange, SetDomainsRequest};
-use enrolment::layout::{Kind, Layout, Machine, Port, Purpose, Terms};
+use enrolment::layout::{Kind, Layout, Machine, Port};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::admin::{Admin, Client};
-use crate::change::ChangeArgs;
-use crate::command::node::members;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::Form;
 
 /// The first database.
 pub const DATABASE: &str = "DB1";
@@ -117,7 +114,7 @@ pub async fn furnish(layout: &Layout, admin: &Admin) -> Result {
 }
 
 /// Two servers need no limit, because either one must be able to serve every database.
-async fn limit_servers(admin: &Admin) -> Result {
+pub async fn limit_servers(admin: &Admin) -> Result {
     let status = admin.get_status().await?;
     let servers: Vec<&NodeStatus> = status.nodes.iter().filter(|node| !node.witness).collect();
     let unlimited = servers.iter().filter(|node| servers.len() > 2 && node.maximum_active == 0);
@@ -128,35 +125,6 @@ async fn limit_servers(admin: &Admin) -> Result {
         let request = ChangeActivationRequest { reason, change: Some(Change::Limits(limits)) };
         let what = format!("Cannot limit the databases of {}.", node.name);
         admin.change(&what, ATTEMPT, &request, Client::change_activation).await?;
-    }
-    Ok(())
-}
-
-/// Makes a node that has been set up a member, and waits until it has its copies.
-pub async fn add_node(terms: &Terms, admin: &Admin, form: Form) -> Result {
-    let Terms { machine, layout, .. } = terms;
-    let admin_address = layout.address(machine, Port::Admin).to_string();
-    let request =
-        JoinNodeRequest { node_id: machine.id, admin_address, ..JoinNodeRequest::default() };
-    let how = ChangeArgs { plan: false, reason: admin.way().reason.clone() };
-    if terms.purpose() == Purpose::Replacement {
-        let request = JoinNodeRequest { kind: JoinKind::Replace.into(), ..request };
-        let words = (machine.name.as_str(), "be replaced", "has its copies again");
-        return members::carry(request, how, words, admin, form).await;
-    }
-    let status = admin.get_status().await?;
-    let request = JoinNodeRequest {
-        kind: JoinKind::New.into(),
-        name: machine.name.clone(),
-        site: machine.site.clone(),
-        witness: machine.kind() == Kind::Witness,
-        ..request
-    };
-    members::carry(request, how, (&machine.name, "join", "now a member"), admin, form).await?;
-    // Limits that an operator has removed from a larger cluster stay removed.
-    let others = status.nodes.iter().filter(|node| !node.witness).count();
-    if others == 2 || status.nodes.iter().any(|node| node.maximum_active > 0) {
-        limit_servers(admin).await?;
     }
     Ok(())
 }

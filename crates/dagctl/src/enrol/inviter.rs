@@ -23,8 +23,8 @@ use super::wire::{self, STEP};
 use super::{cluster, date, now, place, random, refused};
 use crate::admin::Admin;
 use crate::change::typed_command;
-use crate::command::cert::validity_days;
 use crate::failure::Result;
+use crate::moment::validity_days;
 use crate::output::Form;
 
 /// The connections that one address may hold.

@@ -14,7 +14,6 @@ use super::place::{self, Place};
 use super::wire::{Connection, pin_of};
 use super::{date, random, refused};
 use crate::admin::get_node;
-use crate::command::postfix;
 use crate::failure::{Failure, Result};
 use crate::way::Way;
 
@@ -84,7 +83,11 @@ pub fn check(place: &Place, token: &Token) -> Result<bool> {
 }
 
 /// Sets this machine up.
-pub async fn join(place: &Place, token: &Token) -> Result<Arrival> {
+pub async fn join(
+    place: &Place,
+    token: &Token,
+    configure_postfix: fn() -> Result,
+) -> Result<Arrival> {
     check_system(place, token.kind, token.with_postfix)?;
     // A refusal leaves no trace on a machine that has never tried to join.
     if !place.state("").exists() {
@@ -119,7 +122,7 @@ pub async fn join(place: &Place, token: &Token) -> Result<Arrival> {
     installation.activate(attempt.is_installed).await?;
     attempt.is_installed = true;
     place::store(&file, &attempt)?;
-    let postfix = if token.with_postfix { postfix::apply_packaged() } else { Ok(()) };
+    let postfix = if token.with_postfix { configure_postfix() } else { Ok(()) };
 
     confirm(place, token, &attempt).await?;
     place::store(&place.state(JOINED), &attempt.receipt)?;
@@ -129,7 +132,7 @@ pub async fn join(place: &Place, token: &Token) -> Result<Arrival> {
 
 /// Completes an inviter's join of its own machine, which the ledger has as confirmed. Returns the result of
 /// configuring Postfix.
-pub async fn resume(place: &Place) -> Result<Result> {
+pub async fn resume(place: &Place, configure_postfix: fn() -> Result) -> Result<Result> {
     let _lock = place.lock("newcomer", "`dagctl join`")?;
     let file = place.state(JOINING);
     if let Some(attempt) = place::load::<Attempt>(&file)?.filter(|it| it.is_installed) {
@@ -137,7 +140,7 @@ pub async fn resume(place: &Place) -> Result<Result> {
         place::forget(&file)?;
     }
     let terms = place::load::<Terms>(&place.profile().join(TERMS))?.unwrap_or_default();
-    Ok(if terms.with_postfix() { postfix::apply_packaged() } else { Ok(()) })
+    Ok(if terms.with_postfix() { configure_postfix() } else { Ok(()) })
 }
 
 /// The keys are stored before they are sent, because only they can repeat the claim.
