@@ -3,7 +3,6 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`target`] | which nodes a command speaks to |
-//! | [`profile`] | the nodes and the certificate that `init` or `join` has saved |
 //! | [`enrol`] | setting up machines with tokens |
 //! | [`invocation`] | which deadline a command has |
 //! | [`suggestion`] | suggested commands, completed with the options that were typed |
@@ -40,7 +39,6 @@ mod mail;
 mod moment;
 mod operation;
 mod output;
-mod profile;
 mod reference;
 mod repository;
 mod restore;

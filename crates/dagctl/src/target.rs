@@ -13,9 +13,9 @@ use local_cluster::record::FILE;
 use serde::Deserialize;
 
 use crate::cli::GLOBAL;
+use crate::enrol::profile::Profile;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::profile::Profile;
 use crate::way::{self, TlsArgs, Way};
 
 /// Where `dagctl local` keeps its cluster unless `--cluster` says otherwise.

@@ -24,13 +24,13 @@ use crate::command::{dag, postfix};
 use crate::enrol::inspection::{check_system, is_local};
 use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
 use crate::enrol::place::{self, Access, Place};
+use crate::enrol::profile::Profile;
 use crate::enrol::signer::{MailCertificateArgs, Signer};
 use crate::enrol::{self, cluster, newcomer, refused};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::suggestion;
 use crate::output::Form;
-use crate::profile::Profile;
 use crate::suggestion::quoted;
 use crate::way::TlsArgs;
 

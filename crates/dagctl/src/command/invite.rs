@@ -21,6 +21,7 @@ use crate::enrol::inspection::is_local;
 use crate::enrol::installation::TERMS;
 use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
 use crate::enrol::place::{self, Access, Place};
+use crate::enrol::profile::{self, Profile};
 use crate::enrol::services::Service;
 use crate::enrol::signer::{MailCertificateArgs, Signer, read_mail_certificate};
 use crate::enrol::wire::pin_of;
@@ -29,7 +30,6 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::{Names, suggestion};
 use crate::output::Form;
-use crate::profile::{self, Profile};
 use crate::target::TargetArgs;
 
 /// How long a node that was just switched off may still count as reachable.

@@ -15,8 +15,8 @@ use super::configuration::{gateway_listeners, node_listeners};
 use super::place::{self, Place};
 use super::refused;
 use super::services::Service;
+use crate::enrol::profile;
 use crate::failure::{Failure, Result};
-use crate::profile;
 
 /// Whether this machine can listen on an address.
 pub fn is_local(address: IpAddr) -> bool {

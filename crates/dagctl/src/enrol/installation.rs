@@ -11,8 +11,8 @@ use enrolment::message::Welcome;
 use super::configuration::{self, POSTFIX_SOCKETS};
 use super::place::{self, Access, Place, create_directory};
 use super::services::Service;
+use crate::enrol::profile::{self, Profile};
 use crate::failure::Result;
-use crate::profile::{self, Profile};
 
 /// The file in the profile's directory that describes the cluster to `dagctl invite`.
 pub const TERMS: &str = "cluster.state";

@@ -8,6 +8,7 @@
 //! | [`newcomer`] | presents a token, and resumes an interrupted attempt |
 //! | [`inspection`] | examines a machine before its token is used |
 //! | [`installation`] | writes certificates, keys and the profile |
+//! | [`profile`] | the nodes and the certificate that `init` or `join` has saved |
 //! | [`configuration`] | the texts of `holdfast.toml` and `front.toml` |
 //! | [`services`] | starts the daemons, with or without systemd |
 //! | [`place`] | paths, locks and durable files |
@@ -20,6 +21,7 @@ pub mod installation;
 pub mod inviter;
 pub mod newcomer;
 pub mod place;
+pub mod profile;
 pub mod services;
 pub mod signer;
 pub mod wire;
