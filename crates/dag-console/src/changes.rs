@@ -9,7 +9,6 @@
 //! The nodes enforce the token and execute a request ID once. The console enforces the confirmations.
 
 mod confirmation;
-pub mod links;
 mod page;
 mod preview;
 mod shown;
@@ -23,10 +22,11 @@ use dag_admin::exit::Exit;
 use dag_admin::failure::Failure;
 use dag_api::admin::v1::GetStatusResponse;
 
+use crate::layout::Errands;
+use crate::links;
 use crate::watch::Snapshot;
-use crate::web::{Errands, Outcome, Refusal, Reply, Visit};
+use crate::web::{Outcome, Refusal, Reply, Visit};
 use confirmation::Confirmation;
-pub use confirmation::{REASON_BYTES_MAX, reason_fault};
 use page::Occasion;
 use preview::Preview;
 pub use shown::Shown;

@@ -17,9 +17,10 @@ use crate::history::History;
 use crate::layout::Fragments;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
-use crate::sign_in::{Grants, Person, Sessions};
+use crate::sign_in::{Grants, Sessions};
 use crate::status_page::StatusPage;
 use crate::watch::{self, Watch};
+use crate::web::person::Person;
 
 /// The threads of handlers and of the tasks that call nodes.
 const THREADS: usize = 2;
@@ -52,7 +53,7 @@ pub struct Console {
     pub operations: crate::operations::Ledger,
     pub plans: crate::changes::Shown,
     pub searches: crate::pages::mailboxes::Searches,
-    pub errands: crate::web::Errands,
+    pub errands: crate::layout::Errands,
     pub metrics: Metrics,
     /// Its names begin with `holdfast_console`.
     pub registry: Mutex<Registry>,

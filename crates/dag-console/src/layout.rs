@@ -8,12 +8,14 @@
 //! change places an `id` too. A page that is the same for many readers goes through [`Fragments::serve`].
 
 pub mod assets;
+mod errands;
 mod fragments;
 mod mark;
 pub mod words;
 
 use dag_admin::verdict::State;
 
+pub use errands::Errands;
 pub use fragments::Fragments;
 pub use mark::{Icon, Mark, Tone};
 

@@ -4,9 +4,11 @@
 //! | --- | --- |
 //! | [`settings`], [`credentials`] | the configuration; certificates and their renewal |
 //! | [`run`], [`console`], [`metrics`] | starting and stopping; what all requests share; `/metrics` |
-//! | [`web`], [`routes`], [`sign_in`] | HTTP and its safeguards; the table of routes; people, sessions and roles |
+//! | [`serve`], [`routes`], [`sign_in`] | the listener and its safeguards; the table of routes; sessions and roles |
+//! | [`web`] | what a handler receives and returns |
 //! | [`watch`], [`layout`], [`pages`] | the shared view of the DAG; the frame of a page; the pages that only show |
 //! | [`changes`], [`operations`] | plan, confirm and apply; follow and cancel |
+//! | [`links`], [`reason`] | the paths of those pages; the reason for the audit log |
 //! | [`history`] | series, events and notes, with their pages |
 //! | [`probes`], [`groups`] | the service as users see it, and its availability; named groups of databases |
 //! | [`status_page`] | incidents, public notes, and the directory that customers read |
@@ -20,15 +22,18 @@ mod credentials;
 mod groups;
 mod history;
 mod layout;
+mod links;
 mod lookup;
 mod metrics;
 mod operations;
 mod pages;
 mod probes;
 mod public;
+mod reason;
 mod reports;
 mod routes;
 mod run;
+mod serve;
 mod settings;
 mod sign_in;
 mod signals;

@@ -14,8 +14,9 @@ use dag_admin::verdict::State;
 use dag_api::admin::v1::{CancelOperationRequest, GetStatusResponse, Operation};
 use serde::Deserialize;
 
-use crate::changes::{REASON_BYTES_MAX, links, reason_fault};
 use crate::layout::{Fragments, Frame, Icon};
+use crate::links;
+use crate::reason::{REASON_BYTES_MAX, reason_fault};
 use crate::watch::Snapshot;
 use crate::web::{Outcome, Refusal, Reply, Visit, link};
 pub use ledger::{Ledger, start, started_by};

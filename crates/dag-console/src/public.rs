@@ -71,7 +71,7 @@ pub async fn serve(file: &Path) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
-    let bound = crate::web::listener::bind(settings.listen)?;
+    let bound = crate::serve::listener::bind(settings.listen)?;
     tracing::info!(listen = %settings.listen, tls = certificate.is_some(), "serving the status page");
     let certificate = certificate.map(Arc::new);
     tokio::spawn(listener::serve(bound, certificate.clone(), Arc::new(Site::new(settings))));

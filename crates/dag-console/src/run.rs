@@ -18,8 +18,8 @@ use tracing_subscriber::EnvFilter;
 
 use crate::console::{Console, Mode};
 use crate::credentials::{Credentials, Source, expired};
+use crate::serve::listener;
 use crate::settings::Settings;
-use crate::web::listener;
 use crate::{PersonalOptions, history, metrics, routes, sign_in, web};
 
 /// How often the files of the certificates are compared with those in use.

@@ -5,49 +5,20 @@
 
 mod grants;
 pub mod pages;
-mod person;
 mod sessions;
 
 use std::io::Write as _;
-use std::time::SystemTime;
 
-use active_manager::access::{Name, Nameless};
-use axum::http::StatusCode;
+use active_manager::access::Name;
 use axum::http::header::COOKIE;
-use tokio_rustls::rustls::pki_types::CertificateDer;
 
 pub use grants::{Grants, follow_grants};
-pub use person::Person;
 pub use sessions::{Sessions, random_token};
 
 use self::sessions::{Lapse, Moment};
 use crate::console::{Console, Mode};
-use crate::credentials::{end_of, name_in};
+use crate::web::person::{Person, Presented, forbidden, not_a_person, unknown};
 use crate::web::{Call, Refusal, link};
-
-/// The client certificate of a connection, which TLS has verified against the DAG's CA.
-#[derive(Debug, Clone, Default)]
-pub struct Presented(Option<(Result<Name, Nameless>, SystemTime)>);
-
-impl Presented {
-    pub fn of(chain: &[CertificateDer<'_>]) -> Self {
-        let end = chain.iter().map(end_of).min();
-        Self(chain.first().map(name_in).zip(end))
-    }
-
-    /// Its name and its end. A connection may outlast the certificate, so every request asks.
-    fn holder(&self) -> Result<Option<(&str, SystemTime)>, Refusal> {
-        let refusal = |why: String| {
-            unknown("certificate-unusable", "Your certificate cannot be used.").why(why)
-        };
-        match &self.0 {
-            None => Ok(None),
-            Some((_, end)) if *end < SystemTime::now() => Err(refusal("It has expired.".into())),
-            Some((Err(why), _)) => Err(refusal(format!("It has {why}."))),
-            Some((Ok(name), end)) => Ok(Some((name.as_str(), *end))),
-        }
-    }
-}
 
 /// The person who makes a request, with the roles that the name has now.
 pub fn identify(call: &Call) -> Result<Person, Refusal> {
@@ -110,7 +81,7 @@ fn url_of(console: &Console, token: &str) -> String {
 fn person(console: &Console, name: &str, has_session: bool) -> Result<Person, Refusal> {
     let mut person = match console.mode {
         Mode::Personal { .. } => console.grants.own_person()?,
-        Mode::Service if is_proxy(console, name) => return Err(person::not_a_person(name)),
+        Mode::Service if is_proxy(console, name) => return Err(not_a_person(name)),
         Mode::Service => console.grants.person(name, &console.name)?,
     };
     person.has_session = has_session;
@@ -177,12 +148,4 @@ fn with_way_in(console: &Console, refusal: Refusal) -> Refusal {
             .why("To get a sign-in link, run this command with your certificate:")
             .next(format!("dagctl console --at {}", console.settings.url)),
     }
-}
-
-fn unknown(code: &'static str, what: &str) -> Refusal {
-    Refusal::new(StatusCode::UNAUTHORIZED, code, what)
-}
-
-fn forbidden(code: &'static str, what: &str) -> Refusal {
-    Refusal::new(StatusCode::FORBIDDEN, code, what)
 }

@@ -1,15 +1,8 @@
-//! HTTP: what a page's handler receives and returns, and the safeguards around every request.
-//!
-//! ```text
-//!  listener ──► front: Host, forged forms, headers ──► dispatch: body, sign-in, roles ──► handler
-//! ```
+//! HTTP: what a page's handler receives and returns.
 
-mod dispatch;
-mod errands;
-mod front;
 mod link;
-pub mod listener;
 pub mod peer;
+pub mod person;
 mod refusal;
 mod reply;
 mod route;
@@ -19,12 +12,10 @@ mod stall;
 mod text;
 mod visit;
 
-pub use errands::Errands;
-pub use front::safeguard;
 pub use link::{link, link_with, segment, set_root};
 pub use refusal::Refusal;
 pub use reply::{Prepared, Reply};
-pub use route::{Route, api_method};
+pub use route::{Handler, Route, Target, api_method};
 pub use stall::StallLimit;
 pub use text::{Markup, UserText, printable};
 pub use visit::{Call, Visit};

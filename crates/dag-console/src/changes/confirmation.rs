@@ -4,10 +4,8 @@ use dag_admin::change::Approval;
 use serde::Deserialize;
 
 use super::wish::Wish;
+use crate::reason::reason_fault;
 use crate::web::Refusal;
-
-/// The audit log keeps a reason of this length whole.
-pub const REASON_BYTES_MAX: usize = 500;
 
 /// The fields of the form that executes a plan, apart from those of its [`Wish`].
 #[derive(Debug, Default, Deserialize)]
@@ -60,17 +58,6 @@ impl Confirmation {
             }
         }
         faults
-    }
-}
-
-/// Why this cannot be the reason for a change.
-pub fn reason_fault(reason: &str) -> Option<String> {
-    match reason.trim().len() {
-        0 => Some("Give a reason for the audit log.".to_owned()),
-        1..=REASON_BYTES_MAX => None,
-        length => {
-            Some(format!("Shorten the reason: it has {length} bytes, and {REASON_BYTES_MAX} fit."))
-        }
     }
 }
 

@@ -6,14 +6,15 @@ use dag_admin::check::CheckLine;
 use dag_admin::names::Names;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 
-use super::confirmation::{Confirmation, Faults, REASON_BYTES_MAX};
-use super::links;
+use super::confirmation::{Confirmation, Faults};
 use super::preview::{Preview, Row, Standing};
 use super::shown::Difference;
 use super::wish::{Wish, copies};
 use crate::layout::words::{listed, prose};
 use crate::layout::{Frame, Icon, Mark};
+use crate::links;
 use crate::operations::named;
+use crate::reason::REASON_BYTES_MAX;
 use crate::web::{Markup, Outcome, Reply, UserText, Visit, link, printable};
 
 /// The databases that are listed before the others are folded.

@@ -11,7 +11,7 @@ use dag_types::DatabaseId;
 use serde::Deserialize;
 use units::Rate;
 
-use super::links;
+use crate::links;
 use crate::web::Refusal;
 
 /// Far above the longest name or rate.

@@ -8,9 +8,9 @@ use dag_admin::words::{bytes, span};
 use dag_api::admin::v1::{GetStatusResponse, Operation, OperationStep, SeedPhase, SeedProgress};
 use dag_types::DatabaseId;
 
-use crate::changes::links;
 use crate::layout::words::{moment, prose};
 use crate::layout::{Icon, Mark};
+use crate::links;
 use crate::web::{Markup, UserText, link};
 
 pub struct Line {

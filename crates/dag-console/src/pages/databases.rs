@@ -9,8 +9,8 @@ use serde::Deserialize;
 
 use super::dag::{Action, Dag, Finding, Group, Health};
 use super::grid;
-use crate::changes::links;
 use crate::layout::{Fragments, Frame, Mark, words};
+use crate::links;
 use crate::watch::Snapshot;
 use crate::web::{Markup, Outcome, Refusal, Visit, link_with, printable};
 

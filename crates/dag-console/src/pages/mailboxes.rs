@@ -16,9 +16,9 @@ use axum::http::StatusCode;
 use dag_admin::trace::Search;
 use serde::Deserialize;
 
-use crate::changes::REASON_BYTES_MAX;
-use crate::layout::Frame;
-use crate::web::{Errands, Outcome, Refusal, Reply, Visit, printable};
+use crate::layout::{Errands, Frame};
+use crate::reason::REASON_BYTES_MAX;
+use crate::web::{Outcome, Refusal, Reply, Visit, printable};
 use report::Report;
 pub use searches::Searches;
 use term::Term;

@@ -6,8 +6,8 @@ use dag_api::admin::v1::GateState;
 
 use super::dag::{Action, Dag, Finding, Group, Node};
 use super::grid;
-use crate::changes::links;
 use crate::layout::{Fragments, Frame, Icon, Mark, words};
+use crate::links;
 use crate::watch::Snapshot;
 use crate::web::{Markup, Outcome, Refusal, Visit, link_with, printable};
 

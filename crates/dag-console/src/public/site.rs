@@ -22,7 +22,8 @@ use super::files::{Files, HTML, INDEX, Name};
 use super::form::{Form, Section};
 use super::settings::Settings;
 use crate::lock;
-use crate::web::{Reply, safeguard};
+use crate::serve::safeguard;
+use crate::web::Reply;
 
 const FORM_BYTES_MAX: usize = 8 << 10;
 const FORM_WITHIN: Duration = Duration::from_secs(10);

@@ -20,10 +20,10 @@ use host_port::HostPort;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::person::{Person, blocked, not_a_person};
 use crate::console::Console;
 use crate::lock;
 use crate::web::Refusal;
+use crate::web::person::{Person, blocked, not_a_person};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const CALL: Duration = Duration::from_secs(2);

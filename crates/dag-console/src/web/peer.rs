@@ -12,11 +12,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::dispatch::PEER_BYTES_MAX;
 use super::printable;
 use crate::console::Console;
 use crate::settings::Origin;
 
+pub const PEER_BYTES_MAX: usize = 8 << 20;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Posts to a [peer route](super::Route::peer), and returns the body of a successful response.

@@ -1,15 +1,12 @@
 //! The error page: what went wrong, why, what to do next, and a stable code.
 
-use askama::Template;
 use axum::http::StatusCode;
 use dag_admin::exit::Exit;
 use dag_admin::failure::Failure;
 use dag_admin::wording::readable;
 use dag_api::Reason;
 
-use super::{Markup, Reply, UserText};
-use crate::layout::Frame;
-use crate::layout::words::prose;
+use super::Reply;
 
 /// Why a request was not carried out. All of its texts may contain users' text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,40 +53,12 @@ impl Refusal {
         Self { next: Some(next.into()), ..self }
     }
 
-    /// The page, within this frame. A personal console `offers_link` to somebody who has not signed in.
-    pub(super) fn page(&self, frame: Frame, offers_link: bool) -> Reply {
-        let page = Page {
-            frame,
-            code: self.code,
-            what: UserText::new(&self.what),
-            why: self.why.iter().flat_map(|why| why.lines()).map(prose).collect(),
-            next: self.next.as_deref().map(prose),
-            next_is_command: self.next.as_ref().is_some_and(|next| next.starts_with("dagctl ")),
-            offers_link,
-            offers_overview: self.status != StatusCode::UNAUTHORIZED,
-        };
-        Reply::html(&page).unwrap_or_else(|_| self.json()).with_status(self.status)
-    }
-
-    /// The same for programs.
-    pub(super) fn json(&self) -> Reply {
+    /// The refusal as JSON, for programs.
+    pub fn json(&self) -> Reply {
         let Self { status, code, what, why, next } = self;
         let value = serde_json::json!({"error": what, "why": why, "next": next, "code": code});
         Reply::bytes("application/json", value.to_string()).with_status(*status)
     }
-}
-
-#[derive(Template)]
-#[template(path = "web/refusal.html")]
-struct Page {
-    frame: Frame,
-    code: &'static str,
-    what: UserText,
-    why: Vec<Markup>,
-    next: Option<Markup>,
-    next_is_command: bool,
-    offers_link: bool,
-    offers_overview: bool,
 }
 
 /// A node's reason stays the code.

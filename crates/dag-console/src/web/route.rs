@@ -9,23 +9,22 @@ use futures::future::LocalBoxFuture;
 use super::{Call, Outcome, Visit};
 
 /// A handler's future stays on one thread, so it need not be `Send`.
-pub(super) type Handler<Input> =
-    Arc<dyn Fn(Input) -> LocalBoxFuture<'static, Outcome> + Send + Sync>;
+pub type Handler<Input> = Arc<dyn Fn(Input) -> LocalBoxFuture<'static, Outcome> + Send + Sync>;
 
 /// One line of the table of routes.
 #[derive(Clone)]
 pub struct Route {
-    pub(super) method: Method,
-    pub(super) path: &'static str,
-    pub(super) target: Target,
+    pub method: Method,
+    pub path: &'static str,
+    pub target: Target,
     /// A person's request needs a node that responds.
-    pub(super) needs_nodes: bool,
+    pub needs_nodes: bool,
     /// Refusals are JSON.
-    pub(super) is_for_programs: bool,
+    pub is_for_programs: bool,
 }
 
 #[derive(Clone)]
-pub(super) enum Target {
+pub enum Target {
     /// For anybody.
     Open(Handler<Call>),
     /// For other consoles, identified by a certificate with the role `delegate`.

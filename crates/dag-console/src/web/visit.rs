@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::Refusal;
 use crate::console::Console;
-use crate::sign_in::{Person, Presented};
+use crate::web::person::{Person, Presented};
 
 /// A request whose body has arrived.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ pub struct Call {
     pub body: Bytes,
     /// The client certificate of the connection.
     pub presented: Presented,
-    pub(super) parameters: Vec<(String, String)>,
+    pub parameters: Vec<(String, String)>,
 }
 
 impl Call {

@@ -4,8 +4,8 @@ use dag_admin::verdict::outlook::{Answer, Outlook};
 use dag_admin::verdict::{State, Verdict};
 use dag_types::DatabaseId;
 
-use crate::changes::links;
 use crate::layout::{Mark, verdict_mark, words};
+use crate::links;
 use crate::pages::dag::{Action, Dag, Health};
 use crate::watch::Snapshot;
 use crate::web::{Markup, printable};

@@ -1,12 +1,12 @@
 //! The pages on which a change is planned or followed. Each path is relative to the console's root.
 
-pub(super) const SWITCHOVER: &str = "/plan/switchover";
-pub(super) const DRAIN: &str = "/plan/drain";
-pub(super) const RESEED: &str = "/plan/reseed";
-pub(super) const ACTIVATION: &str = "/plan/activation";
+pub const SWITCHOVER: &str = "/plan/switchover";
+pub const DRAIN: &str = "/plan/drain";
+pub const RESEED: &str = "/plan/reseed";
+pub const ACTIVATION: &str = "/plan/activation";
 
 /// Pairs with an empty value are left out.
-pub(super) fn with_query(path: &str, pairs: &[(&str, impl AsRef<str>)]) -> String {
+pub fn with_query(path: &str, pairs: &[(&str, impl AsRef<str>)]) -> String {
     let pairs = pairs.iter().filter(|(_, value)| !value.as_ref().is_empty());
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
     format!("{path}?{query}")
@@ -38,6 +38,6 @@ pub fn operation(number: u64) -> String {
 }
 
 /// Looks up what became of a request whose response was lost.
-pub(super) fn request(id: &str) -> String {
+pub fn request(id: &str) -> String {
     format!("/operations/requests/{id}")
 }

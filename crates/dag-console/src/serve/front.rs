@@ -14,8 +14,9 @@ use axum::response::Response;
 use tower::{Layer as _, ServiceExt as _};
 use tower_http::csrf::{Csrf, CsrfLayer, ProtectionError};
 
-use super::{Refusal, Reply, Route, dispatch, link};
+use super::dispatch;
 use crate::console::Console;
+use crate::web::{Refusal, Reply, Route, link};
 
 /// The headers of every response, here and at the public server.
 const SAFEGUARDS: [(HeaderName, &str); 3] = [

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use askama::Template;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::RawPathParamsRejection;
@@ -18,14 +19,16 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::listener::Connection;
-use super::route::{Handler, Target};
-use super::{Call, Outcome, Refusal, Reply, Route, Visit, link};
 use crate::console::Console;
 use crate::layout::Frame;
+use crate::layout::words::prose;
 use crate::sign_in;
+use crate::web::peer::PEER_BYTES_MAX;
+use crate::web::{
+    Call, Handler, Markup, Outcome, Refusal, Reply, Route, Target, UserText, Visit, link,
+};
 
 const FORM_BYTES_MAX: usize = 64 << 10;
-pub(super) const PEER_BYTES_MAX: usize = 8 << 20;
 /// So much more of a body is read and dropped, so that the sender gets to read the refusal.
 const DRAINED_BYTES_MAX: usize = 4 << 20;
 const BODY_WITHIN: Duration = Duration::from_secs(20);
@@ -178,7 +181,35 @@ pub(super) fn refuse(console: &Console, refusal: &Refusal, visit: Option<&Visit>
         Some(visit) => Frame::new(visit, title),
         None => Frame::bare(title),
     };
-    refusal.page(frame, console.is_personal() && refusal.status == StatusCode::UNAUTHORIZED)
+    page(refusal, frame, console.is_personal() && refusal.status == StatusCode::UNAUTHORIZED)
+}
+
+/// The page, within this frame. A personal console `offers_link` to somebody who has not signed in.
+fn page(refusal: &Refusal, frame: Frame, offers_link: bool) -> Reply {
+    let page = Page {
+        frame,
+        code: refusal.code,
+        what: UserText::new(&refusal.what),
+        why: refusal.why.iter().flat_map(|why| why.lines()).map(prose).collect(),
+        next: refusal.next.as_deref().map(prose),
+        next_is_command: refusal.next.as_ref().is_some_and(|next| next.starts_with("dagctl ")),
+        offers_link,
+        offers_overview: refusal.status != StatusCode::UNAUTHORIZED,
+    };
+    Reply::html(&page).unwrap_or_else(|_| refusal.json()).with_status(refusal.status)
+}
+
+#[derive(Template)]
+#[template(path = "web/refusal.html")]
+struct Page {
+    frame: Frame,
+    code: &'static str,
+    what: UserText,
+    why: Vec<Markup>,
+    next: Option<Markup>,
+    next_is_command: bool,
+    offers_link: bool,
+    offers_overview: bool,
 }
 
 async fn read(mut body: Body, limit: usize) -> Result<Bytes, Refusal> {

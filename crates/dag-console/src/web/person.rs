@@ -1,9 +1,14 @@
 //! A person who has signed in, and what their roles allow.
 
+use std::time::SystemTime;
+
+use active_manager::access::{Name, Nameless};
+use axum::http::StatusCode;
 use dag_api::{Method, Reason};
 use dag_types::{Role, Roles};
+use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::forbidden;
+use crate::credentials::{end_of, name_in};
 use crate::web::{Refusal, api_method};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +21,7 @@ pub struct Person {
     /// The person came by a link, and can sign out.
     pub has_session: bool,
     /// What a service may do for people. `None` in a personal console, which delegates nothing.
-    pub(super) console_roles: Option<Roles>,
+    pub console_roles: Option<Roles>,
 }
 
 impl Person {
@@ -56,14 +61,46 @@ fn has_role(roles: Roles, method: &Method) -> bool {
     method.roles.is_none_or(|allowed| !allowed.intersection(roles).is_empty())
 }
 
-pub(super) fn blocked(name: &str) -> Refusal {
+pub fn blocked(name: &str) -> Refusal {
     forbidden(Reason::NameBlocked.as_str(), "Your name is blocked.")
         .why(format!("An operator has blocked {name}."))
         .next("An operator can lift the block with `dagctl access unblock`.")
 }
 
-pub(super) fn not_a_person(name: &str) -> Refusal {
+pub fn not_a_person(name: &str) -> Refusal {
     forbidden("not-a-person", "This name cannot sign in.").why(format!(
         "{name} is the name of a console or a proxy, and the audit must name a person."
     ))
+}
+
+/// The client certificate of a connection, which TLS has verified against the DAG's CA.
+#[derive(Debug, Clone, Default)]
+pub struct Presented(Option<(Result<Name, Nameless>, SystemTime)>);
+
+impl Presented {
+    pub fn of(chain: &[CertificateDer<'_>]) -> Self {
+        let end = chain.iter().map(end_of).min();
+        Self(chain.first().map(name_in).zip(end))
+    }
+
+    /// Its name and its end. A connection may outlast the certificate, so every request asks.
+    pub fn holder(&self) -> Result<Option<(&str, SystemTime)>, Refusal> {
+        let refusal = |why: String| {
+            unknown("certificate-unusable", "Your certificate cannot be used.").why(why)
+        };
+        match &self.0 {
+            None => Ok(None),
+            Some((_, end)) if *end < SystemTime::now() => Err(refusal("It has expired.".into())),
+            Some((Err(why), _)) => Err(refusal(format!("It has {why}."))),
+            Some((Ok(name), end)) => Ok(Some((name.as_str(), *end))),
+        }
+    }
+}
+
+pub fn unknown(code: &'static str, what: &str) -> Refusal {
+    Refusal::new(StatusCode::UNAUTHORIZED, code, what)
+}
+
+pub fn forbidden(code: &'static str, what: &str) -> Refusal {
+    Refusal::new(StatusCode::FORBIDDEN, code, what)
 }

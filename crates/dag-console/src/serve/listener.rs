@@ -21,12 +21,11 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::Route;
 use super::front::Front;
-use super::stall::StallLimit;
 use crate::console::Console;
 use crate::lock;
-use crate::sign_in::Presented;
+use crate::web::person::Presented;
+use crate::web::{Route, StallLimit};
 
 const CONNECTIONS_MAX: u64 = 2_048;
 /// For a request's line and headers. Authenticating proxies forward large cookies.
