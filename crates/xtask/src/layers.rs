@@ -4,17 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Crates of which that is asked, each with the folders that have a fixed order, the highest first.
-pub const LAYERED: [(&str, &[&str]); 3] = [
+pub const LAYERED: [(&str, &[&str]); 5] = [
     (
         "dag-node",
         &["admin", "leader", "copies", "mailboxes", "cluster", "access", "request", "store"],
     ),
     ("dag-server", &[]),
     ("mail-front", &["lmtp", "delivery", "account", "auth"]),
+    ("dagctl", &["command", "enrol"]),
+    ("dag-console", &["sign_in", "layout", "web"]),
 ];
 
 /// What the modules of such a crate share, and what names them all.
 const SHARED: [&str; 2] = ["node", "host"];
+
+/// Modules that do the same in one crate only: the command tree, and the console's state and configuration.
+const SHARED_IN: [(&str, &str); 3] =
+    [("dagctl", "cli"), ("dag-console", "console"), ("dag-console", "settings")];
 
 /// The executor of long operations, which every operation uses and whose plan names them all.
 const EXECUTOR: (&str, &str) = ("leader", "operation");
@@ -31,7 +37,9 @@ pub fn problems(source: &Path, name: &str, order: &[&str]) -> anyhow::Result<Vec
     let mut uses = Vec::new();
     read(source, &[], &mut uses)?;
     let mut top = imports_among(&uses, &[]);
-    top.retain(|module, _| !SHARED.contains(&module.as_str()));
+    top.retain(|module, _| {
+        !SHARED.contains(&module.as_str()) && !SHARED_IN.contains(&(name, module.as_str()))
+    });
     let mut problems = Vec::new();
     for (level, folder) in order.iter().enumerate() {
         let Some(used) = top.get(*folder) else {
