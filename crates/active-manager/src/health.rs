@@ -112,6 +112,19 @@ impl Code {
         CODES[self as usize].2
     }
 
+    /// Whether the condition is expected to end without an operator.
+    pub fn ends_by_itself(self) -> bool {
+        matches!(
+            self,
+            Self::CopyFailed
+                | Self::CopyInitializing
+                | Self::LineageDiffers
+                | Self::CopyStandsStill
+                | Self::WitnessLogFailed
+                | Self::RestoreUnfinished
+        )
+    }
+
     /// Whether mail is not served, or one loss from not being served.
     pub fn is_error(self) -> bool {
         !matches!(

@@ -220,3 +220,10 @@ fn every_code_stands_in_its_row_and_in_the_document() {
         assert_eq!(row, format!("| `{name}` | {kind} | {advice} | {exchange} |"));
     }
 }
+
+#[test]
+fn the_advice_to_wait_agrees_with_the_code() {
+    for (code, name, advice) in CODES {
+        assert_eq!(code.ends_by_itself(), advice.starts_with("no action is needed"), "{name}");
+    }
+}

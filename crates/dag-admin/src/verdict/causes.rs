@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use active_manager::health::CODES;
 use dag_api::admin::v1::{
     CopyAilment, CopyStatus, GetStatusResponse, NodeState, NodeStatus, Severity, Warning,
 };
@@ -159,7 +160,9 @@ fn split(warning: &Warning) -> (&str, Action) {
         _ => Action {
             advice: advice.to_owned(),
             command: Some(warning.command.clone()).filter(|command| !command.is_empty()),
-            wait: advice.starts_with("no action is needed"),
+            wait: CODES
+                .iter()
+                .any(|(code, name, _)| *name == warning.code && code.ends_by_itself()),
         },
     };
     (what, action)
