@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use crate::control::FailedCheck;
 
@@ -22,6 +23,8 @@ pub struct Check {
     pub skippable: bool,
     /// It failed and was skipped.
     pub skipped: bool,
+    /// The sites and nodes that an operator has to declare lost for it to pass.
+    pub to_declare_lost: Vec<String>,
 }
 
 impl Check {
@@ -36,7 +39,8 @@ impl Check {
             true => format!("use `--skip {name}` to move it anyway"),
             false => String::new(),
         };
-        Self { name, value, limit: limit.into(), advice, passed, skippable, skipped: false }
+        let (limit, to_declare_lost) = (limit.into(), Vec::new());
+        Self { name, value, limit, advice, passed, skippable, skipped: false, to_declare_lost }
     }
 
     /// With what helps where it fails.

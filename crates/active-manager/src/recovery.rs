@@ -14,13 +14,18 @@ use crate::site::{Activation, Fate};
 use crate::takeover::{has_half, lost_argument, to_be_named};
 use crate::tolerance;
 
-/// The command that plans to continue with the nodes that answer; none where no data node does.
-pub fn command(state: &ControlState, reports: &Reports) -> Option<String> {
+/// The site with which [`command`] continues.
+pub(crate) fn next_site<'s>(state: &'s ControlState, reports: &Reports) -> Option<&'s String> {
     let primary = &state.dag.primary_site;
     let live = |site: &str| state.data_nodes(site).filter(|node| reports.reaches(*node)).count();
     let sites = state.sites.iter().map(|site| &site.name).filter(|site| live(site) > 0);
-    let site = sites.max_by_key(|site| (*site == primary, state.is_started(site), live(site)))?;
-    let verb = if site == primary {
+    sites.max_by_key(|site| (*site == primary, state.is_started(site), live(site)))
+}
+
+/// The command that plans to continue with the nodes that answer; none where no data node does.
+pub fn command(state: &ControlState, reports: &Reports) -> Option<String> {
+    let site = next_site(state, reports)?;
+    let verb = if *site == state.dag.primary_site {
         "dagctl dag recover".into()
     } else {
         format!("dagctl site activate {site}")

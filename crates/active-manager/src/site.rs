@@ -316,8 +316,9 @@ fn surely_lost(
     };
     let advice =
         format!("make sure that you have shut down {list}, then add `--lost {}`", lost.join(","));
-    Check::new("surely-lost", open || said, value, "an open gate, or an operator's confirmation")
-        .advice(advice)
+    let limit = "an open gate, or an operator's confirmation";
+    let check = Check::new("surely-lost", open || said, value, limit).advice(advice);
+    Check { to_declare_lost: lost.to_vec(), ..check }
 }
 
 fn needs_old_copies(state: &ControlState, reports: &Reports) -> bool {

@@ -211,6 +211,10 @@ pub(crate) fn to_be_named(state: &ControlState, reports: &Reports, site: &str) -
 
 /// The value of `--lost` for these nodes. A site's name stands for all of its nodes.
 pub(crate) fn lost_argument(state: &ControlState, nodes: &[NodeId]) -> String {
+    lost_names(state, nodes).join(",")
+}
+
+fn lost_names(state: &ControlState, nodes: &[NodeId]) -> Vec<String> {
     let mut typed: Vec<String> = Vec::new();
     for node in nodes {
         let site = state.site_of(*node);
@@ -221,7 +225,7 @@ pub(crate) fn lost_argument(state: &ControlState, nodes: &[NodeId]) -> String {
             typed.push(word);
         }
     }
-    typed.join(",")
+    typed
 }
 
 fn absent_are_named(
@@ -230,7 +234,8 @@ fn absent_are_named(
     (site, named): (&str, &[NodeId]),
 ) -> Check {
     let absent = to_be_named(state, reports, site);
-    let argument = lost_argument(state, &absent);
+    let to_declare_lost = lost_names(state, &absent);
+    let argument = to_declare_lost.join(",");
     let unnamed: Vec<NodeId> = absent.into_iter().filter(|node| !named.contains(node)).collect();
     let list = names(state, &unnamed);
     let value = match unnamed.is_empty() {
@@ -242,7 +247,8 @@ fn absent_are_named(
         false => format!("make sure that you have shut down {list}, then add `--lost {argument}`"),
     };
     let limit = "an operator's confirmation for each unreachable node";
-    Check::new("surely-lost", unnamed.is_empty(), value, limit).advice(advice)
+    let check = Check::new("surely-lost", unnamed.is_empty(), value, limit).advice(advice);
+    Check { to_declare_lost, ..check }
 }
 
 #[cfg(test)]

@@ -69,6 +69,9 @@ pub struct Action {
     pub command: Option<String>,
     /// The condition is expected to end without an operator.
     pub wait: bool,
+    /// The site that the command activates, if it activates one.
+    #[serde(skip)]
+    pub site_to_activate: Option<String>,
 }
 
 impl Action {
@@ -77,11 +80,12 @@ impl Action {
     }
 
     fn run(condition: &str, command: String) -> Self {
-        Self { advice: format!("{condition}run `{command}`"), command: Some(command), wait: false }
+        let advice = format!("{condition}run `{command}`");
+        Self { advice, command: Some(command), ..Self::default() }
     }
 
     fn wait(why: &str) -> Self {
-        Self { advice: format!("wait: {why}"), command: None, wait: true }
+        Self { advice: format!("wait: {why}"), wait: true, ..Self::default() }
     }
 
     fn wait_for_start() -> Self {

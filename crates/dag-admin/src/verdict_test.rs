@@ -104,6 +104,7 @@ impl World {
             database_id,
             advice,
             command: command.into(),
+            ..Warning::default()
         });
         self
     }

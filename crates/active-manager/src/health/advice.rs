@@ -29,15 +29,21 @@ pub struct Advice {
     pub text: String,
     /// The command in the text that resolves the finding or plans its resolution, ready to run.
     pub command: Option<String>,
+    /// The site that the command activates, if it activates one.
+    pub site_to_activate: Option<String>,
 }
 
 impl Advice {
     fn words(text: String) -> Self {
-        Self { text, command: None }
+        Self { text, command: None, site_to_activate: None }
     }
 
     fn run(condition: &str, command: String) -> Self {
-        Self { text: format!("{condition}run `{command}`"), command: Some(command) }
+        Self {
+            text: format!("{condition}run `{command}`"),
+            command: Some(command),
+            site_to_activate: None,
+        }
     }
 }
 
@@ -123,13 +129,18 @@ impl<'a> Adviser<'a> {
 
 fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) -> Option<Advice> {
     let wait = "start the unreachable nodes or repair their network, which loses no mail";
-    let command = match recovery::is_needed(state, reports) {
-        true => recovery::command(state, reports),
-        false => Some(site_activation(state, reports, lacks_majority)?),
+    let (site_to_activate, command) = match recovery::is_needed(state, reports) {
+        true => {
+            let site = recovery::next_site(state, reports);
+            let other = site.filter(|site| **site != state.dag.primary_site);
+            (other.cloned(), recovery::command(state, reports))
+        }
+        false => Some(site_activation(state, reports, lacks_majority)?).unzip(),
     };
     Some(match command {
         Some(command) => {
-            Advice::run(&format!("{wait}; if they or their data are permanently lost, "), command)
+            let condition = format!("{wait}; if they or their data are permanently lost, ");
+            Advice { site_to_activate, ..Advice::run(&condition, command) }
         }
         None => Advice::words(format!(
             "{wait}; if only the data directory of one is left, see \
@@ -138,22 +149,24 @@ fn outage_advice(state: &ControlState, reports: &Reports, lacks_majority: bool) 
     })
 }
 
-/// The control group works, but databases or gates wait for a site of which no node responds.
+/// The control group works, but databases or gates wait for a site of which no node responds. Returns the site to
+/// activate, and the command.
 fn site_activation(
     state: &ControlState,
     reports: &Reports,
     lacks_majority: bool,
-) -> Option<String> {
+) -> Option<(String, String)> {
     let sites = [&state.dag.primary_site].into_iter().chain(state.sites.iter().map(|it| &it.name));
     let mut started = sites.filter(|site| state.is_started(site));
     let site = started.find(|site| site::site_answers(state, reports, site).passed)?;
     let lost = site::silent_sites(state, reports, site);
     let mut reachable = reports.nodes.iter().filter(|node| node.reachable);
-    match reachable.any(|node| matches!(node.gate, GateReport::Open(_))) {
+    let command = match reachable.any(|node| matches!(node.gate, GateReport::Open(_))) {
         _ if lost.is_empty() || reports.nodes.iter().any(|node| node.apart.is_some()) => None,
         true => lacks_majority.then(|| format!("dagctl site activate {site} --plan")),
         false => Some(format!("dagctl site activate {site} --lost {} --plan", lost.join(","))),
-    }
+    };
+    Some((site.clone(), command?))
 }
 
 /// The sides of a fork are told apart by their sites or, with one site, by their nodes.

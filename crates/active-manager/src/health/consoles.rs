@@ -140,7 +140,7 @@ pub fn findings(state: &ControlState, consoles: &[Console]) -> Vec<(Finding, Adv
 }
 
 fn general(code: Code, message: String) -> (Finding, Advice) {
-    let advice = Advice { text: code.advice().into(), command: None };
+    let advice = Advice { text: code.advice().into(), command: None, site_to_activate: None };
     (Finding { code, node: None, database: None, message }, advice)
 }
 

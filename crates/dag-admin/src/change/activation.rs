@@ -234,9 +234,12 @@ pub async fn start(
     admin.change(&doing, ATTEMPT, &request, Client::activate_site).await
 }
 
-/// The sites and nodes that an operator has to declare lost before this plan passes. Every release lists them only
-/// in the advice of its check.
+/// The sites and nodes that an operator has to declare lost before this plan passes. A node of an earlier release
+/// lists them only in the advice of its check.
 pub fn to_declare_lost(plan: &ActivateSiteResponse) -> Option<Vec<String>> {
+    if !plan.to_declare_lost.is_empty() {
+        return Some(plan.to_declare_lost.clone());
+    }
     let check = plan.checks.iter().find(|it| it.name == "surely-lost" && !it.passed)?;
     let (list, _) = check.advice.split_once("`--lost ")?.1.split_once('`')?;
     Some(list.split(',').map(str::to_owned).collect())
@@ -292,6 +295,9 @@ mod tests {
         };
         assert_eq!(asked(false).unwrap(), ["alpha", "w"]);
         assert_eq!(asked(true), None);
+        let listed =
+            ActivateSiteResponse { to_declare_lost: vec!["w".into()], ..Default::default() };
+        assert_eq!(to_declare_lost(&listed).unwrap(), ["w"]);
     }
 
     #[test]

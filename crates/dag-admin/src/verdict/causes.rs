@@ -160,6 +160,7 @@ fn split(warning: &Warning) -> (&str, Action) {
         _ => Action {
             advice: advice.to_owned(),
             command: Some(warning.command.clone()).filter(|command| !command.is_empty()),
+            site_to_activate: sites::site_to_activate(warning).map(str::to_owned),
             wait: CODES
                 .iter()
                 .any(|(code, name, _)| *name == warning.code && code.ends_by_itself()),

@@ -156,6 +156,7 @@ impl Node {
                 database_id: finding.database.map_or(0, |id| id.0),
                 advice: advice.text,
                 command: advice.command.unwrap_or_default(),
+                site_to_activate: advice.site_to_activate.unwrap_or_default(),
             }
         });
         shown.collect()

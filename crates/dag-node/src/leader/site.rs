@@ -136,8 +136,10 @@ impl Activate {
     pub(super) fn show(&self, found: &Activation) -> api::ActivateSiteResponse {
         let given_up =
             self.lost.iter().map(|it| format!("declare {it} lost: its gates can no longer open"));
+        let failed = found.checks.iter().filter(|check| !check.passed);
         api::ActivateSiteResponse {
             checks: show_checks(&found.checks),
+            to_declare_lost: failed.flat_map(|check| check.to_declare_lost.clone()).collect(),
             steps: given_up.chain(self.steps.iter().map(|step| self.step_words(*step))).collect(),
             lost: found.lost.clone(),
             databases: found.databases.iter().map(show_database).collect(),

@@ -147,11 +147,9 @@ fn statement(dag: &Dag, verdict: &Verdict) -> (String, String) {
 }
 
 fn activation(verdict: &Verdict) -> Option<(Action, bool)> {
-    let mut commands = std::iter::once(&verdict.action)
+    let advised = std::iter::once(&verdict.action)
         .chain(verdict.causes.iter().map(|cause| &cause.action))
-        .flat_map(|action| &action.command);
-    let advised =
-        commands.find_map(|it| it.strip_prefix("dagctl site activate ")?.split(' ').next());
+        .find_map(|action| action.site_to_activate.as_deref());
     let outlook = verdict.outlook.as_ref().filter(|it| it.loss.is_some() || !it.unreachable);
     let site = advised.or(outlook.map(|it| &*it.other_site))?;
     let is_urgent = advised.is_some() || outlook.is_some_and(|it| it.unreachable);

@@ -531,6 +531,7 @@ fn shown(adviser: &Adviser<'_>, found: &health::Finding) -> api::Warning {
     api::Warning {
         advice: advice.text,
         command: advice.command.unwrap_or_default(),
+        site_to_activate: advice.site_to_activate.unwrap_or_default(),
         ..warning(found.code.name(), severity, &text, node, database)
     }
 }
