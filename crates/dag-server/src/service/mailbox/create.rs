@@ -151,7 +151,7 @@ impl MailboxServer {
         let order = Order::Reserve(Reserve {
             request_id: request.request_id.clone(),
             address: request.address.clone(),
-            mailbox: Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes()),
+            mailbox: Bytes::copy_from_slice(&self.node.random().to_be_bytes()),
             database: request.database_id,
             candidates: self.available(candidates, request, deadline).await?,
         });

@@ -62,13 +62,13 @@ impl MailboxServer {
                 mailbox: mailbox.clone(),
                 parent_id: folder_id,
                 display_name,
-                request_id: uuid::Uuid::new_v4().to_string(),
+                request_id: self.node.new_id(),
                 ..Default::default()
             };
             let created = planner.make_folder(create, deadline).await?;
             folder_id = created.folder.unwrap_or_default().folder_id;
         }
-        let request_id = uuid::Uuid::new_v4().to_string();
+        let request_id = self.node.new_id();
         let restore =
             api::RestoreRecoverableItemsRequest { mailbox, item_ids, folder_id, request_id };
         Ok(api::PlanItemRestoreResponse { token: planner.restore(restore, deadline).await?.token })

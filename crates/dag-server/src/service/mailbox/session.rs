@@ -75,7 +75,7 @@ pub(super) fn run<S: Session>(
     requests: Streaming<S::Request>,
 ) -> Frames<S::Response> {
     let (answers, stream) = mpsc::channel(ANSWERS);
-    tokio::spawn(read::<S>(server, person, requests, answers));
+    server.node.spawn(read::<S>(server.clone(), person, requests, answers));
     Box::pin(ReceiverStream::new(stream))
 }
 
@@ -88,7 +88,7 @@ async fn read<S: Session>(
     let room = Arc::new(Semaphore::new(UNDER_WAY));
     let mut frames = Assembler::new(server.message_limit());
     let mut admitted: Option<Permit> = None;
-    let stopping = server.node.stopping.clone();
+    let (node, stopping) = (server.node.clone(), server.node.stopping.clone());
     loop {
         let request = tokio::select! {
             request = requests.message() => request,
@@ -130,7 +130,7 @@ async fn read<S: Session>(
                 let counted = server.node.calls.clone();
                 let audited =
                     person.clone().map(|caller| (server.node.clone(), caller, header.objects()));
-                tokio::spawn(async move {
+                node.spawn(async move {
                     let id = header.id().to_owned();
                     let attempt = server.node.settings.attempt;
                     let deadline = deadline::of_upload(header.attempt_ms(), attempt);

@@ -109,7 +109,7 @@ impl MailboxServer {
             let permit_time = Duration::from_millis(node.member()?.lease_times().attempt.0);
             let (start, kept) = (Instant::now(), self.slow_commits.open(slot.key));
             let (finish, finished) = oneshot::channel();
-            tokio::spawn(async move {
+            self.node.spawn(async move {
                 let (command, end) = (replication::Command::of(command), start + TRANSFER_TIME);
                 let answer =
                     node.propose_through(Some(passage), database, &request_id, command, end).await;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dag_api::mailbox::v1 as api;
 use dag_api::{Problem, Reason};
 use dag_node::access::Caller;
+use dag_node::host::Host;
 use dag_node::request::{deadline, status};
 use dag_node::store::machine::View;
 use dag_types::{DagVersion, DatabaseId, MailboxId};
@@ -205,12 +206,13 @@ impl MailboxServer {
         end: Instant,
     ) -> Result<Seen<Batch<AccountChange>>, Problem> {
         let now_ms = self.node.directory_stamp().0;
+        let host = self.node.host.clone();
         self.read_directory(end, move |view| {
             let mut named = BTreeSet::new();
             let mut located = Vec::new();
             for item in items {
                 located.push(match item {
-                    Ok((user, item)) => locate(view, &user, item, &mut named)?,
+                    Ok((user, item)) => locate(view, &*host, &user, item, &mut named)?,
                     Err(problem) => Err(problem),
                 });
             }
@@ -322,6 +324,7 @@ fn is_reserved(result: &ItemResult) -> bool {
 /// Fills in the item's mailbox as the directory stores it. `named` has the mailboxes of the items before it.
 fn locate(
     view: &View<'_>,
+    host: &dyn Host,
     user: &User,
     mut item: AccountChange,
     named: &mut BTreeSet<Vec<u8>>,
@@ -333,7 +336,7 @@ fn locate(
             id.0.to_vec()
         }
         User::Address(address) => {
-            item.mailbox = Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());
+            item.mailbox = Bytes::copy_from_slice(&host.random().to_be_bytes());
             let stored = found.as_ref().map(|(_, form)| form.clone());
             item.address = stored.unwrap_or_else(|| names::address(&address.address));
             address.folded.clone().into_bytes()

@@ -3,12 +3,13 @@
 //! An outline that disagrees with the folder's counters is built again.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dag_node::store::machine::ReadFault;
 use imap_state::Ranges;
 use mailbox::flags;
 use mailbox::query::{self, Change, ChangeKind, MessageFilter};
+use tokio::time::Instant;
 
 use crate::service::mailbox::folder_cache::{FolderCache, FolderState};
 
