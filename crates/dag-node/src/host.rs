@@ -43,6 +43,10 @@ pub enum Threads {
     Mail,
     /// Those that leave the processor to mail.
     Background,
+    /// Those that read rows and bodies for clients.
+    Reads,
+    /// Those that search and sort for clients, and leave the processor to mail.
+    Searches,
 }
 
 /// How the listeners of a node are protected.
@@ -72,6 +76,11 @@ pub trait Host: Send + Sync {
 
     /// A number that nobody has drawn before, or can guess: keys are made of it.
     fn random(&self) -> u128;
+
+    /// The number of processor cores that this node may use.
+    fn cores(&self) -> u64 {
+        1
+    }
 
     /// Runs a task beside others.
     fn spawn(&self, task: BoxFuture<'static, ()>);

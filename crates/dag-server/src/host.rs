@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::time::Duration;
 
 use dag_node::cluster::gate::NodeGate;
@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use replication::link::grpc::{Endpoints, GrpcLink, GrpcOptions, PeerServer};
 use replication::{EventSink, Options, Registry};
 use storage::disk::{Disk, WriteBehind};
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
@@ -23,17 +23,36 @@ use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use crate::guard::Guard;
+use crate::service::pools::read_threads;
 use crate::tls::Tls;
 use crate::tls::dial::Dial;
 use crate::tls::door::{self, Door};
 use crate::tls::web::WebTls;
-use crate::{clock, hook};
+use crate::{bulk, clock, hook};
 
 /// How long a connection may take.
 const CONNECT: Duration = Duration::from_secs(1);
 /// A connection that does not answer for so long is given up: the other machine may be gone, and nothing else
 /// would say so.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
+
+/// The threads that work for clients. Only the blocking threads of these runtimes are used.
+static READS: LazyLock<Runtime> = LazyLock::new(|| pool("reads", read_threads(cores()), || {}));
+static SEARCHES: LazyLock<Runtime> =
+    LazyLock::new(|| pool("searches", cores(), bulk::yield_to_mail));
+
+fn cores() -> u64 {
+    std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64)
+}
+
+fn pool(name: &'static str, count: u64, prepare: fn()) -> Runtime {
+    Builder::new_current_thread()
+        .max_blocking_threads(count as usize)
+        .thread_name(name)
+        .on_thread_start(prepare)
+        .build()
+        .expect("a runtime without drivers needs nothing from the system")
+}
 
 /// The machine that a node runs on.
 pub struct Machine {
@@ -133,6 +152,10 @@ impl Host for Machine {
         uuid::Uuid::new_v4().as_u128()
     }
 
+    fn cores(&self) -> u64 {
+        cores()
+    }
+
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.runtime.spawn(task);
     }
@@ -146,6 +169,8 @@ impl Host for Machine {
         let threads = match threads {
             Threads::Mail => &self.runtime,
             Threads::Background => &self.bulk,
+            Threads::Reads => READS.handle(),
+            Threads::Searches => SEARCHES.handle(),
         };
         let working = threads.spawn_blocking(work);
         Box::pin(async move { drop(working.await) })

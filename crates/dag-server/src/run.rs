@@ -45,7 +45,7 @@ use crate::service::front_end::FrontEndServer;
 use crate::service::health;
 use crate::service::identity::IdentityServer;
 use crate::service::mailbox::MailboxServer;
-use crate::service::pools;
+use crate::service::pools::Pools;
 use crate::service::snapshots::SnapshotServer;
 use crate::settings::Settings;
 use crate::tls::door::{self, Door};
@@ -111,9 +111,10 @@ pub fn run(settings: Settings) -> Result<(), Error> {
         let (own, kept) = (settings.for_node(env!("HOLDFAST_COMMIT")), journal.clone());
         let node = Arc::new(Node::new(own, store, stage, kept, machine.clone()));
         tokio::spawn(write_out(node.clone(), journal.clone()));
-        serve(&node, machine.clone(), settings, (clients, admin, web)).await?;
+        let pools = Arc::new(Pools::new(&node));
+        serve(&node, machine.clone(), &pools, settings, (clients, admin, web)).await?;
         machine.await_background(GRACE).await;
-        let _ = tokio::time::timeout(GRACE, pools::drain()).await;
+        let _ = tokio::time::timeout(GRACE, pools.drain()).await;
         Ok::<_, Error>(node)
     })?;
     bulk.shutdown_timeout(GRACE);
@@ -222,6 +223,7 @@ async fn write_out(node: Arc<Node>, journal: Arc<FileJournal>) {
 async fn serve(
     node: &Arc<Node>,
     machine: Arc<Machine>,
+    pools: &Arc<Pools>,
     settings: Settings,
     (clients, admin, web): (TcpListener, TcpListener, Option<TcpListener>),
 ) -> Result<(), Error> {
@@ -230,8 +232,7 @@ async fn serve(
     tokio::spawn(guard.clone().sweep(node.stopping.clone()));
     node.join().map_err(Error::Membership)?;
     let (reporter, health_service) = tonic_health::server::health_reporter();
-    pools::limit_searches(&node.settings.budget);
-    let mailboxes = MailboxServer::new(node.clone());
+    let mailboxes = MailboxServer::new(node.clone(), pools.clone());
     let mail = Routes::new(mailboxes.clone().service())
         .add_service(IdentityServer::service(node.clone()))
         .add_service(mailboxes.account_service())
@@ -241,7 +242,7 @@ async fn serve(
         .add_service(reflection(&FOR_FRONT_ENDS).build_v1alpha().map_err(unreadable)?);
     let operators = Routes::new(AdminService::service(node.clone()))
         .add_service(IdentityServer::service(node.clone()))
-        .add_service(SnapshotServer::service(node.clone()))
+        .add_service(SnapshotServer::service(node.clone(), pools.clone()))
         .add_service(RestoreServer::service(node.clone()))
         .add_service(BackupServer::service(node.clone()))
         .add_service(ConsoleServer::service(node.clone()))

@@ -11,7 +11,7 @@ use storage::state::{Row, StateError, StateRead};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Whether the caller of a read has given up.
-pub(super) struct Cancellation(CancellationToken);
+pub struct Cancellation(CancellationToken);
 
 impl Cancellation {
     /// Returns a cancellation that takes effect when the guard is dropped.
@@ -106,7 +106,7 @@ mod tests {
         let (report_start, started) = oneshot::channel();
         let (report_drop, dropped) = oneshot::channel();
         let (report_end, ended) = oneshot::channel();
-        let turn = crate::service::pools::SEARCHES.turn(dag_types::MailboxId::NIL).await;
+        let turn = crate::service::pools::Pool::of_test().turn(dag_types::MailboxId::NIL).await;
         let call = turn.run(|cancellation| {
             report_start.send(successes(cancellation)).unwrap();
             dropped.blocking_recv().unwrap();

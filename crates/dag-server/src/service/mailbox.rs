@@ -70,7 +70,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::cancellation::Cancellation;
-use super::pools::{Pool, READS};
+use super::pools::{Pool, Pools};
 use super::queue::{RequestQueue, Ticket};
 use audit::{AboutMail as _, CHANGE, READ};
 use slow_commits::SlowCommits;
@@ -82,6 +82,7 @@ pub struct MailboxServer {
     node: Arc<Node>,
     anywhere: Anywhere,
     queue: Arc<RequestQueue>,
+    pools: Arc<Pools>,
     slow_commits: Arc<SlowCommits>,
     /// The bodies that are being staged.
     staging: Arc<Turns>,
@@ -108,12 +109,13 @@ struct Carried {
 
 impl MailboxServer {
     /// The state that the services for mail and for accounts share.
-    pub fn new(node: Arc<Node>) -> Self {
+    pub fn new(node: Arc<Node>, pools: Arc<Pools>) -> Self {
         Self {
             anywhere: Anywhere::new(node.clone()),
             queue: Arc::new(RequestQueue::new(node.settings.budget.requests)),
             slow_commits: Arc::default(),
             staging: Arc::default(),
+            pools,
             node,
         }
     }
@@ -278,13 +280,13 @@ impl MailboxServer {
         deadline: Instant,
         read: impl FnOnce(View<'_>, Token, &Cancellation) -> Found<T> + Send + 'static,
     ) -> Result<Seen<T>, Problem> {
-        self.read_on(&READS, place, options, deadline, read).await
+        self.read_on(&self.pools.reads, place, options, deadline, read).await
     }
 
     /// The same on a thread of the given pool. No thread is held while a majority is awaited.
     async fn read_on<T: Send + 'static>(
         &self,
-        pool: &'static Pool,
+        pool: &Pool,
         Place { database, mailbox }: Place,
         options: Option<&api::ReadOptions>,
         deadline: Instant,

@@ -1,74 +1,90 @@
 //! The threads that work for clients, in turn by mailbox. Raft and the applying of entries use none of them.
 
-use std::sync::LazyLock;
+use std::sync::Arc;
 
 use dag_api::{Problem, Reason};
-use dag_node::settings::Budget;
+use dag_node::host::{Threads, Work};
+use dag_node::node::Node;
 use dag_types::MailboxId;
 use fair_queue::{FairQueue, Permit};
-use tokio::runtime::{Builder, Runtime};
+use futures::future::BoxFuture;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::cancellation::Cancellation;
 use super::queue;
 
-/// Reads rows and bodies, and parses large messages. It has more threads than cores, because reads wait for disks.
-pub(super) static READS: LazyLock<Pool> = LazyLock::new(|| {
-    let threads = (8 * cores()).clamp(16, 64);
-    Pool::new("reads", threads, threads / 4, || {})
-});
+/// Starts work on a thread of the host. The future ends when the work does.
+type Start = Arc<dyn Fn(Work) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Searches and sorts, at low priority.
-pub(super) static SEARCHES: LazyLock<Pool> = LazyLock::new(|| {
-    Pool::new("searches", cores(), (cores() / 2).clamp(1, 2), crate::bulk::yield_to_mail)
-});
+/// The pools of one node.
+pub struct Pools {
+    /// Reads rows and bodies, and parses large messages.
+    pub reads: Pool,
+    /// Searches and sorts, at low priority.
+    pub searches: Pool,
+}
 
 /// Threads, and the queue for them.
-pub(super) struct Pool {
+pub struct Pool {
     name: &'static str,
     turns: FairQueue<MailboxId>,
-    /// Only its blocking threads are used.
-    threads: Runtime,
+    start: Start,
 }
 
 /// The right to one thread of a pool.
-pub(super) struct Turn(&'static Pool, Permit<MailboxId>);
+pub struct Turn(Start, Permit<MailboxId>);
 
-/// A search holds one message at a time, so the number of searches bounds their memory.
-pub fn limit_searches(budget: &Budget) {
-    SEARCHES.turns.set_limit((budget.in_flight.0 / budget.message.0).clamp(1, cores()));
+/// The number of threads that read. There are more than cores, because reads wait for disks.
+pub fn read_threads(cores: u64) -> u64 {
+    (8 * cores).clamp(16, 64)
 }
 
-/// Waits until no thread works, so that the store can be closed.
-pub async fn drain() {
-    for pool in [&READS, &SEARCHES] {
-        drop(pool.turns.acquire(MailboxId::NIL, u64::MAX).await);
+impl Pools {
+    /// Creates the queues for the threads of this node's host.
+    pub fn new(node: &Node) -> Self {
+        let on = |threads| -> Start {
+            let host = node.host.clone();
+            Arc::new(move |work| host.blocking(threads, work))
+        };
+        let (cores, budget) = (node.host.cores(), &node.settings.budget);
+        let threads = read_threads(cores);
+        let reads = Pool::new("reads", threads, threads / 4, on(Threads::Reads));
+        let searches = Pool::new("searches", cores, (cores / 2).clamp(1, 2), on(Threads::Searches));
+        // A search holds one message at a time, so the number of searches bounds their memory.
+        searches.turns.set_limit((budget.in_flight.0 / budget.message.0).clamp(1, cores));
+        Self { reads, searches }
     }
-}
 
-fn cores() -> u64 {
-    std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64)
+    /// Waits until no thread works, so that the store can be closed.
+    pub async fn drain(&self) {
+        for pool in [&self.reads, &self.searches] {
+            drop(pool.turns.acquire(MailboxId::NIL, u64::MAX).await);
+        }
+    }
 }
 
 impl Pool {
-    fn new(name: &'static str, count: u64, per_mailbox: u64, prepare: fn()) -> Self {
-        let threads = Builder::new_current_thread()
-            .max_blocking_threads(count as usize)
-            .thread_name(name)
-            .on_thread_start(prepare)
-            .build()
-            .expect("a runtime without drivers needs nothing from the system");
-        Self { name, turns: FairQueue::new(count, per_mailbox), threads }
+    fn new(name: &'static str, count: u64, per_mailbox: u64, start: Start) -> Self {
+        Self { name, turns: FairQueue::new(count, per_mailbox), start }
+    }
+
+    /// Creates a pool with one thread of the test's runtime.
+    #[cfg(test)]
+    pub(crate) fn of_test() -> Self {
+        let start: Start =
+            Arc::new(|work| Box::pin(async { drop(tokio::task::spawn_blocking(work).await) }));
+        Self::new("reads", 1, 1, start)
     }
 
     /// Waits for a thread, for work that would be expensive to request again.
-    pub async fn turn(&'static self, mailbox: MailboxId) -> Turn {
-        Turn(self, self.turns.acquire(mailbox, 1).await)
+    pub async fn turn(&self, mailbox: MailboxId) -> Turn {
+        Turn(self.start.clone(), self.turns.acquire(mailbox, 1).await)
     }
 
     /// Waits for a thread, and fails with `OVERLOADED` if that takes too long.
     pub async fn turn_before(
-        &'static self,
+        &self,
         mailbox: MailboxId,
         deadline: Instant,
     ) -> Result<Turn, Problem> {
@@ -82,11 +98,13 @@ impl Turn {
         self,
         work: impl FnOnce(&Cancellation) -> T + Send + 'static,
     ) -> Result<T, Problem> {
-        let (Self(pool, permit), (cancellation, _cancels_on_drop)) = (self, Cancellation::new());
-        let result = pool.threads.spawn_blocking(move || {
+        let (Self(start, permit), (cancellation, _cancels_on_drop)) = (self, Cancellation::new());
+        let (done, result) = oneshot::channel();
+        let working = start(Box::new(move || {
             let _permit = permit;
-            work(&cancellation)
-        });
+            drop(done.send(work(&cancellation)));
+        }));
+        working.await;
         let text = "a request's thread finished without a result";
         result.await.map_err(|_| Problem::new(Reason::Internal, text))
     }

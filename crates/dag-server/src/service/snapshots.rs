@@ -31,7 +31,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::mailbox::stored;
-use super::pools::READS;
+use super::pools::Pools;
 
 /// How long a call waits for a snapshot that is being taken.
 const WAIT: Duration = Duration::from_secs(2);
@@ -47,14 +47,15 @@ const ORDERS: usize = 500;
 #[derive(Clone)]
 pub struct SnapshotServer {
     node: Arc<Node>,
+    pools: Arc<Pools>,
 }
 
 type Frames<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl SnapshotServer {
     /// The service to add to a server.
-    pub fn service(node: Arc<Node>) -> SnapshotServiceServer<Self> {
-        SnapshotServiceServer::new(Self { node })
+    pub fn service(node: Arc<Node>, pools: Arc<Pools>) -> SnapshotServiceServer<Self> {
+        SnapshotServiceServer::new(Self { node, pools })
             .max_decoding_message_size(dag_api::limits::WIRE_BYTES_MAX)
             // The folders of a large mailbox in one answer.
             .max_encoding_message_size(4 * dag_api::limits::WIRE_BYTES_MAX)
@@ -83,7 +84,7 @@ impl SnapshotServer {
         self.node.member()?;
         let node = self.node.clone();
         // All snapshots take their turns as one mailbox.
-        let work = READS.turn(MailboxId([0xff; 16])).await.run(move |cancellation| {
+        let work = self.pools.reads.turn(MailboxId([0xff; 16])).await.run(move |cancellation| {
             let (database, view) = node.snapshots.open(&node, id)?;
             let found = read(View(&cancellation.guard(&*view)), database);
             found.map_err(|fault| match cancellation.check() {

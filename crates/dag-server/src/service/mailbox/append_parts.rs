@@ -42,7 +42,9 @@ impl MailboxServer {
             messages: Vec::new(),
         };
         let bodies = parts.messages.iter().map(|it| content.split_to(it.size as usize)).collect();
-        let contents = parse::contents(place.mailbox, bodies, self.node.compresses()).await?;
+        let contents =
+            parse::contents(&self.pools.reads, place.mailbox, bodies, self.node.compresses())
+                .await?;
         for (part, content) in parts.messages.into_iter().zip(contents) {
             append.messages.push(AppendItem {
                 system_flags: part.system_flags,

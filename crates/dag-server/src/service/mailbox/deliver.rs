@@ -20,6 +20,7 @@ use super::{
     Carried, MailboxServer, Place, check_is_mailbox_database, check_request_id, parse, probe,
     unexpected,
 };
+use crate::service::pools::Pool;
 use crate::service::upload::{self, Upload};
 
 impl MailboxServer {
@@ -93,8 +94,9 @@ impl MailboxServer {
             self.node.check_dag_version(DagVersion::MAILBOXES_CHANGE)?;
         }
         let place = Place { database, ..header.turn() };
-        let bound_id = bound_id(place, &header, &body.content).await?;
-        let mut content = parse::content(place.mailbox, body, self.node.compresses()).await?;
+        let bound_id = bound_id(&self.pools.reads, place, &header, &body.content).await?;
+        let mut content =
+            parse::content(&self.pools.reads, place.mailbox, body, self.node.compresses()).await?;
         let deadline = self.stage(place, &content.stage(), deadline).await?;
         // A domain beyond ASCII has a second form, with `xn--`.
         let mut operation = match header
@@ -149,7 +151,8 @@ impl MailboxServer {
         let place = self.database_of(header.mailbox.as_ref())?;
         check_request_id(&header.request_id)?;
         let actor = super::actor(header.mailbox.as_ref());
-        let mut content = parse::content(place.mailbox, body, self.node.compresses()).await?;
+        let mut content =
+            parse::content(&self.pools.reads, place.mailbox, body, self.node.compresses()).await?;
         let deadline = self.stage(place, &content.stage(), deadline).await?;
         let append = Append {
             mailbox_id: mailbox::command::id_bytes(place.mailbox),
@@ -197,7 +200,8 @@ impl MailboxServer {
         let bodies = request.messages.iter().map(|message| message.content.clone()).collect();
         let contents = {
             let _permit = self.node.admit(place.database, Kind::Write, size as u64)?;
-            parse::contents(place.mailbox, bodies, self.node.compresses()).await?
+            parse::contents(&self.pools.reads, place.mailbox, bodies, self.node.compresses())
+                .await?
         };
         let mut messages = Vec::with_capacity(request.messages.len());
         for (message, content) in request.messages.into_iter().zip(contents) {
@@ -241,6 +245,7 @@ impl MailboxServer {
 
 /// The id under which a message with a prefix is remembered.
 async fn bound_id(
+    pool: &Pool,
     place: Place,
     header: &api::DeliverHeader,
     content: &bytes::Bytes,
@@ -255,7 +260,7 @@ async fn bound_id(
     }
     let (id, rest) = (header.delivery_id.clone(), content.slice(prefix as usize..));
     let bind = move || mailbox::delivery_id::bind(&id, &rest);
-    parse::compute(place.mailbox, content.len(), bind).await.map(Some)
+    parse::compute(pool, place.mailbox, content.len(), bind).await.map(Some)
 }
 
 fn delivery(header: &api::DeliverHeader, content: Content) -> Result<Operation, Problem> {

@@ -9,7 +9,6 @@ use tokio::time::Instant;
 
 use super::meta::readable;
 use super::{MailboxServer, Seen, query_plans};
-use crate::service::pools::{READS, SEARCHES};
 
 impl MailboxServer {
     pub(super) async fn matches(
@@ -21,7 +20,8 @@ impl MailboxServer {
         let (folder, actor) =
             (need_folder_id(&request.folder_id)?, super::actor(request.mailbox.as_ref()));
         let (query, options) = (request.query.unwrap_or_default(), request.read);
-        let pool = if is_listing(&query, &mut 0) { &READS } else { &SEARCHES };
+        let pool =
+            if is_listing(&query, &mut 0) { &self.pools.reads } else { &self.pools.searches };
         let node = self.node.clone();
         let read = self.read_on(
             pool,

@@ -12,7 +12,7 @@ use mailbox::command::{Content, Parsed};
 use mailbox::query::Email;
 use prost::Message as _;
 
-use crate::service::pools::READS;
+use crate::service::pools::Pool;
 use crate::service::upload::Upload;
 
 /// Bytes of a message that are read where the call is; more would hold up the other calls.
@@ -20,6 +20,7 @@ const AT_ONCE: usize = 64 << 10;
 
 /// Does work on so many bytes: in place if they are few, and otherwise on a thread, in the mailbox's turn.
 pub(super) async fn compute<T: Send + 'static>(
+    pool: &Pool,
     mailbox: MailboxId,
     bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,
@@ -27,27 +28,29 @@ pub(super) async fn compute<T: Send + 'static>(
     if bytes <= AT_ONCE {
         return Ok(work());
     }
-    let on_thread = async { READS.turn(mailbox).await.run(|_| work()).await };
+    let on_thread = async { pool.turn(mailbox).await.run(|_| work()).await };
     calls::spend(Part::Parse, Box::pin(on_thread)).await
 }
 
 /// A message as the entry carries it, compressed if `compresses` and it fits into one chunk.
 pub(super) async fn content(
+    pool: &Pool,
     mailbox: MailboxId,
     body: Upload,
     compresses: bool,
 ) -> Result<Content, Problem> {
-    compute(mailbox, body.content.len(), move || prepare(body, compresses)).await
+    compute(pool, mailbox, body.content.len(), move || prepare(body, compresses)).await
 }
 
 /// The same for several messages. They always go to a thread, because even an empty one takes time.
 pub(super) async fn contents(
+    pool: &Pool,
     mailbox: MailboxId,
     bodies: Vec<Bytes>,
     compresses: bool,
 ) -> Result<Vec<Content>, Problem> {
     let work = move || bodies.into_iter().map(|it| prepare(it.into(), compresses)).collect();
-    compute(mailbox, usize::MAX, work).await
+    compute(pool, mailbox, usize::MAX, work).await
 }
 
 fn prepare(body: Upload, compresses: bool) -> Content {
@@ -207,7 +210,9 @@ mod tests {
         large.resize(AT_ONCE + 1, b'x');
         for body in [small, large] {
             let content =
-                content(MailboxId::NIL, Bytes::from(body.clone()).into(), false).await.unwrap();
+                content(&Pool::of_test(), MailboxId::NIL, Bytes::from(body.clone()).into(), false)
+                    .await
+                    .unwrap();
             assert_eq!((content.size, &content.body[..]), (body.len() as u64, &body[..]));
             assert!(content.parsed.preview.starts_with("hello"));
             assert!(!content.parsed.header_tokens.is_empty());

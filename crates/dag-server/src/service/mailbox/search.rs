@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use super::list::{Listed, check_ranges, ranges};
 use super::meta::{describe, readable};
 use super::{MailboxServer, Place, Seen};
-use crate::service::pools::SEARCHES;
 
 /// Keywords, and words of the header, of one search.
 const WORDS_MAX: usize = 64;
@@ -29,25 +28,27 @@ impl MailboxServer {
         let criteria = request.criteria.unwrap_or_default();
         let asked = blake3::hash(&criteria.encode_to_vec()).to_hex();
         let (bytes, compile) = (criteria.encoded_len(), move || search_of(place, &criteria));
-        let search = super::parse::compute(place.mailbox, bytes, compile).await??;
+        let search =
+            super::parse::compute(&self.pools.reads, place.mailbox, bytes, compile).await??;
         let mailbox = place.mailbox.to_string();
         let page = PageToken::of_query(&["search", &mailbox, &request.folder_id, &asked]);
         let (after, size) = (page.read(&request.page_token)?, page_size(request.page_size));
         let expected = request.expected_uid_validity;
         let options = request.read.as_ref();
-        let read = self.read_on(&SEARCHES, place, options, deadline, move |view, _, _| {
-            let folder = match readable(view, place, folder, &actor, expected)? {
-                Ok(folder) => folder,
-                Err(problem) => return Ok(Err(problem)),
-            };
-            let Some(search) = search else {
-                return Ok(Ok(Listed { folder, messages: Vec::new(), next: None }));
-            };
-            let found =
-                query::search_messages(&view, place.mailbox, folder.id, &search, after, size)?;
-            let messages = describe(view, place, found.items, wanted)?;
-            Ok(Ok(Listed { folder, messages, next: found.next }))
-        });
+        let read =
+            self.read_on(&self.pools.searches, place, options, deadline, move |view, _, _| {
+                let folder = match readable(view, place, folder, &actor, expected)? {
+                    Ok(folder) => folder,
+                    Err(problem) => return Ok(Err(problem)),
+                };
+                let Some(search) = search else {
+                    return Ok(Ok(Listed { folder, messages: Vec::new(), next: None }));
+                };
+                let found =
+                    query::search_messages(&view, place.mailbox, folder.id, &search, after, size)?;
+                let messages = describe(view, place, found.items, wanted)?;
+                Ok(Ok(Listed { folder, messages, next: found.next }))
+            });
         let Seen { value: mut found, token, staleness } = read.await?;
         let messages = found.fitting(place, wanted);
         Ok(api::SearchMessagesResponse {

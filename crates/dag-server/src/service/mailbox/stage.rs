@@ -13,7 +13,6 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::{MailboxServer, Place, parse, unexpected};
-use crate::service::pools::READS;
 
 impl MailboxServer {
     /// Proposes those chunks of one body that the database lacks. Returns the deadline for the message, which is an
@@ -37,7 +36,7 @@ impl MailboxServer {
                     compress_chunk(&mut chunk);
                     chunk
                 };
-                chunk = parse::compute(place.mailbox, bytes, compress).await?;
+                chunk = parse::compute(&self.pools.reads, place.mailbox, bytes, compress).await?;
             }
             // The message's permit counts its bytes already.
             let carried = self.carry_out(database, "", chunk.into(), 0, attempt_end()).await?;
@@ -53,7 +52,7 @@ impl MailboxServer {
     async fn staged_chunks(&self, place: Place, chunk: &StageChunk) -> Option<usize> {
         let view = self.node.group(place.database).ok()?.view();
         let key = keys::body_record(chunk.blake3.as_ref().try_into().ok()?);
-        let row = READS.turn(place.mailbox).await.run(move |_| view.get(&key)).await;
+        let row = self.pools.reads.turn(place.mailbox).await.run(move |_| view.get(&key)).await;
         let body = BodyRecord::decode(row.ok()?.ok()??).ok()?;
         // A body that expires soon is renewed by proposing its first chunk.
         let needed_until = self.node.host.wall().0 + STAGED_KEPT_MS / 4;

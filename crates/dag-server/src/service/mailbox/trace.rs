@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use super::deliver::millis;
 use super::list::uid_set;
 use super::{MailboxServer, Seen, check_is_mailbox_database};
-use crate::service::pools::SEARCHES;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Each is compared with every recipient of a page.
@@ -64,23 +63,24 @@ impl MailboxServer {
         let count_only = request.count_only;
         let size = if count_only { usize::MAX } else { page_size(request.page_size) };
         let (place, options) = (super::Place::whole(database), request.read.as_ref());
-        let read = self.read_on(&SEARCHES, place, options, deadline, move |view, _, _| {
-            let (found, next) = query::search_trace(&view, &filter, after, size)?;
-            if count_only {
-                return Ok(Ok((Vec::new(), counts(&found), next)));
-            }
-            let mut events = Vec::new();
-            for traced in &found {
-                for place in &traced.record.places {
-                    let mut event = event(traced, place);
-                    if !filter.deliveries_only {
-                        add_present_state(view, place, &mut event)?;
-                    }
-                    events.push(event);
+        let read =
+            self.read_on(&self.pools.searches, place, options, deadline, move |view, _, _| {
+                let (found, next) = query::search_trace(&view, &filter, after, size)?;
+                if count_only {
+                    return Ok(Ok((Vec::new(), counts(&found), next)));
                 }
-            }
-            Ok(Ok((events, Vec::new(), next)))
-        });
+                let mut events = Vec::new();
+                for traced in &found {
+                    for place in &traced.record.places {
+                        let mut event = event(traced, place);
+                        if !filter.deliveries_only {
+                            add_present_state(view, place, &mut event)?;
+                        }
+                        events.push(event);
+                    }
+                }
+                Ok(Ok((events, Vec::new(), next)))
+            });
         let Seen { value: (events, counts, next), token, staleness } = read.await?;
         Ok(api::SearchMessageTraceResponse {
             events,

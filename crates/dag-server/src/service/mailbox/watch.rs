@@ -25,7 +25,7 @@ use tonic::Status;
 
 use super::changes::{api_change, folders_since};
 use super::{Found, Frames, MailboxServer, Place, live_mailbox, moved};
-use crate::service::pools::READS;
+use crate::service::pools::Pools;
 
 /// Mailboxes of one watch.
 const MAILBOXES_MAX: usize = 1_000;
@@ -42,6 +42,7 @@ type Wanted = BTreeMap<MailboxId, (Vec<String>, Option<u64>)>;
 /// A running watch.
 struct Watching {
     node: Arc<Node>,
+    pools: Arc<Pools>,
     database: DatabaseId,
     watch: Watch,
     /// The client knows everything up to there.
@@ -66,7 +67,9 @@ impl MailboxServer {
         let known = self.known(database, wanted, deadline).await?;
         let next_heartbeat = Instant::now();
         let (node, ready) = (self.node.clone(), VecDeque::new());
-        let watching = Watching { node, database, watch, known, ready, heartbeat, next_heartbeat };
+        let pools = self.pools.clone();
+        let watching =
+            Watching { node, pools, database, watch, known, ready, heartbeat, next_heartbeat };
         watching.watch.take();
         let mut watching = watching;
         for mailbox in mailboxes {
@@ -196,10 +199,10 @@ impl Watching {
         let since = self.known.get(&mailbox).copied().unwrap_or_default();
         let token = self.token(&group);
         let view = group.view();
-        let work = READS
-            .turn(mailbox)
-            .await
-            .run(move |cancellation| news(View(&cancellation.guard(&*view)), place, since, token));
+        let work =
+            self.pools.reads.turn(mailbox).await.run(move |cancellation| {
+                news(View(&cancellation.guard(&*view)), place, since, token)
+            });
         let news = work.await?;
         let news = news.map_err(|fault| status::fault(&fault, self.database))??;
         self.known.insert(mailbox, news.known);

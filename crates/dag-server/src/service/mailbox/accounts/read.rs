@@ -23,7 +23,6 @@ use super::super::{MailboxServer, Seen, restoring};
 use super::input::{self, User};
 use super::{DIRECTORY, Fault};
 use crate::service::names;
-use crate::service::pools::READS;
 
 const PAGE_MAX: usize = 5_000;
 /// A response ends with the item that takes it over this size.
@@ -133,7 +132,8 @@ impl MailboxServer {
             let token = Some(self.node.token(&group, applied).into());
             let view = group.view();
             let read = move || find_logins(&View(&*view), &users, api::LoginState::Unknown);
-            let logins = READS.turn(dag_types::MailboxId::NIL).await.run(move |_| read()).await?;
+            let logins =
+                self.pools.reads.turn(dag_types::MailboxId::NIL).await.run(move |_| read()).await?;
             let logins = logins.map_err(|fault| directory_fault(&fault))?;
             return Ok(api::GetLoginsResponse { logins, token });
         }

@@ -19,7 +19,6 @@ use super::selection::Selection;
 use crate::service::mailbox::folder_cache::FolderState;
 use crate::service::mailbox::meta::readable;
 use crate::service::mailbox::{MailboxServer, Seen, actor, query_plans};
-use crate::service::pools::SEARCHES;
 
 /// Of one call. The response then fits into one gRPC message.
 const MESSAGES_MAX: u64 = 500_000;
@@ -147,43 +146,49 @@ impl MailboxServer {
         let place = self.database_of(mailbox.as_ref())?;
         let (folder, actor) = (need_folder_id(&folder_id)?, actor(mailbox.as_ref()));
         let node = self.node.clone();
-        self.read_on(&SEARCHES, place, read.as_ref(), deadline, move |view, at, cancellation| {
-            let plan = match query.map(query_plans::compile).transpose() {
-                Ok(plan) => plan,
-                Err(problem) => return Ok(Err(problem)),
-            };
-            let folder = match readable(view, place, folder, &actor, expected_uid_validity)? {
-                Ok(folder) => folder,
-                Err(problem) => return Ok(Err(problem)),
-            };
-            // The other half of the time is for the ordering itself, and for the response.
-            let end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
-            let (index, check) = (node.index(&at), || cancellation.check());
-            let (mailbox, index) = (place.mailbox, index.as_ref());
-            let search = Search { view, mailbox, folder: &folder, index, check: &check };
-            let work = || -> Result<(M::Output, u32), Stop> {
-                let selected = Selection::new(uids);
-                let found = plan.map(|plan| matching(&search, &plan, end)).transpose()?;
-                let (walked, searched) =
-                    found.as_ref().map_or((&selected, 0), |(found, read)| (found, *read));
-                let count = walked.count().min(selected.count()).min(folder.exists.into());
-                if count > MESSAGES_MAX {
-                    return Err(Stop::Declined);
+        self.read_on(
+            &self.pools.searches,
+            place,
+            read.as_ref(),
+            deadline,
+            move |view, at, cancellation| {
+                let plan = match query.map(query_plans::compile).transpose() {
+                    Ok(plan) => plan,
+                    Err(problem) => return Ok(Err(problem)),
+                };
+                let folder = match readable(view, place, folder, &actor, expected_uid_validity)? {
+                    Ok(folder) => folder,
+                    Err(problem) => return Ok(Err(problem)),
+                };
+                // The other half of the time is for the ordering itself, and for the response.
+                let end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+                let (index, check) = (node.index(&at), || cancellation.check());
+                let (mailbox, index) = (place.mailbox, index.as_ref());
+                let search = Search { view, mailbox, folder: &folder, index, check: &check };
+                let work = || -> Result<(M::Output, u32), Stop> {
+                    let selected = Selection::new(uids);
+                    let found = plan.map(|plan| matching(&search, &plan, end)).transpose()?;
+                    let (walked, searched) =
+                        found.as_ref().map_or((&selected, 0), |(found, read)| (found, *read));
+                    let count = walked.count().min(selected.count()).min(folder.exists.into());
+                    if count > MESSAGES_MAX {
+                        return Err(Stop::Declined);
+                    }
+                    let permits = MESSAGES_IN_PROGRESS.try_acquire_many(count as u32);
+                    let _permits = permits.map_err(|_| Stop::Declined)?;
+                    let state = FolderState::new(view, at, mailbox, &folder)?;
+                    let messages = by_email(&state, walked, &selected, end)?;
+                    let mut facts = Facts::new(view, place, Summaries::open(index, view, mailbox)?);
+                    let result = apply(method, &mut facts, &messages, end)?;
+                    Ok((result, searched + facts.messages_read()))
+                };
+                match work() {
+                    Ok(result) => Ok(Ok(Some(result))),
+                    Err(Stop::Declined) => Ok(Ok(None)),
+                    Err(Stop::Fault(fault)) => Err(fault),
                 }
-                let permits = MESSAGES_IN_PROGRESS.try_acquire_many(count as u32);
-                let _permits = permits.map_err(|_| Stop::Declined)?;
-                let state = FolderState::new(view, at, mailbox, &folder)?;
-                let messages = by_email(&state, walked, &selected, end)?;
-                let mut facts = Facts::new(view, place, Summaries::open(index, view, mailbox)?);
-                let result = apply(method, &mut facts, &messages, end)?;
-                Ok((result, searched + facts.messages_read()))
-            };
-            match work() {
-                Ok(result) => Ok(Ok(Some(result))),
-                Err(Stop::Declined) => Ok(Ok(None)),
-                Err(Stop::Fault(fault)) => Err(fault),
-            }
-        })
+            },
+        )
         .await
     }
 }
