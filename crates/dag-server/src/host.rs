@@ -11,6 +11,7 @@ use dag_node::cluster::peers::Peers;
 use dag_node::host::{CallFault, Connection, Host, Protection, Surveyor, Threads, Work};
 use dag_types::Millis;
 use futures::future::BoxFuture;
+use mailbox_service::pools::read_threads;
 use replication::link::grpc::{Endpoints, GrpcLink, GrpcOptions, PeerServer};
 use replication::{EventSink, Options, Registry};
 use storage::disk::{Disk, WriteBehind};
@@ -23,7 +24,6 @@ use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use crate::guard::Guard;
-use crate::service::pools::read_threads;
 use crate::tls::Tls;
 use crate::tls::dial::Dial;
 use crate::tls::door::{self, Door};

@@ -3,7 +3,7 @@
 //! ```text
 //!  settings ─► store (root, volume, states) ─► formation ─► services + driver
 //!                                                             │        │ decides by the control log
-//!  front ends ─► service/mailbox ─┐                           │        ▼
+//!  front ends ─► mailbox-service ─┐                           │        ▼
 //!  operators  ─► leader          ──┴─► node ─► replication: groups of copies ─► pure machines
 //! ```
 //! This is the one place where all parts meet; nothing is decided twice. What the log says is

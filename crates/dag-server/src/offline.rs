@@ -19,10 +19,10 @@ use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId};
 use mailbox::query::{self, MessageFilter};
 use mailbox::response::Presence;
+use mailbox_service::stored;
 use storage::stopped::StoppedFault;
 
 use self::copies::Copies;
-use crate::service::mailbox::stored;
 
 /// Rows that are read at a time.
 const PAGE: usize = 1_000;

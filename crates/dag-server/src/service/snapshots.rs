@@ -25,13 +25,12 @@ use dag_node::store::machine::{ReadFault, View};
 use dag_types::{DatabaseId, MailboxId, Millis, NodeId, Role};
 use directory::{Move, Order};
 use futures::{Stream, StreamExt as _, stream};
+use mailbox_service::pools::Pools;
+use mailbox_service::stored;
 use seeding::snapshot::{Kept, Shelf, SnapshotId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-
-use super::mailbox::stored;
-use super::pools::Pools;
 
 /// How long a call waits for a snapshot that is being taken.
 const WAIT: Duration = Duration::from_secs(2);
@@ -225,7 +224,7 @@ impl SnapshotServer {
         let (lost, _) = self.apart(move |node| node.snapshots.open(node, id)).await?;
         let state = self.node.control_state()?;
         let to = named(&state, &request.to_database_name)?.id();
-        super::mailbox::restoring::check_not_holding(&self.node, to)?;
+        mailbox_service::restoring::check_not_holding(&self.node, to)?;
         if to == lost || self.node.active_node(to).is_none() {
             let text = format!("the target database {} is not mounted", request.to_database_name);
             return Err(Problem::new(Reason::CheckFailed, text).check("target-mounted"));

@@ -4,10 +4,16 @@
 //!
 //! A write: admission, deadline, one command, `Node::propose`, its answer. A read: admission, a
 //! read barrier, a snapshot, and the snapshot is read on a thread that may wait for the disk.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `queue`, [`pools`] | when a request starts, and on which threads it works |
+//! | `upload` | messages that arrive in frames |
 
 mod accounts;
 mod append_parts;
 mod audit;
+pub mod cancellation;
 mod changes;
 mod content;
 mod create;
@@ -17,6 +23,9 @@ mod fetch_many;
 mod flags;
 mod folder;
 mod folder_cache;
+#[cfg(test)]
+#[path = "fuzz_test.rs"]
+mod fuzz;
 mod layout;
 mod lifecycle;
 mod list;
@@ -25,23 +34,27 @@ mod locate;
 mod locate_folder;
 mod matching;
 mod meta;
+mod names;
 mod notify;
 mod parse;
 mod plan;
+pub mod pools;
 mod probe;
 mod query_plans;
+mod queue;
 mod recoverable;
-pub(crate) mod restoring;
+pub mod restoring;
 mod rights;
 mod search;
 mod session;
 mod settings;
 mod slow_commits;
 mod stage;
-pub(crate) mod stored;
+pub mod stored;
 mod sync;
 mod trace;
 mod transfer;
+mod upload;
 mod watch;
 mod weak;
 
@@ -69,10 +82,10 @@ use storage::state::{StateError, StateRead};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::cancellation::Cancellation;
-use super::pools::{Pool, Pools};
-use super::queue::{RequestQueue, Ticket};
 use audit::{AboutMail as _, CHANGE, READ};
+use cancellation::Cancellation;
+use pools::{Pool, Pools};
+use queue::{RequestQueue, Ticket};
 use slow_commits::SlowCommits;
 use weak::Consistency;
 

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use super::facts::Facts;
 use super::rows::FolderRows;
 use super::selection::Selection;
-use crate::service::mailbox::folder_cache::FolderState;
-use crate::service::mailbox::meta::readable;
-use crate::service::mailbox::{MailboxServer, Seen, actor, query_plans};
+use crate::folder_cache::FolderState;
+use crate::meta::readable;
+use crate::{MailboxServer, Seen, actor, query_plans};
 
 /// Of one call. The response then fits into one gRPC message.
 const MESSAGES_MAX: u64 = 500_000;
@@ -70,7 +70,7 @@ impl From<TooComplex> for Stop {
 }
 
 impl MailboxServer {
-    pub(in crate::service::mailbox) async fn sort(
+    pub(crate) async fn sort(
         &self,
         request: api::SortMessagesRequest,
         deadline: Instant,
@@ -102,7 +102,7 @@ impl MailboxServer {
         Ok(api::SortMessagesResponse { uids, declined, messages_read, token, staleness })
     }
 
-    pub(in crate::service::mailbox) async fn thread(
+    pub(crate) async fn thread(
         &self,
         request: api::ThreadMessagesRequest,
         deadline: Instant,

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::settings::unknown_field;
 use super::{Carried, MailboxServer, Place, Seen, check_live, unexpected};
-use crate::service::names;
+use crate::names;
 
 impl MailboxServer {
     pub(super) async fn folders(

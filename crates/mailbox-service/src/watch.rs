@@ -25,7 +25,7 @@ use tonic::Status;
 
 use super::changes::{api_change, folders_since};
 use super::{Found, Frames, MailboxServer, Place, live_mailbox, moved};
-use crate::service::pools::Pools;
+use crate::pools::Pools;
 
 /// Mailboxes of one watch.
 const MAILBOXES_MAX: usize = 1_000;

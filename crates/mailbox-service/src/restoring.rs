@@ -56,7 +56,7 @@ pub(super) fn check_not_restoring(node: &Node) -> Result<(), Problem> {
 }
 
 /// Refuses a holding database, or the canary of a rehearsal, as the place for an ordinary mailbox.
-pub(crate) fn check_not_holding(node: &Node, database: DatabaseId) -> Result<(), Problem> {
+pub fn check_not_holding(node: &Node, database: DatabaseId) -> Result<(), Problem> {
     if node.database(database).is_some_and(|record| record.canary) {
         let text =
             "this is the canary of a rehearsal, and will be removed; choose another database";

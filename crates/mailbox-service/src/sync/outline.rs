@@ -11,7 +11,7 @@ use mailbox::flags;
 use mailbox::query::{self, Change, ChangeKind, MessageFilter};
 use tokio::time::Instant;
 
-use crate::service::mailbox::folder_cache::{FolderCache, FolderState};
+use crate::folder_cache::{FolderCache, FolderState};
 
 /// Smaller folders are read again instead.
 const SMALL_MESSAGES: u32 = 128;

@@ -19,7 +19,7 @@ const PAGE: usize = 1_000;
 const WITH_HEADERS: usize = 250;
 
 /// A page of mailboxes with their addresses, without those that were deleted.
-pub(crate) fn mailboxes(
+pub fn mailboxes(
     view: View<'_>,
     database: DatabaseId,
     after: Option<MailboxId>,
@@ -35,7 +35,7 @@ pub(crate) fn mailboxes(
 }
 
 /// The mailbox with this address or this id.
-pub(crate) fn mailbox(
+pub fn mailbox(
     view: View<'_>,
     database: DatabaseId,
     name: &str,
@@ -58,7 +58,7 @@ pub(crate) fn mailbox(
 }
 
 /// All folders of a mailbox.
-pub(crate) fn folders(view: View<'_>, mailbox: MailboxId) -> Result<Vec<api::Folder>, ReadFault> {
+pub fn folders(view: View<'_>, mailbox: MailboxId) -> Result<Vec<api::Folder>, ReadFault> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
         let page = query::list_folders(&view, mailbox, after, PAGE)?;
@@ -71,7 +71,7 @@ pub(crate) fn folders(view: View<'_>, mailbox: MailboxId) -> Result<Vec<api::Fol
 }
 
 /// A page of a folder's messages; none where there is no such folder.
-pub(crate) fn messages(
+pub fn messages(
     view: View<'_>,
     database: DatabaseId,
     (mailbox, folder): (MailboxId, u32),
@@ -93,7 +93,7 @@ pub(crate) fn messages(
 }
 
 /// A message with its content, which is what was stored or a fault.
-pub(crate) fn message(
+pub fn message(
     view: View<'_>,
     database: DatabaseId,
     (mailbox, folder): (MailboxId, u32),

@@ -13,7 +13,7 @@ use mailbox::command::UidRange;
 use mailbox::query::{self, Message, MessageFilter};
 
 use super::selection::Selection;
-use crate::service::mailbox::folder_cache::{FolderCache, FolderState};
+use crate::folder_cache::{FolderCache, FolderState};
 
 /// A batch ends with the chunk that takes it to this many rows, or after this many chunks.
 const BATCH_ROWS: usize = 4_096;

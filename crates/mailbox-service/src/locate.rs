@@ -20,7 +20,7 @@ use storage::state::StateRead;
 use tokio::time::Instant;
 
 use super::{MailboxServer, Place, restoring};
-use crate::service::names;
+use crate::names;
 
 const DIRECTORY: DatabaseId = DatabaseId::DIRECTORY;
 
@@ -165,7 +165,8 @@ pub(super) fn directory_fault(
             status::fault(&ReadFault::Store(error.clone()), DIRECTORY)
         }
         other => {
-            tracing::error!(fault = %other, "the directory cannot be read");
+            // Log filters for the daemon must match this event.
+            tracing::error!(target: "holdfastd::service::mailbox::locate", fault = %other, "the directory cannot be read");
             Problem::new(Reason::RecordCorrupt, other.to_string()).database(DIRECTORY)
         }
     }

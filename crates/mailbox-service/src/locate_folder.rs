@@ -10,7 +10,7 @@ use mailbox::{Outcome, query};
 use tokio::time::Instant;
 
 use super::{MailboxServer, Place, Seen, check_live, missing, unexpected};
-use crate::service::names;
+use crate::names;
 
 const JUNK: &str = "Junk";
 const JUNK_USE: u32 = api::SpecialUse::Junk as u32;

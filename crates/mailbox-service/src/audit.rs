@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::{MailboxServer, Place, respond};
-use crate::service::queue::Ticket;
+use crate::queue::Ticket;
 
 pub(super) const READ: &str = "read mail";
 pub(super) const CHANGE: &str = "change mail";

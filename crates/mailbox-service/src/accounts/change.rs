@@ -25,7 +25,7 @@ use super::super::{MailboxServer, Seen, probe, restoring, unexpected};
 use super::batch::{Batch, is_change};
 use super::input::{self, User};
 use super::{DIRECTORY, Fault};
-use crate::service::names;
+use crate::names;
 
 /// How many mailboxes are created at a time. Their databases commit them together.
 const CREATIONS_AT_A_TIME: usize = 200;

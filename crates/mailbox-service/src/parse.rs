@@ -12,8 +12,8 @@ use mailbox::command::{Content, Parsed};
 use mailbox::query::Email;
 use prost::Message as _;
 
-use crate::service::pools::Pool;
-use crate::service::upload::Upload;
+use crate::pools::Pool;
+use crate::upload::Upload;
 
 /// Bytes of a message that are read where the call is; more would hold up the other calls.
 const AT_ONCE: usize = 64 << 10;
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_page_of_limits_has_every_limit_of_the_core() {
-        let page = include_str!("../../../../../docs/reference/limits.md");
+        let page = include_str!("../../../docs/reference/limits.md");
         for limit in limits::ALL {
             let row = format!("\n| `{}` | {} |", limit.name, limit.max);
             assert!(page.contains(&row), "docs/reference/limits.md has no row{row}");

@@ -106,7 +106,7 @@ mod tests {
         let (report_start, started) = oneshot::channel();
         let (report_drop, dropped) = oneshot::channel();
         let (report_end, ended) = oneshot::channel();
-        let turn = crate::service::pools::Pool::of_test().turn(dag_types::MailboxId::NIL).await;
+        let turn = crate::pools::Pool::of_test().turn(dag_types::MailboxId::NIL).await;
         let call = turn.run(|cancellation| {
             report_start.send(successes(cancellation)).unwrap();
             dropped.blocking_recv().unwrap();

@@ -15,7 +15,7 @@ use directory::{MailboxRecord, query};
 
 use super::super::probe;
 use super::Fault;
-use crate::service::names;
+use crate::names;
 
 const ITEMS_MAX: usize = dag_api::limits::PAGE_MAX as usize;
 const HASH_BYTES_MAX: usize = 1_024;

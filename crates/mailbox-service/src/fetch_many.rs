@@ -18,7 +18,7 @@ use super::content::{Content, part_of};
 use super::list::{check_ranges, ranges};
 use super::meta::{api_message, readable};
 use super::{Found, MailboxServer, Place, Seen, check_live};
-use crate::service::cancellation::Cancellation;
+use crate::cancellation::Cancellation;
 
 /// A page ends with the message that takes it beyond this; one message has no more content either.
 const PAGE_BYTES: usize = 1 << 20;

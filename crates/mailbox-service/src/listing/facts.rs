@@ -11,8 +11,8 @@ use mail_index::Source;
 use mail_mime::{fields, order};
 use prost::Message as _;
 
-use crate::service::mailbox::Place;
-use crate::service::mailbox::content::Content;
+use crate::Place;
+use crate::content::Content;
 
 /// It is fastest if the email ids ascend.
 pub(super) struct Facts<'a, S = SegmentFile> {

@@ -20,8 +20,8 @@ use super::{
     Carried, MailboxServer, Place, check_is_mailbox_database, check_request_id, parse, probe,
     unexpected,
 };
-use crate::service::pools::Pool;
-use crate::service::upload::{self, Upload};
+use crate::pools::Pool;
+use crate::upload::{self, Upload};
 
 impl MailboxServer {
     pub(super) async fn deliver_one(

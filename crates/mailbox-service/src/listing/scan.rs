@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use super::facts::Facts;
 use super::rows::{FolderRows, Row, keyword_bytes};
 use super::selection::Selection;
-use crate::service::mailbox::folder_cache::FolderState;
-use crate::service::mailbox::meta::readable;
-use crate::service::mailbox::{MailboxServer, Seen, actor};
+use crate::folder_cache::FolderState;
+use crate::meta::readable;
+use crate::{MailboxServer, Seen, actor};
 
 /// No further batch is started once a page has this size. One that reaches twice the size ends within its batch.
 const PAGE_BYTES: usize = 1 << 20;
@@ -31,7 +31,7 @@ const HEADERS_MAX: usize = 8;
 const NAMES_MAX: usize = 256;
 
 impl MailboxServer {
-    pub(in crate::service::mailbox) async fn scan(
+    pub(crate) async fn scan(
         &self,
         mut request: api::ScanMessagesRequest,
         deadline: Instant,

@@ -22,7 +22,7 @@ use super::super::locate::directory_fault;
 use super::super::{MailboxServer, Seen, restoring};
 use super::input::{self, User};
 use super::{DIRECTORY, Fault};
-use crate::service::names;
+use crate::names;
 
 const PAGE_MAX: usize = 5_000;
 /// A response ends with the item that takes it over this size.

@@ -22,7 +22,7 @@ use tonic::{Status, Streaming};
 
 use super::audit::{AboutMail, CHANGE};
 use super::{Frames, MailboxServer, Place};
-use crate::service::upload::{Assembler, Frame, Header, Step, Upload};
+use crate::upload::{Assembler, Frame, Header, Step, Upload};
 
 /// Messages of one session that are under way.
 const UNDER_WAY: usize = 1_024;
