@@ -2,8 +2,6 @@
 //! refused with [`Reason::TooLarge`](crate::Reason::TooLarge) or
 //! [`Reason::LimitExceeded`](crate::Reason::LimitExceeded), naming the value and the limit.
 
-use std::time::Duration;
-
 /// Bytes of a message.
 pub const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of a message that travels in one frame: by a unary call, or as the only chunk in a
@@ -35,8 +33,6 @@ pub const BACKUP_BATCH_MAX: usize = 10_000;
 pub const RESTORE_REQUEST_BYTES_MAX: usize = 72 << 20;
 /// Mailboxes in one `HoldMailboxes` call.
 pub const HELD_PER_CALL_MAX: usize = 1_000;
-/// The longest time that a node works on one attempt.
-pub const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
 /// Whether a text may serve as a request id: visible ASCII.
 pub fn is_request_id(id: &str) -> bool {

@@ -122,7 +122,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "certificates",
             "dag-admin",
             "dag-api",
-            "dag-client",
             "dag-types",
             "host-port",
             "service-health",
