@@ -16,11 +16,10 @@ use crate::command::{
 };
 use crate::demo;
 use crate::examples;
-use crate::exit;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
+use crate::help;
 use crate::invocation::Invocation;
-use crate::output::{Form, print};
-use crate::reference;
+use crate::output::Form;
 use crate::target::TargetArgs;
 use crate::waiting;
 
@@ -74,7 +73,7 @@ pub enum Command {
     /// Run a test cluster of real nodes on this machine
     #[command(subcommand)]
     Local(local::Local),
-    /// Create the DAG and manage its settings, hooks and version
+    /// Create, recover and restore the DAG, and manage its settings, hooks and version
     #[command(subcommand)]
     Dag(dag::Dag),
     /// Create, move, verify and recover mailbox databases
@@ -168,7 +167,7 @@ pub enum Command {
     /// Manage forwards and catch-alls
     #[command(subcommand)]
     Forward(crate::command::forward::ForwardCommand),
-    /// Create, move and delete mailboxes, and manage their addresses and quotas
+    /// Create, move, delete and restore mailboxes, and manage their addresses and quotas
     Mailbox {
         #[command(subcommand)]
         command: MailboxCommand,
@@ -241,7 +240,7 @@ pub enum Command {
     },
     /// Show help for a command or a topic
     Help {
-        /// A command, or one of the topics `commands` and `exit-codes`
+        /// A command, or one of the topics `recovery`, `commands` and `exit-codes`
         topic: Vec<String>,
     },
 }
@@ -348,32 +347,8 @@ async fn carry_out(cli: Cli, admin: &Result<Admin>, deadline: &Deadline) -> Resu
         Command::Completion { shell } => completion::script(shell),
         Command::Man { folder } => manual::write(&folder),
         Command::Complete { words } => completion::complete(&words, admin().ok()).await,
-        Command::Help { topic } => help(&topic),
+        Command::Help { topic } => help::run(&topic),
     }
-}
-
-fn help(topic: &[String]) -> Result {
-    use clap::CommandFactory as _;
-    if topic == ["exit-codes"] {
-        return print(&exit::page());
-    }
-    if topic == ["commands"] {
-        return print(reference::page().trim_end());
-    }
-    let mut command = Cli::command();
-    command.build();
-    let mut found = &mut command;
-    for name in topic {
-        found = found.find_subcommand_mut(name).ok_or_else(|| {
-            Failure::new(exit::Exit::Usage, format!("Unknown command or help topic `{name}`."))
-                .next("dagctl help")
-        })?;
-    }
-    let mut text = found.render_long_help().to_string();
-    if topic.is_empty() {
-        text.push_str("\nTopics: dagctl help commands, dagctl help exit-codes\n");
-    }
-    print(text.trim_end())
 }
 
 #[cfg(test)]

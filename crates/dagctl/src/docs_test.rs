@@ -37,6 +37,13 @@ fn the_command_reference_is_current() {
     assert_current("docs/reference/commands.md", &reference::page());
 }
 
+#[test]
+fn the_recovery_page_begins_with_the_table_of_the_help() {
+    let page = read("docs/recovery.md");
+    let table = page.split("\n\n").find(|block| block.starts_with('|'));
+    assert_eq!(table, Some(crate::help::RECOVERY.trim_end()));
+}
+
 /// The page's prose is written by hand; the tables between its markers come from `packaging/`.
 #[test]
 fn the_configuration_reference_is_current() {

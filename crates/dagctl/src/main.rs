@@ -17,6 +17,7 @@
 //! | [`demo`] | the whole story in a minute |
 //! | [`waiting`] | what a command waits for, said while it waits |
 //! | [`usage`] | the right form of a command that was mistyped |
+//! | [`help`] | the list of commands by task, and the topics |
 //! | [`examples`], [`reference`](mod@reference) | the examples in help; the generated command reference |
 //! | [`output`] | what people and programs get to see |
 
@@ -33,6 +34,7 @@ mod demo;
 mod docs_test;
 mod enrol;
 mod examples;
+mod help;
 mod invocation;
 mod items;
 mod mail;
@@ -51,14 +53,14 @@ mod way;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::FromArgMatches as _;
 use dag_admin::{admin, exit, failure, names, time, wording};
 
 /// How long the end of the program waits for work that cannot be cancelled, such as the lookup of a name.
 const SHUTDOWN: Duration = Duration::from_millis(50);
 
 fn parse() -> Result<cli::Cli, clap::Error> {
-    let matches = cli::Cli::command().try_get_matches()?;
+    let matches = help::grouped().try_get_matches()?;
     invocation::Invocation::of(&matches).install();
     cli::Cli::from_arg_matches(&matches)
 }
@@ -66,7 +68,7 @@ fn parse() -> Result<cli::Cli, clap::Error> {
 fn main() -> ExitCode {
     let cli = match parse() {
         Ok(cli) => cli,
-        Err(error) => return usage::explain(&error),
+        Err(error) => return usage::explain(error),
     };
     let form = cli.output;
     let runtime =

@@ -3,6 +3,8 @@
 //! The page is kept as `docs/reference/commands.md`. `xtask docs` reads its headings and option tables to check the
 //! commands that error messages and comments suggest.
 
+use std::collections::BTreeMap;
+
 use clap::{Arg, Command, CommandFactory as _};
 
 use crate::cli::{Cli, GLOBAL};
@@ -40,7 +42,10 @@ pub fn page() -> String {
     let root = root();
     let globals: Vec<_> = root.get_arguments().filter(|it| is_global(it)).collect();
     let mut blocks = vec![INTRODUCTION.to_owned(), "## dagctl\n".to_owned(), description(&root)];
-    blocks.extend([index(&root), format!("## {GLOBAL}\n"), table(&globals)]);
+    blocks.extend([index(&root), format!("## {GLOBAL}\n"), table(&globals, &[])]);
+    let common = common_options(&root);
+    let list = common.iter().map(|(names, text)| format!("- {names}: {text}\n"));
+    blocks.extend(["## Common options\n".to_owned(), list.collect()]);
     for (path, command) in visible(&root) {
         let level = if path.split(' ').count() == 2 { "##" } else { "###" };
         blocks.extend([format!("{level} {path}\n"), description(command)]);
@@ -49,7 +54,7 @@ pub fn page() -> String {
         let mut own: Vec<_> = own.filter(|it| !it.is_hide_set()).collect();
         own.sort_by_key(|it| !it.is_positional());
         if !own.is_empty() {
-            blocks.push(table(&own));
+            blocks.push(table(&own, &common));
         }
         let examples = examples::of(path);
         if !examples.is_empty() {
@@ -57,6 +62,21 @@ pub fn page() -> String {
         }
     }
     blocks.join("\n")
+}
+
+/// The names and explanation of each option that many commands share. An option with two meanings has one entry.
+fn common_options(root: &Command) -> Vec<(String, String)> {
+    const MANY: usize = 7;
+    let mut counts = BTreeMap::new();
+    for argument in visible(root).into_iter().flat_map(|(_, command)| command.get_arguments()) {
+        if !argument.is_positional() && !is_global(argument) && argument.get_id() != "help" {
+            *counts.entry((names(argument), explanation(argument))).or_insert(0) += 1;
+        }
+    }
+    let mut common: Vec<_> = counts.into_iter().filter(|(_, count)| *count >= MANY).collect();
+    common.sort_by_key(|((names, _), count)| (names.clone(), usize::MAX - count));
+    common.dedup_by_key(|((names, _), _)| names.clone());
+    common.into_iter().map(|(option, _)| option).collect()
 }
 
 fn is_global(argument: &Arg) -> bool {
@@ -84,10 +104,14 @@ fn usage(command: &Command) -> String {
     format!("```text\n{}\n```\n", command.clone().render_usage())
 }
 
-fn table(arguments: &[&Arg]) -> String {
+fn table(arguments: &[&Arg], common: &[(String, String)]) -> String {
     let mut table = String::from("| Argument or option | Description |\n| --- | --- |\n");
     for argument in arguments {
-        let cells = [names(argument), explanation(argument)].map(|cell| cell.replace('|', "\\|"));
+        let mut row = (names(argument), explanation(argument));
+        if common.contains(&row) {
+            row.1 = "[Common option](#common-options)".to_owned();
+        }
+        let cells = [row.0, row.1].map(|cell| cell.replace('|', "\\|"));
         table.push_str(&format!("| {} |\n", cells.join(" | ")));
     }
     table

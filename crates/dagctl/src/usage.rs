@@ -7,10 +7,11 @@
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::cli::Cli;
 use crate::exit::Exit;
+use crate::help;
 use crate::invocation::TARGET;
 use crate::output::warn;
 use crate::suggestion::quoted;
@@ -51,12 +52,13 @@ const CMDLETS: [(&str, &str, &[&str]); 31] = [
 ];
 
 /// First words of `kubectl` and of people, and ours; what follows stays.
-const WORDS: [(&str, &str); 26] = [
+const WORDS: [(&str, &str); 27] = [
     ("get nodes", "node list"),
     ("get node", "node list"),
     ("get databases", "db list"),
     ("get db", "db list"),
     ("get copies", "copies"),
+    ("copy list", "copies"),
     ("get mailboxes", "mailbox list"),
     ("get mailbox", "mailbox show"),
     ("get events", "events"),
@@ -80,22 +82,54 @@ const WORDS: [(&str, &str); 26] = [
     ("failover", "db move"),
 ];
 
+/// The last words of the commands that remove data, or take a service or a right away.
+const DESTRUCTIVE: &str = "activate block cancel delete disable down drain erase forget kill pause \
+    purge recover reform remove remove-address replace reseed reset restore revoke suspend";
+
 /// Prints what is wrong, and gives the exit code.
-pub fn explain(error: &clap::Error) -> ExitCode {
+pub fn explain(error: clap::Error) -> ExitCode {
     if !error.use_stderr() {
         // Help and version are answers.
         let _ = error.print();
         return ExitCode::SUCCESS;
     }
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    match meant(&words) {
-        Some(meant) => {
-            let text = error.to_string();
-            warn(&format!("{}\nNext: dagctl {meant}", text.lines().next().unwrap_or_default()));
-        }
-        None => warn(without_environment(&error.render().to_string(), error.kind()).trim_end()),
-    }
+    warn(explanation(error, &std::env::args().skip(1).collect::<Vec<_>>()).trim_end());
     ExitCode::from(Exit::Usage as u8)
+}
+
+fn explanation(mut error: clap::Error, words: &[String]) -> String {
+    let unknown = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    let table = unknown.filter(|word| help::is_about_recovery(word));
+    let table = table.map(|_| format!("\n\n{}", help::recovery()));
+    let next = meant(words).map(|meant| format!("\nNext: dagctl {meant}"));
+    if table.is_none() && next.is_none() {
+        remove_destructive_tips(&mut error);
+        return without_environment(&error.render().to_string(), error.kind());
+    }
+    let cause = error.to_string().lines().next().map(str::to_owned);
+    [cause, table, next].into_iter().flatten().collect()
+}
+
+fn is_destructive(word: &str) -> bool {
+    DESTRUCTIVE.split(' ').any(|known| known == word)
+}
+
+/// clap proposes commands by their spelling alone, and a proposal is often typed without a second look.
+fn remove_destructive_tips(error: &mut clap::Error) {
+    for kind in [ContextKind::SuggestedSubcommand, ContextKind::Suggested] {
+        let is_harmless =
+            |tip: &str| !tip.is_empty() && !tip.split([' ', '\'']).any(is_destructive);
+        let kept = match error.remove(kind) {
+            Some(ContextValue::Strings(mut tips)) => {
+                tips.retain(|tip| is_harmless(tip));
+                (!tips.is_empty()).then_some(ContextValue::Strings(tips))
+            }
+            other => other.filter(|tips| is_harmless(&tips.to_string())),
+        };
+        if let Some(kept) = kept {
+            error.insert(kind, kept);
+        }
+    }
 }
 
 /// clap shows options that the environment sets as if they were required.
@@ -214,6 +248,35 @@ mod tests {
         meant(&split(line).collect::<Vec<_>>())
     }
 
+    fn explained(line: &str) -> String {
+        let error = Cli::try_parse_from(split(&format!("dagctl {line}"))).unwrap_err();
+        explanation(error, &split(line).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_guess_at_a_recovery_command_gets_the_table() {
+        for line in ["restore", "recover", "failover", "backup restore", "snapshot restore 0a"] {
+            let text = explained(line);
+            assert!(text.contains(&help::recovery()) && !text.contains("tip:"), "{text}");
+        }
+        assert!(explained("failover DB1").ends_with("Next: dagctl db move DB1"));
+    }
+
+    #[test]
+    fn a_typing_error_never_suggests_a_destructive_command() {
+        let root = crate::reference::root();
+        for (path, command) in crate::reference::visible(&root) {
+            let (name, about) = (command.get_name(), command.get_about().unwrap().to_string());
+            let is_alarming = ["Remove", "Delete", "Permanently", "Erase", "Revoke", "May lose"]
+                .iter()
+                .any(|word| about.contains(word));
+            assert!(!is_alarming || is_destructive(name), "add `{name}` to DESTRUCTIVE");
+            let text = explained(&format!("{}x", &path["dagctl ".len()..]));
+            assert_eq!(text.contains(&format!("'{name}'")), !is_destructive(name), "{text}");
+        }
+        assert!(!explained("mailbox --plan purge").contains("tip:"));
+    }
+
     #[test]
     fn commands_of_other_tools_become_ours() {
         for (theirs, ours) in [
@@ -230,6 +293,7 @@ mod tests {
             ),
             ("Get-MailboxDatabaseCopyStatus", "copies"),
             ("get nodes", "node list"),
+            ("copy list DB1", "copies DB1"),
             ("drain a1", "node drain a1"),
             ("delete db DB1", "db remove DB1"),
         ] {

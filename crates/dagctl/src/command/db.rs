@@ -82,7 +82,7 @@ pub enum Db {
     ///
     /// Exchange equivalent: Move-DatabasePath.
     MovePath(MovePathArgs),
-    /// Recover a database that has lost quorum from its best surviving copy. May lose recent
+    /// Reform a database that has lost quorum from its best surviving copy. May lose recent
     /// messages
     ///
     /// Run the command with --plan to see what may be lost, then with --apply and the plan's token.

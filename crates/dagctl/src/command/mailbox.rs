@@ -60,7 +60,7 @@ pub enum MailboxCommand {
         #[arg(long)]
         plan: bool,
     },
-    /// Restore a deleted mailbox with all its mail
+    /// Undo the deletion of a mailbox, which returns with all its mail
     Undelete {
         /// Address or ID of the mailbox
         mailbox: String,
