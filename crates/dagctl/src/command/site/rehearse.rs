@@ -9,6 +9,7 @@ use dag_api::admin::v1::{
 };
 use dag_api::{Problem, Reason};
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use crate::admin::{Admin, Client};
@@ -108,7 +109,14 @@ pub async fn run(args: RehearseArgs, admin: &Admin, form: Form) -> Result {
         form.say(format!("To return early, run `dagctl ops cancel {operation}`."));
         // The report outlives the record of the operation.
         let followed = follow(operation, None, admin, form).await;
-        report = match ended(&report, admin).await {
+        let mut found = ended(&report, admin).await;
+        let end = Instant::now() + ATTEMPT;
+        // Nodes list the reports without a barrier, so they can learn of the end after the operation has shown it.
+        while found.is_none() && followed.is_ok() && Instant::now() < end {
+            sleep(Duration::from_millis(100)).await;
+            found = ended(&report, admin).await;
+        }
+        report = match found {
             Some(ended) => ended,
             None => return Err(followed.err().unwrap_or_else(|| no_report(&report))),
         };
