@@ -86,6 +86,17 @@ impl Site {
         })
     }
 
+    /// Waits until `other` is ready again and its old copies are merged, which can end later. Gives its line.
+    pub fn wait_for_return(self, cluster: &ScratchCluster, other: Site) -> anyhow::Result<Value> {
+        wait::until(PATIENCE, || {
+            let line = self.wait_until(cluster, other, "ready")?;
+            match line["merged"]["pending"].as_array().is_none_or(Vec::is_empty) {
+                true => Ok(line),
+                false => wait::not_yet(format!("{} is not merged: {line:#}", other.name)),
+            }
+        })
+    }
+
     /// A new front end that begins with this site's nodes.
     pub fn client(self, cluster: &ScratchCluster) -> anyhow::Result<Client> {
         let here = cluster.nodes().iter().filter(|node| self.nodes.contains(&node.name.as_str()));

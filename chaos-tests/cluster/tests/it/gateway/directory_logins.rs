@@ -340,7 +340,7 @@ async fn a_changed_password_outlasts_its_site() -> anyhow::Result<()> {
     let outdated = in_beta.idle("bob", OLD)?;
 
     cluster.restart(&ALPHA.names()).await?;
-    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    BETA.wait_for_return(&cluster, ALPHA)?;
     expect_end(outdated)?;
     expect_whole(&cluster)?;
     for user in ["anna", "bob"] {

@@ -274,7 +274,7 @@ async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     cluster.dagctl(["mailbox", "purge", EVE, "--apply"])?;
 
     cluster.restart(&ALPHA.names()).await?;
-    let merged = BETA.wait_until(&cluster, ALPHA, "ready")?["merged"].clone();
+    let merged = BETA.wait_for_return(&cluster, ALPHA)?["merged"].clone();
     expect_whole(&cluster)?;
     for (user, expected) in [(ANNA, "alpha"), (BOB, "beta"), (NEW, "alpha")] {
         ensure!(hash(&beta, user).await? == expected, "{user}");

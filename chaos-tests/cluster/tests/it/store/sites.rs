@@ -35,7 +35,7 @@ pub fn wipe(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
 
 async fn bring_alpha_back(cluster: &mut ScratchCluster) -> anyhow::Result<Value> {
     cluster.restart(&ALPHA.names()).await?;
-    let alpha = BETA.wait_until(cluster, ALPHA, "ready")?;
+    let alpha = BETA.wait_for_return(cluster, ALPHA)?;
     expect_whole(cluster).map(|()| alpha)
 }
 
@@ -151,7 +151,7 @@ async fn a_site_that_burnt_is_built_anew_on_empty_machines() -> anyhow::Result<(
         for node in ALPHA.nodes {
             cluster.dagctl(["node", "replace", node, "--timeout", "120"])?;
         }
-        BETA.wait_until(&cluster, ALPHA, "ready")?;
+        BETA.wait_for_return(&cluster, ALPHA)?;
         expect_whole(&cluster)?;
     }
     Ok(())
@@ -171,7 +171,7 @@ async fn a_site_that_was_only_frozen_follows_when_it_wakes() -> anyhow::Result<(
             .any(|name| ask::active_in(status, name).is_some_and(|active| active.starts_with('a')))
     };
     ask::watch_never(&cluster, "served in alpha", Duration::from_secs(5), served_there)?;
-    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    BETA.wait_for_return(&cluster, ALPHA)?;
     expect_whole(&cluster)
 }
 
@@ -235,7 +235,7 @@ async fn an_old_copy_that_is_closed_late_is_not_sent_anew() -> anyhow::Result<()
     ask::wait_for(&cluster, "a seed", Duration::from_secs(60), |_| find("seed-").is_some())?;
     tokio::time::sleep(Duration::from_secs(1)).await;
     drop(lock);
-    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    BETA.wait_for_return(&cluster, ALPHA)?;
     let all = ask::json(&cluster, "ops list")?;
     let seed =
         all.as_array().into_iter().flatten().find(|it| it["object"] == "database 16 on node 1");
@@ -272,7 +272,7 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
     for node in ALPHA.nodes {
         cluster.dagctl(["node", "replace", node, "--timeout", "120"])?;
     }
-    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    BETA.wait_for_return(&cluster, ALPHA)?;
     expect_whole(&cluster)?;
     ALPHA.expect_inbox(&cluster, &["first", "second"]).await.map(drop)
 }

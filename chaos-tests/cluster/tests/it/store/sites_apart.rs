@@ -36,7 +36,7 @@ async fn a_site_that_served_on_closes_at_first_contact() -> anyhow::Result<()> {
         ask::refused(&cluster, &explain)?;
     }
     cuts::heal_between(&cluster, &ALPHA.nodes, &BETA.nodes)?;
-    BETA.wait_until(&cluster, ALPHA, "ready")?;
+    BETA.wait_for_return(&cluster, ALPHA)?;
     expect_whole(&cluster)?;
     ALPHA.expect_inbox(&cluster, &["beta", "both", "alpha"]).await.map(drop)
 }
@@ -59,7 +59,7 @@ async fn both_activated_go_on_until_one_is_chosen() -> anyhow::Result<()> {
     }
     let plan = ALPHA.activate(&cluster, "")?;
     ensure!(plan["forked"] == serde_json::json!(BETA.nodes), "{plan:#}");
-    ALPHA.wait_until(&cluster, BETA, "ready")?;
+    ALPHA.wait_for_return(&cluster, BETA)?;
     expect_whole(&cluster)?;
     BETA.expect_inbox(&cluster, &["alpha", "both", "beta"]).await.map(drop)
 }
