@@ -4,17 +4,12 @@
 #![allow(deprecated)]
 
 use std::fmt;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 use age::secrecy::ExposeSecret as _;
 use age::x25519::{Identity, Recipient};
 
 use crate::Error;
-
-/// A key file is a few lines long. The limit stops a wrong path, such as that of a device.
-const FILE_BYTES: u64 = 64 << 10;
 
 /// What a MAC authenticates. Each purpose has its own key.
 #[derive(Debug, Clone, Copy)]
@@ -50,11 +45,7 @@ impl Key {
     pub fn read(path: &Path) -> Result<Self, Error> {
         let invalid =
             |detail: String| Error::Key { source_name: path.display().to_string(), detail };
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(FILE_BYTES).read_to_end(&mut bytes))
-            .map_err(|error| invalid(error.to_string()))?;
-        let text = String::from_utf8(bytes).map_err(|_| invalid("it is not UTF-8 text".into()))?;
+        let text = files::read_text(path).map_err(|error| invalid(error.to_string()))?;
         parse(&text).map(Self::of).map_err(|detail| invalid(detail.into()))
     }
 

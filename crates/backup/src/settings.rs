@@ -1,7 +1,5 @@
 //! The configuration file that the agent and `dagctl` share.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +11,6 @@ use crate::{Error, Key, Repository};
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
-const FILE_BYTES: u64 = 1 << 20;
 const SHORTEST: Duration = Duration::from_millis(100);
 const LONGEST: Duration = Duration::from_secs(36_500 * DAY);
 
@@ -105,28 +102,14 @@ impl Settings {
 
     /// Reads and checks a file. It does not read the files that the settings refer to.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(FILE_BYTES + 1).read_to_end(&mut bytes))
-            .map_err(|error| invalid(path, error.to_string()))?;
-        if bytes.len() as u64 > FILE_BYTES {
-            return Err(invalid(path, "it is larger than 1 MiB".into()));
-        }
-        let text = String::from_utf8(bytes)
-            .map_err(|_| invalid(path, "it is not UTF-8 text; save it as UTF-8".into()))?;
+        let text = files::read_text(path).map_err(|error| invalid(path, error.to_string()))?;
         Self::parse(&text, path)
     }
 
     /// Parses and checks the text of the file at `path`.
     pub fn parse(text: &str, path: &Path) -> Result<Self, Error> {
-        let text = text.trim_start_matches('\u{feff}');
-        let mut settings: Self = toml::from_str(text).map_err(|error| {
-            // The parser's own text quotes the line, which is a secret if this is the key file.
-            let before = error.span().filter(|it| it.end > 0).and_then(|it| text.get(..it.start));
-            let line = before.map(|before| format!("line {}: ", before.split('\n').count()));
-            let message = error.message().trim_end_matches('.');
-            invalid(path, format!("{}{message}", line.unwrap_or_default()))
-        })?;
+        let mut settings: Self =
+            files::parse_toml(text).map_err(|error| invalid(path, error.to_string()))?;
         settings.check().map_err(|detail| invalid(path, detail))?;
         let base = path.parent().unwrap_or(Path::new(""));
         settings.repository.resolve(base);

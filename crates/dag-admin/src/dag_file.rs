@@ -1,7 +1,6 @@
 //! `dag.toml`: the definition from which a DAG is created.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
@@ -86,9 +85,8 @@ impl NodeEntry {
 impl DagFile {
     /// Reads a definition and checks it.
     pub fn read(file: &Path) -> anyhow::Result<Self> {
-        let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
         let dag: Self =
-            toml::from_str(&text).with_context(|| format!("read {}", file.display()))?;
+            files::read_toml(file).with_context(|| format!("read {}", file.display()))?;
         let problems = dag.problems();
         ensure!(problems.is_empty(), "{}: {}", file.display(), problems.join("; "));
         Ok(dag)

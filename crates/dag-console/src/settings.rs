@@ -116,12 +116,11 @@ fn default_header() -> String {
 impl Settings {
     /// Reads and validates a service's file. The files that it names are not opened.
     pub fn load(file: &Path) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(file).context("cannot read the file")?;
-        Self::parse(&text, file.parent().unwrap_or(Path::new("")))
+        Self::parse(&files::read_text(file)?, file.parent().unwrap_or(Path::new("")))
     }
 
     fn parse(text: &str, base: &Path) -> anyhow::Result<Self> {
-        let mut settings: Self = toml::from_str(text.trim_start_matches('\u{feff}'))?;
+        let mut settings: Self = files::parse_toml(text)?;
         let tls = settings.tls.as_mut().context(
             "[tls] is missing. A service needs a certificate with the role `delegate`; for a DAG \
              without TLS, use `dagctl console`",

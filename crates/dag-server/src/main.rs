@@ -120,7 +120,7 @@ fn main() -> ExitCode {
     let settings = match Settings::load(&arguments.settings) {
         Ok(settings) => settings,
         Err(error) => {
-            eprintln!("{prefix}holdfastd: {error}");
+            eprintln!("{prefix}holdfastd: {error:#}");
             if let Some(user) = user {
                 eprintln!("The files were read as the user {user}.");
             }

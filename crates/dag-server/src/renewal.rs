@@ -50,7 +50,7 @@ pub async fn run(
 
 /// Reads the settings again and takes the log's level and the operator from them. All else waits for the next start.
 fn read_again(node: &Node, file: &Path) {
-    let read = Settings::load(file).map_err(|error| error.to_string());
+    let read = Settings::load(file).map_err(|error| format!("{error:#}"));
     if let Ok(settings) = &read {
         node.access.set_settings_operator(settings.operator());
     }

@@ -12,46 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::access::Name;
+use anyhow::{Context as _, ensure};
 pub use dag_node::settings::{Budget, Erasure, Listen, Scrubbing, Size, Span};
 use dag_node::settings::{DriftSettings, Indexing, NodeSettings};
 use dag_types::NodeId;
 use serde::Deserialize;
-use thiserror::Error;
 
 use crate::capacity::Capacity;
 use crate::logging::LogFormat;
 use crate::tls::Tls;
 use crate::tls::files::TlsSettings;
 use crate::tls::web::{WebSettings, WebTls};
-
-/// Why a settings file cannot be used.
-#[derive(Debug, Error)]
-pub enum Error {
-    /// The file cannot be read.
-    #[error("cannot read {path}: {source}")]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// What the system says.
-        source: std::io::Error,
-    },
-    /// It is not TOML, lacks a key, or has one that nobody knows.
-    #[error("{path}: {detail}")]
-    Parse {
-        /// The file.
-        path: PathBuf,
-        /// Place and reason.
-        detail: String,
-    },
-    /// Its values do not fit.
-    #[error("{path}:\n  {}", problems.join("\n  "))]
-    Invalid {
-        /// The file.
-        path: PathBuf,
-        /// Everything that is wrong.
-        problems: Vec<String>,
-    },
-}
 
 /// The settings of one node. All since 0.1.
 #[derive(Debug, Clone, Deserialize)]
@@ -124,18 +95,6 @@ pub struct Settings {
     pub file: PathBuf,
 }
 
-/// The text of a file that an editor may have saved in another encoding.
-fn text(bytes: Vec<u8>) -> Result<String, String> {
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-        return Err("the file is UTF-16; save it as UTF-8".into());
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        format!("line {line} contains a character that is not valid UTF-8; save the file as UTF-8")
-    })
-}
-
 fn default_compression() -> bool {
     true
 }
@@ -158,20 +117,16 @@ fn default_attempt() -> Span {
 
 impl Settings {
     /// Reads and checks a settings file.
-    pub fn load(path: &Path) -> Result<Self, Error> {
-        let bytes =
-            std::fs::read(path).map_err(|source| Error::Read { path: path.into(), source })?;
-        let text = text(bytes).map_err(|detail| Error::Parse { path: path.into(), detail })?;
-        let settings: Self = toml::from_str(&text)
-            .map_err(|e| Error::Parse { path: path.into(), detail: e.to_string() })?;
+    pub fn load(path: &Path) -> anyhow::Result<Self> {
+        let in_file = || path.display().to_string();
+        let text = files::read_text(path).with_context(in_file)?;
+        let settings = files::parse_toml(&text).with_context(in_file)?;
         let mut settings = Self { file: path.into(), ..settings };
-        settings.fit(Capacity::detect(), &text.parse().unwrap_or_default());
+        settings.fit(Capacity::detect(), &files::parse_toml(&text)?);
         let mut problems = settings.problems();
         problems.extend(settings.open_tls().err().unwrap_or_default());
-        match problems {
-            problems if problems.is_empty() => Ok(settings),
-            problems => Err(Error::Invalid { path: path.into(), problems }),
-        }
+        ensure!(problems.is_empty(), "{}:\n  {}", in_file(), problems.join("\n  "));
+        Ok(settings)
     }
 
     /// Gives the keys that `file` does not have the values that suit the machine.

@@ -166,13 +166,6 @@ fn a_log_level_that_shows_nothing_is_refused() {
 }
 
 #[test]
-fn a_file_in_another_encoding_is_refused_with_its_line() {
-    let latin = [b"# a\n# f\xfcr b1\n".as_slice(), LEAST.as_bytes()].concat();
-    assert!(text(latin).unwrap_err().starts_with("line 2 "));
-    assert!(text(b"\xff\xfen\0".to_vec()).unwrap_err().contains("UTF-16"));
-}
-
-#[test]
 fn the_listener_for_http_is_off_unless_set_and_beyond_loopback_it_needs_a_certificate() {
     assert_eq!(parse(LEAST).unwrap().listen.web, None);
     let with = |web: &str, more: &str| {

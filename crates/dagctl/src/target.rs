@@ -151,7 +151,7 @@ struct InstalledTls {
 
 impl Installed {
     fn read(settings: &Path) -> anyhow::Result<Self> {
-        Ok(toml::from_str(&std::fs::read_to_string(settings)?)?)
+        Ok(files::read_toml(settings)?)
     }
 }
 

@@ -139,8 +139,7 @@ impl LocalCluster {
         let model = self.node(like)?.clone();
         let place = u8::try_from(self.record.nodes.len() + 1).context("at most 254 nodes")?;
         let host = IpAddr::V4(self.record.subnet.address(place));
-        let text = fs::read_to_string(&model.settings)?;
-        let mut settings = toml::Value::Table(toml::from_str(&text)?);
+        let mut settings = toml::Value::Table(files::read_toml(&model.settings)?);
         move_addresses(&mut settings, &[(model.admin.ip(), host)]);
         let folder = self.folder.join("nodes").join(name);
         let table = settings.as_table_mut().context("settings are a table")?;
@@ -180,8 +179,7 @@ impl LocalCluster {
         let IpAddr::V4(old) = node.admin.ip() else { bail!("{name} has no IPv4 address") };
         let [a, b, c, host] = old.octets();
         let new = IpAddr::from([a, b, c, host.checked_add(FURTHER).context("no address is left")?]);
-        let text = fs::read_to_string(&node.settings)?;
-        let mut settings = toml::Value::Table(toml::from_str(&text)?);
+        let mut settings = toml::Value::Table(files::read_toml(&node.settings)?);
         move_addresses(&mut settings, &[(node.admin.ip(), new)]);
         fs::write(&node.settings, toml::to_string(&settings)?)?;
         for address in [&mut node.peers, &mut node.clients, &mut node.admin] {
@@ -196,7 +194,7 @@ impl LocalCluster {
     /// Changes a setting of every node. It takes effect at each node's next start.
     pub fn set(&self, setting: &Setting) -> anyhow::Result<()> {
         for node in self.nodes() {
-            let mut settings = toml::from_str(&fs::read_to_string(&node.settings)?)?;
+            let mut settings = files::read_toml(&node.settings)?;
             setting.apply(&mut settings)?;
             fs::write(&node.settings, toml::to_string(&settings)?)?;
         }

@@ -47,7 +47,7 @@ impl std::str::FromStr for Setting {
         let path: Vec<String> = path.split('.').map(|name| name.trim().to_owned()).collect();
         ensure!(path.iter().all(|name| !name.is_empty()), "`{text}` has an empty name");
         let value = value.trim();
-        let parsed = toml::from_str::<Table>(&format!("value = {value}"));
+        let parsed = files::parse_toml::<Table>(&format!("value = {value}"));
         let value = parsed
             .ok()
             .and_then(|mut table| table.remove("value"))
@@ -162,8 +162,7 @@ pub fn settings_file(folder: &Path, node: &str) -> PathBuf {
 
 fn read_table(folder: &Path, node: &str) -> anyhow::Result<Table> {
     let file = settings_file(folder, node);
-    let text = fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
-    toml::from_str(&text).with_context(|| format!("read {}", file.display()))
+    files::read_toml(&file).with_context(|| format!("read {}", file.display()))
 }
 
 fn write_text(file: &Path, text: &str) -> anyhow::Result<()> {

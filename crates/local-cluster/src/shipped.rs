@@ -41,8 +41,8 @@ pub fn shape(name: &str) -> anyhow::Result<Option<Shape>> {
             .map(|(_, text)| *text)
             .with_context(|| format!("shape {name} is missing {wanted}.toml"))
     };
-    let dag: DagFile = toml::from_str(text("dag")?)?;
-    let settings = dag.members().map(|(node, _)| Ok(toml::from_str(text(&node.name)?)?));
+    let dag: DagFile = files::parse_toml(text("dag")?)?;
+    let settings = dag.members().map(|(node, _)| Ok(files::parse_toml(text(&node.name)?)?));
     let settings = settings.collect::<anyhow::Result<_>>()?;
     Ok(Some(Shape { name: name.to_owned(), dag, settings }))
 }

@@ -233,24 +233,8 @@ impl Default for Lmtp {
 }
 
 impl Settings {
-    /// An error names any unusual space in its line, which looks like a plain one.
-    fn parse(text: &str) -> anyhow::Result<Self> {
-        toml::from_str(text).map_err(|error: toml::de::Error| {
-            let before = error.span().and_then(|span| text.get(..span.start));
-            let line = before.and_then(|it| text.lines().nth(it.matches('\n').count()));
-            let is_unusual = |it: &char| *it == '\u{200b}' || (it.is_whitespace() && !it.is_ascii());
-            match line.and_then(|line| line.chars().find(is_unusual)) {
-                Some(space) => anyhow::anyhow!(
-                    "{error}the line contains the unusual space U+{:04X}; replace it with a plain one",
-                    u32::from(space)
-                ),
-                None => error.into(),
-            }
-        })
-    }
-
     pub fn load(file: &Path) -> anyhow::Result<Self> {
-        let settings = Self::parse(&read_text(file)?)?;
+        let settings: Self = files::read_toml(file)?;
         let Self { listen, auth, tls, .. } = &settings;
         let has_logins = listen.imap.or(listen.imaps).or(listen.reading_room).is_some();
         ensure!(
@@ -312,7 +296,7 @@ impl Settings {
 
     /// For the cluster in a folder of `dagctl local`.
     pub fn local(folder: &Path) -> anyhow::Result<Self> {
-        let dag: toml::Table = toml::from_str(&read_text(&folder.join("dag.toml"))?)?;
+        let dag: toml::Table = files::read_toml(&folder.join("dag.toml"))?;
         let nodes =
             dag.get("nodes").and_then(|it| it.as_array()).context("dag.toml lists no nodes")?;
         let here = |port| Some((Ipv4Addr::LOCALHOST, port).into());
@@ -359,30 +343,11 @@ fn seconds<'de, D: Deserializer<'de>>(source: D) -> Result<Duration, D::Error> {
     units::duration::seconds(&text).map_err(D::Error::custom)
 }
 
-/// A file as editors save it.
-pub fn read_text(file: &Path) -> anyhow::Result<String> {
-    let text = String::from_utf8(fs::read(file)?).ok().filter(|text| !text.contains('\0'));
-    Ok(text
-        .context("the file is not valid UTF-8; save it as UTF-8")?
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n")
-        .replace('\r', "\n"))
-}
-
 #[cfg(test)]
 mod tests {
     use testkit::sample::Sample;
 
     use super::Settings;
-
-    #[test]
-    fn a_no_break_space_is_named() {
-        let error = |text| Settings::parse(text).expect_err(text).to_string();
-        for text in ["nodes = []\ninsecure =\u{a0}true", "insecure\u{a0}= true"] {
-            assert!(error(text).contains("U+00A0"), "{}", error(text));
-        }
-        assert!(!error("# \u{a0}\ninsecure = yes").contains("U+00A0"));
-    }
 
     #[test]
     fn the_packaged_file_documents_every_key_with_its_type_and_default() {

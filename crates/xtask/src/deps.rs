@@ -2,7 +2,7 @@
 //!
 //! Four rules: the pure crates use nothing that could read a clock, a file or a socket; some outside
 //! crates have one owner; between our own crates there are only the edges listed here; and the modules of
-//! the large ones import each other in no circle.
+//! the large ones import each other in no circle. [`homes`] adds the calls that only some files may make.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::Context;
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
-use crate::layers;
+use crate::{homes, layers};
 
 /// Crates whose decisions must be the same on every copy, for ever.
 const PURE: [&str; 10] = [
@@ -61,11 +61,11 @@ const OWNERS: [(&str, &[&str]); 8] = [
 /// may use any crate. No crate of this list may use one of those, so no shipped program does.
 const EDGES: &[(&str, &[&str])] = &[
     ("credentials", &[]),
-    ("backup-target", &[]),
+    ("backup-target", &["files"]),
     ("certificates", &[]),
     ("dag-types", &[]),
     ("compression", &[]),
-    ("backup", &["backup-target", "dag-types", "directory", "mailbox", "units"]),
+    ("backup", &["backup-target", "dag-types", "directory", "files", "mailbox", "units"]),
     ("mailbox", &["dag-types"]),
     ("active-manager", &["dag-types"]),
     ("directory", &["dag-types"]),
@@ -78,6 +78,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("mail-mime", &["dag-api"]),
     ("enrolment", &[]),
     ("fair-queue", &[]),
+    ("files", &[]),
     ("host-port", &[]),
     ("imap-state", &[]),
     ("service-health", &[]),
@@ -91,6 +92,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-api",
             "dag-client",
             "dag-types",
+            "files",
             "imap-state",
             "machine-inventory",
             "mail-mime",
@@ -110,11 +112,12 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-client",
             "dag-types",
             "directory",
+            "files",
             "host-port",
             "units",
         ],
     ),
-    ("local-cluster", &["certificates", "dag-admin", "dag-api", "host-port"]),
+    ("local-cluster", &["certificates", "dag-admin", "dag-api", "files", "host-port"]),
     (
         "dag-console",
         &[
@@ -123,6 +126,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-admin",
             "dag-api",
             "dag-types",
+            "files",
             "host-port",
             "service-health",
             "service-manager",
@@ -144,6 +148,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-types",
             "directory",
             "enrolment",
+            "files",
             "host-port",
             "local-cluster",
             "mail-import",
@@ -198,6 +203,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-node",
             "dag-types",
             "directory",
+            "files",
             "machine-inventory",
             "mailbox",
             "mailbox-service",
@@ -250,7 +256,7 @@ pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
         .exec()
         .context("read cargo metadata")?;
     let ours: BTreeSet<&str> = metadata.packages.iter().map(|p| p.name.as_str()).collect();
-    let mut problems = Vec::new();
+    let mut problems = homes::problems(root)?;
     for package in &metadata.packages {
         problems.extend(foreign_use(package, &ours));
         problems.extend(unlisted_edges(package, &ours));

@@ -8,6 +8,7 @@
 mod commands;
 mod deps;
 mod docs;
+mod homes;
 mod layers;
 mod logs;
 mod needs;

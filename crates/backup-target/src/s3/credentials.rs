@@ -1,24 +1,14 @@
 //! The credentials file. It is the only source of credentials.
 
-use std::io::Read as _;
 use std::path::Path;
 
 use rusty_s3::Credentials;
 
-/// Session tokens are a few kilobytes long.
-const MAX_FILE: u64 = 64 * 1024;
-
 /// Reads the file. The error never quotes its content.
 pub(super) fn read(path: &Path) -> Result<Credentials, String> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut bytes))
+    let text = files::read_text(path)
         .map_err(|error| format!("cannot read the credentials file {}: {error}", path.display()))?;
-    let parsed = match std::str::from_utf8(&bytes) {
-        Ok(text) if bytes.len() as u64 <= MAX_FILE => parse(text),
-        _ => Err("it is not a short text file in UTF-8".to_owned()),
-    };
-    parsed.map_err(|why| format!("invalid credentials file {}: {why}", path.display()))
+    parse(&text).map_err(|why| format!("invalid credentials file {}: {why}", path.display()))
 }
 
 /// Parses `NAME = VALUE` lines, as TOML, an AWS profile or a file of environment variables has them.

@@ -105,7 +105,7 @@ impl Settings {
     pub fn local(password_file: &Path) -> anyhow::Result<Self> {
         let text = "password_file = ''\ninsecure = true\n[[public]]\nname = 'local'\n\
                     lmtp = '127.0.0.1:1024'\nimap = '127.0.0.1:1143'\nreading_room = '127.0.0.1:2143'";
-        let mut settings = Self { password_file: password_file.into(), ..toml::from_str(text)? };
+        let mut settings = Self { password_file: password_file.into(), ..files::parse_toml(text)? };
         settings.complete(Path::new(""), &[]).map(|()| settings)
     }
 

@@ -62,9 +62,8 @@ impl Default for Lookup {
 
 impl Settings {
     pub fn load(file: &Path) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(file).context("cannot read the file")?;
         let base = file.parent().unwrap_or(Path::new(""));
-        let mut settings: Self = toml::from_str(text.trim_start_matches('\u{feff}'))?;
+        let mut settings: Self = files::read_toml(file)?;
         settings.directory = base.join(&settings.directory);
         let mut private = vec![("the configuration", file.to_owned())];
         if let Some(https) = &mut settings.https {

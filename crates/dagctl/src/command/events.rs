@@ -96,11 +96,11 @@ async fn read(request: &ListEventsRequest, admin: &Admin) -> Result<(Vec<EventLi
 
 /// The index of the last event that was shown; 0 where there is no such file yet.
 fn read_cursor(file: &Path) -> Result<u64> {
-    let text = match std::fs::read_to_string(file) {
+    let text = match files::read_text(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
         text => text.with_context(|| format!("Cannot read {}.", file.display()))?,
     };
-    text.trim_start_matches('\u{feff}').trim().parse().map_err(|_| {
+    text.trim().parse().map_err(|_| {
         Failure::new(Exit::Usage, format!("{} is not a cursor file.", file.display()))
             .why("it does not contain an event index")
             .next("specify a file that does not exist yet to start from the oldest event")

@@ -380,7 +380,8 @@ fn own_mail(place: &Place, saved: &Terms, signer: &Signer) -> Result<Option<Issu
         key: PathBuf,
     }
     let text = place::read(&Service::Gateway.settings(place))?;
-    let Some(Gateway { tls }) = text.and_then(|text| toml::from_slice(&text).ok()) else {
+    let parse = |text: Vec<u8>| files::parse_toml(str::from_utf8(&text).ok()?).ok();
+    let Some(Gateway { tls }) = text.and_then(parse) else {
         if !saved.layout.has_mail_certificate {
             return Ok(None);
         }

@@ -104,12 +104,13 @@ fn find_data(place: &Place, kind: Kind) -> Result<Option<PathBuf>> {
 fn configured_data(place: &Place) -> Result<Option<PathBuf>> {
     let file = Service::Node.settings(place);
     let Some(text) = place::read(&file)? else { return Ok(None) };
-    let settings: toml::Table = toml::from_slice(&text).map_err(|error| {
-        not_ready()
-            .why(format!("{} is invalid, so its data directory is unknown", file.display()))
-            .why(error.message())
-            .next("correct the file, or move it away")
-    })?;
+    let settings: toml::Table =
+        files::parse_toml(&String::from_utf8_lossy(&text)).map_err(|error| {
+            not_ready()
+                .why(format!("{} is invalid, so its data directory is unknown", file.display()))
+                .why(error)
+                .next("correct the file, or move it away")
+        })?;
     Ok(settings.get("root").and_then(toml::Value::as_str).map(PathBuf::from))
 }
 

@@ -1,6 +1,5 @@
 //! The saved profile: the nodes and the certificate that `dagctl` uses where no option or variable names them.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -50,7 +49,7 @@ impl Profile {
         let file = place.profile().join(FILE);
         let failure =
             Failure::new(Exit::Failed, format!("Cannot read the profile {}.", file.display()));
-        let text = match fs::read_to_string(&file) {
+        let text = match files::read_text(&file) {
             Ok(text) => text,
             // A home directory that cannot be entered, as after `su`, has no profile.
             Err(_) if !place.profile().exists() => return Ok(None),
@@ -63,7 +62,7 @@ impl Profile {
             Err(error) => return Err(failure.why(error)),
         };
         let failure = failure.next("correct the file, as described in docs/enrolment.md");
-        let settings: Settings = toml::from_str(&text).map_err(|it| failure.clone().why(it))?;
+        let settings: Settings = files::parse_toml(&text).map_err(|it| failure.clone().why(it))?;
         if settings.nodes.is_empty() {
             return Err(failure.why("`nodes` is empty"));
         }
@@ -118,6 +117,8 @@ impl Profile {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn saved(text: &str) -> Result<Option<Profile>> {

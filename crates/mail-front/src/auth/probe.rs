@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use tokio::task::block_in_place;
 
-use crate::settings::read_text;
-
 /// Failed probe logins have no growing penalty, so the password must be too long to guess.
 const CHARACTERS_MIN: usize = 16;
 /// Between two log lines about failed probe logins.
@@ -52,7 +50,7 @@ impl ProbePassword {
 }
 
 fn read(file: &Path) -> anyhow::Result<String> {
-    let password = read_text(file).and_then(|text| parse(&text));
+    let password = files::read_text(file).map_err(Into::into).and_then(|text| parse(&text));
     password.with_context(|| format!("auth.probe_password_file: {}", file.display()))
 }
 

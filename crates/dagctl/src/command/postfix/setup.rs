@@ -1,6 +1,5 @@
 //! The settings that Postfix needs for a gateway, and the commands that write them.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
@@ -81,7 +80,7 @@ impl Setup {
     }
 
     pub fn read(file: &Path) -> Result<Self> {
-        let text = fs::read_to_string(file).map_err(|error| error.to_string());
+        let text = files::read_text(file).map_err(|error| error.to_string());
         text.and_then(|text| Self::parse(&text)).map_err(|why| {
             let what = format!("Cannot derive Postfix's settings from {}.", file.display());
             Failure::new(Exit::Failed, what).why(why).why("See docs/postfix.md.")
@@ -89,7 +88,7 @@ impl Setup {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let file: FrontFile = toml::from_str(text).map_err(|error| error.to_string())?;
+        let file: FrontFile = files::parse_toml(text).map_err(|error| error.to_string())?;
         let sockets = file.postfix.directory.map(|it| it.trim_end_matches('/').to_owned());
         let sockets = sockets
             .filter(|it| is_own_directory(it))

@@ -1,0 +1,117 @@
+//! Text and TOML as editors save them. No error quotes a line, because a wrong path may lead to a file of secrets.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read as _};
+use std::path::Path;
+
+use serde::de::DeserializeOwned;
+
+/// The limit stops a wrong path, such as that of a device.
+const MIB_MAX: u64 = 16;
+
+/// Reads UTF-8 text. The result has no byte order mark, and its lines end with a line feed.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take((MIB_MAX << 20) + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MIB_MAX << 20 {
+        return Err(invalid(format!("the file is larger than {MIB_MAX} MiB")));
+    }
+    decode(&bytes)
+}
+
+/// Reads a TOML file. See [`parse_toml`].
+pub fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    parse_toml(&read_text(path)?)
+}
+
+/// Parses TOML. An error has the number of the line, the key, and any unusual space that looks like a plain one.
+pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
+    let text = normalized(text);
+    toml::from_str(&text).map_err(|mut error: toml::de::Error| {
+        // Without its input, the error prints the message and then the key, instead of the line.
+        error.set_input(None);
+        let key = error.to_string().split_off(error.message().len());
+        let mut message = without_value(error.message().trim_end_matches('.'));
+        if !key.trim().is_empty() {
+            message += &format!(" ({})", key.trim());
+        }
+        let before = error.span().filter(|it| it.end > 0).and_then(|it| text.get(..it.start));
+        let Some(index) = before.map(|it| it.matches('\n').count()) else {
+            return invalid(message);
+        };
+        let is_unusual = |it: &char| *it == '\u{200b}' || (it.is_whitespace() && !it.is_ascii());
+        if let Some(space) = text.lines().nth(index).and_then(|it| it.chars().find(is_unusual)) {
+            let code = u32::from(space);
+            message += &format!("; replace the unusual space U+{code:04X} with a plain one");
+        }
+        invalid(format!("line {}: {message}", index + 1))
+    })
+}
+
+fn decode(bytes: &[u8]) -> io::Result<String> {
+    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") || bytes.contains(&0) {
+        return Err(invalid("the file is UTF-16 or binary; save it as UTF-8".into()));
+    }
+    str::from_utf8(bytes).map(normalized).map_err(|error| {
+        let before = normalized(&String::from_utf8_lossy(&bytes[..error.valid_up_to()]));
+        let line = before.split('\n').count();
+        invalid(format!(
+            "line {line} contains a character that is not valid UTF-8; save the file as UTF-8"
+        ))
+    })
+}
+
+fn normalized(text: &str) -> String {
+    text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
+}
+
+/// Removes the string that serde quotes when it expects another type, since that may be a misplaced password.
+fn without_value(message: &str) -> String {
+    let rest = message.strip_prefix("invalid type: string \"");
+    match rest.and_then(|it| it.rsplit_once("\", expected ")) {
+        Some((_, expected)) => format!("invalid type: string, expected {expected}"),
+        None => message.to_owned(),
+    }
+}
+
+fn invalid(message: String) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    fn read(bytes: &[u8]) -> io::Result<BTreeMap<String, bool>> {
+        parse_toml(&decode(bytes)?)
+    }
+
+    #[test]
+    fn any_line_ending_and_a_byte_order_mark_are_accepted() {
+        for text in ["a = true\nb = true", "\u{feff}a = true\r\nb = true\r\n", "a = true\rb = true"]
+        {
+            assert_eq!(read(text.as_bytes()).unwrap().len(), 2, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn an_error_has_the_place_and_the_cause_but_no_content() {
+        for (bytes, expected) in [
+            (&b"# a\r# f\xfcr hush\n"[..], "line 2 contains"),
+            (b"\xff\xfen\0", "UTF-16"),
+            (b"n\0", "UTF-16"),
+            (b"# a\nhush", "line 2: "),
+            (b"a = 'hush'", "line 1: invalid type: string, expected a boolean (in `a`)"),
+            ("a = true\nb =\u{a0}true".as_bytes(), "U+00A0"),
+            ("a\u{a0}= true".as_bytes(), "U+00A0"),
+        ] {
+            let error = read(bytes).unwrap_err().to_string();
+            assert!(error.contains(expected) && !error.contains("hush"), "{error}");
+        }
+        let elsewhere = read("# \u{a0}\na = yes".as_bytes()).unwrap_err();
+        assert!(!elsewhere.to_string().contains("U+00A0"));
+        assert!(read_text(Path::new("/dev/zero")).unwrap_err().to_string().contains("larger"));
+    }
+}

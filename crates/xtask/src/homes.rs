@@ -1,0 +1,49 @@
+//! Calls that product code may make only in listed files, so that each mechanism has one version.
+
+use std::path::Path;
+
+use crate::docs::collect;
+
+/// Each call, what to use instead, and the files below `crates/` that may make it.
+const HOMES: &[(&str, &str, &[&str])] = &[
+    ("toml::from_str", "files::read_toml", &["files/src/read.rs"]),
+    ("toml::from_slice", "files::read_toml", &[]),
+];
+
+/// Describes every such call outside its homes. Tests and `xtask` itself may make any call.
+pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
+    let (crates, mut sources, mut problems) = (root.join("crates"), Vec::new(), Vec::new());
+    collect(&crates, "rs", &mut sources)?;
+    sources.sort();
+    for source in sources {
+        let name = source.strip_prefix(&crates)?.to_string_lossy();
+        let is_test = ["/tests/", "/tests.rs", "_test.rs"].iter().any(|it| name.contains(it));
+        if !is_test && !name.starts_with("xtask/") {
+            problems.extend(misplaced_calls(&name, &std::fs::read_to_string(&source)?));
+        }
+    }
+    Ok(problems)
+}
+
+fn misplaced_calls(name: &str, text: &str) -> Vec<String> {
+    let code = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+    let code: String = code.filter(|line| !line.trim_start().starts_with("//")).collect();
+    let misplaced =
+        HOMES.iter().filter(|(call, _, homes)| code.contains(call) && !homes.contains(&name));
+    misplaced
+        .map(|(call, instead, _)| format!("crates/{name} calls {call}; use {instead}"))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_product_code_outside_a_home_is_rejected() {
+        let call = "toml::from_str(text)";
+        assert_eq!(misplaced_calls("dagctl/src/main.rs", call).len(), 1);
+        assert!(misplaced_calls("files/src/read.rs", call).is_empty());
+        assert!(misplaced_calls("dagctl/src/main.rs", &format!("mod tests {{\n{call}")).is_empty());
+    }
+}
