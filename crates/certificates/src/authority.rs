@@ -7,13 +7,12 @@
 //! ```
 
 use std::fs;
-use std::io::Write as _;
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
+use files::Access;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm, date_time_ymd,
@@ -276,21 +275,11 @@ impl Issued {
         for (path, text, mode) in
             [(files.key, &self.key, 0o600), (files.certificate, &self.certificate, 0o644)]
         {
-            replace(folder, &path, text, mode)
+            files::replace(&path, text.as_bytes(), Access::mode(mode))
                 .with_context(|| format!("write {}", path.display()))?;
         }
         Ok(())
     }
-}
-
-/// Nobody sees half a file, and a key is never readable by others for a moment.
-fn replace(folder: &Path, path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(folder)?;
-    file.write_all(text.as_bytes())?;
-    file.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    fs::File::open(folder)?.sync_all()
 }
 
 /// The files that a program shows and trusts.
@@ -357,6 +346,8 @@ pub fn certify(cluster: &Path, name: &str, addresses: &[IpAddr]) -> anyhow::Resu
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     #[test]

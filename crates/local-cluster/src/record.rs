@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use files::Access;
 use serde::{Deserialize, Serialize};
 
 use crate::process::ProcessName;
@@ -103,9 +104,8 @@ impl Record {
 
     /// Replaces the record of the cluster in this folder.
     pub fn write(&self, folder: &Path) -> anyhow::Result<()> {
-        let (file, new) = (folder.join(FILE), folder.join(format!("{FILE}.new")));
-        let text = serde_json::to_vec_pretty(self)?;
-        fs::write(&new, text).with_context(|| format!("write {}", new.display()))?;
-        fs::rename(&new, &file).with_context(|| format!("write {}", file.display()))
+        let (file, text) = (folder.join(FILE), serde_json::to_vec_pretty(self)?);
+        files::replace(&file, &text, Access::mode(0o644))
+            .with_context(|| format!("write {}", file.display()))
     }
 }

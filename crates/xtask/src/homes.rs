@@ -8,6 +8,18 @@ use crate::docs::collect;
 const HOMES: &[(&str, &str, &[&str])] = &[
     ("toml::from_str", "files::read_toml", &["files/src/read.rs"]),
     ("toml::from_slice", "files::read_toml", &[]),
+    (
+        "fs::rename",
+        "files::replace",
+        &[
+            "storage/src/disk/real.rs",
+            // These publish, rotate or claim a file, and replace no content.
+            "backup-target/src/directory.rs",
+            "dag-server/src/journal.rs",
+            "dagctl/src/command/mail/export/staging.rs",
+            "local-cluster/src/subnet.rs",
+        ],
+    ),
 ];
 
 /// Describes every such call outside its homes. Tests and `xtask` itself may make any call.

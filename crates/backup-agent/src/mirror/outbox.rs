@@ -1,12 +1,13 @@
 //! The segment that is being uploaded. An upload whose outcome is unknown is repeated with the same bytes, because
 //! another segment with the same number would fork the chain.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use backup::Sealed;
 use bytes::Bytes;
+use files::Access;
 
 use super::ignore_missing;
 
@@ -23,13 +24,16 @@ impl Outbox {
 
     /// Saves the segment durably.
     pub fn save(&self, segment: &Sealed) -> io::Result<()> {
-        let temporary = self.directory.join("outbox.new");
-        let mut file = File::create(&temporary)?;
-        writeln!(file, "{} {} {}", self.repository, segment.name, blake3::hash(&segment.bytes))?;
-        file.write_all(&segment.bytes)?;
-        file.sync_all()?;
-        fs::rename(temporary, self.path())?;
-        File::open(&self.directory)?.sync_all()
+        files::replace_with(&self.path(), Access::mode(0o600), |mut file| {
+            writeln!(
+                file,
+                "{} {} {}",
+                self.repository,
+                segment.name,
+                blake3::hash(&segment.bytes)
+            )?;
+            file.write_all(&segment.bytes)
+        })
     }
 
     /// The saved segment, unless it is corrupt or for another repository.

@@ -103,7 +103,7 @@ async fn bodies_that_went_ahead_are_reused_by_a_retry() -> Result<()> {
     let mut rounds =
         Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
     // The segment cannot be saved locally, so its captures are taken again.
-    let obstacle = mirror.directory().join("outbox.new");
+    let obstacle = mirror.directory().join(".outbox.new");
     std::fs::create_dir(&obstacle)?;
     ensure!(rounds.take(None).await.is_err());
     std::fs::remove_dir(&obstacle)?;

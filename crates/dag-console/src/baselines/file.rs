@@ -1,11 +1,11 @@
 //! `baselines.json`: what a service has learned, and its current warnings.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::Path;
 
+use files::Access;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use service_health::baseline::{
@@ -125,13 +125,7 @@ pub fn load(path: &Path, settings: &Settings) -> io::Result<Learned> {
 }
 
 pub fn save(path: &Path, text: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(text)?;
-    file.sync_data()?;
-    fs::rename(new, path)?;
-    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+    files::replace(path, text, Access::mode(0o600))
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! Files that are not public.
 
-use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use files::Access;
 
 /// The public server reads these as a member of the directory's group.
 pub(super) const SHARED: u32 = 0o640;
@@ -19,17 +20,9 @@ pub(super) fn replace(
     content: &[u8],
 ) -> anyhow::Result<()> {
     let path = directory.join(name);
-    let temporary = directory.join(format!(".{name}.new"));
     let write = || {
         DirBuilder::new().recursive(true).mode(0o750).create(directory)?;
-        let mut options = File::options();
-        let mut file =
-            options.write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(content)?;
-        file.sync_data()?;
-        fs::rename(&temporary, &path)?;
-        File::open(directory)?.sync_all()
+        files::replace(&path, content, Access::mode(mode))
     };
     write().with_context(|| format!("cannot write {}", path.display()))
 }

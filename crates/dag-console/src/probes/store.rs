@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, BufReader, Write as _};
+use std::io::{self, BufReader};
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use files::Access;
 use serde::{Deserialize, Serialize};
 use service_health::availability::{Condition, Record, Span};
 use service_health::probe::{Component, Components};
@@ -143,7 +144,8 @@ impl Store {
         for day in self.unsaved.clone() {
             let lines = lines(&lock(record), day);
             if !lines.is_empty() || self.days.contains(&day) {
-                self.write(day, &journal::encode(&lines))?;
+                let path = self.directory.join(file_name(day));
+                files::replace(&path, &journal::encode(&lines), Access::mode(0o600))?;
                 self.days.insert(day);
             }
             // Today is written once more, even if the clock has jumped to another day by then.
@@ -159,15 +161,6 @@ impl Store {
             lock(record).forget(seconds_of(day));
         }
         Ok(())
-    }
-
-    fn write(&self, day: u64, bytes: &[u8]) -> io::Result<()> {
-        let temporary = self.directory.join("new");
-        let mut file = File::create(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_data()?;
-        fs::rename(temporary, self.directory.join(file_name(day)))?;
-        File::open(&self.directory)?.sync_all()
     }
 }
 

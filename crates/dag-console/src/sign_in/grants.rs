@@ -4,7 +4,6 @@
 //! responds. A personal console asks only about its own certificate.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -16,6 +15,7 @@ use dag_api::access::v1::identity_service_client::IdentityServiceClient;
 use dag_api::access::v1::{WhoAmIRequest, WhoAmIResponse};
 use dag_api::admin::v1::{ListAccessRequest, ListAccessResponse};
 use dag_types::{Role, Roles};
+use files::Access;
 use host_port::HostPort;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -329,15 +329,10 @@ fn load(file: &Path) -> anyhow::Result<Table> {
 
 /// If this fails, the older table is removed, because it may lack a block.
 fn save(file: &Path, table: &Table) -> std::io::Result<()> {
-    let (json, new) = (serde_json::to_string(table)?, file.with_extension("new"));
-    let write = || {
-        let mut out = std::fs::File::create(&new)?;
-        out.write_all(format!("{}\n{json}", blake3::hash(json.as_bytes())).as_bytes())?;
-        out.sync_all()?;
-        std::fs::rename(&new, file)?;
-        file.parent().map_or(Ok(()), |directory| std::fs::File::open(directory)?.sync_all())
-    };
-    write().inspect_err(|_| drop(std::fs::remove_file(file)))
+    let json = serde_json::to_string(table)?;
+    let text = format!("{}\n{json}", blake3::hash(json.as_bytes()));
+    files::replace(file, text.as_bytes(), Access::mode(0o600))
+        .inspect_err(|_| drop(std::fs::remove_file(file)))
 }
 
 #[cfg(test)]

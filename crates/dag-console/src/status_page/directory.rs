@@ -1,9 +1,11 @@
 //! The public directory. A reader sees each file either as it was or as it is, also after a power failure.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write as _};
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+
+use files::Access;
 
 /// Its methods wait for the disk. Paths are relative to it, and each file has one writer.
 #[derive(Debug, Clone)]
@@ -22,22 +24,9 @@ impl Directory {
         if fs::read(&path).is_ok_and(|present| present == content) {
             return Ok(());
         }
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let temporary = path.with_file_name(format!(".{name}.new"));
-        let replace = || {
-            path.parent().map_or(Ok(()), create_directory)?;
-            // One that a crash left behind is not followed if it has become a link.
-            absent(fs::remove_file(&temporary))?;
-            let mut file = File::create_new(&temporary)?;
-            file.set_permissions(Permissions::from_mode(0o644))?;
-            file.write_all(content)?;
-            file.sync_data()?;
-            fs::rename(&temporary, &path)
-        };
-        replace().map_err(|error| {
-            let _ = fs::remove_file(&temporary);
-            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-        })
+        (path.parent().map_or(Ok(()), create_directory))
+            .and_then(|()| files::replace(&path, content, Access::mode(0o644)))
+            .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     }
 
     pub fn remove(&self, relative: &str) -> io::Result<()> {

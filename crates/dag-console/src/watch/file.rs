@@ -2,11 +2,11 @@
 //!
 //! It is only a cache. A file that is missing, torn or of another format means that nothing is known.
 
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use dag_api::admin::v1::GetStatusResponse;
+use files::Access;
 use prost::Message as _;
 
 use super::Snapshot;
@@ -18,12 +18,7 @@ const BYTES_MAX: u64 = dag_api::limits::WIRE_BYTES_MAX as u64 * 4 + 64;
 pub(super) fn save(path: &Path, snapshot: &Snapshot) -> io::Result<()> {
     // The file keeps the latest activation, so that a restart does not make an outdated view look current.
     let Some(status) = snapshot.best().filter(|_| !snapshot.is_outdated()) else { return Ok(()) };
-    let new = path.with_extension("new");
-    let mut options = std::fs::OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(&encode(status, snapshot.heard_ms))?;
-    file.sync_data()?;
-    std::fs::rename(new, path)
+    files::replace(path, &encode(status, snapshot.heard_ms), Access::mode(0o600))
 }
 
 pub(super) fn load(path: &Path) -> Option<(GetStatusResponse, u64)> {

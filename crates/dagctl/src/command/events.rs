@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use dag_admin::view::events::{self, EventLine};
 use dag_api::admin::v1::ListEventsRequest;
+use files::Access;
 
 use crate::admin::{Admin, Client};
 use crate::exit::Exit;
@@ -108,9 +109,7 @@ fn read_cursor(file: &Path) -> Result<u64> {
 }
 
 fn write_cursor(file: &Path, index: u64) -> Result {
-    let beside = file.with_added_extension("new");
-    let written =
-        std::fs::write(&beside, format!("{index}\n")).and_then(|()| std::fs::rename(&beside, file));
+    let written = files::replace(file, format!("{index}\n").as_bytes(), Access::mode(0o644));
     Ok(written.with_context(|| format!("Cannot write {}.", file.display()))?)
 }
 

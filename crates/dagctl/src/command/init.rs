@@ -14,6 +14,7 @@ use dag_admin::deadline::Deadline;
 use enrolment::layout::{Kind, Layout, Machine, PORT_OFFSET_MAX, Purpose, Terms, is_name};
 use enrolment::ledger::{Ledger, Phase};
 use enrolment::refusal::Refusal;
+use files::Access;
 use serde::Serialize;
 
 use crate::admin::Admin;
@@ -23,7 +24,7 @@ use crate::command::user::FirstUser;
 use crate::command::{dag, postfix};
 use crate::enrol::inspection::{check_system, is_local};
 use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
-use crate::enrol::place::{self, Access, Place};
+use crate::enrol::place::{self, Place};
 use crate::enrol::profile::Profile;
 use crate::enrol::signer::{MailCertificateArgs, Signer};
 use crate::enrol::{self, cluster, newcomer, refused};

@@ -10,6 +10,7 @@ use dag_api::admin::v1::{GetStatusResponse, JoinKind, JoinNodeRequest};
 use enrolment::layout::{Kind, Layout, Machine, Port, Purpose, Terms, is_name};
 use enrolment::ledger::Ledger;
 use enrolment::refusal::Refusal;
+use files::Access;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::Admin;
@@ -20,7 +21,7 @@ use crate::command::postfix::apply_packaged;
 use crate::enrol::inspection::is_local;
 use crate::enrol::installation::TERMS;
 use crate::enrol::inviter::{Inviter, Setup, TokenArgs};
-use crate::enrol::place::{self, Access, Place};
+use crate::enrol::place::{self, Place};
 use crate::enrol::profile::{self, Profile};
 use crate::enrol::services::Service;
 use crate::enrol::signer::{MailCertificateArgs, Signer, read_mail_certificate};

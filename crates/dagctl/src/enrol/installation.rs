@@ -7,9 +7,10 @@ use anyhow::Context as _;
 use certificates::authority::names_issuer;
 use enrolment::layout::{Kind, Port, Purpose, Terms};
 use enrolment::message::Welcome;
+use files::Access;
 
 use super::configuration::{self, POSTFIX_SOCKETS};
-use super::place::{self, Access, Place, create_directory};
+use super::place::{self, Place, create_directory};
 use super::services::Service;
 use crate::enrol::profile::{self, Profile};
 use crate::failure::Result;

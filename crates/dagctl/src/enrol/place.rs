@@ -1,12 +1,13 @@
 //! Where the files of an enrolled machine are, and how they are written.
 
-use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, chown, fchown};
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::ErrorKind;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use enrolment::refusal::Refusal;
+use files::{Access, sync_parent};
 
 use super::refused;
 use crate::exit::Exit;
@@ -122,21 +123,6 @@ impl Place {
     }
 }
 
-/// The mode and the owner of a file.
-#[derive(Debug, Clone, Copy)]
-pub struct Access {
-    pub mode: u32,
-    pub user: Option<u32>,
-    pub group: Option<u32>,
-}
-
-impl Access {
-    /// This mode, for the user who runs the command.
-    pub const fn mode(mode: u32) -> Self {
-        Self { mode, user: None, group: None }
-    }
-}
-
 /// Creates a directory with its parents, or corrects its access.
 pub fn create_directory(path: &Path, access: Access) -> Result {
     let create = || {
@@ -150,22 +136,8 @@ pub fn create_directory(path: &Path, access: Access) -> Result {
 
 /// Replaces a file atomically and durably. Others can read it only once it has its owner.
 pub fn write(path: &Path, content: &[u8], access: Access) -> Result {
-    let draft = path.with_added_extension("joining");
-    let write = || {
-        let mut options = OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-        file.write_all(content)?;
-        fchown(&file, access.user, access.group)?;
-        file.set_permissions(Permissions::from_mode(access.mode))?;
-        file.sync_all()?;
-        fs::rename(&draft, path)?;
-        sync_parent(path)
-    };
-    Ok(write().with_context(|| format!("Cannot write {}.", path.display()))?)
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    Ok(files::replace(path, content, access)
+        .with_context(|| format!("Cannot write {}.", path.display()))?)
 }
 
 /// The content of a file, if it exists.

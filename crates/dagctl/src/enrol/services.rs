@@ -7,13 +7,14 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use files::Access;
 use local_cluster::process::ProcessName;
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use super::place::{Access, Place, create_directory};
+use super::place::{Place, create_directory};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 

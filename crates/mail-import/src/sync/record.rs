@@ -9,6 +9,7 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use files::Access;
 use serde::{Deserialize, Serialize};
 
 use super::merge::{FlagSets, Flags, Pair};
@@ -130,26 +131,23 @@ impl Record {
         let mut record = Self::look(path, mailbox)?;
         record._lock = Some(lock);
         // Written anew, so that it does not grow with each run.
-        let fresh = path.with_extension("new");
-        record.file = Some(BufWriter::new(File::create(&fresh)?));
-        let (mailbox, source) = (mailbox.to_owned(), source.to_owned());
-        record.write(&Line::Import { form: FORM, mailbox, source })?;
-        for (name, folder) in record.folders.clone() {
-            record.write(&folder.line(&name))?;
-            if !folder.wanted.is_empty() {
-                record.write(&Line::Wanted(folder.wanted.into_iter().collect()))?;
+        files::replace_with(path, Access::mode(0o600), |file| {
+            record.file = Some(BufWriter::new(file.try_clone()?));
+            let (mailbox, source) = (mailbox.to_owned(), source.to_owned());
+            record.write(&Line::Import { form: FORM, mailbox, source })?;
+            for (name, folder) in record.folders.clone() {
+                record.write(&folder.line(&name))?;
+                if !folder.wanted.is_empty() {
+                    record.write(&Line::Wanted(folder.wanted.into_iter().collect()))?;
+                }
+                let mut cursor = record.cursor(&name);
+                while let Some((uid, pair)) = record.next(&mut cursor)? {
+                    record.write(&record.line(uid, pair))?;
+                }
+                record.current = name;
             }
-            let mut cursor = record.cursor(&name);
-            while let Some((uid, pair)) = record.next(&mut cursor)? {
-                record.write(&record.line(uid, pair))?;
-            }
-            record.current = name;
-        }
-        record.flush()?;
-        if let Some(file) = record.file.as_ref().filter(|_| path.exists()) {
-            file.get_ref().sync_all()?;
-        }
-        fs::rename(&fresh, path)?;
+            record.flush()
+        })?;
         Ok(record)
     }
 

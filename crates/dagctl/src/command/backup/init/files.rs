@@ -1,7 +1,7 @@
 //! The files that `backup init` writes: the key, its spare copy and the configuration. None is ever overwritten.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, IsTerminal as _, Write as _};
+use std::fs::{self, Permissions};
+use std::io::{self, IsTerminal as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,6 +9,7 @@ use std::process::Command;
 use backup::{Key, Settings};
 use backup_restore::repository::cannot_use;
 use backup_target::Location;
+use files::Access;
 
 use super::refusal;
 use crate::change::typed_command;
@@ -114,21 +115,8 @@ pub fn write_settings(settings: &Settings, path: &Path) -> Result {
 
 /// Creates a file durably, and whole or not at all.
 fn write(path: &Path, text: &str, mode: u32) -> Result {
-    let written = || {
-        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
-        file.write_all(text.as_bytes())?;
-        // A temporary file is private already, and the file system of a removable drive may have no modes.
-        let _ = file.as_file().set_permissions(Permissions::from_mode(mode));
-        file.as_file().sync_all()?;
-        file.persist_noclobber(path)?;
-        sync_parent(path)
-    };
-    written().map_err(|error| refusal(format!("cannot write {}: {error}", path.display())))
-}
-
-/// Makes the name of a new file durable.
-pub fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(path))?.sync_all()
+    files::create(path, text.as_bytes(), Access::mode(mode))
+        .map_err(|error| refusal(format!("cannot write {}: {error}", path.display())))
 }
 
 /// Lets the packaged service read the key and write to a directory repository. Returns a warning if that fails.

@@ -154,6 +154,6 @@ fn create_directory(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Err(io::Error::other("its parent does not exist; is the file system mounted?"))
         }
-        created => created.and_then(|()| super::files::sync_parent(path)),
+        created => created.and_then(|()| files::sync_parent(path)),
     }
 }
