@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     let result = if arguments.check { check(&arguments) } else { run(&arguments) };
     let Err(error) = result else { return ExitCode::SUCCESS };
     let is_configuration = arguments.check || error.is::<Misconfigured>();
-    eprintln!("{}holdfast-backup: {error:#}", service_manager::error_prefix());
+    eprintln!("{}holdfast-backup: {error:#}", daemon::error_prefix());
     match error.is::<SecondAgent>() {
         true => EXIT_SECOND_AGENT.into(),
         false if is_configuration => EXIT_CONFIGURATION.into(),
@@ -87,7 +87,7 @@ fn main() -> ExitCode {
 }
 
 fn check(arguments: &Arguments) -> anyhow::Result<()> {
-    let user = service_manager::become_user(arguments.user.as_deref(), "holdfast-backup")?;
+    let user = daemon::become_user(arguments.user.as_deref(), "holdfast-backup")?;
     let checked = block_on(async { Configuration::read(&arguments.config)?.check().await });
     match user {
         Some(user) => checked.with_context(|| format!("checked as the user {user}"))?,

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use backup::{Key, Repository, Settings};
 use backup_target::Target;
+use daemon::JournalLines;
 use rustix::fs::Access;
-use service_manager::JournalLines;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -106,10 +106,10 @@ impl Configuration {
                 .with_context(|| format!("cannot listen on {address} (setting `metrics`)"))?;
             tokio::spawn(web::serve(self.health.clone(), listener));
         }
-        tokio::spawn(service_manager::feed_watchdog());
+        tokio::spawn(daemon::feed_watchdog());
         let work = async {
             // The repository may be unreachable for days, and the metrics must show that meanwhile.
-            service_manager::ready();
+            daemon::ready();
             let repository = loop {
                 match self.open_repository().await {
                     Err(error) if !error.is::<Misconfigured>() => {
@@ -171,7 +171,7 @@ impl Configuration {
             .with_env_filter(EnvFilter::new(&self.settings.log_level))
             .with_writer(stderr)
             .with_ansi(stderr().is_terminal());
-        if service_manager::logs_to_journal() {
+        if daemon::logs_to_journal() {
             log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
         } else {
             log.init();
@@ -190,6 +190,6 @@ async fn until_stopped<T>(
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    service_manager::stopping();
+    daemon::stopping();
     Ok(None)
 }

@@ -144,7 +144,7 @@ fn main() -> ExitCode {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let arguments = Arguments::parse();
     let Err(error) = execute(&arguments) else { return ExitCode::SUCCESS };
-    eprintln!("{}holdfast-console: {error:#}", service_manager::error_prefix());
+    eprintln!("{}holdfast-console: {error:#}", daemon::error_prefix());
     match arguments.check || error.is::<Misconfigured>() {
         true => EXIT_CONFIGURATION.into(),
         false => ExitCode::FAILURE,
@@ -173,7 +173,7 @@ fn execute(arguments: &Arguments) -> anyhow::Result<()> {
 
 fn check(arguments: &Arguments) -> anyhow::Result<()> {
     let usual = if arguments.public { public::USER } else { "holdfast-console" };
-    let user = service_manager::become_user(arguments.user.as_deref(), usual)?;
+    let user = daemon::become_user(arguments.user.as_deref(), usual)?;
     let check = if arguments.public { public::check } else { run::check };
     let checked = check(&arguments.config);
     match user {

@@ -75,8 +75,8 @@ pub async fn serve(file: &Path) -> anyhow::Result<()> {
     tracing::info!(listen = %settings.listen, tls = certificate.is_some(), "serving the status page");
     let certificate = certificate.map(Arc::new);
     tokio::spawn(listener::serve(bound, certificate.clone(), Arc::new(Site::new(settings))));
-    service_manager::ready();
-    tokio::spawn(service_manager::feed_watchdog());
+    daemon::ready();
+    tokio::spawn(daemon::feed_watchdog());
     loop {
         tokio::select! {
             _ = terminate.recv() => break,
@@ -88,6 +88,6 @@ pub async fn serve(file: &Path) -> anyhow::Result<()> {
             tokio::task::spawn_blocking(move || certificate.reload());
         }
     }
-    service_manager::stopping();
+    daemon::stopping();
     Ok(())
 }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use daemon::JournalLines;
 use rustix::fs::{Access, access};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use service_manager::JournalLines;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -121,8 +121,8 @@ async fn serve(console: Arc<Console>, listener: TcpListener) -> anyhow::Result<(
         let (url, listen) = (&console.settings.url, console.settings.listen);
         tracing::info!(name = console.name, %url, %listen, "serving");
     }
-    service_manager::ready();
-    tokio::spawn(service_manager::feed_watchdog());
+    daemon::ready();
+    tokio::spawn(daemon::feed_watchdog());
     let mut was_expired = false;
     loop {
         let expiry = console.credentials.expired();
@@ -140,7 +140,7 @@ async fn serve(console: Arc<Console>, listener: TcpListener) -> anyhow::Result<(
         let credentials = console.credentials.clone();
         tokio::task::spawn_blocking(move || credentials.reload());
     }
-    service_manager::stopping();
+    daemon::stopping();
     console.stopping.cancel();
     let _ = tokio::time::timeout(RENEWAL, crate::baselines::save(&console)).await;
     crate::probes::stop(&console).await;
@@ -165,7 +165,7 @@ pub fn start_log(level: &str) -> anyhow::Result<()> {
         .with_env_filter(EnvFilter::try_new(level).context("log_level")?)
         .with_writer(stderr)
         .with_ansi(stderr().is_terminal());
-    if service_manager::logs_to_journal() {
+    if daemon::logs_to_journal() {
         log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
     } else {
         log.init();

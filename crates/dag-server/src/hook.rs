@@ -17,7 +17,7 @@ pub async fn execute(program: &Path, told: String, limit: Duration) -> Result<St
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .env_clear()
-        .env("PATH", machine_inventory::HOOK_PATH)
+        .env("PATH", daemon::inventory::HOOK_PATH)
         .kill_on_drop(true)
         .spawn()
         .map_err(|error| format!("cannot start {}: {error}", program.display()))?;

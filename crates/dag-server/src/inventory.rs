@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daemon::inventory::{Inventory, NOT_SET, Reading, System, Topic};
 use dag_node::host::Surveyor;
 use dag_node::settings::{DriftSettings, Indexing};
-use machine_inventory::{Inventory, NOT_SET, Reading, System, Topic};
 
 use crate::capacity::Capacity;
 use crate::logging;

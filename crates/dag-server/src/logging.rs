@@ -8,9 +8,9 @@
 use std::fmt;
 use std::sync::OnceLock;
 
+use daemon::JournalLines;
 use dag_types::NodeId;
 use serde::Deserialize;
-use service_manager::JournalLines;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
@@ -66,7 +66,7 @@ pub fn install(node: NodeId, level: &str, format: LogFormat) -> Result<(), Strin
     let line = tracing_subscriber::fmt::format().with_timer(UtcTime::rfc_3339()).with_ansi(false);
     let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(std::io::stderr);
     let lines = match format {
-        LogFormat::Text if service_manager::logs_to_journal() => {
+        LogFormat::Text if daemon::logs_to_journal() => {
             let line = line.without_time();
             lines.event_format(JournalLines(OfNode { node, line, end: text_end })).boxed()
         }
@@ -74,7 +74,7 @@ pub fn install(node: NodeId, level: &str, format: LogFormat) -> Result<(), Strin
         LogFormat::Json => {
             let line = line.json().flatten_event(true);
             let line = OfNode { node, line, end: json_end };
-            if service_manager::logs_to_journal() {
+            if daemon::logs_to_journal() {
                 lines.json().event_format(JournalLines(line)).boxed()
             } else {
                 lines.json().event_format(line).boxed()

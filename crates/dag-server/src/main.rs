@@ -106,10 +106,8 @@ fn main() -> ExitCode {
     if arguments.offline.read_data_dir.is_some() {
         return offline::run(&arguments.offline);
     }
-    let prefix = service_manager::error_prefix();
-    let user = arguments
-        .check
-        .then(|| service_manager::become_user(arguments.user.as_deref(), "holdfast"));
+    let prefix = daemon::error_prefix();
+    let user = arguments.check.then(|| daemon::become_user(arguments.user.as_deref(), "holdfast"));
     let user = match user.transpose() {
         Ok(user) => user.flatten(),
         Err(error) => {

@@ -284,13 +284,13 @@ async fn serve(
     // Heard from before anybody is told that it is ready: a stop that follows at once is one in good order.
     let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     // A node that belongs to no DAG yet is ready as well: `dagctl dag create` has to find it.
-    service_manager::ready();
-    tokio::spawn(service_manager::feed_watchdog());
+    daemon::ready();
+    tokio::spawn(daemon::feed_watchdog());
     tokio::select! {
         _ = term.recv() => {}
         _ = int.recv() => {}
     }
-    service_manager::stopping();
+    daemon::stopping();
     tracing::info!("stopping");
     node.leaving.store(true, Ordering::Relaxed);
     leave::hand_over(node).await;

@@ -229,7 +229,7 @@ impl Settings {
         });
         problems.extend(self.tls.as_ref().and_then(|tls| tls.operator().err()));
         let DriftSettings { interval, packages, system_root, .. } = &self.drift;
-        problems.extend(machine_inventory::problems(interval.0, packages, system_root));
+        problems.extend(daemon::inventory::problems(interval.0, packages, system_root));
         problems
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use certificates::pem;
+use daemon::inventory::{Inventory, InventoryItem, NOT_SET, System};
 use dag_api::mailbox::v1::ReportFrontEndRequest;
 use dag_api::mailbox::v1::front_end_service_client::FrontEndServiceClient;
 use dag_client::Tls;
 use futures::future::join_all;
-use machine_inventory::{Inventory, InventoryItem, NOT_SET, System};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;

@@ -49,7 +49,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser;
-use service_manager::JournalLines;
+use daemon::JournalLines;
 use tracing_subscriber::EnvFilter;
 
 use crate::gateway::Gateway;
@@ -93,7 +93,7 @@ fn main() -> ExitCode {
     let (result, code) =
         if arguments.check { (check(&arguments), EXIT_CONFIGURATION) } else { serve(&arguments) };
     let Err(error) = result else { return ExitCode::SUCCESS };
-    eprintln!("{}holdfast-front: {error:#}", service_manager::error_prefix());
+    eprintln!("{}holdfast-front: {error:#}", daemon::error_prefix());
     code.into()
 }
 
@@ -107,7 +107,7 @@ async fn serve(arguments: &Arguments) -> (anyhow::Result<()>, u8) {
 }
 
 fn check(arguments: &Arguments) -> anyhow::Result<()> {
-    let user = service_manager::become_user(arguments.user.as_deref(), "holdfast-front")?;
+    let user = daemon::become_user(arguments.user.as_deref(), "holdfast-front")?;
     let checked = tokio::runtime::Runtime::new()?.block_on(async {
         let problems = open(arguments)?.authenticator.problems().await;
         ensure!(problems.is_empty(), problems.join("\n"));
@@ -138,7 +138,7 @@ fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
         .with_env_filter(filter)
         .with_writer(stderr)
         .with_ansi(stderr().is_terminal());
-    if service_manager::logs_to_journal() {
+    if daemon::logs_to_journal() {
         log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
     } else {
         log.init();

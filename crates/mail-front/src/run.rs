@@ -64,8 +64,8 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     let reviewer = gateway.clone();
     tokio::spawn(async move { reviewer.authenticator.review_sessions().await });
     tokio::spawn(crate::inventory::report(gateway.clone()));
-    service_manager::ready();
-    tokio::spawn(service_manager::feed_watchdog());
+    daemon::ready();
+    tokio::spawn(daemon::feed_watchdog());
     tracing::info!("listening");
     loop {
         tokio::select! {
@@ -74,7 +74,7 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
             _ = timeout(REFRESH, hangup.recv()) => refresh(&gateway).await,
         }
     }
-    service_manager::stopping();
+    daemon::stopping();
     gateway.stopping.cancel();
     sessions.close();
     if timeout(GRACE, sessions.wait()).await.is_err() {

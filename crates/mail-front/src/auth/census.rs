@@ -6,7 +6,7 @@
 use std::sync::{Arc, Weak};
 
 use argon2::Argon2;
-use machine_inventory::{Inventory, Reading, Topic};
+use daemon::inventory::{Inventory, Reading, Topic};
 
 use super::passwd::PasswdFile;
 use super::users::Users;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use machine_inventory::Inventory;
+use daemon::inventory::Inventory;
 use serde::Deserialize;
 use units::Span;
 

@@ -48,7 +48,7 @@ impl Drift {
             );
         }
         let problems =
-            machine_inventory::problems(self.interval.0, &self.packages, &self.system_root);
+            daemon::inventory::problems(self.interval.0, &self.packages, &self.system_root);
         ensure!(problems.is_empty(), problems.join("\n"));
         Ok(())
     }

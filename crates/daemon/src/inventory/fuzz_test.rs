@@ -2,8 +2,8 @@
 
 use fuzzing::{Target, all};
 
-use crate::hooks::obstacle;
-use crate::system::{dpkg_packages, release, rpm_packages};
+use super::hooks::obstacle;
+use super::system::{dpkg_packages, release, rpm_packages};
 
 #[test]
 fn whatever_a_system_file_holds_no_package_is_without_a_name() {

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-use crate::{Inventory, Reading, Topic};
+use super::{Inventory, Reading, Topic};
 
 impl Inventory {
     /// Adds what the process may use, and the size of the volumes that hold these directories.

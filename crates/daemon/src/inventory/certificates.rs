@@ -8,7 +8,7 @@ use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use crate::{Inventory, NOT_SET, Reading, Topic, listed};
+use super::{Inventory, NOT_SET, Reading, Topic, listed};
 
 /// Certificates expire on different days, so only whether that day is near is compared.
 const NOTICE_DAYS: u64 = 14;

@@ -1,6 +1,7 @@
 //! What `holdfastd` and `holdfast-front` need to run as systemd services. Elsewhere, it has no effect.
 #![forbid(unsafe_code)]
 
+pub mod inventory;
 mod journal;
 mod notify;
 mod user;

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::{Inventory, Reading, Topic};
+use super::{Inventory, Reading, Topic};
 
 const DPKG: &str = "var/lib/dpkg/status";
 const RPM: [&str; 2] = ["var/lib/rpm", "usr/lib/sysimage/rpm"];

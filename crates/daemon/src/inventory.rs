@@ -10,8 +10,6 @@
 //! | `hooks` | whether each hook can be run, its mode and its content |
 //! | `capacity` | cores, memory and volumes |
 
-#![forbid(unsafe_code)]
-
 mod capacity;
 mod certificates;
 #[cfg(test)]
@@ -27,8 +25,8 @@ pub use dag_api::mailbox::v1::{
     InventoryItem, InventoryReading as Reading, InventoryTopic as Topic,
 };
 
-pub use crate::hooks::HOOK_PATH;
-pub use crate::system::System;
+pub use self::hooks::HOOK_PATH;
+pub use self::system::System;
 
 /// The value of an optional setting that is absent.
 pub const NOT_SET: &str = "not set";

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::fs::{Access, access};
 
-use crate::{Inventory, Reading, Topic};
+use super::{Inventory, Reading, Topic};
 
 /// The `PATH` with which hooks run.
 pub const HOOK_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";

@@ -23,6 +23,7 @@ pub async fn feed_watchdog() {
 
 fn tell(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "cannot notify the service manager");
+        // Log filters that were written for the earlier name of this crate still match.
+        tracing::warn!(target: "service_manager", %error, "cannot notify the service manager");
     }
 }
