@@ -1,8 +1,8 @@
-//! The build script of both programs: from which commit they are built, for `--version`, `dagctl status`
+//! The build script of `daemon`: from which commit the programs are built, for `--version`, `dagctl status`
 //! and the API.
 //!
 //! `HOLDFAST_COMMIT` says it where there is no repository, as in a package built from a tarball. The quick
-//! profile says `development` and does not look: else each commit would compile both programs anew.
+//! profile says `development` and does not look: else each commit would compile all programs anew.
 
 use std::process::Command;
 

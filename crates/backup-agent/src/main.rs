@@ -33,9 +33,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context as _;
 use clap::Parser;
+use daemon::{Misconfigured, PanicPolicy, Program};
 
 use crate::rounds::SecondAgent;
-use crate::start::{Configuration, Misconfigured};
+use crate::start::Configuration;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -50,7 +51,7 @@ Examples:
 
 /// Back up a Holdfast database availability group (DAG) continuously to an encrypted repository
 #[derive(Parser)]
-#[command(name = "holdfast-backup", version, after_help = EXAMPLES)]
+#[command(name = "holdfast-backup", version = daemon::VERSION, after_help = EXAMPLES)]
 struct Arguments {
     /// The configuration file that `dagctl backup init` wrote
     #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/backup.toml")]
@@ -66,8 +67,7 @@ struct Arguments {
     once: bool,
 }
 
-/// A service manager does not restart the agent after these exit codes.
-const EXIT_CONFIGURATION: u8 = 2;
+/// A service manager does not restart the agent after this exit code.
 const EXIT_SECOND_AGENT: u8 = 3;
 
 /// Compression and the mirror occupy a thread for a while. With more threads than such tasks, none delays a round.
@@ -75,42 +75,25 @@ const THREADS: usize = 8;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let result = if arguments.check { check(&arguments) } else { run(&arguments) };
-    let Err(error) = result else { return ExitCode::SUCCESS };
-    let is_configuration = arguments.check || error.is::<Misconfigured>();
-    eprintln!("{}holdfast-backup: {error:#}", daemon::error_prefix());
-    match error.is::<SecondAgent>() {
-        true => EXIT_SECOND_AGENT.into(),
-        false if is_configuration => EXIT_CONFIGURATION.into(),
-        false => ExitCode::FAILURE,
-    }
-}
-
-fn check(arguments: &Arguments) -> anyhow::Result<()> {
-    let user = daemon::become_user(arguments.user.as_deref(), "holdfast-backup")?;
-    let checked = block_on(async { Configuration::read(&arguments.config)?.check().await });
-    match user {
-        Some(user) => checked.with_context(|| format!("checked as the user {user}"))?,
-        None => checked?,
-    }
-    println!("{}: the configuration is valid", arguments.config.display());
-    Ok(())
-}
-
-fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    block_on(async {
+    let program = Program {
+        name: "holdfast-backup",
+        service_user: "holdfast-backup",
+        panic: PanicPolicy::Unwind,
+        config: &arguments.config,
+        check: arguments.check,
+        user: arguments.user.as_deref(),
+    };
+    let mut is_second_agent = false;
+    let check = async { Configuration::read(&arguments.config)?.check().await };
+    let run = async {
         let configuration = Configuration::read(&arguments.config).context(Misconfigured)?;
-        if arguments.once { configuration.once().await } else { configuration.serve().await }
-    })
-}
-
-fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build()?;
-    let result = runtime.block_on(work);
-    // A call to a file system that hangs must not keep the process from ending.
-    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
-    result
+        let result =
+            if arguments.once { configuration.once().await } else { configuration.serve().await };
+        result.inspect_err(|error| is_second_agent = error.is::<SecondAgent>())
+    };
+    let threads = Some(THREADS);
+    let code = program.run(|| daemon::block_on(threads, check), || daemon::block_on(threads, run));
+    if is_second_agent { EXIT_SECOND_AGENT.into() } else { code }
 }
 
 fn system_now_ms() -> u64 {

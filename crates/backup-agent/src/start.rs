@@ -1,34 +1,21 @@
 //! From the configuration file to a running agent.
 
-use std::fmt;
-use std::io::{IsTerminal as _, stderr};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use backup::{Key, Repository, Settings};
 use backup_target::Target;
-use daemon::JournalLines;
+use daemon::{Misconfigured, Signals};
 use rustix::fs::Access;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 use crate::context::Context;
 use crate::health::{Health, Job};
 use crate::mirror::{Claim, Mirror};
 use crate::source::nodes::Nodes;
 use crate::{agent, web};
-
-/// Marks an error that only a change of the configuration ends.
-#[derive(Debug)]
-pub struct Misconfigured;
-
-impl fmt::Display for Misconfigured {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("cannot start")
-    }
-}
 
 /// The settings, with the files that they refer to.
 pub struct Configuration {
@@ -40,13 +27,11 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Reads files, and contacts nothing.
+    /// Reads files and starts the log, and contacts nothing.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let settings = Settings::read(path)?;
         let in_file = || path.display().to_string();
-        EnvFilter::try_new(&settings.log_level)
-            .context("`log_level` is invalid")
-            .with_context(in_file)?;
+        daemon::log::install(&settings.log_level).with_context(in_file)?;
         Ok(Self {
             key: Key::read(&settings.key)?,
             target: settings.repository.open()?,
@@ -74,7 +59,6 @@ impl Configuration {
     }
 
     pub async fn once(self) -> anyhow::Result<()> {
-        self.start_logging();
         let claim = Claim::new(&self.settings.mirror).context(Misconfigured)?;
         let work = async {
             let context = self.context(&self.open_repository().await?);
@@ -98,7 +82,6 @@ impl Configuration {
     }
 
     pub async fn serve(self) -> anyhow::Result<()> {
-        self.start_logging();
         let claim = Claim::new(&self.settings.mirror).context(Misconfigured)?;
         if let Some(address) = self.settings.metrics {
             let listener = TcpListener::bind(address).await;
@@ -106,10 +89,9 @@ impl Configuration {
                 .with_context(|| format!("cannot listen on {address} (setting `metrics`)"))?;
             tokio::spawn(web::serve(self.health.clone(), listener));
         }
-        tokio::spawn(daemon::feed_watchdog());
         let work = async {
-            // The repository may be unreachable for days, and the metrics must show that meanwhile.
-            daemon::ready();
+            // The agent is ready before this succeeds: the repository may be unreachable for days, and the metrics
+            // must show that meanwhile.
             let repository = loop {
                 match self.open_repository().await {
                     Err(error) if !error.is::<Misconfigured>() => {
@@ -165,31 +147,17 @@ impl Configuration {
             Arc::new(crate::system_now_ms),
         ))
     }
-
-    fn start_logging(&self) {
-        let log = tracing_subscriber::fmt()
-            .with_env_filter(EnvFilter::new(&self.settings.log_level))
-            .with_writer(stderr)
-            .with_ansi(stderr().is_terminal());
-        if daemon::logs_to_journal() {
-            log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
-        } else {
-            log.init();
-        }
-    }
 }
 
 /// Returns nothing if a signal came first. The work may be dropped anywhere, because it must survive a kill anyway.
 async fn until_stopped<T>(
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<Option<T>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    // SIGHUP has nothing to reload, because certificates and credentials are read again when they are needed.
+    let stopped = Signals::listen()?.serve(Duration::MAX, async |_| {});
     tokio::select! {
-        result = work => return result.map(Some),
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+        biased;
+        () = stopped => Ok(None),
+        result = work => result.map(Some),
     }
-    daemon::stopping();
-    Ok(None)
 }

@@ -1,11 +1,6 @@
 //! Log lines for the journal, which reads a line's priority from a prefix and adds the time itself.
 
-use std::fmt;
-
-use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
-use tracing_subscriber::registry::LookupSpan;
+use tracing::Level;
 
 /// Whether standard error goes to the journal. The variable alone may be inherited (systemd.exec(5)).
 pub fn logs_to_journal() -> bool {
@@ -19,28 +14,8 @@ pub fn error_prefix() -> &'static str {
     if logs_to_journal() { prefix(Level::ERROR) } else { "" }
 }
 
-/// Puts the priority in front of each line of another format.
-pub struct JournalLines<F>(pub F);
-
-impl<S, N, F> FormatEvent<S, N> for JournalLines<F>
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-    F: FormatEvent<S, N>,
-{
-    fn format_event(
-        &self,
-        context: &FmtContext<'_, S, N>,
-        mut writer: Writer<'_>,
-        event: &Event<'_>,
-    ) -> fmt::Result {
-        writer.write_str(prefix(*event.metadata().level()))?;
-        self.0.format_event(context, writer, event)
-    }
-}
-
 /// See sd-daemon(3).
-fn prefix(level: Level) -> &'static str {
+pub fn prefix(level: Level) -> &'static str {
     match level {
         Level::ERROR => "<3>",
         Level::WARN => "<4>",

@@ -1,11 +1,25 @@
-//! What `holdfastd` and `holdfast-front` need to run as systemd services. Elsewhere, it has no effect.
+//! What all services share, so that they treat flags, signals and failures alike.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `program`, `user` | start-up, `--check` and exit codes; the user as whom files are checked |
+//! | `signals`, `notify` | stopping and reloading; notifications to systemd |
+//! | [`log`], `journal` | the log; its priorities under systemd |
+//! | [`inventory`] | what nodes and gateways report about their machines |
 #![forbid(unsafe_code)]
 
 pub mod inventory;
 mod journal;
+pub mod log;
 mod notify;
+mod program;
+mod signals;
 mod user;
 
-pub use journal::{JournalLines, error_prefix, logs_to_journal};
-pub use notify::{feed_watchdog, ready, stopping};
-pub use user::become_user;
+pub use program::{Misconfigured, PanicPolicy, Program, block_on, raise_file_limit};
+pub use signals::Signals;
+
+/// The commit that the programs are built from; see tools/commit.rs.
+pub const COMMIT: &str = env!("HOLDFAST_COMMIT");
+/// What `--version` prints after the program's name.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HOLDFAST_COMMIT"), ")");

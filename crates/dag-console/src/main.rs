@@ -45,13 +45,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::Parser;
+use daemon::{PanicPolicy, Program};
 use host_port::HostPort;
 
-use crate::run::Misconfigured;
 use crate::settings::Gateway;
 
 const EXAMPLES: &str = "\
@@ -67,7 +65,7 @@ Examples:
 
 /// Serve the web console of a Holdfast database availability group (DAG)
 #[derive(Parser)]
-#[command(name = "holdfast-console", version, after_help = EXAMPLES)]
+#[command(name = "holdfast-console", version = daemon::VERSION, after_help = EXAMPLES)]
 struct Arguments {
     /// The service's configuration file. With --public, the default is /etc/holdfast/public.toml
     #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/console.toml")]
@@ -135,53 +133,33 @@ fn gateway(text: &str) -> Result<Gateway, String> {
     })
 }
 
-/// A service manager does not restart the console after this exit code.
-const EXIT_CONFIGURATION: u8 = 2;
-
 fn main() -> ExitCode {
     // Memory matters more than speed here, so the console uses the system's allocator, and no huge pages, which
     // would stay mostly unused. An old kernel may not know the request.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let arguments = Arguments::parse();
-    let Err(error) = execute(&arguments) else { return ExitCode::SUCCESS };
-    eprintln!("{}holdfast-console: {error:#}", daemon::error_prefix());
-    match arguments.check || error.is::<Misconfigured>() {
-        true => EXIT_CONFIGURATION.into(),
-        false => ExitCode::FAILURE,
-    }
-}
-
-fn execute(arguments: &Arguments) -> anyhow::Result<()> {
     if arguments.routes {
         routes::table().iter().for_each(|route| println!("{route}"));
-        return Ok(());
+        return ExitCode::SUCCESS;
     }
-    if arguments.check {
-        return check(arguments);
-    }
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let result = match arguments.personal {
-        true => runtime.block_on(run::personal(&arguments.options)),
-        false if arguments.public => runtime.block_on(public::serve(&arguments.config)),
-        false => runtime.block_on(run::service(&arguments.config)),
+    let config = &arguments.config;
+    let program = Program {
+        name: "holdfast-console",
+        service_user: if arguments.public { public::USER } else { "holdfast-console" },
+        panic: PanicPolicy::Unwind,
+        config,
+        check: arguments.check,
+        user: arguments.user.as_deref(),
     };
-    // A call to a file system that hangs must not keep the process from ending.
-    runtime.shutdown_timeout(Duration::from_secs(5));
-    result
-}
-
-fn check(arguments: &Arguments) -> anyhow::Result<()> {
-    let usual = if arguments.public { public::USER } else { "holdfast-console" };
-    let user = daemon::become_user(arguments.user.as_deref(), usual)?;
     let check = if arguments.public { public::check } else { run::check };
-    let checked = check(&arguments.config);
-    match user {
-        Some(user) => checked.with_context(|| format!("checked as the user {user}"))?,
-        None => checked?,
-    }
-    println!("{}: the configuration is valid", arguments.config.display());
-    Ok(())
+    let serve = async {
+        match arguments.personal {
+            true => run::personal(&arguments.options).await,
+            false if arguments.public => public::serve(config).await,
+            false => run::service(config).await,
+        }
+    };
+    program.run(|| check(config), || daemon::block_on(Some(2), serve))
 }
 
 /// A page that panics must not take the other pages with it.

@@ -19,12 +19,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use certificates::{ServerCertificate, Source};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
+use daemon::{Misconfigured, Signals};
 
 use crate::credentials::expired;
-use crate::run::{Misconfigured, start_log};
 use settings::Settings;
 use site::Site;
 
@@ -39,13 +36,13 @@ pub fn check(file: &Path) -> anyhow::Result<()> {
     if let Some(why) = certificate.and_then(|it| expired("https", it.expiry())) {
         bail!(why);
     }
-    EnvFilter::try_new(&settings.log_level).context("log_level")?;
     settings.check()
 }
 
 fn configuration(file: &Path) -> anyhow::Result<(Settings, Option<ServerCertificate>)> {
     let read = || {
         let settings = Settings::load(file)?;
+        daemon::log::install(&settings.log_level)?;
         let source = settings.https.clone().map(|https| Source {
             section: "https",
             certificate: https.certificate,
@@ -60,34 +57,21 @@ fn configuration(file: &Path) -> anyhow::Result<(Settings, Option<ServerCertific
 
 pub async fn serve(file: &Path) -> anyhow::Result<()> {
     let (settings, certificate) = configuration(file).context(Misconfigured)?;
-    start_log(&settings.log_level).context(Misconfigured)?;
     // The console may yet create the directories.
     if let Err(error) = settings.check() {
         tracing::warn!(error = format!("{error:#}"), "the status page is not complete yet");
     }
-    let files = getrlimit(Resource::Nofile);
-    // The limit on connections follows whichever limit on files results.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut hangup = signal(SignalKind::hangup())?;
+    daemon::raise_file_limit();
+    let signals = Signals::listen()?;
     let bound = crate::serve::listener::bind(settings.listen)?;
     tracing::info!(listen = %settings.listen, tls = certificate.is_some(), "serving the status page");
     let certificate = certificate.map(Arc::new);
     tokio::spawn(listener::serve(bound, certificate.clone(), Arc::new(Site::new(settings))));
-    daemon::ready();
-    tokio::spawn(daemon::feed_watchdog());
-    loop {
-        tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
-            _ = hangup.recv() => {}
-            () = tokio::time::sleep(RENEWAL) => {}
-        }
+    let reload = async |_| {
         if let Some(certificate) = certificate.clone() {
-            tokio::task::spawn_blocking(move || certificate.reload());
+            let _ = tokio::task::spawn_blocking(move || certificate.reload()).await;
         }
-    }
-    daemon::stopping();
+    };
+    signals.serve(RENEWAL, reload).await;
     Ok(())
 }

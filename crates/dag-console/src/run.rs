@@ -1,7 +1,6 @@
 //! Starting and stopping, in either mode.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{IsTerminal as _, stderr};
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
@@ -9,12 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use daemon::JournalLines;
+use daemon::{Misconfigured, Signals};
 use rustix::fs::{Access, access};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 use crate::console::{Console, Mode};
 use crate::credentials::{Credentials, Source, expired};
@@ -25,11 +21,6 @@ use crate::{PersonalOptions, history, metrics, routes, sign_in, web};
 /// How often the files of the certificates are compared with those in use.
 const RENEWAL: Duration = Duration::from_secs(5);
 
-/// Marks an error that a restart does not cure.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot start")]
-pub struct Misconfigured;
-
 /// Validates a service's configuration, without contacting anything.
 pub fn check(file: &Path) -> anyhow::Result<()> {
     let (settings, credentials) = configuration(file)?;
@@ -37,7 +28,6 @@ pub fn check(file: &Path) -> anyhow::Result<()> {
     if let Some(why) = credentials.expired().or_else(https) {
         bail!(why);
     }
-    EnvFilter::try_new(&settings.log_level).context("log_level")?;
     settings.status_page.as_ref().map_or(Ok(()), |it| it.check())?;
     settings.lookup.check()?;
     // A directory that is missing may be left to the service manager.
@@ -53,6 +43,7 @@ pub fn check(file: &Path) -> anyhow::Result<()> {
 fn configuration(file: &Path) -> anyhow::Result<(Settings, Credentials)> {
     let read = || {
         let settings = Settings::load(file)?;
+        daemon::log::install(&settings.log_level)?;
         let credentials = Credentials::open(Source::Service(Box::new(settings.clone())))?;
         crate::probes::check(&settings)?;
         anyhow::Ok((settings, credentials))
@@ -62,7 +53,6 @@ fn configuration(file: &Path) -> anyhow::Result<(Settings, Credentials)> {
 
 pub async fn service(file: &Path) -> anyhow::Result<()> {
     let (settings, credentials) = configuration(file).context(Misconfigured)?;
-    start_log(&settings.log_level).context(Misconfigured)?;
     let _lock = settings.directory.as_deref().map(claim).transpose().context(Misconfigured)?;
     let listener = listener::bind(settings.listen)?;
     let console = Console::open(Mode::Service, settings, credentials)?;
@@ -91,7 +81,7 @@ pub async fn personal(options: &PersonalOptions) -> anyhow::Result<()> {
     settings.gateways.clone_from(&options.gateway);
     settings.probes =
         options.probe_local.as_deref().map(crate::probes::Settings::local).transpose()?;
-    start_log(&settings.log_level)?;
+    daemon::log::install(&settings.log_level)?;
     // All ports of a host share their cookies, so the cookie is limited to a path that others cannot guess.
     web::set_root(format!("/{}", &sign_in::random_token()[..16]));
     let mode = Mode::Personal { prints_json: options.json };
@@ -99,12 +89,10 @@ pub async fn personal(options: &PersonalOptions) -> anyhow::Result<()> {
 }
 
 async fn serve(console: Arc<Console>, listener: TcpListener) -> anyhow::Result<()> {
-    let files = getrlimit(Resource::Nofile);
-    // The limit on connections follows whichever limit on files results.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut hangup = signal(SignalKind::hangup())?;
+    daemon::raise_file_limit();
+    let mut signals = Signals::listen()?;
+    // A personal console ends with its terminal.
+    signals.stops_on_hangup = console.is_personal();
     let admitted = console.spawn(sign_in::follow_grants).await?;
     admitted.map_err(|why| anyhow!(why)).context(Misconfigured)?;
     history::start(console.clone());
@@ -121,26 +109,21 @@ async fn serve(console: Arc<Console>, listener: TcpListener) -> anyhow::Result<(
         let (url, listen) = (&console.settings.url, console.settings.listen);
         tracing::info!(name = console.name, %url, %listen, "serving");
     }
-    daemon::ready();
-    tokio::spawn(daemon::feed_watchdog());
     let mut was_expired = false;
-    loop {
+    let mut report_expiry = || {
         let expiry = console.credentials.expired();
         if let Some(why) = expiry.as_ref().filter(|_| !was_expired) {
             tracing::error!("{why}");
         }
         was_expired = expiry.is_some();
-        tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
-            // A personal console ends with its terminal. A service reloads at once.
-            _ = hangup.recv() => if console.is_personal() { break },
-            () = tokio::time::sleep(RENEWAL) => {}
-        }
+    };
+    report_expiry();
+    let reload = async |_| {
         let credentials = console.credentials.clone();
-        tokio::task::spawn_blocking(move || credentials.reload());
-    }
-    daemon::stopping();
+        let _ = tokio::task::spawn_blocking(move || credentials.reload()).await;
+        report_expiry();
+    };
+    signals.serve(RENEWAL, reload).await;
     console.stopping.cancel();
     let _ = tokio::time::timeout(RENEWAL, crate::baselines::save(&console)).await;
     crate::probes::stop(&console).await;
@@ -158,17 +141,4 @@ fn claim(directory: &Path) -> anyhow::Result<File> {
         Err(TryLockError::WouldBlock) => bail!("directory: another console is using {shown}"),
         Err(TryLockError::Error(error)) => bail!("directory: cannot lock {shown}: {error}"),
     }
-}
-
-pub fn start_log(level: &str) -> anyhow::Result<()> {
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::try_new(level).context("log_level")?)
-        .with_writer(stderr)
-        .with_ansi(stderr().is_terminal());
-    if daemon::logs_to_journal() {
-        log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
-    } else {
-        log.init();
-    }
-    Ok(())
 }

@@ -33,18 +33,17 @@ mod store;
 mod tls;
 mod web;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use anyhow::{Context as _, anyhow};
 use clap::Parser;
+use daemon::{Misconfigured, PanicPolicy, Program};
 use settings::Settings;
 
 /// A delivery is many small allocations that are made by one thread and freed by another.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// Version and commit; tools/commit.rs finds it out.
-const PROGRAM: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HOLDFAST_COMMIT"), ")");
 
 const EXAMPLES: &str = "\
 Examples:
@@ -56,7 +55,7 @@ Examples:
 
 /// Run one node of a Holdfast database availability group (DAG)
 #[derive(Debug, Parser)]
-#[command(name = "holdfastd", version = PROGRAM, after_help = EXAMPLES)]
+#[command(name = "holdfastd", version = daemon::VERSION, after_help = EXAMPLES)]
 struct Arguments {
     /// The node's configuration file
     #[arg(
@@ -76,19 +75,6 @@ struct Arguments {
     offline: offline::OfflineArgs,
 }
 
-/// The settings cannot be used.
-const EXIT_SETTINGS: u8 = 2;
-
-/// A check that failed means that something does not hold that everything else stands on. Going on
-/// would be guessing, and ending is normal: another copy takes over, and the log brings all back.
-fn end_on_panic() {
-    let tell = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        tell(panic);
-        std::process::abort();
-    }));
-}
-
 /// Plants the fault that a test names in `HOLDFAST_PLANT`. What is built for release has none to plant.
 #[cfg(debug_assertions)]
 fn plant_fault() {
@@ -98,51 +84,34 @@ fn plant_fault() {
 }
 
 fn main() -> ExitCode {
-    end_on_panic();
     memory::tune();
     #[cfg(debug_assertions)]
     plant_fault();
     let arguments = Arguments::parse();
     if arguments.offline.read_data_dir.is_some() {
+        PanicPolicy::Abort.install();
         return offline::run(&arguments.offline);
     }
-    let prefix = daemon::error_prefix();
-    let user = arguments.check.then(|| daemon::become_user(arguments.user.as_deref(), "holdfast"));
-    let user = match user.transpose() {
-        Ok(user) => user.flatten(),
-        Err(error) => {
-            eprintln!("holdfastd: {error}");
-            return ExitCode::from(EXIT_SETTINGS);
-        }
+    let file = &arguments.settings;
+    let program = Program {
+        name: "holdfastd",
+        service_user: "holdfast",
+        // Ending is normal: another copy takes over, and the log restores this one.
+        panic: PanicPolicy::Abort,
+        config: file,
+        check: arguments.check,
+        user: arguments.user.as_deref(),
     };
-    let settings = match Settings::load(&arguments.settings) {
-        Ok(settings) => settings,
-        Err(error) => {
-            eprintln!("{prefix}holdfastd: {error:#}");
-            if let Some(user) = user {
-                eprintln!("The files were read as the user {user}.");
-            }
-            if !arguments.settings.exists() {
-                eprintln!("To use another configuration file, run: holdfastd --settings FILE");
-            }
-            return ExitCode::from(EXIT_SETTINGS);
-        }
-    };
-    if arguments.check {
-        println!("{}: the configuration is valid", arguments.settings.display());
-        return ExitCode::SUCCESS;
-    }
-    if let Err(error) = logging::install(settings.node(), &settings.log_level, settings.log_format)
-    {
-        eprintln!("holdfastd: {}: {error}", arguments.settings.display());
-        return ExitCode::from(EXIT_SETTINGS);
-    }
-    match run::run(settings) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            tracing::error!(%error, "the node cannot run");
-            eprintln!("holdfastd: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    program.run(|| Settings::load(file).map(drop), || serve(file))
+}
+
+fn serve(file: &Path) -> anyhow::Result<()> {
+    let settings = Settings::load(file).context(Misconfigured)?;
+    logging::install(settings.node(), &settings.log_level, settings.log_format)
+        .context(Misconfigured)?;
+    run::run(settings).map_err(|error| {
+        tracing::error!(%error, "the node cannot run");
+        // Its text already includes its cause.
+        anyhow!("{error}")
+    })
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use daemon::Signals;
 use dag_api::access::v1::identity_service_server;
 use dag_api::admin::v1::{
     backup_service_server, dag_admin_service_server, snapshot_service_server,
@@ -35,7 +36,6 @@ use dag_node::tasks;
 use mailbox_service::MailboxServer;
 use mailbox_service::pools::Pools;
 use thiserror::Error;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tonic::service::Routes;
 use tonic::transport::Server;
 
@@ -108,7 +108,7 @@ pub fn run(settings: Settings) -> Result<(), Error> {
     let bulk = bulk::runtime().map_err(|error| no_runtime(&error))?;
     let node = runtime.block_on(async {
         let machine = Arc::new(Machine::new(tls, peers, bulk.handle().clone()));
-        let (own, kept) = (settings.for_node(env!("HOLDFAST_COMMIT")), journal.clone());
+        let (own, kept) = (settings.for_node(daemon::COMMIT), journal.clone());
         let node = Arc::new(Node::new(own, store, stage, kept, machine.clone()));
         tokio::spawn(write_out(node.clone(), journal.clone()));
         let pools = Arc::new(Pools::new(&node));
@@ -264,8 +264,8 @@ async fn serve(
     let surveyor =
         || inventory::surveyor(settings.clone(), machine.tls.clone(), node.settings.commit);
     machine.surveyor.get_or_init(surveyor);
-    let hangup = listen(SignalKind::hangup())?;
-    tokio::spawn(renewal::run(node.clone(), machine.clone(), settings.clone(), hangup));
+    let signals = Signals::listen()
+        .map_err(|error| Error::System(format!("cannot install signal handlers: {error}")))?;
     tokio::spawn(health::run(node.clone(), reporter));
     let working = tasks::start(node);
     tracing::info!(
@@ -281,16 +281,9 @@ async fn serve(
     for (code, text) in machine.protection().warnings {
         tracing::warn!(code, "{text}");
     }
-    // Heard from before anybody is told that it is ready: a stop that follows at once is one in good order.
-    let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     // A node that belongs to no DAG yet is ready as well: `dagctl dag create` has to find it.
-    daemon::ready();
-    tokio::spawn(daemon::feed_watchdog());
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = int.recv() => {}
-    }
-    daemon::stopping();
+    let renew = |asked| renewal::run(node.clone(), machine.clone(), settings.clone(), asked);
+    signals.serve(renewal::LOOK, renew).await;
     tracing::info!("stopping");
     node.leaving.store(true, Ordering::Relaxed);
     leave::hand_over(node).await;
@@ -325,10 +318,6 @@ fn server() -> Server {
         .max_frame_size(256 << 10)
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
-}
-
-fn listen(kind: SignalKind) -> Result<Signal, Error> {
-    signal(kind).map_err(|error| Error::System(format!("cannot install signal handlers: {error}")))
 }
 
 /// Flushes and closes what the groups have left.

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use active_manager::access::Name;
 use anyhow::{Context as _, ensure};
+use daemon::log::LogFormat;
 pub use dag_node::settings::{Budget, Erasure, Listen, Scrubbing, Size, Span};
 use dag_node::settings::{DriftSettings, Indexing, NodeSettings};
 use dag_types::NodeId;
 use serde::Deserialize;
 
 use crate::capacity::Capacity;
-use crate::logging::LogFormat;
 use crate::tls::Tls;
 use crate::tls::files::TlsSettings;
 use crate::tls::web::{WebSettings, WebTls};
@@ -204,7 +204,7 @@ impl Settings {
         check(attempt.contains(&self.attempt.0), &|| {
             format!("attempt: {} is out of range; use 50ms to 30s", self.attempt)
         });
-        let log_level = crate::logging::problem(&self.log_level);
+        let log_level = daemon::log::problem(&self.log_level);
         check(log_level.is_none(), &|| log_level.clone().unwrap_or_default());
         check(self.worker_threads <= 256, &|| "worker_threads: must be at most 256".into());
         self.listen.check(self.insecure || self.tls.is_some(), &mut check);

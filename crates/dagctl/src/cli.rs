@@ -23,9 +23,6 @@ use crate::output::Form;
 use crate::target::TargetArgs;
 use crate::waiting;
 
-/// Version and commit; tools/commit.rs finds it out.
-pub const PROGRAM: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HOLDFAST_COMMIT"), ")");
-
 /// The heading of the options that every command takes; help lists them after the command's own.
 pub const GLOBAL: &str = "Global options";
 
@@ -36,7 +33,7 @@ pub const GLOBAL: &str = "Global options";
 /// that `dagctl init` or `dagctl join` saved, and otherwise the node that is configured in
 /// /etc/holdfast/holdfast.toml.
 #[derive(Debug, Parser)]
-#[command(name = "dagctl", version = PROGRAM, about, disable_help_subcommand = true, max_term_width = 100)]
+#[command(name = "dagctl", version = daemon::VERSION, about, disable_help_subcommand = true, max_term_width = 100)]
 #[command(after_help = examples::help("dagctl"), mut_subcommands = |command| examples::attach(command, "dagctl"))]
 pub struct Cli {
     /// Output format

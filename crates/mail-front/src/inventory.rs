@@ -88,8 +88,7 @@ struct Surveyor {
 impl Surveyor {
     fn take(&mut self) -> Vec<InventoryItem> {
         let Gateway { settings, authenticator, certificate, .. } = &*self.gateway;
-        let mut inventory =
-            Inventory::of_program(env!("CARGO_PKG_VERSION"), env!("HOLDFAST_COMMIT"));
+        let mut inventory = Inventory::of_program(env!("CARGO_PKG_VERSION"), daemon::COMMIT);
         add_settings(&mut inventory, settings);
         inventory.system(&self.system);
         self.census.take(authenticator, &mut inventory);

@@ -43,14 +43,12 @@ mod settings;
 mod slots;
 mod web;
 
-use std::io::{IsTerminal as _, stderr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser;
-use daemon::JournalLines;
-use tracing_subscriber::EnvFilter;
+use daemon::{Misconfigured, PanicPolicy, Program};
 
 use crate::gateway::Gateway;
 use crate::settings::Settings;
@@ -68,7 +66,7 @@ Examples:
 
 /// Run the LMTP and IMAP gateway for a Holdfast database availability group (DAG)
 #[derive(Parser)]
-#[command(name = "holdfast-front", version, after_help = EXAMPLES)]
+#[command(name = "holdfast-front", version = daemon::VERSION, after_help = EXAMPLES)]
 struct Arguments {
     /// The gateway's configuration file
     #[arg(long, value_name = "FILE", default_value = "/etc/holdfast/front.toml")]
@@ -85,40 +83,23 @@ struct Arguments {
     local: Option<PathBuf>,
 }
 
-/// A service manager does not restart the gateway after this exit code.
-const EXIT_CONFIGURATION: u8 = 2;
-
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let (result, code) =
-        if arguments.check { (check(&arguments), EXIT_CONFIGURATION) } else { serve(&arguments) };
-    let Err(error) = result else { return ExitCode::SUCCESS };
-    eprintln!("{}holdfast-front: {error:#}", daemon::error_prefix());
-    code.into()
-}
-
-/// Returns the exit code for a failure too.
-#[tokio::main]
-async fn serve(arguments: &Arguments) -> (anyhow::Result<()>, u8) {
-    match open(arguments) {
-        Ok(gateway) => (run::serve(gateway.into()).await, 1),
-        Err(error) => (Err(error), EXIT_CONFIGURATION),
-    }
-}
-
-fn check(arguments: &Arguments) -> anyhow::Result<()> {
-    let user = daemon::become_user(arguments.user.as_deref(), "holdfast-front")?;
-    let checked = tokio::runtime::Runtime::new()?.block_on(async {
-        let problems = open(arguments)?.authenticator.problems().await;
+    let program = Program {
+        name: "holdfast-front",
+        service_user: "holdfast-front",
+        panic: PanicPolicy::Unwind,
+        config: &arguments.config,
+        check: arguments.check,
+        user: arguments.user.as_deref(),
+    };
+    let check = async {
+        let problems = open(&arguments)?.authenticator.problems().await;
         ensure!(problems.is_empty(), problems.join("\n"));
         Ok(())
-    });
-    match user {
-        Some(user) => checked.with_context(|| format!("checked as the user {user}"))?,
-        None => checked?,
-    }
-    println!("{}: the configuration is valid", arguments.config.display());
-    Ok(())
+    };
+    let serve = async { run::serve(open(&arguments).context(Misconfigured)?.into()).await };
+    program.run(|| daemon::block_on(None, check), || daemon::block_on(None, serve))
 }
 
 fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
@@ -133,15 +114,6 @@ fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
         println!("Read-only IMAP at 127.0.0.1:2143. Run `dagctl console` to probe this gateway.");
         println!("Log in with a mailbox's address and the password {password}");
     }
-    let filter = EnvFilter::try_new(&settings.log_level).context("log_level")?;
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(stderr)
-        .with_ansi(stderr().is_terminal());
-    if daemon::logs_to_journal() {
-        log.event_format(JournalLines(tracing_subscriber::fmt::format().without_time())).init();
-    } else {
-        log.init();
-    }
+    daemon::log::install(&settings.log_level)?;
     Gateway::new(settings)
 }

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use certificates::pem;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use daemon::Signals;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
@@ -27,14 +26,8 @@ const HANDSHAKE_START: Duration = Duration::from_secs(60);
 
 /// Serves until it is told to stop.
 pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
-    let files = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })
-        .context("cannot raise the open file limit")?;
-    let (mut terminate, mut interrupt, mut hangup) = (
-        signal(SignalKind::terminate())?,
-        signal(SignalKind::interrupt())?,
-        signal(SignalKind::hangup())?,
-    );
+    daemon::raise_file_limit();
+    let signals = Signals::listen()?;
     let (listen, sessions) = (&gateway.settings.listen, TaskTracker::new());
     refresh(&gateway).await;
     crate::postfix::listen(&gateway).await?;
@@ -64,17 +57,8 @@ pub async fn serve(gateway: Arc<Gateway>) -> anyhow::Result<()> {
     let reviewer = gateway.clone();
     tokio::spawn(async move { reviewer.authenticator.review_sessions().await });
     tokio::spawn(crate::inventory::report(gateway.clone()));
-    daemon::ready();
-    tokio::spawn(daemon::feed_watchdog());
     tracing::info!("listening");
-    loop {
-        tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
-            _ = timeout(REFRESH, hangup.recv()) => refresh(&gateway).await,
-        }
-    }
-    daemon::stopping();
+    signals.serve(REFRESH, async |_| refresh(&gateway).await).await;
     gateway.stopping.cancel();
     sessions.close();
     if timeout(GRACE, sessions.wait()).await.is_err() {

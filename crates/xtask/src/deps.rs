@@ -31,7 +31,8 @@ const PURE_MAY_USE: [&str; 8] =
     ["blake3", "bytes", "fixedbitset", "hashbrown", "memchr", "prost", "thiserror", "xxhash-rust"];
 
 /// Outside crates that only some of ours may name, so that they can be exchanged there alone.
-const OWNERS: [(&str, &[&str]); 8] = [
+const OWNERS: &[(&str, &[&str])] = &[
+    ("tracing-subscriber", &["daemon", "sim"]),
     ("rusty-s3", &["backup-target"]),
     ("age", &["backup"]),
     ("zstd-safe", &["backup", "compression"]),
@@ -140,6 +141,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "backup-target",
             "certificates",
             "credentials",
+            "daemon",
             "dag-admin",
             "dag-api",
             "dag-client",

@@ -38,6 +38,7 @@ pub mod public_server;
 pub mod rehearsal;
 pub mod released_names;
 pub mod runbooks;
+pub mod services;
 pub mod source_trees;
 pub mod sources;
 pub mod status_page;
