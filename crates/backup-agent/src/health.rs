@@ -145,10 +145,7 @@ impl Health {
             self.failures.get_or_create(&[("task", label)]).inc_by(0);
         }
         registry.register("failures", "Failed attempts, by task", self.failures.clone());
-        let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &registry)
-            .expect("a string takes all");
-        text
+        daemon::http::encode_metrics(&registry)
     }
 }
 

@@ -5,9 +5,11 @@
 //! | `program`, `user` | start-up, `--check` and exit codes; the user as whom files are checked |
 //! | `signals`, `notify` | stopping and reloading; notifications to systemd |
 //! | [`log`], `journal` | the log; its priorities under systemd |
+//! | [`http`] | listeners, `/metrics`, and single requests |
 //! | [`inventory`] | what nodes and gateways report about their machines |
 #![forbid(unsafe_code)]
 
+pub mod http;
 pub mod inventory;
 mod journal;
 pub mod log;

@@ -2,19 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use axum::routing::get;
+use daemon::http::{self, Monitored};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 use tokio::net::TcpListener;
-use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
 
 use crate::console::Console;
 use crate::lock;
@@ -72,40 +66,31 @@ impl Metrics {
 }
 
 pub async fn serve(console: Arc<Console>, listener: TcpListener) {
-    let router = Router::new()
-        .route("/livez", get("alive\n"))
-        .route("/readyz", get(ready))
-        .route("/metrics", get(metrics));
-    let server = Server::builder().accept_http1(true).add_routes(router.with_state(console).into());
-    if let Err(error) = server.serve_with_incoming(TcpIncoming::from(listener)).await {
+    if let Err(error) = http::serve_monitoring(console, listener).await {
         tracing::error!(%error, "the listener for metrics stopped");
     }
 }
 
-/// A console that no node answers is ready: showing that is its purpose.
-async fn ready(State(console): State<Arc<Console>>) -> (StatusCode, String) {
-    match console.grants.obstacle(&console.name) {
-        _ if console.stopping.is_cancelled() => {
-            (StatusCode::SERVICE_UNAVAILABLE, "stopping\n".into())
+impl Monitored for Console {
+    /// A console that no node answers is ready: showing that is its purpose.
+    async fn obstacle(&self) -> Option<String> {
+        match self.stopping.is_cancelled() {
+            true => Some("stopping".into()),
+            false => self.grants.obstacle(&self.name),
         }
-        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
-        None => (StatusCode::OK, "ready\n".into()),
     }
-}
 
-async fn metrics(State(console): State<Arc<Console>>) -> impl IntoResponse {
-    let (metrics, links) = (&console.metrics, console.watch.links());
-    metrics.sessions.set(console.sessions.count() as i64);
-    metrics.nodes.set(links.len() as i64);
-    metrics.responding_nodes.set(links.iter().filter(|it| it.channel.is_some()).count() as i64);
-    metrics.admitted.set(console.grants.obstacle(&console.name).is_none().into());
-    metrics.reload_failing.set(console.credentials.is_failing().into());
-    if let Some(tls) = console.credentials.service() {
-        metrics.certificate_end.set(tls.server_expiry.as_secs() as i64);
-        metrics.client_certificate_end.set(tls.client_expiry.as_secs() as i64);
+    fn metrics_page(&self) -> String {
+        let (metrics, links) = (&self.metrics, self.watch.links());
+        metrics.sessions.set(self.sessions.count() as i64);
+        metrics.nodes.set(links.len() as i64);
+        metrics.responding_nodes.set(links.iter().filter(|it| it.channel.is_some()).count() as i64);
+        metrics.admitted.set(self.grants.obstacle(&self.name).is_none().into());
+        metrics.reload_failing.set(self.credentials.is_failing().into());
+        if let Some(tls) = self.credentials.service() {
+            metrics.certificate_end.set(tls.server_expiry.as_secs() as i64);
+            metrics.client_certificate_end.set(tls.client_expiry.as_secs() as i64);
+        }
+        http::encode_metrics(&lock(&self.registry))
     }
-    let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, &lock(&console.registry))
-        .expect("a string takes all");
-    ([("content-type", "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)
 }

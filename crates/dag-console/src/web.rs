@@ -8,7 +8,6 @@ mod reply;
 mod route;
 #[cfg(test)]
 mod safety_test;
-mod stall;
 mod text;
 mod visit;
 
@@ -16,7 +15,6 @@ pub use link::{link, link_with, segment, set_root};
 pub use refusal::Refusal;
 pub use reply::{Prepared, Reply};
 pub use route::{Handler, Route, Target, api_method};
-pub use stall::StallLimit;
 pub use text::{Markup, UserText, printable};
 pub use visit::{Call, Visit};
 

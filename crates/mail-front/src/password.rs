@@ -6,10 +6,9 @@ mod http;
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 
@@ -21,15 +20,13 @@ use http::{Form, Reply};
 
 pub async fn serve(gateway: Arc<Gateway>, listener: TcpListener, sessions: TaskTracker) {
     let open = gateway.metrics.connections.get_or_create(&[("listener", "password")]).clone();
-    while let Some(accepted) = gateway.stopping.run_until_cancelled(listener.accept()).await {
-        let (stream, peer) = match accepted {
-            Ok((stream, peer)) => (stream, peer.ip().to_canonical()),
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                sleep(Duration::from_millis(500)).await;
-                continue;
-            }
-        };
+    let next = || {
+        daemon::http::accept(
+            &listener,
+            |error| tracing::warn!(%error, "cannot accept a connection"),
+        )
+    };
+    while let Some((stream, peer)) = gateway.stopping.run_until_cancelled(next()).await {
         let gateway = gateway.clone();
         let open = open.clone();
         sessions.spawn(async move {

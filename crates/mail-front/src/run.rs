@@ -93,15 +93,13 @@ async fn accept(
     sessions: TaskTracker,
 ) {
     let open = gateway.metrics.connections.get_or_create(&[("listener", name)]).clone();
-    while let Some(accepted) = gateway.stopping.run_until_cancelled(listener.accept()).await {
-        let (mut stream, peer) = match accepted {
-            Ok((stream, peer)) => (stream, peer.ip().to_canonical()),
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                sleep(Duration::from_millis(500)).await;
-                continue;
-            }
-        };
+    let next = || {
+        daemon::http::accept(
+            &listener,
+            |error| tracing::warn!(%error, "cannot accept a connection"),
+        )
+    };
+    while let Some((mut stream, peer)) = gateway.stopping.run_until_cancelled(next()).await {
         let (gateway, open) = (gateway.clone(), open.clone());
         sessions.spawn(async move {
             open.inc();

@@ -3,15 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use axum::routing::get;
+use daemon::http::{self, Monitored};
 use dag_client::Reason;
 use tokio::net::TcpListener;
-use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
 
 use crate::gateway::{Gateway, reason};
 use crate::outages::NOBODY;
@@ -20,24 +14,25 @@ use crate::outages::NOBODY;
 const READY_WITHIN: Duration = Duration::from_secs(4);
 
 pub async fn serve(gateway: Arc<Gateway>, listener: TcpListener) {
-    let router = Router::new()
-        .route("/livez", get("alive\n"))
-        .route("/readyz", get(ready))
-        .route("/metrics", get(metrics));
-    let server = Server::builder().accept_http1(true).add_routes(router.with_state(gateway).into());
-    if let Err(error) = server.serve_with_incoming(TcpIncoming::from(listener)).await {
+    if let Err(error) = http::serve_monitoring(gateway, listener).await {
         tracing::error!(%error, "the HTTP listener stopped");
     }
 }
 
-async fn ready(State(gateway): State<Arc<Gateway>>) -> (StatusCode, &'static str) {
-    match tokio::time::timeout(READY_WITHIN, directory_responds(&gateway)).await {
-        _ if gateway.stopping.is_cancelled() => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n"),
-        Ok(true) => (StatusCode::OK, "ready\n"),
-        _ => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "the mailbox directory is not responding; see `dagctl status`\n",
-        ),
+impl Monitored for Gateway {
+    async fn obstacle(&self) -> Option<String> {
+        match tokio::time::timeout(READY_WITHIN, directory_responds(self)).await {
+            _ if self.stopping.is_cancelled() => Some("stopping".into()),
+            Ok(true) => None,
+            _ => Some("the mailbox directory is not responding; see `dagctl status`".into()),
+        }
+    }
+
+    fn metrics_page(&self) -> String {
+        let expiry = self.certificate.as_ref().map_or(0, |it| it.expiry().as_secs() as i64);
+        self.metrics.certificate_ends.set(expiry);
+        self.metrics.read_ahead_bytes.set(self.read_ahead.used_bytes() as i64);
+        http::encode_metrics(&self.metrics.registry)
     }
 }
 
@@ -49,16 +44,4 @@ async fn directory_responds(gateway: &Gateway) -> bool {
         Some(directory) => locates && directory.responds().await,
         None => locates,
     }
-}
-
-async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
-    let mut text = String::new();
-    gateway
-        .metrics
-        .certificate_ends
-        .set(gateway.certificate.as_ref().map_or(0, |it| it.expiry().as_secs() as i64));
-    gateway.metrics.read_ahead_bytes.set(gateway.read_ahead.used_bytes() as i64);
-    prometheus_client::encoding::text::encode(&mut text, &gateway.metrics.registry)
-        .expect("a string takes all");
-    ([("content-type", "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)
 }

@@ -32,6 +32,8 @@ const PURE_MAY_USE: [&str; 8] =
 
 /// Outside crates that only some of ours may name, so that they can be exchanged there alone.
 const OWNERS: &[(&str, &[&str])] = &[
+    // The client for S3 has a pool of connections and streams its uploads.
+    ("hyper", &["backup-target", "daemon"]),
     ("tracing-subscriber", &["daemon", "sim"]),
     ("rusty-s3", &["backup-target"]),
     ("age", &["backup"]),

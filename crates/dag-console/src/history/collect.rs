@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use axum::http::{Request, header};
 use bytes::Bytes;
+use daemon::http::Connection;
 use dag_api::admin::v1::{GetCountersRequest, GetCountersResponse};
 use futures::future::join_all;
 use host_port::HostPort;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -132,19 +130,11 @@ async fn read_gateway(gateway: &Gateway, started: Instant) -> Outcome {
 }
 
 async fn metrics(address: &HostPort) -> anyhow::Result<String> {
-    let stream = TcpStream::connect(address.to_string()).await?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get("/metrics").header(header::HOST, address.to_string());
-    let request = request.header(header::CONNECTION, "close").body(Empty::<Bytes>::new())?;
-    let read = async move {
-        let response = sender.send_request(request).await?;
-        ensure!(response.status().is_success(), "HTTP status {}", response.status());
-        let body = Limited::new(response.into_body(), METRICS_MAX).collect().await;
-        let body = body.ok().context("the response is incomplete or too large")?;
-        Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
-    };
-    tokio::join!(read, connection).0
+    let request = Request::get("/metrics").header(header::CONNECTION, "close").body(Bytes::new())?;
+    let connection = Connection::open(address.to_string(), None).await?;
+    let (status, body) = connection.send(request, METRICS_MAX).await?;
+    ensure!(status.is_success(), "HTTP status {status}");
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 fn note_gateways(console: &Console, outcomes: &[Outcome]) {

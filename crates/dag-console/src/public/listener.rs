@@ -1,37 +1,36 @@
 //! Connections from anybody: how many there may be, and how long each may keep the server waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
+use std::future::pending;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use certificates::ServerCertificate;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use rustix::process::{Resource, getrlimit};
+use daemon::http::{self, Limits};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::client::Client;
 use super::site::Site;
 use crate::lock;
-use crate::web::StallLimit;
 
 const CONNECTIONS_MAX: u64 = 4_096;
 /// Of one client that is not a proxy. A whole office may share its address.
 const CLIENT_CONNECTIONS_MAX: usize = 128;
-const HEAD_BYTES_MAX: usize = 16 << 10;
 /// What TLS holds for a reader who does not read.
 const TLS_BUFFER: usize = 16 << 10;
 /// For the TLS handshake, and for the head of each request.
 const IDLE: Duration = Duration::from_secs(10);
-/// For taking one response.
-const STALL: Duration = Duration::from_secs(20);
+const LIMITS: Limits = Limits {
+    head_bytes: 16 << 10,
+    idle: IDLE,
+    stall: Duration::from_secs(20),
+    is_single_use: false,
+};
 
 /// The open connections. A new one is never refused; an old one makes room, so idle ones keep nobody out.
 #[derive(Default)]
@@ -77,18 +76,12 @@ pub async fn serve(
     certificate: Option<Arc<ServerCertificate>>,
     site: Arc<Site>,
 ) {
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let total = CONNECTIONS_MAX.min(files / 2) as usize;
+    let total = http::connection_limit(CONNECTIONS_MAX);
     let seats = Arc::new(Mutex::new(Seats::default()));
     for number in 0.. {
-        let (stream, peer) = match listener.accept().await {
-            Ok((stream, peer)) => (stream, peer.ip().to_canonical()),
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                sleep(Duration::from_millis(200)).await;
-                continue;
-            }
-        };
+        let (stream, peer) =
+            http::accept(&listener, |error| tracing::warn!(%error, "cannot accept a connection"))
+                .await;
         let each = (!site.proxies.contains(&peer)).then_some(CLIENT_CONNECTIONS_MAX);
         let evicted = lock(&seats).take(number, Client::at(peer), each, total);
         let tls = certificate.as_ref().map(|it| TlsAcceptor::from(it.config()));
@@ -111,16 +104,8 @@ async fn greet(stream: TcpStream, peer: IpAddr, tls: Option<TlsAcceptor>, site: 
 }
 
 async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, peer: IpAddr, site: Arc<Site>) {
-    let service = service_fn(move |request| {
-        let site = site.clone();
-        async move { Ok::<_, Infallible>(site.respond(peer, request).await) }
-    });
-    let _ = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(StallLimit::new(stream, STALL)), service)
-        .await;
+    let respond = move |request| site.clone().respond(peer, request);
+    let _ = http::serve(stream, LIMITS, pending(), respond).await;
 }
 
 #[cfg(test)]

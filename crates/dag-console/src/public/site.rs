@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use askama::Template;
+use axum::body::Body;
+use axum::extract::Request;
 use axum::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN, ALLOW, CACHE_CONTROL,
     REFERRER_POLICY, RETRY_AFTER, STRICT_TRANSPORT_SECURITY,
@@ -13,7 +15,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::body::Incoming;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -109,11 +110,7 @@ impl Site {
         }
     }
 
-    pub async fn respond(
-        self: Arc<Self>,
-        peer: IpAddr,
-        request: hyper::Request<Incoming>,
-    ) -> Response {
+    pub async fn respond(self: Arc<Self>, peer: IpAddr, request: Request) -> Response {
         let (head, body) = request.into_parts();
         let reply = self.route(peer, &head, body).await.unwrap_or_else(|it| it.reply(&head));
         let mut response = reply.into_response(&head.headers);
@@ -130,7 +127,7 @@ impl Site {
         self: &Arc<Self>,
         peer: IpAddr,
         head: &Parts,
-        body: Incoming,
+        body: Body,
     ) -> Result<Reply, Refusal> {
         let name = Name::parse(head.uri.path()).ok_or(Refusal::NOT_FOUND)?;
         let form = self.form.as_ref().filter(|_| name.as_str() == INDEX);

@@ -1,7 +1,6 @@
 //! Connections: how many there may be, and how long each may keep the console waiting.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,14 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use axum::body::Body;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use rustix::process::{Resource, getrlimit};
+use axum::extract::Request;
+use daemon::http::{self, Limits};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -24,20 +20,21 @@ use tokio_util::task::TaskTracker;
 use super::front::Front;
 use crate::console::Console;
 use crate::lock;
+use crate::web::Route;
 use crate::web::person::Presented;
-use crate::web::{Route, StallLimit};
 
 const CONNECTIONS_MAX: u64 = 2_048;
-/// For a request's line and headers. Authenticating proxies forward large cookies.
-const HEAD_BYTES_MAX: usize = 32 << 10;
+const LIMITS: Limits = Limits {
+    // Authenticating proxies forward large cookies.
+    head_bytes: 32 << 10,
+    idle: Duration::from_secs(30),
+    stall: Duration::from_secs(20),
+    is_single_use: false,
+};
 /// What the kernel and TLS each hold for a reader who does not read.
 const SEND_BUFFERS: (u32, usize) = (64 << 10, 16 << 10);
 /// It includes the time in which a person chooses a client certificate.
 const HANDSHAKE: Duration = Duration::from_secs(30);
-/// For the head of the next request.
-const IDLE: Duration = Duration::from_secs(30);
-/// For taking one response.
-const STALL: Duration = Duration::from_secs(20);
 /// How long open requests may delay the end of the program.
 const LAST_REQUESTS: Duration = Duration::from_secs(10);
 /// The first byte of a TLS handshake (RFC 8446, section 5.1).
@@ -88,20 +85,12 @@ pub fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
 /// Serves these routes until the console stops.
 pub async fn serve(console: Arc<Console>, listener: TcpListener, routes: Vec<Route>) {
     let front = Front::new(console.clone(), routes);
-    // Half of the files are left for nodes and history.
-    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let limit = CONNECTIONS_MAX.min(files / 2) as usize;
+    let limit = http::connection_limit(CONNECTIONS_MAX);
     let (seats, tasks) = (Arc::new(Mutex::new(Seats::default())), TaskTracker::new());
     for number in 0.. {
-        let stream = match console.stopping.run_until_cancelled(listener.accept()).await {
-            None => break,
-            Some(Ok((stream, _))) => stream,
-            Some(Err(error)) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                sleep(Duration::from_millis(200)).await;
-                continue;
-            }
-        };
+        let next =
+            http::accept(&listener, |error| tracing::warn!(%error, "cannot accept a connection"));
+        let Some((stream, _)) = console.stopping.run_until_cancelled(next).await else { break };
         if lock(&seats).make_room(limit) {
             console.metrics.evictions.inc();
         }
@@ -136,7 +125,7 @@ async fn greet(console: &Console, front: Front, mut stream: TcpStream, seat: Arc
             stream.write_all(response.as_bytes()).await?;
             stream.shutdown().await?;
             // Closing with unread bytes would reset the connection before the response is read.
-            tokio::io::copy(&mut stream.take(HEAD_BYTES_MAX as u64), &mut tokio::io::sink())
+            tokio::io::copy(&mut stream.take(LIMITS.head_bytes as u64), &mut tokio::io::sink())
                 .await?;
             return Err(std::io::Error::other("the client does not use TLS"));
         }
@@ -160,22 +149,11 @@ async fn converse(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     connection: Connection,
 ) {
-    let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
-        let mut request = request.map(Body::new);
+    let respond = move |mut request: Request| {
         request.extensions_mut().insert(connection.clone());
-        let front = front.clone();
-        async move { Ok::<_, Infallible>(front.respond(request).await) }
-    });
-    let served = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(StallLimit::new(stream, STALL)), service);
-    let mut served = std::pin::pin!(served);
-    if console.stopping.run_until_cancelled(served.as_mut()).await.is_none() {
-        served.as_mut().graceful_shutdown();
-        let _ = served.await;
-    }
+        front.clone().respond(request)
+    };
+    let _ = http::serve(stream, LIMITS, console.stopping.cancelled(), respond).await;
 }
 
 #[cfg(test)]

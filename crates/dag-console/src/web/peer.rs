@@ -2,15 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
-use axum::http::header::HOST;
+use anyhow::{Context as _, ensure};
 use axum::http::{Request, StatusCode};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_util::task::AbortOnDropHandle;
+use daemon::http::Connection;
 
 use super::printable;
 use crate::console::Console;
@@ -27,22 +22,14 @@ pub async fn post(
     body: impl Into<Bytes>,
 ) -> anyhow::Result<Bytes> {
     let tls = console.credentials.service().context("a personal console has no peers")?;
-    let (address, body) = (format!("{}:{}", peer.host, peer.port), Full::new(body.into()));
+    let request = Request::post(path).body(body.into())?;
     let exchange = async {
-        let stream = TcpStream::connect(&address).await?;
-        let name = peer.bare_host().to_owned().try_into()?;
-        let stream = TlsConnector::from(tls.client.clone()).connect(name, stream).await?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let request = Request::post(path).header(HOST, &address).body(body)?;
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, PEER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| anyhow!(error))?.to_bytes();
+        let address = format!("{}:{}", peer.host, peer.port);
+        let connection = Connection::open(address, Some(tls.client.clone())).await?;
+        let (status, body) = connection.send(request, PEER_BYTES_MAX).await?;
         ensure!(
-            head.status == StatusCode::OK,
-            "{}: {}",
-            head.status,
+            status == StatusCode::OK,
+            "{status}: {}",
             printable(String::from_utf8_lossy(&body[..body.len().min(500)]))
         );
         Ok(body)

@@ -1,15 +1,12 @@
 //! The HTTP exchange of a password change, as the `httpapi` driver of Roundcube's password plugin conducts it.
 
-use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
+use axum::body::to_bytes;
+use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Request, StatusCode, header};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use daemon::http::{Limits, Method, StatusCode, header};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
@@ -17,6 +14,8 @@ use tokio::time::timeout;
 pub const PATIENCE: Duration = Duration::from_secs(10);
 /// For the header and the body, each. Three fields of 1,024 bytes fit in any encoding.
 const BYTES_MAX: usize = 16 << 10;
+const LIMITS: Limits =
+    Limits { head_bytes: BYTES_MAX, idle: PATIENCE, stall: PATIENCE, is_single_use: true };
 const FORM_TYPE: &str = "application/x-www-form-urlencoded";
 
 pub struct Form {
@@ -43,26 +42,19 @@ pub async fn serve<F: Future<Output = Reply>>(
     change: impl Fn(Form) -> F,
 ) {
     let change = &change;
-    let service = service_fn(move |request| async move {
+    let respond = move |request| async move {
         let reply = match read(request).await {
             Ok(form) => change(form).await,
             Err(reply) => reply,
         };
-        Ok::<_, Infallible>(reply.into_response())
-    });
-    let served = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(PATIENCE)
-        .max_buf_size(BYTES_MAX)
-        .keep_alive(false)
-        .half_close(true)
-        .serve_connection(TokioIo::new(stream), service);
-    if let Err(error) = served.await {
+        reply.into_response()
+    };
+    if let Err(error) = daemon::http::serve(stream, LIMITS, pending(), respond).await {
         tracing::debug!(%error, "a connection ended");
     }
 }
 
-async fn read(request: Request<Incoming>) -> Result<Form, Reply> {
+async fn read(request: Request) -> Result<Form, Reply> {
     let malformed = |status, cause| Err(Reply::Malformed(status, cause));
     if request.uri().path() != "/password" {
         return malformed(StatusCode::NOT_FOUND, "the only path is /password");
@@ -76,7 +68,7 @@ async fn read(request: Request<Incoming>) -> Result<Form, Reply> {
         let cause = "send the fields as application/x-www-form-urlencoded";
         return malformed(StatusCode::UNSUPPORTED_MEDIA_TYPE, cause);
     }
-    match timeout(PATIENCE, to_bytes(Body::new(request.into_body()), BYTES_MAX)).await {
+    match timeout(PATIENCE, to_bytes(request.into_body(), BYTES_MAX)).await {
         Ok(Ok(body)) => parse(&body).map_err(|it| Reply::Malformed(StatusCode::BAD_REQUEST, it)),
         Ok(Err(_)) => {
             malformed(StatusCode::BAD_REQUEST, "the body is incomplete or exceeds 16 KiB")

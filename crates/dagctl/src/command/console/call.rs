@@ -1,24 +1,17 @@
 //! Calls to a console service. It identifies the caller by the certificate, and needs no node for that.
 
-use std::error::Error;
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use anyhow::anyhow;
 use certificates::pem;
+use daemon::http::header::{ACCEPT, CONTENT_TYPE};
+use daemon::http::{Connection, Method, Request, StatusCode, Uri};
 use dag_admin::deadline::Deadline;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
-use hyper::{Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use crate::exit::Exit;
@@ -136,23 +129,24 @@ impl<'a> Caller<'a> {
         let request = Request::builder()
             .method(method)
             .uri(path)
-            .header(HOST, self.service.to_string())
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(body.into()))
+            .body(body.into())
             .map_err(anyhow::Error::from)?;
         let mut is_sent = false;
-        let exchange = exchange(&self.service, config, request, &mut is_sent);
+        let exchange = async {
+            let connection =
+                Connection::open(self.service.to_string(), Some(Arc::new(config))).await?;
+            is_sent = true;
+            connection.send(request, RESPONSE_BYTES_MAX).await
+        };
         // The deadline of the whole command would end it with a message about nodes.
         let response = tokio::time::timeout(self.deadline.left().mul_f32(0.9), exchange).await;
-        let response = response.unwrap_or_else(|_| Err("it did not respond in time".into()));
+        let response = response.unwrap_or_else(|_| Err(anyhow!("it did not respond in time")));
         let (status, body) = response.map_err(|error| {
-            let causes =
-                std::iter::successors(Some(&*error as &dyn Error), |cause| (*cause).source());
-            let causes = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
             let exit = if is_sent && may_change { Exit::Unknown } else { Exit::Unreachable };
             Failure::new(exit, what)
-                .why(causes)
+                .why(format!("{error:#}"))
                 .next("try again, or use the console of another site")
         })?;
         read(status, &body).map_err(|failure| Failure { what: what.into(), ..failure })
@@ -184,23 +178,6 @@ fn config(authority: &Path, (certificate, key): (&Path, &Path)) -> Result<Client
         .with_safe_default_protocol_versions()
         .and_then(|it| it.with_root_certificates(roots).with_client_auth_cert(chain, key))
         .map_err(|error| format!("cannot use the certificate: {error}"))
-}
-
-async fn exchange(
-    service: &Service,
-    config: ClientConfig,
-    request: Request<Full<Bytes>>,
-    is_sent: &mut bool,
-) -> Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>> {
-    let host = service.host.trim_matches(['[', ']']);
-    let socket = TcpStream::connect((host, service.port)).await?;
-    let name = ServerName::try_from(host.to_owned())?;
-    let stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    *is_sent = true;
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    Ok((head.status, Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
 }
 
 fn read<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<T> {
