@@ -192,7 +192,7 @@ fn incomplete_settings_are_rejected_with_the_missing_part() {
         (format!("{s3};endpoint='127.0.0.1:1'"), "must be a URL"),
         (format!("{s3};endpoint='ftp://127.0.0.1'"), "must be a URL"),
         (format!("{s3};endpoint='https://a:hush@127.0.0.1'"), "without a user"),
-        (format!("{s3};endpoint='https://127.0.0.1';ca='key'"), "contains no certificate"),
+        (format!("{s3};endpoint='https://127.0.0.1';ca='key'"), "holds no certificate"),
         (format!("{s3};endpoint='http://127.0.0.1';ca='key'"), "does not start with https"),
         ("location='s3://mail';endpoint='http://127.0.0.1'".to_owned(), "needs `credentials`"),
     ] {

@@ -4,23 +4,29 @@
 //! form and its key are checked. An expired certificate still loads: that must not stop a server from starting.
 //! Listeners that authenticate their clients build their own configuration from the parts in [`pem`].
 //!
-//! [`authority`] creates CAs and issues their certificates.
+//! [`authority`] creates CAs and issues their certificates, and [`client`] configures the other end of a connection.
 
 #![forbid(unsafe_code)]
 
 pub mod authority;
+pub mod client;
 pub mod pem;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::{Error, ServerConfig};
 
 /// Log filters that were written for the earlier name of this crate still match its events.
 const LOG_TARGET: &str = "server_tls";
+
+/// The cryptography of every TLS connection.
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
 
 /// Where a certificate comes from, and how it is offered.
 #[derive(Debug, Clone)]
@@ -120,7 +126,7 @@ impl Source {
             (Ok((_, (expiry, chain))), Ok((_, key))) => (expiry, chain, key),
             (chain, key) => return Err(chain.err().into_iter().chain(key.err()).collect()),
         };
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain.clone(), key));
         let mut config = config.map_err(|error| {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_cert::der::oid::ObjectIdentifier;
@@ -38,6 +39,17 @@ pub fn chain(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
         Ok(_) => Err("holds no certificate in PEM (-----BEGIN CERTIFICATE-----)".into()),
         Err(error) => Err(format!("is corrupt: {error}")),
     }
+}
+
+/// Parses CA certificates, all of which must be usable.
+pub fn roots(text: &[u8]) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    for certificate in chain(text)? {
+        roots
+            .add(certificate)
+            .map_err(|error| format!("contains no usable CA certificate: {error}"))?;
+    }
+    Ok(roots)
 }
 
 /// Parses a private key.

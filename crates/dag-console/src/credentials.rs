@@ -6,13 +6,12 @@ use std::time::{Duration, SystemTime};
 
 use active_manager::access::{Name, Nameless, Signer, host_of};
 use anyhow::{Context as _, anyhow, ensure};
-use certificates::pem;
+use certificates::{client, pem, provider};
 use dag_admin::way::{Way, check_private};
 use tokio_rustls::rustls::client::verify_server_name;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
 use crate::lock;
 use crate::settings::Settings;
@@ -153,13 +152,9 @@ impl Source {
 
 impl ServiceTls {
     fn load(settings: &Settings, tls: &crate::settings::Tls) -> anyhow::Result<Self> {
-        let provider = Arc::new(ring::default_provider());
-        let mut roots = RootCertStore::empty();
-        for authority in read("tls.authority", &tls.authority, pem::chain)? {
-            roots.add(authority).context("tls.authority")?;
-        }
+        let mut roots = read("tls.authority", &tls.authority, pem::roots)?;
         let verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider.clone());
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider());
         let own = Pair::read("tls", &tls.certificate, &tls.key)?;
         let https = settings.https.as_ref().context("[https] is missing")?;
         let shown = Pair::read("https", &https.certificate, &https.key)?;
@@ -181,7 +176,7 @@ impl ServiceTls {
         let (server_expiry, client_expiry) = (shown.expiry, own.expiry);
         let mismatch =
             |section| format!("{section}.key is not a usable key of {section}.certificate");
-        let mut server = ServerConfig::builder_with_provider(provider.clone())
+        let mut server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier.allow_unauthenticated().build()?)
             .with_single_cert(shown.chain, shown.key)
@@ -189,11 +184,9 @@ impl ServiceTls {
         server.alpn_protocols = vec![b"http/1.1".to_vec()];
         if !settings.peers.is_empty() {
             // Another console may present a public certificate to browsers.
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            roots.extend(client::system_roots().roots);
         }
-        let client = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
+        let client = client::trusting(roots)
             .with_client_auth_cert(own.chain, own.key)
             .with_context(|| mismatch(own.section))?;
         Ok(Self {

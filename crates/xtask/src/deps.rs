@@ -34,6 +34,8 @@ const PURE_MAY_USE: [&str; 8] =
 const OWNERS: &[(&str, &[&str])] = &[
     // The client for S3 has a pool of connections and streams its uploads.
     ("hyper", &["backup-target", "daemon"]),
+    ("rcgen", &["certificates"]),
+    ("rustls-native-certs", &["certificates"]),
     ("tracing-subscriber", &["daemon", "sim"]),
     ("rusty-s3", &["backup-target"]),
     ("age", &["backup"]),
@@ -64,7 +66,7 @@ const OWNERS: &[(&str, &[&str])] = &[
 /// may use any crate. No crate of this list may use one of those, so no shipped program does.
 const EDGES: &[(&str, &[&str])] = &[
     ("credentials", &[]),
-    ("backup-target", &["files"]),
+    ("backup-target", &["certificates", "files"]),
     ("certificates", &["files"]),
     ("dag-types", &[]),
     ("compression", &[]),
@@ -76,7 +78,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("dag-format", &["dag-types"]),
     ("dag-api", &["dag-types"]),
     ("mail-index", &["dag-types"]),
-    ("mail-import", &["dag-admin", "dag-api", "dag-client", "files", "mail-mime"]),
+    ("mail-import", &["certificates", "dag-admin", "dag-api", "dag-client", "files", "mail-mime"]),
     ("mail-mime", &["dag-api"]),
     ("enrolment", &[]),
     ("fair-queue", &[]),

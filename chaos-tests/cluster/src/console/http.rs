@@ -8,8 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, ensure};
 use certificates::authority::TlsFiles;
 use certificates::pem;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
 use crate::ask;
 use crate::secured::CALM;
@@ -128,11 +127,7 @@ impl Browser {
         socket.set_read_timeout(Some(CALM))?;
         socket.set_write_timeout(Some(CALM))?;
         let Some(authority) = &self.authority else { return Ok(Box::new(socket)) };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(read(authority, pem::chain)?);
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots);
+        let config = certificates::client::trusting(read(authority, pem::roots)?);
         let config = match &self.identity {
             Some(TlsFiles { certificate, key, .. }) => config
                 .with_client_auth_cert(read(certificate, pem::chain)?, read(key, pem::key)?)?,

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use certificates::{client, pem};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::{HeaderMap, StatusCode};
@@ -20,9 +21,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use jiff::Timestamp;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::RootCertStore;
 
 use crate::ErrorKind;
 use crate::error::Cause;
@@ -63,11 +62,7 @@ pub(super) struct Client {
 impl Client {
     pub fn new(is_https: bool, ca: Option<&Path>, patience: Duration) -> Result<Self, String> {
         let roots = if is_https { roots(ca)? } else { RootCertStore::empty() };
-        let tls = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let tls = client::trusting(roots).with_no_client_auth();
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -153,20 +148,17 @@ fn broken(mut error: &dyn std::error::Error) -> Cause {
 }
 
 fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    let Some(ca) = ca else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let none = "this machine has no CA certificates; install ca-certificates, or set `ca`";
-        return if roots.is_empty() { Err(none.to_owned()) } else { Ok(roots) };
+    let (roots, none) = match ca {
+        Some(ca) => (
+            client::usable_roots(pem::load("ca", ca, pem::chain)?.1),
+            format!("ca: {} contains no usable CA certificate", ca.display()),
+        ),
+        None => (
+            client::system_roots(),
+            "this machine has no CA certificates; install ca-certificates, or set `ca`".to_owned(),
+        ),
     };
-    let certificates = CertificateDer::pem_file_iter(ca)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(|error| format!("cannot read the CA file {}: {error}", ca.display()))?;
-    roots.add_parsable_certificates(certificates);
-    if roots.is_empty() {
-        return Err(format!("the CA file {} contains no certificate in PEM form", ca.display()));
-    }
-    Ok(roots)
+    if roots.is_empty() { Err(none) } else { Ok(roots) }
 }
 
 /// A request's body, which reports each piece that the connection takes.

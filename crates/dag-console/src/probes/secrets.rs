@@ -4,11 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context as _, anyhow, ensure};
-use certificates::pem;
+use anyhow::{anyhow, ensure};
+use certificates::{client, pem};
+use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::Settings;
 
@@ -34,17 +33,12 @@ impl Secrets {
     pub fn load(console: &crate::settings::Settings) -> anyhow::Result<Option<Self>> {
         let Some(settings) = &console.probes else { return Ok(None) };
         let passwords = Passwords::load(settings)?;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let mut roots = client::system_roots();
         let own = console.tls.iter().map(|tls| ("tls.authority", &tls.authority));
         for (key, path) in own.chain(settings.authority.iter().map(|it| ("probes.authority", it))) {
-            let (_, chain) = pem::load(key, path, pem::chain).map_err(|why| anyhow!(why))?;
-            chain.into_iter().try_for_each(|it| roots.add(it)).context(key)?;
+            roots.extend(pem::load(key, path, pem::roots).map_err(|why| anyhow!(why))?.1.roots);
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let config = client::trusting(roots).with_no_client_auth();
         let with_own_sessions = |_| {
             let mut config = config.clone();
             config.resumption = Resumption::default();

@@ -12,12 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use active_manager::access::{Name, Signer};
-use certificates::pem::{self, Loaded, chain, key, load};
+use certificates::pem::{self, Loaded, chain, key, load, roots};
+use certificates::{client, provider};
 use dag_types::Millis;
 use serde::Deserialize;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -300,12 +298,9 @@ impl Files {
 
     /// As whoever connects checks this node.
     fn check_as_server(&self, address: SocketAddr, at: UnixTime) -> Result<(), Error> {
-        let verifier = WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider())
-            .build()
-            .map_err(|error| Error::General(error.to_string()))?;
         let name = ServerName::IpAddress(address.ip().into());
         let (end, between) = (&self.chain[0], &self.chain[1..]);
-        verifier.verify_server_cert(end, between, &name, &[], at).map(|_| ())
+        client::verify(self.roots.clone(), end, between, &name, at)
     }
 
     /// What a listener shows, and whom it lets in. All clients are young enough for TLS 1.3, so nothing older is spoken.
@@ -333,23 +328,9 @@ impl Files {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
-}
-
 /// When a certificate ends; since 1970.
 pub fn end_of(certificate: &CertificateDer<'_>) -> Result<Millis, String> {
     pem::expiry(certificate).map(|expiry| Millis(expiry.as_millis() as u64))
-}
-
-fn roots(text: &[u8]) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    for certificate in chain(text)? {
-        roots
-            .add(certificate)
-            .map_err(|error| format!("contains no usable CA certificate: {error}"))?;
-    }
-    Ok(roots)
 }
 
 /// Why a certificate does not hold.

@@ -8,10 +8,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use certificates::authority::Authority;
 use testkit::http;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
 use crate::cluster::{Nodes, bins, delivery};
 
@@ -127,12 +125,8 @@ fn check_names(page: &str) {
 }
 
 fn over_tls(address: SocketAddr, authority: &str, path: &str) -> anyhow::Result<(u16, String)> {
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(authority.as_bytes())?)?;
-    let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    let roots = certificates::pem::roots(authority.as_bytes()).map_err(anyhow::Error::msg)?;
+    let client = certificates::client::trusting(roots).with_no_client_auth();
     let name = ServerName::IpAddress(address.ip().into());
     let connection = ClientConnection::new(Arc::new(client), name)?;
     http::ask(StreamOwned::new(connection, TcpStream::connect(address)?), address, path)

@@ -30,7 +30,6 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use enrolment::refusal::Refusal;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -65,6 +64,9 @@ fn date(seconds: u64) -> String {
 
 fn random() -> [u8; 32] {
     let mut bytes = [0; 32];
-    default_provider().secure_random.fill(&mut bytes).expect("the kernel provides random bytes");
+    certificates::provider()
+        .secure_random
+        .fill(&mut bytes)
+        .expect("the kernel provides random bytes");
     bytes
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use certificates::authority::Authority;
-use certificates::pem;
+use certificates::{client, pem, provider};
 use enrolment::message::{RESPONSE_MAX, Request, Response, frame, frame_length};
 use enrolment::refusal::Refusal;
 use enrolment::token::{Pin, Token, pin};
@@ -15,16 +15,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::crypto::{self, CryptoProvider};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::{
-    self, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig,
-    SignatureScheme, version,
-};
+use tokio_rustls::rustls::{self, CertificateError, RootCertStore, ServerConfig, version};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{date, now, refused};
@@ -43,7 +35,7 @@ pub fn acceptor(authority: &Authority, end: SystemTime) -> anyhow::Result<TlsAcc
     let chain = own.certificate + authority.pem();
     let chain = pem::chain(chain.as_bytes()).map_err(anyhow::Error::msg)?;
     let key = pem::key(own.key.as_bytes()).map_err(anyhow::Error::msg)?;
-    let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&version::TLS13])?
         .with_no_client_auth()
         .with_single_cert(chain, key)?;
@@ -83,14 +75,10 @@ pub struct Connection<'a> {
 impl<'a> Connection<'a> {
     /// Connects, from the token's address if this machine has it. Nothing secret is sent.
     pub async fn open(token: &'a Token) -> Result<Self> {
-        let provider = Arc::new(crypto::ring::default_provider());
-        let verifier = PinVerifier { pin: token.pin, provider: provider.clone() };
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(anyhow::Error::from)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
+        let pinned = token.pin;
+        let config = client::checking(&[&version::TLS13], move |leaf, chain, name| {
+            verify(pinned, leaf, chain, name)
+        });
         let name = ServerName::try_from(INVITER).map_err(anyhow::Error::from)?;
         let connect = async {
             let socket =
@@ -144,52 +132,16 @@ fn unreachable(token: &Token, error: &io::Error) -> Failure {
 }
 
 /// Trusts the one certificate in the server's chain that has the pin.
-#[derive(Debug)]
-struct PinVerifier {
-    pin: Pin,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for PinVerifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let authority = chain.iter().find(|certificate| pin(certificate) == self.pin);
-        let mut roots = RootCertStore::empty();
-        roots.add(authority.ok_or(CertificateError::UnknownIssuer)?.clone())?;
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())
-            .build()
-            .map_err(|error| rustls::Error::General(error.to_string()))?
-            .verify_server_cert(leaf, &[], name, ocsp, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(rustls::Error::General("TLS 1.2 is not offered".into()))
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        crypto::verify_tls13_signature(message, leaf, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+fn verify(
+    pinned: Pin,
+    leaf: &CertificateDer<'_>,
+    chain: &[CertificateDer<'_>],
+    name: &ServerName<'_>,
+) -> Result<(), rustls::Error> {
+    let authority = chain.iter().find(|certificate| pin(certificate) == pinned);
+    let mut roots = RootCertStore::empty();
+    roots.add(authority.ok_or(CertificateError::UnknownIssuer)?.clone())?;
+    client::verify(roots, leaf, &[], name, UnixTime::now())
 }
 
 #[cfg(test)]
@@ -200,13 +152,12 @@ mod tests {
     fn only_an_inviter_of_the_pinned_authority_is_trusted() {
         let ours = Authority::new("CA").unwrap();
         let theirs = Authority::new("CA").unwrap();
-        let provider = Arc::new(crypto::ring::default_provider());
-        let verifier = PinVerifier { pin: pin_of(ours.pem()).unwrap(), provider };
+        let pinned = pin_of(ours.pem()).unwrap();
         let is_trusted = |signer: &Authority, host: &str, shown: &Authority| {
             let leaf = signer.issue_for_server("x", vec![host.into()], ours.end().unwrap());
             let chain = pem::chain((leaf.unwrap().certificate + shown.pem()).as_bytes()).unwrap();
             let name = ServerName::try_from(INVITER).unwrap();
-            verifier.verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now()).is_ok()
+            verify(pinned, &chain[0], &chain[1..], &name).is_ok()
         };
         assert!(is_trusted(&ours, INVITER, &ours));
         assert!(!is_trusted(&theirs, INVITER, &theirs));

@@ -3,23 +3,18 @@
 use std::fmt;
 use std::io;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use certificates::client;
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error as TlsError, RootCertStore,
-    SignatureScheme, crypto,
+    CertificateError, ClientConfig, DEFAULT_VERSIONS, Error as TlsError, RootCertStore,
 };
 
 use crate::imap::error::Error;
@@ -74,63 +69,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + fmt::Debug> Wire for T {}
 #[derive(Debug)]
 enum Trusted {
     /// Whoever an authority of this machine signed.
-    Authorities(Arc<WebPkiServerVerifier>),
+    Authorities(Arc<RootCertStore>),
     /// One certificate and no other.
     One(Fingerprint),
-}
-
-#[derive(Debug)]
-struct Verifier {
-    trusted: Trusted,
-    algorithms: WebPkiSupportedAlgorithms,
-    shown: Mutex<Option<Fingerprint>>,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, TlsError> {
-        let shown = Fingerprint::of(end_entity);
-        *self.shown.lock().expect("nobody panics with it") = Some(shown);
-        match &self.trusted {
-            Trusted::One(known) if *known == shown => Ok(ServerCertVerified::assertion()),
-            Trusted::One(_) => Err(CertificateError::ApplicationVerificationFailure.into()),
-            Trusted::Authorities(authorities) => authorities.verify_server_cert(
-                end_entity,
-                intermediates,
-                server_name,
-                ocsp_response,
-                now,
-            ),
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        crypto::verify_tls12_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        crypto::verify_tls13_signature(message, cert, dss, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }
 
 /// Connects, by TLS where the server is not this machine.
@@ -149,10 +90,12 @@ pub(crate) async fn connect(
     if !server.tls {
         return Ok(Box::new(stream));
     }
-    let (config, verifier) = config(known).map_err(|error| unreachable(io::Error::other(error)))?;
+    let shown = Arc::new(OnceLock::new());
+    let config =
+        config(known, shown.clone()).map_err(|error| unreachable(io::Error::other(error)))?;
     let name = ServerName::try_from(server.host.clone());
     let name = name.map_err(|error| unreachable(io::Error::other(error)))?;
-    let secured = timeout(CONNECT_MAX, TlsConnector::from(config).connect(name, stream));
+    let secured = timeout(CONNECT_MAX, TlsConnector::from(Arc::new(config)).connect(name, stream));
     match secured.await.map_err(|_| late())? {
         Ok(stream) => Ok(Box::new(stream)),
         Err(error) => match error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()) {
@@ -169,7 +112,7 @@ pub(crate) async fn connect(
             Some(TlsError::InvalidCertificate(why)) => Err(Error::Certificate {
                 server: server.to_string(),
                 why: in_words(why),
-                shown: *verifier.shown.lock().expect("nobody panics with it"),
+                shown: shown.get().copied(),
             }),
             // The server accepted the connection, so another attempt may succeed.
             None => Err(error.into()),
@@ -202,31 +145,29 @@ fn in_words(why: &CertificateError) -> String {
     }
 }
 
-fn config(known: Option<Fingerprint>) -> Result<(Arc<ClientConfig>, Arc<Verifier>), TlsError> {
-    let provider = Arc::new(crypto::ring::default_provider());
-    let trusted = match known {
-        Some(known) => Trusted::One(known),
-        None => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            if roots.is_empty() {
-                let why = "this machine has no trusted CA certificates (install the package \
-                           ca-certificates)";
-                return Err(TlsError::General(why.to_owned()));
+/// The handshake stores the fingerprint of the server's certificate in `shown`.
+fn config(
+    known: Option<Fingerprint>,
+    shown: Arc<OnceLock<Fingerprint>>,
+) -> Result<ClientConfig, TlsError> {
+    let trusted =
+        known.map_or_else(|| Trusted::Authorities(client::system_roots().into()), Trusted::One);
+    if matches!(&trusted, Trusted::Authorities(roots) if roots.is_empty()) {
+        let why =
+            "this machine has no trusted CA certificates (install the package ca-certificates)";
+        return Err(TlsError::General(why.to_owned()));
+    }
+    Ok(client::checking(DEFAULT_VERSIONS, move |leaf, chain, name| {
+        let fingerprint = Fingerprint::of(leaf);
+        shown.get_or_init(|| fingerprint);
+        match &trusted {
+            Trusted::One(known) if *known == fingerprint => Ok(()),
+            Trusted::One(_) => Err(CertificateError::ApplicationVerificationFailure.into()),
+            Trusted::Authorities(roots) => {
+                client::verify(roots.clone(), leaf, chain, name, UnixTime::now())
             }
-            let builder =
-                WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-            Trusted::Authorities(builder.build().map_err(|it| TlsError::General(it.to_string()))?)
         }
-    };
-    let algorithms = provider.signature_verification_algorithms;
-    let verifier = Arc::new(Verifier { trusted, algorithms, shown: Mutex::new(None) });
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier.clone())
-        .with_no_client_auth();
-    Ok((Arc::new(config), verifier))
+    }))
 }
 
 #[cfg(test)]

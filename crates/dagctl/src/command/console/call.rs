@@ -6,13 +6,13 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use anyhow::anyhow;
-use certificates::pem;
+use certificates::{client, pem};
 use daemon::http::header::{ACCEPT, CONTENT_TYPE};
 use daemon::http::{Connection, Method, Request, StatusCode, Uri};
 use dag_admin::deadline::Deadline;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::ClientConfig;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
@@ -169,14 +169,12 @@ impl<'a> Caller<'a> {
 
 /// Trusts the DAG's CA and the system's, because a console may have a separate certificate for browsers.
 fn config(authority: &Path, (certificate, key): (&Path, &Path)) -> Result<ClientConfig, String> {
-    let mut roots = RootCertStore::empty();
+    let mut roots = client::system_roots();
     roots.add_parsable_certificates(pem::load("--tls-authority", authority, pem::chain)?.1);
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     let chain = pem::load("--tls-certificate", certificate, pem::chain)?.1;
     let key = pem::load("--tls-key", key, pem::key)?.1;
-    ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .and_then(|it| it.with_root_certificates(roots).with_client_auth_cert(chain, key))
+    client::trusting(roots)
+        .with_client_auth_cert(chain, key)
         .map_err(|error| format!("cannot use the certificate: {error}"))
 }
 

@@ -14,8 +14,7 @@ use cluster::front::{IMAP, READING_ROOM, WEB, Wire};
 use cluster::gateway::GatewayProcess;
 use cluster::secured::CALM;
 use testkit::scratch::ScratchCluster;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 /// The name in the certificate that a gateway shows to nodes with TLS.
 pub const NAME: &str = "gateway";
@@ -65,13 +64,9 @@ impl Gateway {
             );
         }
         fs::write(folder.join("masters"), "boss:{PLAIN}boss's secret")?;
-        let mut roots = RootCertStore::empty();
-        let chain = certificates::pem::chain(authority.pem().as_bytes());
-        roots.add_parsable_certificates(chain.map_err(anyhow::Error::msg)?);
-        let tls = ClientConfig::builder_with_provider(ring::default_provider().into())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let roots =
+            certificates::pem::roots(authority.pem().as_bytes()).map_err(anyhow::Error::msg)?;
+        let tls = certificates::client::trusting(roots).with_no_client_auth();
         let mut process = GatewayProcess::prepare(cluster.bins(), &folder, host, &settings)?;
         process.start()?;
         let gateway = Self { process, tls: tls.into() };
