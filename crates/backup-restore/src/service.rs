@@ -16,10 +16,10 @@ use dag_api::admin::v1::{
 use dag_api::limits::{RESTORE_REQUEST_BYTES_MAX, WIRE_BYTES_MAX};
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, MailboxId};
-use host_port::HostPort;
 use tonic::metadata::BinaryMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
+use units::HostPort;
 
 /// The generated client.
 pub type Client = RestoreServiceClient<Channel>;

@@ -14,10 +14,10 @@ use dag_api::{Problem, Reason};
 use dag_client::PersonChannel;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use host_port::HostPort;
 use serde::Serialize;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
+use units::HostPort;
 
 use crate::deadline::Deadline;
 use crate::exit::Exit;

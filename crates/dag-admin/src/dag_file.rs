@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use host_port::HostPort;
 use serde::{Deserialize, Serialize};
+use units::HostPort;
 
 /// The definition of a DAG, from which `dagctl dag create` makes it. Used once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

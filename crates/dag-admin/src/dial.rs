@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared, select_ok};
-use host_port::HostPort;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use units::HostPort;
 
 /// How long a lookup is reused, counted from its start.
 const REUSED_FOR: Duration = Duration::from_secs(20);

@@ -10,12 +10,12 @@ use dag_api::mailbox::v1::{Folder, Mailbox, MessageMeta};
 use dag_api::{Problem, Reason};
 use dag_client::Fetched;
 use futures::future::join_all;
-use host_port::HostPort;
 use tonic::metadata::BinaryMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
+use units::HostPort;
 
 use crate::admin::Admin;
 use crate::exit::Exit;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use host_port::HostPort;
+use units::HostPort;
 
 use crate::way::Way;
 

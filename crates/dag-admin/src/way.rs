@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use dag_api::{Problem, Reason};
 use dag_client::tls::{Tls, Trouble};
-use host_port::HostPort;
 use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
+use units::HostPort;
 
 use crate::deadline::Deadline;
 use crate::dial::{Resolver, Socket};

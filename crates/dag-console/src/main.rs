@@ -48,7 +48,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use clap::Parser;
 use daemon::{PanicPolicy, Program};
-use host_port::HostPort;
+use units::HostPort;
 
 use crate::settings::Gateway;
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use active_manager::access::Name;
 use anyhow::{Context as _, ensure};
 use axum::http::{HeaderName, Uri};
-use host_port::HostPort;
 use serde::Deserialize;
+use units::HostPort;
 
 /// `/etc/holdfast/console.toml`. Relative paths start at the file's directory.
 #[derive(Debug, Clone, Deserialize)]

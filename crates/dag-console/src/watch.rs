@@ -17,11 +17,11 @@ use std::time::{Duration, Instant};
 use dag_admin::admin::{Client, client, members};
 use dag_admin::target::Known;
 use dag_admin::way::Way;
-use host_port::HostPort;
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
+use units::HostPort;
 
 use poll::Contact;
 pub use poll::Lint;

@@ -7,10 +7,10 @@
 use std::path::{Path, PathBuf};
 
 pub use dag_admin::target::{Known, Target};
-use host_port::HostPort;
 use local_cluster::LocalCluster;
 use local_cluster::record::FILE;
 use serde::Deserialize;
+use units::HostPort;
 
 use crate::cli::GLOBAL;
 use crate::enrol::profile::Profile;

@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use certificates::authority::{self, TlsFiles};
-use host_port::HostPort;
 use rustix::process::Signal;
+use units::HostPort;
 
 use crate::figures::Figures;
 use crate::process::{Lifetime, ProcessName, start};

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use dag_admin::dag_file::{DagFile, NodeEntry};
-use host_port::HostPort;
 use toml::{Table, Value};
+use units::HostPort;
 
 use crate::subnet::Subnet;
 

@@ -1,4 +1,4 @@
-//! Sizes, rates and durations as people write them, in configuration files and on the command line.
+//! Sizes, rates, durations and addresses as people write them, in configuration files and on the command line.
 //!
 //! There is one parser for sizes and one for durations, so a spelling that works in one place works in all.
 //! Places differ only in what a number without a unit means: an option may give it a unit, and a
@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod duration;
+mod host_port;
 pub mod size;
 
 use std::fmt;
@@ -16,6 +17,7 @@ use std::str::FromStr;
 use serde::de::{self, Visitor};
 
 pub use crate::duration::Span;
+pub use crate::host_port::HostPort;
 pub use crate::size::{Rate, Size};
 
 /// A value that could not be parsed. Its text names the value, the cause and the accepted forms.

@@ -23,11 +23,11 @@ use dag_client::tls::{Tls, Trouble};
 use dag_types::{DagId, DagVersion, DatabaseId, NodeId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use host_port::HostPort;
 use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
+use units::HostPort;
 
 use super::{Overview, Reply, Source, View};
 use crate::lock;

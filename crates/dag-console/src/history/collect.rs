@@ -10,9 +10,9 @@ use bytes::Bytes;
 use daemon::http::Connection;
 use dag_api::admin::v1::{GetCountersRequest, GetCountersResponse};
 use futures::future::join_all;
-use host_port::HostPort;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
+use units::HostPort;
 
 use super::reading::Reading;
 use super::series::{Measure, Sample, Source, Tier};

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use dag_admin::verdict::{State, Verdict};
 use dag_admin::words::hex;
 use dag_api::admin::v1::{ListEventsRequest, ListEventsResponse};
-use host_port::HostPort;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
+use units::HostPort;
 
 use super::events::Event;
 use super::{calendar, lock};

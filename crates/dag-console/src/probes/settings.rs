@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use host_port::HostPort;
 use serde::Deserialize;
 use service_health::availability::Objective;
 use service_health::probe::{Components, Entrance, Options};
 use tokio_rustls::rustls::pki_types::ServerName;
+use units::HostPort;
 use units::Span;
 
 use crate::groups::check_name;

@@ -16,9 +16,9 @@ use dag_api::access::v1::{WhoAmIRequest, WhoAmIResponse};
 use dag_api::admin::v1::{ListAccessRequest, ListAccessResponse};
 use dag_types::{Role, Roles};
 use files::Access;
-use host_port::HostPort;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
+use units::HostPort;
 
 use crate::console::Console;
 use crate::lock;

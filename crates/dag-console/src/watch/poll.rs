@@ -10,10 +10,10 @@ use dag_admin::way::Way;
 use dag_api::admin::v1::{
     GetStatusRequest, GetStatusResponse, LintDagRequest, LintFinding, PollStatusRequest,
 };
-use host_port::HostPort;
 use tokio::time::{sleep, sleep_until};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
+use units::HostPort;
 
 use super::{Link, Watch};
 

@@ -8,7 +8,7 @@ use dag_admin::admin::{Survey, Unanswered, standing};
 use dag_admin::verdict::{State, Verdict};
 use dag_admin::view::status::knows_databases;
 use dag_api::admin::v1::{CopyStatus, Database, GetStatusResponse};
-use host_port::HostPort;
+use units::HostPort;
 
 use super::poll::{Answer, Contact};
 

@@ -10,8 +10,8 @@ use certificates::authority::{
     AUTHORITY, Authority, CLIENTS_AUTHORITY, TlsFiles, make_authorities,
 };
 use dag_admin::dag_file::DagFile;
-use host_port::HostPort;
 use serde::Serialize;
+use units::HostPort;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};

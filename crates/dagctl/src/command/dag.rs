@@ -665,7 +665,7 @@ mod tests {
     use dag_api::admin::v1::NodeIdentity;
 
     fn entry(id: u64, name: &str) -> NodeEntry {
-        let address: host_port::HostPort =
+        let address: units::HostPort =
             std::net::SocketAddr::from(([127, 0, 0, 1], 7_400 + id as u16)).into();
         NodeEntry {
             id,

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use dag_admin::target::{Known, Target};
 use enrolment::layout::{Layout, Port};
-use host_port::HostPort;
 use serde::Deserialize;
+use units::HostPort;
 
 use crate::enrol::place::Place;
 use crate::exit::Exit;

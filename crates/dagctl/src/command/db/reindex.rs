@@ -15,9 +15,9 @@ use dag_api::admin::v1::{
 };
 use dag_api::{Problem, Reason};
 use futures::future::join_all;
-use host_port::HostPort;
 use serde::Serialize;
 use tonic::{Code, Status};
+use units::HostPort;
 
 use super::bulk::{self, ProgressLine};
 use crate::admin::{Admin, Client};

@@ -8,8 +8,8 @@ use dag_api::admin::v1::{
     GetNodeResponse, GetStatusRequest, ListCopiesRequest, ListenerRole, NodeAddresses, NodeStatus,
 };
 use futures::future::join_all;
-use host_port::HostPort;
 use serde::Serialize;
+use units::HostPort;
 
 use crate::admin::{Admin, Client, attempt, get_node};
 use crate::change::{Plan, show_plan};

@@ -6,8 +6,8 @@ use dag_admin::admin::attempt;
 use dag_api::admin::v1::erase_copy_request::Target;
 use dag_api::admin::v1::{DatabaseCopy, EraseCopyRequest, EraseCopyResponse, NodeStatus};
 use dag_api::{Problem, Reason};
-use host_port::HostPort;
 use tonic::{Code, Status};
+use units::HostPort;
 
 use super::queue::{Outcome, Queue, State};
 use crate::admin::{Admin, Client};
