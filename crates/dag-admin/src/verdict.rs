@@ -19,11 +19,11 @@ use dag_api::admin::v1::{
 };
 use dag_types::DatabaseId;
 use serde::Serialize;
+use units::show::span_in_hours as span;
 
 use crate::admin::{Survey, Unanswered};
 use crate::names::Names;
 use crate::view::{copies, gates, sites, status};
-use crate::words::span;
 use causes::Cause;
 use outlook::Outlook;
 
@@ -368,16 +368,7 @@ fn responder(response: &GetStatusResponse) -> &str {
 
 /// The first few names, and the number of the others.
 fn listed(names: &[impl AsRef<str>]) -> String {
-    let mut shown: Vec<String> = names.iter().map(|name| name.as_ref().to_owned()).collect();
-    if shown.len() > NAMED + 1 {
-        shown.truncate(NAMED);
-        shown.push(format!("{} more", names.len() - NAMED));
-    }
-    match shown.split_last() {
-        Some((last, [])) => last.clone(),
-        Some((last, before)) => format!("{} and {last}", before.join(", ")),
-        None => String::new(),
-    }
+    units::show::listed(names, NAMED)
 }
 
 #[cfg(test)]

@@ -10,8 +10,9 @@ use std::io::{ErrorKind, IsTerminal as _, Write as _};
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
 use dag_admin::text;
-pub use dag_admin::words::{bytes, hex, span, state_name};
+pub use dag_admin::words::{hex, state_name};
 use serde::Serialize;
+pub use units::show::{bytes, span};
 
 use crate::failure::{Failure, Result};
 use crate::invocation::Invocation;

@@ -8,6 +8,7 @@
 
 pub mod duration;
 mod host_port;
+pub mod show;
 pub mod size;
 
 use std::fmt;

@@ -78,7 +78,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("dag-format", &["dag-types"]),
     ("dag-api", &["dag-types"]),
     ("mail-index", &["dag-types"]),
-    ("mail-import", &["certificates", "dag-admin", "dag-api", "dag-client", "files", "mail-mime"]),
+    (
+        "mail-import",
+        &["certificates", "dag-admin", "dag-api", "dag-client", "files", "mail-mime", "units"],
+    ),
     ("mail-mime", &["dag-api"]),
     ("enrolment", &[]),
     ("fair-queue", &[]),

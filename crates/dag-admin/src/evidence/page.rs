@@ -116,25 +116,10 @@ impl Outcome {
     }
 }
 
-/// Rounded down, so that a service with an interruption never shows 100 %.
 fn percent(share: f64) -> String {
-    format!("{} %", (share * 100_000.0).floor() / 1_000.0)
+    units::show::percent(share, 3)
 }
 
 fn grouped(number: impl std::borrow::Borrow<u64>) -> String {
-    match *number.borrow() {
-        number @ 0..1_000 => number.to_string(),
-        number => format!("{},{:03}", grouped(number / 1_000), number % 1_000),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_failed_second_in_a_year_is_less_than_all() {
-        assert_eq!(percent(1.0 - 1.0 / 31_536_000.0), "99.999 %");
-        assert_eq!(percent(1.0), "100 %");
-    }
+    units::show::count(*number.borrow())
 }

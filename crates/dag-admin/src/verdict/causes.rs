@@ -7,11 +7,11 @@ use dag_api::admin::v1::{
     CopyAilment, CopyStatus, GetStatusResponse, NodeState, NodeStatus, Severity, Warning,
 };
 use serde::Serialize;
+use units::show::span_in_hours as span;
 
 use super::{Action, listed, responder};
 use crate::names::Names;
 use crate::view::sites;
-use crate::words::span;
 
 /// Findings that follow from the failure of a node or of a copy of their database, if there is one.
 const CONSEQUENCES: [&str; 15] = [

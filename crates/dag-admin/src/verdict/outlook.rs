@@ -9,12 +9,12 @@ use dag_api::admin::v1::{
     RehearsalResult, SiteStatus,
 };
 use serde::Serialize;
+use units::show::span_in_hours as span;
 
 use super::{listed, responder};
 use crate::names::Names;
 use crate::view::site_loss::Loss;
 use crate::view::{gates, rehearsals, sites};
-use crate::words::span;
 
 const DAY_MS: u64 = 86_400_000;
 /// An older rehearsal proves nothing about today's load.

@@ -4,9 +4,10 @@ use dag_api::admin::v1::{
     RehearsalCheck, RehearsalInterruption, RehearsalLevel, RehearsalLoad, RehearsalReport,
 };
 use serde::Serialize;
+use units::show::span_in_hours as span;
 
 use crate::time::time;
-use crate::words::{span, state_name};
+use crate::words::state_name;
 
 /// One rehearsal.
 #[derive(Debug, Clone, Serialize)]

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, GetStatusResponse};
 use serde::Serialize;
+use units::show::span_in_hours as span;
 
 use super::sites;
 use crate::time::moment;
-use crate::words::span;
 
 /// What would be missing if a site were lost now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use askama::Template;
 use axum::http::StatusCode;
-use dag_admin::words::span;
 use serde::Deserialize;
+use units::show::span;
 use uuid::Uuid;
 
 use super::calendar::{self, DAY};

@@ -1,32 +1,10 @@
 //! Numbers, times and sentences as pages show them. All times are in UTC.
 
 use askama::Template;
+pub use units::show::{count, counted, whole_span as span};
 
 use crate::watch::now_ms;
 use crate::web::Markup;
-
-/// A number with its thousands apart: `12,300`.
-pub fn count(number: u64) -> String {
-    match number {
-        0..1_000 => number.to_string(),
-        _ => format!("{},{:03}", count(number / 1_000), number % 1_000),
-    }
-}
-
-/// A number with its noun: `1 database`, `12 databases`.
-pub fn counted(number: u64, one: &str, several: &str) -> String {
-    format!("{} {}", count(number), if number == 1 { one } else { several })
-}
-
-/// A span in its largest unit that makes at least two: `7 s`, `6 min`, `3 days`.
-pub fn span(millis: u64) -> String {
-    match millis / 1_000 {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7_200 => format!("{} min", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", count(seconds / 86_400)),
-    }
-}
 
 /// The age of a fact. It is rounded up to a second, so that nothing seems younger than it is.
 pub fn ago(millis: u64) -> String {
@@ -48,15 +26,7 @@ pub fn moment(millis: u64) -> String {
 
 /// `a, b and c`; of a long list, the first few and the number of the others.
 pub fn listed(names: &[impl AsRef<str>]) -> String {
-    let mut shown: Vec<String> = names.iter().take(6).map(|it| it.as_ref().to_owned()).collect();
-    if names.len() > 6 {
-        shown[5] = format!("{} more", names.len() - 5);
-    }
-    match shown.split_last() {
-        Some((last, [])) => last.clone(),
-        Some((last, before)) => format!("{} and {last}", before.join(", ")),
-        None => String::new(),
-    }
+    units::show::listed(names, 5)
 }
 
 /// A node's text, with its long spans of milliseconds in larger units.
@@ -109,7 +79,6 @@ mod tests {
 
     #[test]
     fn amounts_read_as_people_write_them() {
-        assert_eq!([count(999), count(1_005), count(12_300_040)], ["999", "1,005", "12,300,040"]);
         assert_eq!([ago(0), ago(119_999), ago(120_000)], ["1 s ago", "119 s ago", "2 min ago"]);
         assert_eq!(rounded("for 68825 ms; 150 ms, 600-9200 ms"), "for 68 s; 150 ms, 600-9200 ms");
         assert_eq!(span(3 * 86_400_000), "3 days");

@@ -4,9 +4,9 @@ use dag_admin::change::drain::maintenance;
 use dag_admin::names::Names;
 use dag_admin::operation::is_failed_attempt;
 use dag_admin::wording::readable;
-use dag_admin::words::{bytes, span};
 use dag_api::admin::v1::{GetStatusResponse, Operation, OperationStep, SeedPhase, SeedProgress};
 use dag_types::DatabaseId;
+use units::show::{bytes, span};
 
 use crate::layout::words::{moment, prose};
 use crate::layout::{Icon, Mark};

@@ -3,9 +3,9 @@
 use askama::Template;
 use dag_admin::view::copies::status_name;
 use dag_admin::view::indexes::IndexLine;
-use dag_admin::words::bytes;
 use dag_api::admin::v1::{CopyStatus, DatabaseCopy, Survive};
 use serde::Deserialize;
+use units::show::bytes;
 
 use super::dag::{Action, Dag, Finding, Group, Health};
 use super::grid;

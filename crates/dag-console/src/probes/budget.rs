@@ -50,9 +50,3 @@ pub fn all(record: &Record, groups: &Groups, objective: Objective, now: u64) -> 
     }
     budgets
 }
-
-/// A share as a percentage. It is rounded down, so that it never promises more than was measured.
-pub fn percent(share: f64, decimals: u8) -> String {
-    let scale = 10_f64.powi(decimals.into());
-    format!("{} %", (share * 100.0 * scale + 1e-6).floor() / scale)
-}

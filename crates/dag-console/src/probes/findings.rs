@@ -2,8 +2,9 @@
 
 use service_health::availability::Objective;
 use service_health::probe::{Component, Components, DatabaseReport, Fault, Place, Report, State};
+use units::show::percent;
 
-use super::budget::{Budget, percent};
+use super::budget::Budget;
 use crate::layout::words;
 use crate::signals::{Code, Finding, ProbeResult, ProbeState, Signals};
 

@@ -8,8 +8,9 @@ use service_health::availability::{Condition, Objective, Record};
 use service_health::probe::{
     Component, Components, DatabaseReport, EntranceReport, Fault, Place, Report, State,
 };
+use units::show::percent;
 
-use super::budget::{Budget, percent};
+use super::budget::Budget;
 use super::{findings, metrics};
 use crate::console::Console;
 use crate::layout::{Fragments, Frame, Icon, Mark, words};

@@ -3,6 +3,7 @@
 use backup_restore::report::{DatabaseLine, Note, Report};
 use dag_admin::check::refused;
 use dag_admin::text;
+use dag_admin::words;
 
 use super::applying_command;
 use crate::change::plan_result;
@@ -52,7 +53,7 @@ pub fn conclude(report: &Report, outcome: Result, form: Form) -> Result {
     if report.failed.is_empty() {
         return Ok(());
     }
-    let what = format!("{} could not be restored.", count(report.failed.len() as u64));
+    let what = format!("{} could not be restored.", words::mailboxes(report.failed.len() as u64));
     let mut failure = Failure { why: lines(&report.failed), ..Failure::new(Exit::Failed, what) };
     if report.found_damage {
         failure = failure.why(
@@ -77,8 +78,8 @@ fn plan(report: &Report) -> String {
 fn result(report: &Report, is_complete: bool) -> String {
     let planned: u64 = report.databases.iter().map(|line| line.mailboxes).sum();
     let mut page = match is_complete {
-        true => format!("Restored {}: {}.\n", report.object, count(report.restored)),
-        false => format!("Restored {} of {}.\n", report.restored, count(planned)),
+        true => format!("Restored {}: {}.\n", report.object, words::mailboxes(report.restored)),
+        false => format!("Restored {} of {}.\n", report.restored, words::mailboxes(planned)),
     };
     page += &loss(report, "are");
     if let Some(after) = report.receiving_after_ms {
@@ -130,11 +131,6 @@ fn details(report: &Report, empty: &str, skipped: &str) -> String {
         }
     }
     page
-}
-
-/// A number of mailboxes in words.
-pub fn count(mailboxes: u64) -> String {
-    format!("{mailboxes} {}", if mailboxes == 1 { "mailbox" } else { "mailboxes" })
 }
 
 /// The first notes as lines.

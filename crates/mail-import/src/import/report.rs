@@ -9,8 +9,9 @@ use std::time::Duration;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
 use dag_admin::text;
-use dag_admin::words::bytes;
+use dag_admin::words;
 use serde::Serialize;
+use units::show::bytes;
 
 /// Lines of one kind that are shown one by one; `-o json` has them all.
 const SHOWN_MAX: usize = 20;
@@ -121,10 +122,6 @@ pub struct Report {
     pub pauses: Vec<String>,
 }
 
-fn mails(count: u64) -> String {
-    format!("{count} {}", if count == 1 { "message" } else { "messages" })
-}
-
 impl Report {
     /// Records a file or folder that may contain messages and could not be read.
     pub fn fail(&mut self, origin: String, why: String) {
@@ -143,7 +140,7 @@ impl Report {
         if count > 0 {
             self.skipped += count;
             self.failed += count;
-            self.failures.push((format!("{origin} ({})", mails(count)), why));
+            self.failures.push((format!("{origin} ({})", words::messages(count)), why));
         }
     }
 
@@ -239,7 +236,7 @@ impl Report {
     /// Summarises the counts in one line.
     pub fn headline(&self, address: &str, mode: Mode) -> String {
         let Self { stored, already_there, failed, seconds, rate, .. } = self;
-        let source = format!("{address}: {} in the source", mails(self.in_source));
+        let source = format!("{address}: {} in the source", words::messages(self.in_source));
         let size = bytes(self.bytes);
         let rest = format!("{already_there} already present, {failed} skipped");
         match mode {
@@ -260,7 +257,7 @@ impl Report {
         let mut lines = Vec::new();
         if self.changed + self.removed > 0 {
             let done = if mode == Mode::Import { "changed" } else { "would change" };
-            let (changed, removed) = (mails(self.changed), mails(self.removed));
+            let (changed, removed) = (words::messages(self.changed), words::messages(self.removed));
             lines.push(format!(
                 "Since the last run: flags of {changed} {done}, {removed} deleted or moved."
             ));
@@ -268,19 +265,19 @@ impl Report {
         if self.deletions_postponed > 0 {
             lines.push(format!(
                 "No longer on the server: {}; they stay here until a run skips nothing.",
-                mails(self.deletions_postponed)
+                words::messages(self.deletions_postponed)
             ));
         }
         if self.kept > 0 {
             lines.push(format!(
                 "Changed both on the server and here: {}; the local state is kept.",
-                mails(self.kept)
+                words::messages(self.kept)
             ));
         }
         if self.deleted > 0 {
             lines.push(format!(
                 "Deleted in the mailbox: {}; use --again to import them again.",
-                mails(self.deleted)
+                words::messages(self.deleted)
             ));
         }
         lines
@@ -329,7 +326,7 @@ impl Report {
             if self.deleted > 0 {
                 why.push(format!(
                     "imported and then deleted in Holdfast: {}; --again imports them again",
-                    mails(self.deleted)
+                    words::messages(self.deleted)
                 ));
             }
             let next = "run the same command without --verify, and then verify again";
@@ -349,7 +346,7 @@ impl Report {
             why.push(format!(
                 "no longer on the server: {}, a large part of what was imported; the account may \
                  have been emptied or closed",
-                mails(count)
+                words::messages(count)
             ));
             let next = format!(
                 "to delete them here as well, run the same command with --allow-deletions {count}"

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use dag_admin::failure::Failure;
 use dag_admin::names::Names;
 use dag_admin::trace::{Reading, time};
-use dag_admin::words::bytes;
 use dag_api::Reason;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 use dag_api::mailbox::v1::{Folder, Mailbox, MessageState, TraceEvent, TraceEventKind};
 use dag_types::DatabaseId;
+use units::show::bytes;
 
 use super::lookup::{Account, Findings, SHOWN};
 use super::story::{Story, count};

@@ -13,6 +13,7 @@ use dag_admin::connect::connect;
 use dag_admin::databases::{await_mounted, create_one};
 use dag_admin::deadline::Deadline;
 use dag_admin::way::CONNECT;
+use dag_admin::words;
 use dag_api::admin::v1::backup_service_client::BackupServiceClient;
 use dag_api::admin::v1::{BackupDrill, ReportDrillRequest};
 use local_cluster::{Lifetime, LocalCluster, UpOptions, shipped};
@@ -26,7 +27,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
 use crate::repository::PointArgs;
-use crate::restore::outcome::{count, lines};
+use crate::restore::outcome::lines;
 use crate::restore::progress;
 use crate::target::{self, Known, Target};
 use crate::way::Way;
@@ -92,7 +93,7 @@ pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result 
     let mailboxes = choose(args, &source)?;
     let (point, point_time) = (source.number, exact(source.header.time));
     let size = bytes(mailboxes.iter().map(|mailbox| mailbox.size_bytes()).sum());
-    let what = count(mailboxes.len() as u64);
+    let what = words::mailboxes(mailboxes.len() as u64);
     form.say(format!("Restoring {what} ({size}) from the restore point of {point_time}."));
     let mut drilled = Drilled { point, point_time, ..Drilled::default() };
     let drill = Drill { repository: &repository, source: &source, mailboxes, form };
@@ -112,7 +113,7 @@ pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result 
     if drilled.passed {
         return reported.map(drop);
     }
-    let what = format!("The drill failed for {}.", count(drilled.failed.len() as u64));
+    let what = format!("The drill failed for {}.", words::mailboxes(drilled.failed.len() as u64));
     let failure = Failure { why: lines(&drilled.failed), ..Failure::new(Exit::Unhealthy, what) };
     Err(with_report(failure.next("dagctl backup status"), reported))
 }
@@ -286,7 +287,7 @@ fn show(drilled: &Drilled) -> String {
     format!(
         "{verdict}: {} with {} messages ({}) matched the restore point of {}.\n\
          The restore took {}. The result {reported} reported to the DAG.",
-        count(drilled.mailboxes),
+        words::mailboxes(drilled.mailboxes),
         drilled.messages,
         bytes(drilled.size_bytes),
         drilled.point_time,

@@ -186,7 +186,7 @@ impl Status {
         let limit = BEHIND.max(settings.interval * 3);
         // With --trust-until, an old point is what was asked for.
         if repository.trust_until().is_none() && age.is_some_and(|age| age > limit) {
-            let behind = span(self.age_ms.unwrap_or_default());
+            let behind = units::show::span_in_hours(self.age_ms.unwrap_or_default());
             self.problems.push(format!("The backup is {behind} behind. Check holdfast-backup."));
         }
         for database in &point.header.databases {

@@ -1,7 +1,7 @@
 //! Asks a console service for a one-time sign-in link. The caller's certificate says whom it is for.
 
-use dag_admin::words::span;
 use serde::{Deserialize, Serialize};
+use units::show::span;
 
 use super::call::Caller;
 use crate::exit::Exit;

@@ -25,6 +25,7 @@ use dag_admin::dag_file::{DagFile, NodeEntry};
 use dag_admin::databases::await_mounted;
 use dag_admin::deadline::Deadline;
 use dag_admin::view::status::knows_databases;
+use dag_admin::words;
 use dag_api::admin::v1::{
     CreateDatabaseRequest, GetNodeResponse, GetStatusResponse, NodeState, Survive,
 };
@@ -42,7 +43,7 @@ use crate::invocation::Invocation;
 use crate::names;
 use crate::output::{Form, span};
 use crate::repository::PointArgs;
-use crate::restore::outcome::{approve, conclude, count};
+use crate::restore::outcome::{approve, conclude};
 use crate::restore::{JobArgs, progress};
 use crate::target::{Known, Target, TargetArgs};
 use crate::waiting;
@@ -247,7 +248,7 @@ impl Found {
                     "this command never replaces mail. Restore onto empty nodes, or use `dagctl \
                          db restore`, `dagctl mailbox restore` or `dagctl mail restore`"
                         .to_owned(),
-                ..CheckLine::new("dag-empty", count(mailboxes), limit, mailboxes == 0)
+                ..CheckLine::new("dag-empty", words::mailboxes(mailboxes), limit, mailboxes == 0)
             },
         };
         vec![empty, record.source.version_check(version)]

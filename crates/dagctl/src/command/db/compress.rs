@@ -8,13 +8,14 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use units::Rate;
+use units::show::span_in_hours;
 
 use super::bulk::{self, OutageGuard, ProgressLine};
 use crate::admin::{Admin, Client};
 use crate::change::{ChangeArgs, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::{Form, bytes, span, table};
+use crate::output::{Form, bytes, table};
 
 /// How long the active node may take for one batch.
 const ATTEMPT: Duration = Duration::from_secs(20);
@@ -181,7 +182,7 @@ fn conclude(summary: &Summary, first_failure: Option<Failure>, rate: Rate) -> Re
     if summary.applied || bodies == 0 {
         return Ok(());
     }
-    let time = span(time_for(plain_bytes, rate).as_millis() as u64);
+    let time = span_in_hours(time_for(plain_bytes, rate).as_millis() as u64);
     let what = format!("Up to {bodies} bodies of {} would be compressed.", bytes(plain_bytes));
     Err(Failure::new(Exit::WouldChange, what)
         .why(format!("at {}/s, this takes at least {time}", bytes(rate.0)))

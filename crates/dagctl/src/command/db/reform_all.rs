@@ -11,6 +11,7 @@ use dag_api::admin::v1::{CopyStatus, GetStatusResponse, NodeStatus, ReformDataba
 use dag_types::DatabaseId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
+use units::show::span_in_hours;
 
 use crate::admin::Admin;
 use crate::change::{Change, plan_results};
@@ -20,7 +21,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::operation::follow_all;
-use crate::output::{Form, span, table};
+use crate::output::{Form, table};
 
 /// Databases that are asked about at the same time.
 const AT_ONCE: usize = 16;
@@ -97,7 +98,7 @@ fn nothing_lost(status: &GetStatusResponse) -> String {
     let silent = status.nodes.iter().filter(silent);
     let silent: Vec<String> = silent
         .filter_map(|node| Some((node.node.as_ref()?, node.last_heard_ms)))
-        .map(|(node, heard)| format!("{} last responded {} ago", node.name, span(heard)))
+        .map(|(node, heard)| format!("{} last responded {} ago", node.name, span_in_hours(heard)))
         .collect();
     match silent.as_slice() {
         [] => "No database has lost quorum.".to_owned(),

@@ -7,6 +7,7 @@ use backup_restore::record::Record;
 use backup_restore::report::{Note, Report};
 use backup_restore::running::RunningDag;
 use backup_restore::source::{Saved, Source};
+use dag_admin::words;
 use dag_api::admin::v1::{CopyStatus, CreateDatabaseRequest, Database, GetStatusResponse};
 
 use crate::admin::Admin;
@@ -15,7 +16,7 @@ use crate::failure::Result;
 use crate::names::{self, Names};
 use crate::output::Form;
 use crate::repository::PointArgs;
-use crate::restore::outcome::{approve, conclude, count};
+use crate::restore::outcome::{approve, conclude};
 use crate::restore::{JobArgs, progress};
 
 /// Which database is restored, from where and to where.
@@ -204,7 +205,7 @@ fn abandoned(status: &GetStatusResponse, lost: &Database) -> Option<String> {
 fn same_dag(dag: &RunningDag, source: &Source, pending: &[Saved]) -> CheckLine {
     let listed = pending.iter().filter(|mailbox| dag.directory.contains_key(&mailbox.id));
     let saved = listed.filter(|mailbox| mailbox.state.is_some()).count() as u64;
-    let value = format!("a point of DAG {} with {}", source.dag(), count(saved));
+    let value = format!("a point of DAG {} with {}", source.dag(), words::mailboxes(saved));
     let limit = "a point of this DAG, or one with mailboxes of this database";
     CheckLine {
         advice: "check --backup-settings and --at".to_owned(),

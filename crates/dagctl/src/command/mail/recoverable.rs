@@ -8,6 +8,7 @@ use dag_admin::connect::{cannot, connect, rejected_plan};
 use dag_admin::folders::{Folders, path};
 use dag_admin::plan::Plan;
 use dag_admin::reader;
+use dag_admin::words::messages;
 use dag_client::Client;
 use dag_client::v1::{
     Folder, ListRecoverableItemsRequest, Mailbox, PlanItemRestoreRequest, RecoverableItem,
@@ -161,7 +162,7 @@ pub async fn recover(args: &RecoverArgs, admin: &Admin, form: Form) -> Result {
         return form.print(&recovery, summary);
     }
     let whose = format!("Mailbox {address}");
-    let would = format!("get {} back", messages(recovery.items.len()));
+    let would = format!("get {} back", messages(recovery.items.len() as u64));
     if args.plan {
         form.print(&recovery, |recovery| show(&recovery.items))?;
     }
@@ -344,7 +345,7 @@ fn show(lines: &[ItemLine]) -> String {
 
 fn summary(recovery: &Recovery) -> String {
     let Recovery { address, recovered, already_there, items } = recovery;
-    let mut text = format!("{address}: {} recovered", messages(*recovered));
+    let mut text = format!("{address}: {} recovered", messages(*recovered as u64));
     if *recovered < items.len() {
         text += &format!(", {} not recovered", items.len() - recovered);
     }
@@ -352,10 +353,6 @@ fn summary(recovery: &Recovery) -> String {
         text += &format!(", {already_there} left out because the mailbox has another copy");
     }
     text
-}
-
-fn messages(count: usize) -> String {
-    format!("{count} message{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -370,7 +370,7 @@ async fn plan_all(wanted: &[Wanted], client: &Client, form: Form) -> Result {
 }
 
 fn count(mailboxes: usize) -> String {
-    format!("{mailboxes} {}", if mailboxes == 1 { "mailbox" } else { "mailboxes" })
+    dag_admin::words::mailboxes(mailboxes as u64)
 }
 
 #[cfg(test)]

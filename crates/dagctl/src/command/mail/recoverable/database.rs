@@ -2,13 +2,12 @@
 
 use dag_admin::connect::connect;
 use dag_admin::plan::Plan;
+use dag_admin::words::messages;
 use dag_client::Client;
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 
-use super::{
-    RecoverArgs, Recovery, dry_run, messages, quota_checks, restore, select, without_duplicates,
-};
+use super::{RecoverArgs, Recovery, dry_run, quota_checks, restore, select, without_duplicates};
 use crate::admin::Admin;
 use crate::change::typed_command;
 use crate::command::mailbox::entries;
@@ -67,7 +66,7 @@ pub async fn recover(database: &str, args: &RecoverArgs, admin: &Admin, form: Fo
         let next = format!("dagctl snapshot list {database}");
         return Err(Failure::new(Exit::Failed, what).why(why).next(next));
     }
-    let selected = mailboxes.iter().map(|line| line.selected).sum();
+    let selected: usize = mailboxes.iter().map(|line| line.selected).sum();
     let recovered = mailboxes.iter().map(|line| line.recovered).sum();
     let failed = mailboxes.iter().filter(|line| line.failure.is_some()).count();
     let report = Report { database: database.to_owned(), recovered, without_retention, mailboxes };
@@ -79,7 +78,7 @@ pub async fn recover(database: &str, args: &RecoverArgs, admin: &Admin, form: Fo
         return Err(Failure::new(Exit::Failed, what).next(next));
     }
     if args.plan && selected > 0 {
-        let would = format!("get {} back", messages(selected));
+        let would = format!("get {} back", messages(selected as u64));
         return Plan::new(format!("Database {database}"), would, Vec::new())
             .outcome(&typed_command());
     }
@@ -123,7 +122,8 @@ fn show(report: &Report, is_plan: bool) -> String {
     });
     let mut text = table(["MAILBOX", "SELECTED", "RECOVERED", "ALREADY THERE", "FAILURE"], rows);
     if !is_plan {
-        text += &format!("\n\n{}: {} recovered", report.database, messages(report.recovered));
+        text +=
+            &format!("\n\n{}: {} recovered", report.database, messages(report.recovered as u64));
     }
     if report.without_retention > 0 {
         text += &format!(

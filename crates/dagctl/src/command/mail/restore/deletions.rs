@@ -11,6 +11,7 @@ use backup_restore::saved::selection::{Chosen, Whose};
 use backup_restore::saved::timeline::Census;
 use backup_restore::saved::{exact, warnings};
 use dag_admin::connect::{cannot, connect};
+use dag_admin::words;
 use dag_client::{Client, Reason};
 use dag_types::{DatabaseId, MailboxId, Millis};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -126,7 +127,7 @@ pub async fn run(since: Timestamp, args: &RestoreArgs, admin: &Admin, form: Form
     if args.plan && report.missing > 0 {
         problems.iter().for_each(|problem| form.say(format!("Warning: {problem}")));
         let count = report.mailboxes.iter().filter(|line| line.missing > 0).count();
-        return planned(true, &mailboxes_in_words(count));
+        return planned(true, &words::mailboxes(count as u64));
     }
     complete_unless(problems)
 }
@@ -219,10 +220,6 @@ fn advice_for_deleted(address: &str, saved_at: Timestamp) -> String {
     )
 }
 
-fn mailboxes_in_words(count: usize) -> String {
-    format!("{count} mailbox{}", if count == 1 { "" } else { "es" })
-}
-
 impl Report {
     fn page(&self, is_plan: bool) -> String {
         let row = |line: &MailboxLine, folder: &FolderPlan| {
@@ -236,7 +233,7 @@ impl Report {
             lines.push(table(["MAILBOX", "FOLDER", "MISSING", "SIZE"], rows));
         }
         let Self { first_point_time: first, last_point_time: last, missing, restored, .. } = self;
-        let compared = mailboxes_in_words(self.mailboxes.len());
+        let compared = words::mailboxes(self.mailboxes.len() as u64);
         lines.push(format!("Compared {compared} with the restore points from {first} to {last}."));
         lines.push(match is_plan {
             true => format!("Missing messages: {missing}."),
