@@ -20,7 +20,7 @@ pub fn messages(count: u64) -> String {
 
 /// Sixteen bytes or so in hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(bytes)
 }
 
 /// A word as a shell must be given it.

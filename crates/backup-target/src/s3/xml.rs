@@ -182,18 +182,5 @@ fn time(text: &str) -> Result<Timestamp, Cause> {
 
 /// Decodes a key as S3 encodes it, which is as in a form: `+` is a space.
 fn percent_decoded(text: &str) -> String {
-    let (mut decoded, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
-    let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16);
-    while let [first, tail @ ..] = rest {
-        rest = tail;
-        match (first, digit(tail.first()), digit(tail.get(1))) {
-            (b'%', Some(high), Some(low)) => {
-                decoded.push((high * 16 + low) as u8);
-                rest = &tail[2..];
-            }
-            (b'+', ..) => decoded.push(b' '),
-            _ => decoded.push(*first),
-        }
-    }
-    String::from_utf8_lossy(&decoded).into_owned()
+    percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }

@@ -1,7 +1,8 @@
 //! Links within the console. A personal console lives under a random path, so no page may spell a link out.
 
-use std::fmt::Write as _;
 use std::sync::OnceLock;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 static ROOT: OnceLock<String> = OnceLock::new();
 
@@ -24,15 +25,9 @@ pub fn link_with(path: &str, query: &[(&str, &str)]) -> String {
 
 /// Encodes a name as one segment of a path.
 pub fn segment(name: &str) -> String {
-    let mut encoded = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
+    const RESERVED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(name, RESERVED).to_string()
 }
 
 #[cfg(test)]

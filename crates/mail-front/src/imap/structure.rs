@@ -7,6 +7,7 @@ use base64::prelude::*;
 use dag_client::v1::{BodyParameter, BodyPart, EmailAddress, Envelope};
 use mail_mime::address::Address;
 use mail_mime::{ENVELOPE_FIELDS, fields};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::write::{Output as _, quoted};
 
@@ -161,19 +162,13 @@ fn extension(out: &mut Vec<u8>, part: &BodyPart) {
 
 /// RFC 2231, where a value needs it.
 fn parameters(out: &mut Vec<u8>, all: &[BodyParameter]) {
-    let escaped = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || byte == b'.' {
-            char::from(byte).into()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.');
     for (at, BodyParameter { name, value }) in all.iter().enumerate() {
         out.raw(if at == 0 { "(" } else { " " });
         if value.is_ascii() {
             out.string(name).raw(" ").string(value);
         } else {
-            let value: String = value.bytes().map(escaped).collect();
+            let value = utf8_percent_encode(value, ESCAPED);
             out.string(format!("{name}*")).raw(" ").string(format!("utf-8''{value}"));
         }
     }

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use certificates::client;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -49,15 +50,8 @@ impl FromStr for Fingerprint {
         let digits: String = behind.chars().filter(|it| !":- ".contains(*it)).collect();
         let form =
             || "expected the SHA-256 of a certificate: 32 pairs of hexadecimal digits".to_owned();
-        let mut bytes = [0; 32];
-        if digits.len() != 64 || !digits.is_ascii() {
-            return Err(form());
-        }
-        for (place, byte) in bytes.iter_mut().enumerate() {
-            *byte =
-                u8::from_str_radix(&digits[2 * place..2 * place + 2], 16).map_err(|_| form())?;
-        }
-        Ok(Self(bytes))
+        let bytes = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).map_err(|_| form())?;
+        bytes.try_into().map(Self).map_err(|_| form())
     }
 }
 

@@ -75,14 +75,7 @@ pub fn record(records: &Path, address: &str, source: &str) -> PathBuf {
 }
 
 fn parse(line: &str) -> Option<Content> {
-    let mut content = Content::default();
-    if line.len() != 2 * content.len() || !line.is_ascii() {
-        return None;
-    }
-    for (place, byte) in content.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&line[2 * place..2 * place + 2], 16).ok()?;
-    }
-    Some(content)
+    data_encoding::HEXLOWER_PERMISSIVE.decode(line.as_bytes()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

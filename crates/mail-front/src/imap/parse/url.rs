@@ -39,13 +39,9 @@ pub fn url(bytes: &[u8]) -> Result<Url> {
 
 /// RFC 3986 2.1.
 fn unescaped(text: &str) -> Result<String> {
-    let mut pieces = text.as_bytes().split(|byte| *byte == b'%');
-    let mut bytes = pieces.next().unwrap_or_default().to_vec();
-    for piece in pieces {
-        let digit = |at: usize| char::from(*piece.get(at)?).to_digit(16);
-        let (high, low) = digit(0).zip(digit(1)).ok_or("two hexadecimal digits after %")?;
-        bytes.push((high * 16 + low) as u8);
-        bytes.extend_from_slice(&piece[2..]);
+    let is_escape = |piece: &str| piece.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err("two hexadecimal digits after %");
     }
-    String::from_utf8(bytes).map_err(|_| "UTF-8")
+    percent_encoding::percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| "UTF-8")
 }
