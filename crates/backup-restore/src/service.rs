@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dag_admin::admin::Admin;
 use dag_admin::exit::Exit;
 use dag_admin::failure::{Failure, Result};
+use dag_admin::member::Member;
 use dag_admin::way::CONNECT;
 use dag_api::admin::v1::restore_service_client::RestoreServiceClient;
 use dag_api::admin::v1::{
@@ -16,10 +17,8 @@ use dag_api::admin::v1::{
 use dag_api::limits::{RESTORE_REQUEST_BYTES_MAX, WIRE_BYTES_MAX};
 use dag_api::{Problem, Reason};
 use dag_types::{DatabaseId, MailboxId};
-use tonic::metadata::BinaryMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
-use units::HostPort;
 
 /// The generated client.
 pub type Client = RestoreServiceClient<Channel>;
@@ -42,18 +41,8 @@ pub struct Service {
 }
 
 struct Node {
-    id: u64,
-    name: String,
-    address: HostPort,
+    member: Member,
     channel: RefCell<Option<Channel>>,
-}
-
-impl Node {
-    fn of(status: &NodeStatus) -> Option<Self> {
-        let (identity, address) = (status.node.as_ref()?, status.admin_address.parse().ok()?);
-        let (id, name) = (identity.node_id, identity.name.clone());
-        Some(Self { id, name, address, channel: RefCell::default() })
-    }
 }
 
 impl Service {
@@ -62,7 +51,10 @@ impl Service {
         // A witness has no databases, but it may lead the control group.
         let mut members: Vec<&NodeStatus> = status.nodes.iter().collect();
         members.sort_by_key(|node| (node.witness, !node.reachable));
-        let nodes: Vec<Node> = members.into_iter().filter_map(Node::of).collect();
+        let members = members.into_iter().map(|status| Member::new(admin, status));
+        let members = members.filter(|member| member.address().is_ok());
+        let nodes: Vec<Node> =
+            members.map(|member| Node { member, channel: RefCell::default() }).collect();
         if nodes.is_empty() {
             let what = "The DAG's status lists no nodes.";
             return Err(Failure::new(Exit::Failed, what).next("dagctl status"));
@@ -113,7 +105,8 @@ impl Service {
 
     fn next(&self, at: usize, problem: Option<&Problem>) -> usize {
         let hinted = problem.and_then(|problem| problem.facts.active_node);
-        let hinted = hinted.and_then(|id| self.nodes.iter().position(|node| node.id == id.0));
+        let hinted =
+            hinted.and_then(|id| self.nodes.iter().position(|node| node.member.id == id.0));
         match problem.map(|problem| problem.reason) {
             Some(Reason::Overloaded | Reason::DiskLow) => at,
             _ => hinted.filter(|hinted| *hinted != at).unwrap_or((at + 1) % self.nodes.len()),
@@ -131,7 +124,7 @@ impl Service {
         let channel = match open {
             Some(channel) => channel,
             None => {
-                let channel = way.connect(&node.address, CONNECT, |to| to).await?;
+                let channel = way.connect(node.member.address()?, CONNECT, |to| to).await?;
                 node.channel.replace(Some(channel.clone()));
                 channel
             }
@@ -139,10 +132,8 @@ impl Service {
         let mut client = Client::new(channel)
             .max_encoding_message_size(RESTORE_REQUEST_BYTES_MAX)
             .max_decoding_message_size(WIRE_BYTES_MAX * 4);
-        let mut request = Request::new(message.clone());
+        let mut request = way.request(message.clone());
         request.set_timeout(way.deadline.allows(CALL));
-        let reason = BinaryMetadataValue::from_bytes(format!("{:.500}", way.reason).as_bytes());
-        request.metadata_mut().insert_bin(dag_api::REASON_HEADER, reason);
         let response = way.answer(CALL, call(&mut client, request)).await;
         // A channel cannot connect a second time.
         if response.as_ref().is_err_and(|status| Problem::from_status(status).is_none()) {
@@ -158,8 +149,8 @@ impl Service {
         last: Option<&Problem>,
     ) -> Failure {
         let refusals = self.nodes.iter().zip(refusals);
-        let why =
-            refusals.filter_map(|(node, why)| Some(format!("{}: {}", node.name, why.as_ref()?)));
+        let why = refusals
+            .filter_map(|(node, why)| Some(format!("{}: {}", node.member.name, why.as_ref()?)));
         Failure {
             why: why.collect(),
             reason: last.map(|problem| problem.reason.as_str()),

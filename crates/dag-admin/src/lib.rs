@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`target`], [`way`] | which nodes are asked, and whether with TLS |
 //! | [`admin`] | calls of the admin service, to any node or to the one that leads |
+//! | [`member`] | calls to one particular node, and their retries |
 //! | [`dag_file`] | `dag.toml`, from which a DAG is created |
 //! | [`deadline`] | how long a command may take |
 //! | [`identity`] | who the caller is to the nodes |
@@ -43,6 +44,7 @@ pub mod exit;
 pub mod failure;
 pub mod folders;
 pub mod identity;
+pub mod member;
 pub mod names;
 pub mod obstacles;
 pub mod operation;

@@ -1,6 +1,6 @@
 //! Snapshots as they lie on the nodes: each node is asked for its own, and no quorum is needed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use dag_api::admin::v1 as api;
@@ -10,40 +10,31 @@ use dag_api::mailbox::v1::{Folder, Mailbox, MessageMeta};
 use dag_api::{Problem, Reason};
 use dag_client::Fetched;
 use futures::future::join_all;
-use tonic::metadata::BinaryMetadataValue;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status, Streaming};
-use units::HostPort;
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::member::{Member, retry};
 use crate::names::suggestion;
 use crate::way::{CONNECT, Way, lost};
 
 /// The generated client.
-pub type Client = SnapshotServiceClient<InterceptedService<Channel, WithReason>>;
+pub type Client = SnapshotServiceClient<Channel>;
 
 /// How long a node may take to connect if the other nodes cannot reach it either.
 const CONNECT_IF_LOST: Duration = Duration::from_millis(400);
 /// How long one call may take. What reads a whole snapshot says something again and again.
 pub const CALL: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(300);
 /// The fewest letters that an id may be named by.
 const PREFIX_MIN: usize = 4;
 
 /// A node that may have snapshots.
 #[derive(Debug, Clone)]
 pub struct Holder {
-    /// Its name.
-    pub name: String,
-    /// Its number; 0 where nobody knows it.
-    pub id: u64,
-    admin: HostPort,
-    way: Way,
-    is_reachable: bool,
+    /// The node.
+    pub node: Member,
 }
 
 impl Holder {
@@ -52,18 +43,30 @@ impl Holder {
         &self,
         limit: Duration,
         request: &Q,
-        call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
+        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
-        let shape = |to: tonic::transport::Endpoint| to.timeout(self.way.deadline.allows(limit));
-        let connect = if self.is_reachable { CONNECT } else { CONNECT_IF_LOST };
-        let channel = self.way.connect(&self.admin, connect, shape).await?;
-        Ok(call(&mut client(channel, &self.way), request.clone()).await.map_err(lost)?.into_inner())
+        let connect = if self.node.is_reachable { CONNECT } else { CONNECT_IF_LOST };
+        self.attempt(self.node.admin.way(), (connect, limit), request, call).await
+    }
+
+    /// `limits` are those of the connection and of the call.
+    async fn attempt<Q: Clone, T>(
+        &self,
+        way: &Way,
+        limits: (Duration, Duration),
+        request: &Q,
+        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Status> {
+        let shape = |to: tonic::transport::Endpoint| to.timeout(way.deadline.allows(limits.1));
+        let channel = way.connect(self.node.address()?, limits.0, shape).await?;
+        let mut client = Client::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4);
+        Ok(call(&mut client, way.request(request.clone())).await.map_err(lost)?.into_inner())
     }
 
     /// The next message of a stream in which the node reports its progress.
     pub async fn next_word<T>(&self, words: &mut Streaming<T>) -> Result<Option<T>, Status> {
         let word = async { words.message().await.map(Response::new) };
-        self.way.answer(self.way.deadline.left(), word).await
+        self.node.admin.way().answer(self.node.admin.patience(), word).await
     }
 
     /// A call that is tried again while the node is away or busy.
@@ -72,39 +75,14 @@ impl Holder {
         what: &str,
         patience: Duration,
         request: &Q,
-        call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
+        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
     ) -> Result<T> {
-        let end = Instant::now() + patience.min(self.way.deadline.left());
+        let (way, patience) =
+            (self.node.admin.way().step(), patience.min(self.node.admin.patience()));
         // A node that the others cannot reach is given its full time here: nobody else has the snapshot.
-        let holder = Self { way: self.way.step(), is_reachable: true, ..self.clone() };
-        loop {
-            match holder.call(CALL, request, &call).await {
-                Ok(answer) => return Ok(answer),
-                Err(status) if may_pass(&status) && Instant::now() + PAUSE < end => {
-                    tokio::time::sleep(PAUSE).await;
-                }
-                Err(status) => return Err(Failure::of_status(what, &status)),
-            }
-        }
+        let attempt = || self.attempt(&way, (CONNECT, CALL), request, &call);
+        retry(patience, may_pass, attempt).await.map_err(|status| Failure::of_status(what, &status))
     }
-}
-
-/// Adds to each call why it is made.
-#[derive(Clone)]
-pub struct WithReason(BinaryMetadataValue);
-
-impl Interceptor for WithReason {
-    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
-        request.metadata_mut().insert_bin(dag_api::REASON_HEADER, self.0.clone());
-        Ok(request)
-    }
-}
-
-fn client(channel: Channel, way: &Way) -> Client {
-    let reason =
-        WithReason(BinaryMetadataValue::from_bytes(format!("{:.500}", way.reason).as_bytes()));
-    SnapshotServiceClient::with_interceptor(channel, reason)
-        .max_decoding_message_size(WIRE_BYTES_MAX * 4)
 }
 
 fn may_pass(status: &Status) -> bool {
@@ -128,19 +106,8 @@ pub struct Listed {
 /// The nodes that may have snapshots, as any of them knows.
 pub async fn holders(admin: &Admin) -> Result<Vec<Holder>> {
     let status = admin.get_status().await?;
-    let holder = |node: &api::NodeStatus| {
-        let known = node.node.clone().unwrap_or_default();
-        let admin_address = node.admin_address.parse().ok()?;
-        let (way, is_reachable) = (admin.way().clone(), node.reachable);
-        Some(Holder {
-            name: known.name,
-            id: known.node_id,
-            admin: admin_address,
-            way,
-            is_reachable,
-        })
-    };
-    Ok(status.nodes.iter().filter(|node| !node.witness).filter_map(holder).collect())
+    let members = status.nodes.iter().filter(|node| !node.witness).map(|it| Member::new(admin, it));
+    Ok(members.filter(|node| node.address().is_ok()).map(|node| Holder { node }).collect())
 }
 
 /// Asks every node for its snapshots of a database, or of all (empty). Fails if none lists them.
@@ -167,13 +134,13 @@ pub async fn list(admin: &Admin, database: &str) -> Result<Listed> {
                 let found = answer.snapshots.into_iter();
                 listed.snapshots.extend(found.map(|found| (holder.clone(), found, now)));
             }
-            Err(status) => listed.missing.push((holder.name, status.message().to_owned())),
+            Err(status) => listed.missing.push((holder.node.name, status.message().to_owned())),
         }
     }
     listed.snapshots.sort_by(|(a, one, _), (b, next, _)| {
         let key = |holder: &Holder, snapshot: &api::Snapshot| {
             let taken = snapshot.take_time.as_ref().map_or(0, millis);
-            (snapshot.database_name.clone(), taken, holder.id)
+            (snapshot.database_name.clone(), taken, holder.node.id)
         };
         key(a, one).cmp(&key(b, next))
     });
@@ -255,13 +222,13 @@ impl Reader {
     }
 
     fn what(&self) -> String {
-        format!("Cannot read snapshot {} on {}.", self.snapshot.snapshot_id, self.holder.name)
+        format!("Cannot read snapshot {} on {}.", self.snapshot.snapshot_id, self.holder.node.name)
     }
 
     async fn ask<Q: Clone, T>(
         &self,
         request: &Q,
-        call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
+        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
     ) -> Result<T> {
         self.holder.insist(&self.what(), self.patience, request, call).await
     }

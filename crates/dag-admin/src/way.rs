@@ -6,12 +6,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dag_api::{Problem, Reason};
+use dag_api::{Problem, REASON_HEADER, Reason};
 use dag_client::tls::{Tls, Trouble};
 use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout, timeout_at};
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use units::HostPort;
 
 use crate::deadline::Deadline;
@@ -125,6 +126,16 @@ impl Way {
             }
             Err(_) => Err(mute()),
         }
+    }
+
+    /// A request that tells the node why it is made, for the audit. Nodes keep 500 characters of a reason.
+    pub fn request<Q>(&self, message: Q) -> Request<Q> {
+        let mut request = Request::new(message);
+        if !self.reason.is_empty() {
+            let reason = MetadataValue::from_bytes(format!("{:.500}", self.reason).as_bytes());
+            request.metadata_mut().insert_bin(REASON_HEADER, reason);
+        }
+        request
     }
 
     /// Waits for the answer to a call, for at most `limit`.

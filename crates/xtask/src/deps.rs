@@ -219,7 +219,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "dag-types",
             "directory",
             "mailbox",
-            "units",
         ],
     ),
     (

@@ -8,11 +8,10 @@ use dag_api::admin::v1::{CopyStatus, GetStatusResponse, NodeStatus};
 use dag_api::limits::WIRE_BYTES_MAX;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{ReadConsistency, ReadOptions};
-use dag_api::{Problem, REASON_HEADER, Reason, Retry};
+use dag_api::{Problem, Reason, Retry};
 use dag_client::PersonChannel;
 use dag_types::DatabaseId;
 use tokio::sync::OnceCell;
-use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
@@ -27,8 +26,6 @@ const ACTIVE: Duration = Duration::from_secs(3);
 /// The same for a reader of whole traces, whose pages are full and who has nobody waiting at a search field.
 const ACTIVE_IN_BULK: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
-/// The characters of a reason that nodes keep.
-const REASON_MAX: usize = 500;
 
 /// The nodes that a search can ask. It connects to each at most once, so a silent node delays it only once.
 pub struct Search<'a> {
@@ -75,12 +72,7 @@ impl Source<'_> {
             Request<Q>,
         ) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
-        let mut request = Request::new(message);
-        if !self.way.reason.is_empty() {
-            let reason: String = self.way.reason.chars().take(REASON_MAX).collect();
-            let reason = MetadataValue::from_bytes(reason.as_bytes());
-            request.metadata_mut().insert_bin(REASON_HEADER, reason);
-        }
+        let mut request = self.way.request(message);
         request.set_timeout(self.patience);
         self.way.answer(self.patience, method(&mut self.client.clone(), request)).await
     }

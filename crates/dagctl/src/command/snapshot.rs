@@ -184,7 +184,7 @@ fn line(holder: &Holder, snapshot: &api::Snapshot, now: u64) -> Line {
     Line {
         snapshot_id: snapshot.snapshot_id.clone(),
         database: snapshot.database_name.clone(),
-        node: holder.name.clone(),
+        node: holder.node.name.clone(),
         taken: text(taken),
         age_ms: taken.map_or(0, |taken| now.saturating_sub(millis(taken))),
         log_index: snapshot.index,
@@ -277,19 +277,19 @@ async fn create(
         Some(node) => Some(Names::of(&status).number(node)?),
         None => choose(&status, &request.database_name),
     };
-    let holder = holders(admin).await?.into_iter().find(|holder| Some(holder.id) == chosen);
+    let holder = holders(admin).await?.into_iter().find(|holder| Some(holder.node.id) == chosen);
     let holder = holder.ok_or_else(|| {
         Failure::new(Exit::Failed, &what)
             .why("none of its copies is known to be healthy")
             .next(format!("dagctl copies {}", request.database_name))
     })?;
     if plan {
-        let verb = format!("be saved as a snapshot on {}", holder.name);
+        let verb = format!("be saved as a snapshot on {}", holder.node.name);
         let plan = Plan::new(&request.database_name, verb, Vec::new());
         let dry_run = dry_run(&holder, Request::Create(request), admin).await;
         return show_plan(&plan.judged(dry_run)?, form);
     }
-    form.say(format!("{} on {} ...", request.database_name, holder.name));
+    form.say(format!("{} on {} ...", request.database_name, holder.node.name));
     loop {
         let answer =
             holder.insist(&what, admin.patience(), &request, Client::create_snapshot).await?;
@@ -328,7 +328,7 @@ async fn delete(
     form.print(&line(&holder, &gone, now), |_| {
         format!(
             "Snapshot {} was moved to the trash on {}, where it is kept for up to seven days.",
-            gone.snapshot_id, holder.name
+            gone.snapshot_id, holder.node.name
         )
     })
 }
@@ -336,7 +336,8 @@ async fn delete(
 /// Has the snapshot's node run the checks of a change. No such change is ever in effect already.
 async fn dry_run(holder: &Holder, request: Request, admin: &Admin) -> Result<bool> {
     let request = api::PlanSnapshotChangeRequest { request: Some(request) };
-    let call = async |client: &mut Client, request: api::PlanSnapshotChangeRequest| {
+    let call = async |client: &mut Client,
+                      request: tonic::Request<api::PlanSnapshotChangeRequest>| {
         client.plan_snapshot_change(request).await.map_err(explain_unsupported)
     };
     holder.insist("Cannot make a plan.", admin.patience(), &request, call).await.map(|_| false)

@@ -4,10 +4,9 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use dag_api::Reason;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
-use dag_api::{Problem, Reason};
 use futures::lock::Mutex;
-use tonic::{Code, Status};
 
 use crate::admin::Admin;
 use crate::exit::Exit;
@@ -76,16 +75,6 @@ pub fn cause(failure: &Failure) -> String {
 pub fn is_general(failure: &Failure) -> bool {
     let reason = failure.reason.and_then(Reason::from_name);
     reason.is_some_and(Reason::is_about_caller) || failure.check.as_deref() == Some("dag-version")
-}
-
-/// Whether the node that a call went to may respond differently a little later.
-pub fn is_transient(status: &Status) -> bool {
-    use Reason::{DeadlineExceeded, OutcomeUnknown, Overloaded, ShuttingDown, Starting};
-    match Problem::from_status(status).map(|problem| problem.reason) {
-        Some(Starting | ShuttingDown | Overloaded | DeadlineExceeded | OutcomeUnknown) => true,
-        Some(_) => false,
-        None => status.code() != Code::Unimplemented,
-    }
 }
 
 /// Keeps an outage from costing the whole timeout once for every database.

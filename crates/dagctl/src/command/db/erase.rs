@@ -67,7 +67,7 @@ pub async fn run(args: EraseArgs, admin: &Admin, form: Form) -> Result {
     targets.extend(with_removed.then_some(Target::RemovedDatabases(true)));
     let outcomes = erase_all(&nodes, &targets, &args, &progress).await;
     drop(progress);
-    let outcomes = nodes.into_iter().map(|node| node.name).zip(outcomes).collect();
+    let outcomes = nodes.into_iter().map(|node| node.member.name).zip(outcomes).collect();
     let prepared = names.into_iter().zip(prepared).collect();
     let mut report = Report::new(args.apply, prepared, with_removed, outcomes);
     // The list only adds details to the snapshots that the nodes have named.
@@ -96,9 +96,11 @@ async fn prepare_all(
         let is_active =
             |it: &&DatabaseCopy| it.database_name == name && it.status() == CopyStatus::Mounted;
         let active = status.copies.iter().find(is_active)?.node_id;
-        let (node, _) =
-            nodes.iter().zip(&are_old).find(|(node, is_old)| **is_old && node.id == active)?;
-        let why = format!("it is active on {}, which {EARLIER_RELEASE}", node.name);
+        let (node, _) = nodes
+            .iter()
+            .zip(&are_old)
+            .find(|(node, is_old)| **is_old && node.member.id == active)?;
+        let why = format!("it is active on {}, which {EARLIER_RELEASE}", node.member.name);
         Some(Failure::new(Exit::Failed, cannot(name)).why(why))
     };
     let guard = OutageGuard::new(admin);
@@ -173,7 +175,7 @@ async fn erase_all(
             finished[at] = count;
             let counts = nodes.iter().zip(finished.iter());
             let counts: Vec<_> =
-                counts.map(|(node, count)| format!("{} {count}", node.name)).collect();
+                counts.map(|(node, count)| format!("{} {count}", node.member.name)).collect();
             progress.show(&format!(
                 "{verb} {} databases; finished: {}",
                 targets.len(),

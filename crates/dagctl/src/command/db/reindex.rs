@@ -6,8 +6,8 @@
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-use dag_admin::admin::attempt;
 use dag_admin::check::refused;
+use dag_admin::member::{Member, is_transient, retry};
 use dag_admin::view::copies::status_name;
 use dag_admin::view::indexes::IndexLine;
 use dag_api::admin::v1::{
@@ -17,7 +17,6 @@ use dag_api::{Problem, Reason};
 use futures::future::join_all;
 use serde::Serialize;
 use tonic::{Code, Status};
-use units::HostPort;
 
 use super::bulk::{self, ProgressLine};
 use crate::admin::{Admin, Client};
@@ -78,7 +77,7 @@ struct Report {
 struct ChosenCopy<'a> {
     copy: &'a DatabaseCopy,
     node: String,
-    address: &'a str,
+    member: Member,
     admin: &'a Admin,
 }
 
@@ -122,8 +121,8 @@ fn choose<'a>(
         if let Some(copy) = status.copies.iter().find(is_here)
             && wanted.is_none_or(|wanted| wanted == id)
         {
-            let address = &member.admin_address;
-            chosen.push(ChosenCopy { copy, node: names.name(id), address, admin });
+            let member = Member::new(admin, member);
+            chosen.push(ChosenCopy { copy, node: names.name(id), member, admin });
         }
     }
     if chosen.is_empty() {
@@ -219,22 +218,9 @@ impl ChosenCopy<'_> {
     async fn insist(&self, plan_only: bool, reason: &str) -> Result<IndexStatus, Status> {
         let database_name = self.copy.database_name.clone();
         let request = RebuildIndexRequest { database_name, plan_only, reason: reason.to_owned() };
-        let address: HostPort =
-            self.address.parse().map_err(|_| Status::unavailable("has no known admin address"))?;
-        let (end, mut pause) = (Instant::now() + self.admin.deadline().left(), PAUSE.0);
-        loop {
-            let way = self.admin.way().step();
-            match attempt(&way, &address, CALL, &request, Client::rebuild_index).await {
-                Ok(response) => {
-                    let missing = || Status::internal("its response describes no index");
-                    return response.index.ok_or_else(missing);
-                }
-                Err(error) if bulk::is_transient(&error) && Instant::now() + pause < end => {}
-                Err(error) => return Err(error),
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE.1);
-        }
+        let call = || self.member.call(CALL, &request, Client::rebuild_index);
+        let response = retry(self.admin.patience(), is_transient, call).await?;
+        response.index.ok_or_else(|| Status::internal("its response describes no index"))
     }
 }
 

@@ -126,7 +126,7 @@ async fn in_place(
         plan_only: true,
         reason: args.how.reason.clone(),
         snapshot_id: id.clone(),
-        snapshot_node_id: holder.id,
+        snapshot_node_id: holder.node.id,
         ..ReformDatabaseRequest::default()
     };
     let plan = reform::ask(request.clone(), admin).await?;

@@ -2,16 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use dag_admin::admin::attempt;
+use dag_admin::member::{Member, is_transient, retry};
 use dag_api::admin::v1::erase_copy_request::Target;
 use dag_api::admin::v1::{DatabaseCopy, EraseCopyRequest, EraseCopyResponse, NodeStatus};
 use dag_api::{Problem, Reason};
 use tonic::{Code, Status};
-use units::HostPort;
 
 use super::queue::{Outcome, Queue, State};
 use crate::admin::{Admin, Client};
-use crate::command::db::bulk;
 
 /// What is said of a node that does not know the methods.
 pub const EARLIER_RELEASE: &str = "runs an earlier release and has to be upgraded first";
@@ -20,14 +18,10 @@ pub const EARLIER_RELEASE: &str = "runs an earlier release and has to be upgrade
 const CALL: Duration = Duration::from_secs(10);
 /// The pause between two rounds of calls starts with the first value, and doubles up to the second.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_secs(1));
-/// The pause before a failed call is repeated.
-const RETRY: Duration = Duration::from_millis(300);
 
 /// A member of the DAG, with or without copies.
 pub struct ErasingNode<'a> {
-    pub id: u64,
-    pub name: String,
-    status: &'a NodeStatus,
+    pub member: Member,
     admin: &'a Admin,
 }
 
@@ -45,7 +39,7 @@ enum Fault {
 impl Fault {
     fn of(status: &Status) -> Self {
         match Problem::from_status(status).map(|it| it.reason) {
-            _ if bulk::is_transient(status) => Self::Transient,
+            _ if is_transient(status) => Self::Transient,
             Some(reason) if reason.is_about_caller() => Self::OfNode,
             Some(Reason::Unprovisioned) | None => Self::OfNode,
             Some(_) => Self::OfCopy,
@@ -55,16 +49,15 @@ impl Fault {
 
 impl<'a> ErasingNode<'a> {
     /// A node as the status lists it.
-    pub fn new(status: &'a NodeStatus, admin: &'a Admin) -> Self {
-        let identity = status.node.clone().unwrap_or_default();
-        Self { id: identity.node_id, name: identity.name, status, admin }
+    pub fn new(status: &NodeStatus, admin: &'a Admin) -> Self {
+        Self { member: Member::new(admin, status), admin }
     }
 
     /// Whether it is known to run a release without erasure.
     pub async fn is_old(&self) -> bool {
         let target = Some(Target::RemovedDatabases(true));
         let request = EraseCopyRequest { target, plan_only: true, reason: String::new() };
-        self.status.reachable
+        self.member.is_reachable
             && self.call(&request).await.is_err_and(|status| status.code() == Code::Unimplemented)
     }
 
@@ -79,7 +72,7 @@ impl<'a> ErasingNode<'a> {
     ) -> Vec<Outcome> {
         let mut queue = Queue::new(targets.len(), self.admin.patience(), Instant::now());
         // A node that the others cannot reach either gets only one attempt, unless it responds.
-        let (mut is_expected, mut pause) = (self.status.reachable, PAUSE.0);
+        let (mut is_expected, mut pause) = (self.member.is_reachable, PAUSE.0);
         while queue.finished() < targets.len() {
             let finished = queue.finished();
             for at in queue.window(Instant::now()) {
@@ -120,7 +113,7 @@ impl<'a> ErasingNode<'a> {
     /// The database that the node is erasing now, according to the status.
     async fn running_erasure(&self) -> Option<u64> {
         let is_running = |copy: &&DatabaseCopy| {
-            copy.node_id == self.id && copy.erasure.as_ref().is_some_and(|it| it.running)
+            copy.node_id == self.member.id && copy.erasure.as_ref().is_some_and(|it| it.running)
         };
         let status = self.admin.get_status().await.ok()?;
         status.copies.iter().find(is_running).map(|copy| copy.database_id)
@@ -132,28 +125,13 @@ impl<'a> ErasingNode<'a> {
         request: &EraseCopyRequest,
         is_expected: bool,
     ) -> Result<EraseCopyResponse, Status> {
-        let end = Instant::now() + self.admin.patience();
-        loop {
-            let status = match self.call(request).await {
-                Ok(response) => return Ok(response),
-                Err(status) => status,
-            };
-            let is_alive = is_expected || Problem::from_status(&status).is_some();
-            if Fault::of(&status) != Fault::Transient || !is_alive || Instant::now() + RETRY >= end
-            {
-                return Err(status);
-            }
-            tokio::time::sleep(RETRY).await;
-        }
+        let is_alive = |status: &Status| is_expected || Problem::from_status(status).is_some();
+        let may_pass = |status: &Status| is_transient(status) && is_alive(status);
+        retry(self.admin.patience(), may_pass, || self.call(request)).await
     }
 
     async fn call(&self, request: &EraseCopyRequest) -> Result<EraseCopyResponse, Status> {
-        let address: HostPort = self
-            .status
-            .admin_address
-            .parse()
-            .map_err(|_| Status::unavailable("has no known admin address"))?;
-        attempt(&self.admin.way().step(), &address, CALL, request, Client::erase_copy).await
+        self.member.call(CALL, request, Client::erase_copy).await
     }
 }
 
