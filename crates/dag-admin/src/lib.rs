@@ -21,6 +21,7 @@
 //! | [`view`] | the status of nodes, databases, copies, gates and sites, and the events |
 //! | [`trace`] | what became of messages, and the state of a mailbox, also without a majority |
 //! | [`customer`], [`evidence`] | a customer's domain or mailbox, and the evidence report about it |
+//! | [`console`] | the JSON that a console sends to `dagctl` |
 //! | [`obstacles`] | what a command waits for |
 //! | [`names`] | the names of nodes and databases, and suggestions for mistyped ones |
 //! | [`failure`], [`exit`] | what went wrong, why, and what to do next |
@@ -34,6 +35,7 @@ pub mod admin;
 pub mod change;
 pub mod check;
 pub mod connect;
+pub mod console;
 pub mod customer;
 pub mod dag_file;
 pub mod databases;

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use axum::http::StatusCode;
-use serde::{Deserialize, Serialize};
+use dag_admin::console::BaselineReset;
+use serde::Deserialize;
 use service_health::baseline::{Deliveries, WEEKS_NEEDED};
 
 use super::learned::{DAG, Learned, expunged, received, subject};
@@ -139,13 +140,6 @@ struct Request {
     plan: bool,
 }
 
-#[derive(Serialize)]
-struct Reset {
-    console: String,
-    ended_warning: bool,
-    message: String,
-}
-
 pub async fn reset(visit: Visit) -> Outcome {
     let console = &visit.console;
     let Request { target, plan } = serde_json::from_slice(&visit.body)
@@ -166,8 +160,7 @@ pub async fn reset(visit: Visit) -> Outcome {
                 .next("Free space in the console's directory.")
         })?;
     }
-    let reset = Reset { console: console.name.clone(), ended_warning, message };
-    Ok(Reply::bytes("application/json", serde_json::to_vec(&reset).map_err(Refusal::internal)?))
+    Ok(Reply::json(&BaselineReset { console: console.name.clone(), ended_warning, message }))
 }
 
 /// Returns whether a warning has ended, and what is different now.

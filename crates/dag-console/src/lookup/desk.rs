@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use askama::Template;
 use axum::http::StatusCode;
+use dag_admin::console::CustomerLink;
 use dag_admin::customer::Customer;
 use dag_admin::evidence;
 use dag_admin::trace::Search;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::task::spawn_blocking;
 
 use super::Census;
@@ -28,21 +29,12 @@ struct Fields {
     plan: bool,
 }
 
-#[derive(Serialize)]
-struct Row {
-    url: String,
-    kind: &'static str,
-    customer: String,
-    issued_by: String,
-    issued: String,
-}
-
 #[derive(Template)]
 #[template(path = "customers/links.html")]
 struct Page {
     frame: Frame,
     /// Newest first.
-    rows: Vec<Row>,
+    rows: Vec<CustomerLink>,
 }
 
 pub async fn page(visit: Visit) -> Outcome {
@@ -58,15 +50,15 @@ pub async fn revoke_by_form(visit: Visit) -> Outcome {
 }
 
 pub async fn list_for_programs(visit: Visit) -> Outcome {
-    json(&rows(&visit).await?)
+    Ok(Reply::json(&rows(&visit).await?))
 }
 
 pub async fn issue_for_programs(visit: Visit) -> Outcome {
-    json(&issue(&visit, fields(&visit)?).await?)
+    Ok(Reply::json(&issue(&visit, fields(&visit)?).await?))
 }
 
 pub async fn revoke_for_programs(visit: Visit) -> Outcome {
-    json(&revoke(&visit, fields(&visit)?).await?)
+    Ok(Reply::json(&revoke(&visit, fields(&visit)?).await?))
 }
 
 fn fields(visit: &Visit) -> Result<Fields, Refusal> {
@@ -74,18 +66,14 @@ fn fields(visit: &Visit) -> Result<Fields, Refusal> {
         .map_err(|error| Refusal::invalid("The request is not valid.").why(error))
 }
 
-fn json(value: &impl Serialize) -> Outcome {
-    Ok(Reply::bytes("application/json", serde_json::to_vec(value).map_err(Refusal::internal)?))
-}
-
-async fn rows(visit: &Visit) -> Result<Vec<Row>, Refusal> {
+async fn rows(visit: &Visit) -> Result<Vec<CustomerLink>, Refusal> {
     let base = base(&visit.console)?;
     let links = on_disk(visit, links::load).await?;
     Ok(links.into_iter().rev().map(|link| row(base, link)).collect())
 }
 
 /// A customer has one link at a time, so a request that is repeated issues no second one.
-async fn issue(visit: &Visit, fields: Fields) -> Result<Row, Refusal> {
+async fn issue(visit: &Visit, fields: Fields) -> Result<CustomerLink, Refusal> {
     let base = base(&visit.console)?;
     let customer = Customer::parse(&fields.customer).map_err(Refusal::invalid)?;
     let link = Link {
@@ -113,12 +101,12 @@ async fn issue(visit: &Visit, fields: Fields) -> Result<Row, Refusal> {
     if is_new && fields.plan {
         row.url.clear();
     } else if is_new {
-        tracing::info!(person = %visit.person.name, kind = row.kind, "issued a link");
+        tracing::info!(person = %visit.person.name, kind = row.kind.as_str(), "issued a link");
     }
     Ok(row)
 }
 
-async fn revoke(visit: &Visit, fields: Fields) -> Result<Row, Refusal> {
+async fn revoke(visit: &Visit, fields: Fields) -> Result<CustomerLink, Refusal> {
     let base = base(&visit.console)?;
     let token = Token::try_from(fields.link).map_err(Refusal::invalid)?;
     let remove = move |links: &mut Vec<Link>| {
@@ -207,10 +195,10 @@ async fn on_disk<T: Send + 'static>(
     result.map_err(|error| Refusal::internal(format!("{error:#}")))
 }
 
-fn row(base: &str, link: Link) -> Row {
-    Row {
+fn row(base: &str, link: Link) -> CustomerLink {
+    CustomerLink {
         url: format!("{base}{}", link.token.path()),
-        kind: if link.mailbox.is_some() { "mailbox" } else { "domain" },
+        kind: if link.mailbox.is_some() { "mailbox" } else { "domain" }.into(),
         customer: printable(link.customer),
         issued_by: printable(link.issued_by),
         issued: dag_admin::time::time(link.issued_ms).unwrap_or_default(),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use askama::Template;
 use axum::http::HeaderValue;
 use axum::http::header::SET_COOKIE;
+use dag_admin::console::SignInLink;
 
 use super::sessions::{Lapse, Moment};
 use super::{cookie, cookie_name, person, unknown, url_of, with_way_in};
@@ -49,8 +50,7 @@ pub async fn issue_link(call: Call) -> Outcome {
     let (token, lasts) = console.sessions.issue_link(name, Some(end), Moment::now());
     tracing::info!(name, "issued a sign-in link");
     let url = url_of(console, &token);
-    let body = serde_json::json!({"url": url, "name": name, "expires_in_seconds": lasts.as_secs()});
-    Ok(Reply::bytes("application/json", body.to_string()))
+    Ok(Reply::json(&SignInLink { url, name: name.into(), expires_in_seconds: lasts.as_secs() }))
 }
 
 /// Whoever can read a personal console's terminal is its person.

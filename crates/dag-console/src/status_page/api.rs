@@ -1,6 +1,6 @@
 //! The JSON that `dagctl notice` sends and receives.
 
-use serde_json::{Value, json};
+use dag_admin::console::{self as json, Listing, Receipt};
 use service_health::incident::{Incident, Note};
 
 use super::request::{REJECTED, Request};
@@ -18,61 +18,55 @@ pub async fn list(visit: Visit) -> Outcome {
     let Query { all } = visit.query()?;
     let page = &visit.console.status_page;
     let now_ms = now_ms();
-    let describe = |incident: &Incident| {
-        json!({
-            "id": incident.id.to_string(),
-            "title": incident.title,
-            "stage": incident.latest().stage.name(),
-            "is_maintenance": incident.is_maintenance(),
-            "began": timestamp(incident.began_ms),
-            "ended": incident.ended_ms(now_ms).map(timestamp),
-            "note_due": incident.due_ms(&page.periods()).map(timestamp),
-            "is_overdue": incident.is_overdue(&page.periods(), now_ms),
-            "notes": incident.notes.iter().map(|it| note(it)).collect::<Value>(),
-        })
+    let describe = |incident: &Incident| json::Incident {
+        id: incident.id.to_string(),
+        title: incident.title.clone(),
+        stage: incident.latest().stage.name().into(),
+        is_maintenance: incident.is_maintenance(),
+        began: timestamp(incident.began_ms),
+        ended: incident.ended_ms(now_ms).map(timestamp),
+        note_due: incident.due_ms(&page.periods()).map(timestamp),
+        is_overdue: incident.is_overdue(&page.periods(), now_ms),
+        notes: incident.notes.iter().map(|it| note(it)).collect(),
     };
     let edition = page.book.edition();
     let listed = edition.shown.iter().rev().filter(|it| all || it.ended_ms(now_ms).is_none());
-    respond(
-        &json!({"incidents": listed.map(describe).collect::<Value>(), "warnings": page.troubles()}),
-    )
+    Ok(Reply::json(&Listing {
+        incidents: listed.map(describe).collect(),
+        warnings: page.troubles(),
+    }))
 }
 
 pub async fn plan(visit: Visit) -> Outcome {
     let planned = request(&visit)?.preview(&visit)?;
     let warnings = visit.console.status_page.troubles();
-    respond(&json!({"note": note(&planned), "is_public": false, "warnings": warnings}))
+    Ok(Reply::json(&Receipt { note: note(&planned), is_public: false, warnings }))
 }
 
 pub async fn publish(visit: Visit) -> Outcome {
     let receipt = request(&visit)?.publish(&visit).await?;
-    respond(
-        &json!({"note": note(&receipt.note), "is_public": receipt.is_public, "warnings": receipt.warnings}),
-    )
+    let (note, is_public) = (note(&receipt.note), receipt.is_public);
+    Ok(Reply::json(&Receipt { note, is_public, warnings: receipt.warnings }))
 }
 
 fn request(visit: &Visit) -> Result<Request, Refusal> {
     serde_json::from_slice(&visit.body).map_err(|error| Refusal::invalid(REJECTED).why(error))
 }
 
-fn respond(document: &Value) -> Outcome {
-    Ok(Reply::bytes("application/json", document.to_string()))
-}
-
-fn note(note: &Note) -> Value {
-    json!({
-        "id": note.id.to_string(),
-        "incident": note.incident.to_string(),
-        "time": timestamp(note.time_ms),
-        "author": note.author,
-        "console": note.console,
-        "stage": note.stage.name(),
-        "impact": note.level.name(),
-        "title": note.title,
-        "text": note.text,
-        "next_update": note.next_update_ms.map(timestamp),
-        "start": note.window.map(|it| timestamp(it.start_ms)),
-        "end": note.window.map(|it| timestamp(it.end_ms)),
-        "corrects": note.corrects.map(|it| it.to_string()),
-    })
+fn note(note: &Note) -> json::Note {
+    json::Note {
+        id: note.id.to_string(),
+        incident: note.incident.to_string(),
+        time: timestamp(note.time_ms),
+        author: note.author.clone(),
+        console: note.console.clone(),
+        stage: note.stage.name().into(),
+        impact: note.level.name().into(),
+        title: note.title.clone(),
+        text: note.text.clone(),
+        next_update: note.next_update_ms.map(timestamp),
+        start: note.window.map(|it| timestamp(it.start_ms)),
+        end: note.window.map(|it| timestamp(it.end_ms)),
+        corrects: note.corrects.map(|it| it.to_string()),
+    }
 }

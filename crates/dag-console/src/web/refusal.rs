@@ -1,6 +1,7 @@
 //! The error page: what went wrong, why, what to do next, and a stable code.
 
 use axum::http::StatusCode;
+use dag_admin::console::Rejection;
 use dag_admin::exit::Exit;
 use dag_admin::failure::Failure;
 use dag_admin::wording::readable;
@@ -55,9 +56,8 @@ impl Refusal {
 
     /// The refusal as JSON, for programs.
     pub fn json(&self) -> Reply {
-        let Self { status, code, what, why, next } = self;
-        let value = serde_json::json!({"error": what, "why": why, "next": next, "code": code});
-        Reply::bytes("application/json", value.to_string()).with_status(*status)
+        let Self { status, code, what, why, next } = self.clone();
+        Reply::json(&Rejection { error: what, code: code.into(), why, next }).with_status(status)
     }
 }
 

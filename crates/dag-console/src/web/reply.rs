@@ -57,6 +57,11 @@ impl Reply {
         Ok(Self::bytes(HTML, template.render()?))
     }
 
+    /// A document for programs.
+    pub fn json(document: &impl serde::Serialize) -> Self {
+        Self::bytes("application/json", serde_json::to_vec(document).expect("its keys are strings"))
+    }
+
     pub fn bytes(content_type: &'static str, body: impl Into<Bytes>) -> Self {
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))]);

@@ -1,8 +1,8 @@
 //! `dagctl baseline`: the usual traffic that a console service has learned.
 
+use dag_admin::console::BaselineReset;
 use dag_admin::deadline::Deadline;
 use dag_admin::text;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::command::console::call::{Caller, ConsoleAt};
@@ -43,13 +43,6 @@ pub struct ResetArgs {
     at: ConsoleAt,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Reset {
-    console: String,
-    ended_warning: bool,
-    message: String,
-}
-
 /// Runs the command on one console.
 pub async fn run(
     BaselineCommand::Reset(args): BaselineCommand,
@@ -64,9 +57,9 @@ pub async fn run(
         (None, None) => json!("dag"),
     };
     let request = json!({ "target": which, "plan": args.plan });
-    let reset: Reset =
+    let reset: BaselineReset =
         caller.post("Cannot reset the baseline.", "/baselines/reset", &request).await?;
-    form.print(&reset, |Reset { console, ended_warning, message }| {
+    form.print(&reset, |BaselineReset { console, ended_warning, message }| {
         let (when, ended) = if args.plan {
             (", after the reset", " Its warning would end.")
         } else {

@@ -1,7 +1,7 @@
 //! `dagctl link`: private pages that tell one customer whether they are affected. It speaks only to a console.
 
+use dag_admin::console::CustomerLink;
 use dag_admin::deadline::Deadline;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::console::call::{Caller, ConsoleAt};
@@ -47,7 +47,7 @@ struct Plan {
 }
 
 impl Plan {
-    fn finish(&self, link: &Link, form: Form, done: String) -> Result {
+    fn finish(&self, link: &CustomerLink, form: Form, done: String) -> Result {
         if !self.plan {
             return form.print(link, |_| done);
         }
@@ -58,22 +58,14 @@ impl Plan {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Link {
-    url: String,
-    kind: String,
-    customer: String,
-    issued_by: String,
-    issued: String,
-}
-
 pub async fn run(args: LinkArgs, target: &TargetArgs, deadline: &Deadline, form: Form) -> Result {
     let console = Caller::new(&args.at, target, deadline)?;
     match args.command {
         Action::List => {
-            let links: Vec<Link> = console.get("Cannot list the links.", "/api/links").await?;
+            let links: Vec<CustomerLink> =
+                console.get("Cannot list the links.", "/api/links").await?;
             form.print(&links, |links| {
-                let row = |it: &Link| {
+                let row = |it: &CustomerLink| {
                     [&it.customer, &it.issued, &it.issued_by, &it.url].map(String::clone)
                 };
                 table(["CUSTOMER", "ISSUED", "BY", "LINK"], links.iter().map(row))
@@ -81,12 +73,13 @@ pub async fn run(args: LinkArgs, target: &TargetArgs, deadline: &Deadline, form:
         }
         Action::Issue { customer, plan } => {
             let request = json!({"customer": customer, "plan": plan.plan});
-            let link: Link = console.post("Cannot issue the link.", "/api/links", &request).await?;
+            let link: CustomerLink =
+                console.post("Cannot issue the link.", "/api/links", &request).await?;
             plan.finish(&link, form, link.url.clone())
         }
         Action::Revoke { link, plan } => {
             let request = json!({"link": link, "plan": plan.plan});
-            let link: Link =
+            let link: CustomerLink =
                 console.post("Cannot revoke the link.", "/api/links/revoke", &request).await?;
             plan.finish(&link, form, format!("Revoked the link of {}.", link.customer))
         }

@@ -3,8 +3,8 @@
 use std::io::Read as _;
 use std::time::Duration;
 
+use dag_admin::console::{Incident, Listing, Note, Receipt};
 use dag_admin::deadline::Deadline;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::console::call::{Caller, ConsoleAt};
@@ -112,49 +112,6 @@ struct Reach {
     /// Affected group from the console's `[groups]`. Can be repeated [default: unchanged, or all]
     #[arg(long = "group", value_name = "NAME")]
     groups: Vec<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Note {
-    id: String,
-    incident: String,
-    time: String,
-    author: Option<String>,
-    console: String,
-    stage: String,
-    impact: String,
-    title: String,
-    text: String,
-    next_update: Option<String>,
-    start: Option<String>,
-    end: Option<String>,
-    corrects: Option<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Receipt {
-    note: Note,
-    is_public: bool,
-    warnings: Vec<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Incident {
-    id: String,
-    title: String,
-    stage: String,
-    is_maintenance: bool,
-    began: String,
-    ended: Option<String>,
-    note_due: Option<String>,
-    is_overdue: bool,
-    notes: Vec<Note>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Listing {
-    incidents: Vec<Incident>,
-    warnings: Vec<String>,
 }
 
 /// A bare number could mean minutes or seconds, so it is rejected.

@@ -9,9 +9,10 @@ use anyhow::anyhow;
 use certificates::{client, pem};
 use daemon::http::header::{ACCEPT, CONTENT_TYPE};
 use daemon::http::{Connection, Method, Request, StatusCode, Uri};
+use dag_admin::console::Rejection;
 use dag_admin::deadline::Deadline;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::exit::Exit;
@@ -59,15 +60,6 @@ impl fmt::Display for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.host, self.port)
     }
-}
-
-#[derive(Debug, Deserialize)]
-struct Refusal {
-    error: String,
-    code: String,
-    #[serde(default)]
-    why: Vec<String>,
-    next: Option<String>,
 }
 
 /// A console service, and the way to it.
@@ -183,8 +175,8 @@ fn read<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<T> {
         return Ok(answer);
     }
     let failure = Failure::new(Exit::Failed, "");
-    Err(match serde_json::from_slice::<Refusal>(body) {
-        Ok(Refusal { error, code, why, next }) => {
+    Err(match serde_json::from_slice::<Rejection>(body) {
+        Ok(Rejection { error, code, why, next }) => {
             let why = std::iter::once(format!("{error} ({code})")).chain(why).collect();
             Failure { why, next, ..failure }
         }

@@ -1,6 +1,6 @@
 //! Asks a console service for a one-time sign-in link. The caller's certificate says whom it is for.
 
-use serde::{Deserialize, Serialize};
+use dag_admin::console::SignInLink;
 use units::show::span;
 
 use super::call::Caller;
@@ -8,17 +8,10 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::Form;
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Link {
-    url: String,
-    name: String,
-    expires_in_seconds: u64,
-}
-
 /// Prints the link alone on standard output.
 pub async fn print(caller: &Caller<'_>, form: Form) -> Result {
     let what = format!("Cannot get a sign-in link from {}.", caller.service);
-    let link: Link = caller.post(&what, "/sign-in/links", &()).await.map_err(|failure| {
+    let link: SignInLink = caller.post(&what, "/sign-in/links", &()).await.map_err(|failure| {
         if failure.exit != Exit::Unreachable && failure.exit != Exit::Unknown {
             return failure;
         }
