@@ -38,13 +38,14 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::{Context as _, bail};
 use dag_admin::verdict::outlook::Answer;
 use prometheus_client::metrics::counter::Counter;
 
 use crate::console::Console;
+use crate::lock;
 use crate::web::Markup;
 use events::{Archive, Event};
 use journal::{Journal, Shelf};
@@ -117,11 +118,6 @@ pub struct History {
     /// When the audit log was last read, as Unix time. 0 before the first time.
     followed_ms: AtomicU64,
     write_failures: Counter,
-}
-
-/// A panic in one page must not take the history from all others.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Starts the tasks that fill the console's history.
