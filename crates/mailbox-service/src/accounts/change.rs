@@ -15,6 +15,7 @@ use directory::accounts::{
     ForwardRecord, ItemResult, Refusal, SetAccounts, SetDomains, SetForwards, Stamp,
 };
 use directory::{Order, placing};
+use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use mailbox::Outcome;
 use mailbox::command::CreateMailbox;
@@ -48,7 +49,9 @@ impl MailboxServer {
         let Seen { value: mut batch, mut token, .. } =
             self.evaluate_accounts(items, order.clone(), end).await?;
         self.explain_missing_databases(&mut batch, end).await;
-        if !request.dry_run && !batch.select(is_change).is_empty() {
+        if request.dry_run {
+            self.plan_creations(&mut batch, end).await;
+        } else if !batch.select(is_change).is_empty() {
             let (object, change) = describe(&batch);
             let begun = self.node.audit_change(caller, "set accounts", object, change).await;
             let done = self.apply_accounts(&mut batch, &request.changes, order, end).await;
@@ -258,6 +261,24 @@ impl MailboxServer {
                 self.node.without_copy(probe, status::not_active(probe, None), deadline).await
             }
             Err(problem) => problem,
+        }
+    }
+
+    /// Fails the items whose mailbox could not be created. One evaluated creation stands for all in its database.
+    async fn plan_creations(&self, batch: &mut Batch<AccountChange>, end: Instant) {
+        let planner = Self { anywhere: self.anywhere.with_dry_run(), ..self.clone() };
+        let mut samples = BTreeMap::new();
+        for (item, result) in batch.slots.iter().flatten().filter(|(_, it)| is_reserved(it)) {
+            let (mailbox, database) = (result.mailbox.clone(), result.database);
+            samples.insert(database, AccountChange { mailbox, database, ..item.clone() });
+        }
+        let made = join_all(samples.values().map(|item| planner.make_reserved(item, None, end)));
+        let made: BTreeMap<_, _> = samples.keys().zip(made.await).collect();
+        for slot in &mut batch.slots {
+            let reserved = slot.as_ref().ok().filter(|(_, result)| is_reserved(result));
+            if let Some(Err(problem)) = reserved.map(|(_, result)| &made[&result.database]) {
+                *slot = Err(problem.clone());
+            }
         }
     }
 
