@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dag_api::admin::v1::{
-    CopyStatus, DatabaseCopy, GetStatusResponse, MergeStatus, NodeStatus, OpenLoss, SiteStatus,
-    Warning,
+    CopyStatus, DatabaseCopy, GateState, GetStatusResponse, MergeStatus, NodeStatus, OpenLoss,
+    SiteStatus, Warning,
 };
 use serde::Serialize;
 
@@ -103,6 +103,18 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
     let mut gates = status.gates.iter().filter(|gate| nodes.get(&gate.node_id) == Some(&true));
     let is_forked = status.warnings.iter().any(|warning| warning.code == "FORKED")
         && gates.any(|gate| gate.lineage != status.lineage);
+    // A site counts as started a moment before its gates open, and cannot take a database until they do.
+    let is_reachable = |id| {
+        status
+            .nodes
+            .iter()
+            .any(|it| it.reachable && it.node.as_ref().is_some_and(|it| it.node_id == id))
+    };
+    let open =
+        status.gates.iter().filter(|it| it.state() == GateState::Open && is_reachable(it.node_id));
+    let (open_here, open_elsewhere): (Vec<_>, Vec<_>) =
+        open.partition(|it| nodes.contains_key(&it.node_id));
+    let is_opening = open_here.is_empty() && !open_elsewhere.is_empty();
     let mut merged = Merged::default();
     for merge in status.merges.iter().filter(|merge| nodes.contains_key(&merge.node_id)) {
         merged.add(merge, names.name(merge.node_id));
@@ -116,6 +128,7 @@ pub fn line(status: &GetStatusResponse, site: &SiteStatus) -> SiteLine {
             (false, false) => "coming back",
             (true, true) => "silent",
             (true, false) if active_databases > 0 => "serves",
+            (true, false) if is_ready && is_opening => "coming back",
             (true, false) if is_ready => "ready",
             (true, false) => "not ready",
         },

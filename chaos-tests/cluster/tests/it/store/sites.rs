@@ -7,9 +7,9 @@ use std::fs::File;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::mail::deliver_one;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
+use cluster::{ask, wait};
 use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
 use dag_client::{Client, Expunge, FlagChange};
 use serde_json::Value;
@@ -127,7 +127,13 @@ async fn databases_with_one_copy_in_the_second_site_fail_back() -> anyhow::Resul
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     cluster.kill_all(&ALPHA.names())?;
     BETA.activate(&cluster, "--lost alpha")?;
-    bring_alpha_back(&mut cluster).await?;
+    cluster.restart(&ALPHA.names()).await?;
+    // The failback has to work from the first moment in which the site is called ready.
+    let sites = BETA.command(&cluster, "site status")?;
+    wait::closely(Duration::from_secs(120), || {
+        let alpha = ask::json(&cluster, &sites)?[0].clone();
+        wait::expect(alpha["state"] == "ready", || format!("{alpha:#}"))
+    })?;
     ALPHA.activate(&cluster, "")?;
     let status = ask::status(&cluster)?;
     for database in ["TwoAndOne", "OneAndOne"] {
