@@ -27,6 +27,11 @@ pub fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
 /// Parses TOML. An error has the number of the line, the key, and any unusual space that looks like a plain one.
 pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
     let text = normalized(text);
+    if let Some(index) = text.lines().position(has_private_key) {
+        let advice =
+            "this is a private key; save it in a file of its own, and give that file's path";
+        return Err(invalid(format!("line {}: {advice}", index + 1)));
+    }
     toml::from_str(&text).map_err(|mut error: toml::de::Error| {
         // Without its input, the error prints the message and then the key, instead of the line.
         error.set_input(None);
@@ -46,6 +51,12 @@ pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
         }
         invalid(format!("line {}: {message}", index + 1))
     })
+}
+
+/// A key that is pasted in place of its path would otherwise be printed as the name of a missing file.
+fn has_private_key(line: &str) -> bool {
+    let setting = line.split('#').next().unwrap_or_default();
+    ["PRIVATE KEY-----", "AGE-SECRET-KEY-1"].iter().any(|mark| setting.contains(mark))
 }
 
 fn decode(bytes: &[u8]) -> io::Result<String> {
@@ -103,6 +114,8 @@ mod tests {
             (b"\xff\xfen\0", "UTF-16"),
             (b"n\0", "UTF-16"),
             (b"# a\nhush", "line 2: "),
+            (b"# AGE-SECRET-KEY-1\na = 'AGE-SECRET-KEY-1hush'", "line 2: this is a private key"),
+            (b"a = '''\n-----BEGIN PRIVATE KEY-----\nhush'''", "line 2: this is a private key"),
             (b"a = 'hush'", "line 1: invalid type: string, expected a boolean (in `a`)"),
             ("a = true\nb =\u{a0}true".as_bytes(), "U+00A0"),
             ("a\u{a0}= true".as_bytes(), "U+00A0"),
