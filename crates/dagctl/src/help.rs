@@ -25,7 +25,7 @@ const GROUPS: [(&str, &str); 7] = [
 pub const RECOVERY: &str = "\
 | What is lost | First choice | Otherwise |
 | --- | --- | --- |
-| Messages | `mail recover` | `mail restore` |
+| Messages or a folder | `mail recover` | `mail restore` |
 | A mailbox | `mailbox undelete` | `mailbox restore` |
 | One copy | It is rebuilt automatically. | `copy reseed` |
 | A machine | `invite --replace` | `node replace` |
@@ -38,8 +38,9 @@ pub const RECOVERY: &str = "\
 
 /// Whether someone who types this word is looking for [`RECOVERY`].
 pub fn is_about_recovery(word: &str) -> bool {
-    let words = "recover recovery restore undelete failover failback repair rollback undo";
-    words.split(' ').any(|known| known.eq_ignore_ascii_case(word))
+    let words = "recover recovery restore undelete failover failback switchover repair rollback";
+    let word = word.to_ascii_lowercase();
+    words.split(' ').any(|known| strsim::osa_distance(known, &word) <= 1)
 }
 
 /// [`RECOVERY`] for a terminal.
@@ -83,13 +84,15 @@ pub fn run(topic: &[String]) -> Result {
     match topic {
         [word] if word == "exit-codes" => return print(&exit::page()),
         [word] if word == "commands" => return print(reference::page().trim_end()),
-        [word] if is_about_recovery(word) => return print(&recovery()),
         _ => {}
     }
     let mut command = grouped();
     command.build();
     let mut found = &mut command;
     for name in topic {
+        if found.find_subcommand(name).is_none() && is_about_recovery(name) {
+            return print(&recovery());
+        }
         found = found.find_subcommand_mut(name).ok_or_else(|| {
             Failure::new(Exit::Usage, format!("Unknown command or help topic `{name}`."))
                 .next("dagctl help")

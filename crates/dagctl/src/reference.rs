@@ -165,7 +165,7 @@ fn possible_values(argument: &Arg) -> Option<String> {
 fn sentences(text: &str) -> String {
     let as_code = |word: &str| {
         let option = word.trim_end_matches([',', '.', ')']);
-        match word.starts_with("--") {
+        match word.starts_with("--") && !word.contains('`') {
             true => format!("`{option}`{}", &word[option.len()..]),
             false => word.to_owned(),
         }

@@ -7,7 +7,7 @@
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::error::{ContextKind, ErrorKind};
 
 use crate::cli::Cli;
 use crate::exit::Exit;
@@ -82,9 +82,9 @@ const WORDS: [(&str, &str); 27] = [
     ("failover", "db move"),
 ];
 
-/// The last words of the commands that remove data, or take a service or a right away.
+/// The last words of the commands, and the flags, that remove data, or take a service or a right away.
 const DESTRUCTIVE: &str = "activate block cancel delete disable down drain erase forget kill pause \
-    purge recover reform remove remove-address replace reseed reset restore revoke suspend";
+    purge recover reform remove remove-address replace reseed reset restore revoke suspend --wipe";
 
 /// Prints what is wrong, and gives the exit code.
 pub fn explain(error: clap::Error) -> ExitCode {
@@ -114,20 +114,15 @@ fn is_destructive(word: &str) -> bool {
     DESTRUCTIVE.split(' ').any(|known| known == word)
 }
 
-/// clap proposes commands by their spelling alone, and a proposal is often typed without a second look.
+/// clap proposes commands by their spelling alone, and a proposal is often typed without a second look. The others
+/// in the same list go too, because `unblock` is no answer to `blokc`.
 fn remove_destructive_tips(error: &mut clap::Error) {
-    for kind in [ContextKind::SuggestedSubcommand, ContextKind::Suggested] {
-        let is_harmless =
-            |tip: &str| !tip.is_empty() && !tip.split([' ', '\'']).any(is_destructive);
-        let kept = match error.remove(kind) {
-            Some(ContextValue::Strings(mut tips)) => {
-                tips.retain(|tip| is_harmless(tip));
-                (!tips.is_empty()).then_some(ContextValue::Strings(tips))
-            }
-            other => other.filter(|tips| is_harmless(&tips.to_string())),
-        };
-        if let Some(kept) = kept {
-            error.insert(kind, kept);
+    for kind in
+        [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Suggested]
+    {
+        let tips = error.get(kind).map(ToString::to_string).unwrap_or_default();
+        if tips.is_empty() || tips.split([' ', ',', '\'']).any(is_destructive) {
+            error.remove(kind);
         }
     }
 }
@@ -255,7 +250,7 @@ mod tests {
 
     #[test]
     fn a_guess_at_a_recovery_command_gets_the_table() {
-        for line in ["restore", "recover", "failover", "backup restore", "snapshot restore 0a"] {
+        for line in ["restore", "recover", "failover", "failovr", "backup restore", "db restoer"] {
             let text = explained(line);
             assert!(text.contains(&help::recovery()) && !text.contains("tip:"), "{text}");
         }
@@ -272,9 +267,12 @@ mod tests {
                 .any(|word| about.contains(word));
             assert!(!is_alarming || is_destructive(name), "add `{name}` to DESTRUCTIVE");
             let text = explained(&format!("{}x", &path["dagctl ".len()..]));
-            assert_eq!(text.contains(&format!("'{name}'")), !is_destructive(name), "{text}");
+            assert!(!is_destructive(name) || !text.contains("tip:"), "{text}");
         }
-        assert!(!explained("mailbox --plan purge").contains("tip:"));
+        for line in ["mailbox --plan purge", "access blokc", "local down --wip"] {
+            assert!(!explained(line).contains("tip:"), "{line}");
+        }
+        assert!(explained("mailbox lst").contains("'list'"));
     }
 
     #[test]
