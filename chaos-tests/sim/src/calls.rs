@@ -25,7 +25,7 @@ use tower::util::BoxCloneSyncService;
 use crate::dice::Dice;
 use crate::host::Rt;
 use crate::network::Network;
-use crate::server::{self, Reply, Request};
+use crate::server::{Reply, Request, Server};
 use crate::shape::{CLIENTS, NODES, WITNESS};
 use crate::world::lock;
 
@@ -53,7 +53,7 @@ pub struct Calls {
 /// Where a running node is asked.
 struct Door {
     runtime: tokio::runtime::Handle,
-    node: Arc<Node>,
+    server: Server,
     admin: DagAdminServiceServer<AdminService>,
     dice: Dice,
     asked: u64,
@@ -74,7 +74,14 @@ impl Calls {
     /// From now on a node can be asked.
     pub fn open(&self, id: u64, runtime: tokio::runtime::Handle, node: Arc<Node>, dice: Dice) {
         let admin = AdminService::service(node.clone());
-        let door = Door { runtime, node, admin, dice, asked: 0, owed: Arc::default() };
+        let door = Door {
+            runtime,
+            server: Server::new(node),
+            admin,
+            dice,
+            asked: 0,
+            owed: Arc::default(),
+        };
         lock(&self.doors).insert(id, door);
     }
 
@@ -89,8 +96,8 @@ impl Calls {
 
     /// Hands a front end's request over to a node.
     pub fn ask(&self, id: u64, request: Request, patience: Duration, answer: Answering<Reply>) {
-        self.hand_over(id, Owed::FrontEnd(answer), |node, _| async move {
-            Answer::FrontEnd(server::serve(&node, request, Instant::now() + patience).await)
+        self.hand_over(id, Owed::FrontEnd(answer), |server, _| async move {
+            Answer::FrontEnd(server.serve(request, patience).await)
         });
     }
 
@@ -98,7 +105,7 @@ impl Calls {
         &self,
         id: u64,
         owing: Owed,
-        work: impl FnOnce(Arc<Node>, DagAdminServiceServer<AdminService>) -> F,
+        work: impl FnOnce(Server, DagAdminServiceServer<AdminService>) -> F,
     ) where
         F: Future<Output = Answer> + Send + 'static,
     {
@@ -107,7 +114,7 @@ impl Calls {
         door.asked += 1;
         let (number, owed) = (door.asked, door.owed.clone());
         lock(&owed).insert(number, owing);
-        let work = work(door.node.clone(), door.admin.clone());
+        let work = work(door.server.clone(), door.admin.clone());
         let handled = async move {
             let answer = work.await;
             let owing = lock(&owed).remove(&number);

@@ -11,7 +11,7 @@
 //! | [`schedule`], [`nemesis`] | what a run is made from, and the catalogue of faults |
 //! | [`shape`] | the cluster, and the DAG that it forms |
 //! | [`world`], [`node`], [`host`], [`network`], [`power`] | time, nodes, their machines, links and disks |
-//! | [`calls`], [`server`], [`work`] | calls to nodes; what stands in for the front-end service; the clients |
+//! | [`calls`], [`server`], [`work`] | calls to nodes; the mailbox service of a node; the clients |
 //! | [`operator`], [`seeds`], [`snapshots`] | what is asked of the DAG while faults come and go, and what must be true of it |
 //! | [`gates`] | what no gate may ever do |
 //! | [`faults`], [`damage`], [`heal`], [`run`] | faults, healing, the phases of a run and its verdict |

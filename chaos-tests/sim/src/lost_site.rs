@@ -410,10 +410,11 @@ impl Scene<'_> {
         let seen = (0..120).find_map(|attempt| {
             self.world.advance(attempt.min(1) * 500);
             let node = side.serving(self.world, database)?;
-            let Reply::Seen(seen, _) = ask(self.world, node, request.clone())? else {
-                return None;
-            };
-            Some(seen)
+            match ask(self.world, node, request.clone())? {
+                Reply::Seen(seen, _) => Some(seen),
+                Reply::NoMailbox => Some(Seen::default()),
+                _ => None,
+            }
         });
         seen.ok_or("a read is not answered")
     }

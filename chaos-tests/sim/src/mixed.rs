@@ -75,7 +75,7 @@ fn create(world: &mut World, database: DatabaseId, number: u64) -> Result<u32, M
         leader,
         Request::Write { database, request_id, operation: Box::new(operation) },
     ) {
-        Some(Reply::Written(_, _, version)) => Ok(version),
+        Some(Reply::Written(_, version)) => Ok(version),
         _ => Err("a write is not answered"),
     }
 }

@@ -320,8 +320,7 @@ fn start_clients(world: &World, database: DatabaseId) {
         let name = format!("c{database}-{number}");
         let dice = world.dice(&name);
         let (mailboxes, think_ms) = (weather.mailboxes, weather.think_ms);
-        let mut client = Client::new(world.work.clone(), dice, database, mailboxes, think_ms, name);
-        client.compresses = weather.compresses && weather.raised;
+        let client = Client::new(world.work.clone(), dice, database, mailboxes, think_ms, name);
         world.spawn_client(client.run());
     }
 }

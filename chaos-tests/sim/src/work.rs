@@ -10,22 +10,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dag_api::mailbox::v1 as api;
+use dag_node::request::text::folder_id;
 use dag_types::{DatabaseId, MailboxId};
-use history::op::{
-    Answer, AppendedAt, Change, Flags, Op, Operation, Outcome, Place, ReadMode, StoreResult, Token,
-};
-use mailbox::Response;
-use mailbox::command::{
-    Append, Content, Deliver, Expunge, FlagAction, Parsed, Recipient, StoreFlags, UidRange,
-    id_bytes,
-};
-use mailbox::response::DeliverCode;
+use history::op::{Answer, Change, Flags, Op, Operation, Outcome, Place, ReadMode};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::calls::Calls;
 use crate::dice::Dice;
-use crate::server::{FLAGS, INBOX, Reply, Request};
+use crate::server::{Call, FLAGS, INBOX, Reply, Request, checksum, reference};
 use crate::shape::{CLIENTS, DATA_NODES};
 use crate::trace::Trace;
 
@@ -59,8 +53,6 @@ pub struct Client {
     database: DatabaseId,
     mailboxes: Vec<MailboxId>,
     think_ms: u64,
-    /// Every other message is sent in its compressed form.
-    pub compresses: bool,
     node: u64,
     counter: u64,
     /// UIDs of each mailbox that the client knows of.
@@ -186,7 +178,6 @@ impl Client {
             database,
             mailboxes,
             think_ms,
-            compresses: false,
             node: 1,
             counter: 0,
             known: BTreeMap::new(),
@@ -261,45 +252,27 @@ impl Client {
         format!("{}-{}", self.name, self.counter)
     }
 
-    fn content(&mut self, key: &str) -> Content {
+    fn content(&mut self, key: &str) -> Bytes {
         let filler = "x".repeat(self.dice.between(10, 400) as usize);
-        let body = Bytes::from(format!("Message-ID: {key}\n\n{filler}\n"));
-        let crc32 = crc32fast::hash(&body);
-        let parsed = Parsed { message_id: key.to_owned(), ..Parsed::default() };
-        let mut content = Content::new(body, crc32, parsed);
-        if self.compresses && self.counter.is_multiple_of(2) {
-            dag_node::store::bodies::compress_content(&mut content);
-        }
-        content
+        Bytes::from(format!("Message-ID: {key}\n\n{filler}\n"))
     }
 
     async fn append(&mut self, mailbox: MailboxId) {
         let key = self.new_key();
         let content = self.content(&key);
-        let (names, bits) = self.draw_flags();
-        let op = Op::Append {
-            places: vec![inbox(mailbox)],
-            key: key.clone(),
-            body: format!("{:08x}", content.crc32),
-            flags: names,
-        };
-        let append = Append {
-            uid: 0,
-            mailbox_id: id_bytes(mailbox),
-            folder: INBOX,
-            expected_uid_validity: 0,
-            system_flags: bits,
-            keywords: Vec::new(),
-            internal_date_ms: 1,
-            content,
-        };
-        let answer = |response: &Response| match &response.outcome {
-            Some(mailbox::Outcome::Appended(stored)) => {
-                Some(Answer::Appended { at: vec![appended_at(stored)] })
-            }
-            _ => None,
-        };
-        if let Some(Answer::Appended { at }) = self.write(op, key, append.into(), answer).await {
+        let (flags, system_flags) = self.draw_flags();
+        let body = checksum(&content);
+        let op = Op::Append { places: vec![inbox(mailbox)], key: key.clone(), body, flags };
+        let header = Some(api::AppendHeader {
+            mailbox: Some(reference(self.database, mailbox)),
+            folder_id: folder_id(INBOX),
+            request_id: key,
+            size: content.len() as u64,
+            system_flags,
+            ..Default::default()
+        });
+        let call = Call::Append(api::AppendMessageRequest { header, content });
+        if let Some(Answer::Appended { at }) = self.write(op, call).await {
             self.learn(mailbox, at[0].uid, at[0].modseq);
         }
     }
@@ -311,32 +284,21 @@ impl Client {
         let op = Op::Append {
             places: mailboxes.iter().map(|mailbox| inbox(*mailbox)).collect(),
             key: key.clone(),
-            body: format!("{:08x}", content.crc32),
+            body: checksum(&content),
             flags: Flags::new(),
         };
-        let recipients = mailboxes.iter().map(|id| Recipient::new(address(*id), *id)).collect();
-        let deliver = Deliver {
-            folder: 0,
-            system_flags: 0,
-            delivery_id: key.clone(),
-            sender: "sender@example.org".to_owned(),
-            recipients,
-            received_ms: 1,
-            content,
-            ignores_quota: false,
-        };
-        let answer = |response: &Response| match &response.outcome {
-            Some(mailbox::Outcome::Delivered(delivered)) => {
-                let stored = delivered.results.iter().map(|result| {
-                    let fine =
-                        matches!(result.code(), DeliverCode::Stored | DeliverCode::Duplicate);
-                    result.stored.as_ref().filter(|_| fine).map(appended_at)
-                });
-                Some(Answer::Appended { at: stored.collect::<Option<Vec<_>>>()? })
-            }
-            _ => None,
-        };
-        if let Some(Answer::Appended { at }) = self.write(op, key, deliver.into(), answer).await {
+        let recipient =
+            |id: &MailboxId| api::Recipient { mailbox_id: id.to_string(), address: address(*id) };
+        let header = Some(api::DeliverHeader {
+            delivery_id: key,
+            database_id: self.database.0,
+            envelope_from: "sender@example.org".to_owned(),
+            recipients: mailboxes.iter().map(recipient).collect(),
+            size: content.len() as u64,
+            ..Default::default()
+        });
+        let call = Call::Deliver(api::DeliverMessageRequest { header, content });
+        if let Some(Answer::Appended { at }) = self.write(op, call).await {
             for (mailbox, at) in mailboxes.into_iter().zip(at) {
                 self.learn(mailbox, at.uid, at.modseq);
             }
@@ -344,66 +306,41 @@ impl Client {
     }
 
     async fn store(&mut self, mailbox: MailboxId, uid: u64) {
-        let key = self.new_key();
-        let (flags, bits) = self.draw_flags();
+        let request_id = self.new_key();
+        let (flags, system_flags) = self.draw_flags();
         let changes = [
-            (Change::Add, FlagAction::Add),
-            (Change::Remove, FlagAction::Remove),
-            (Change::Replace, FlagAction::Replace),
+            (Change::Add, api::FlagOperation::Add),
+            (Change::Remove, api::FlagOperation::Remove),
+            (Change::Replace, api::FlagOperation::Replace),
         ];
-        let (change, action) = *self.dice.pick(&changes);
+        let (change, operation) = *self.dice.pick(&changes);
         let highest = self.highest.get(&mailbox).copied().unwrap_or(1);
         let unchanged_since = self.dice.chance(300).then(|| self.dice.between(1, highest));
         let op = Op::Store { place: inbox(mailbox), uid, change, flags, unchanged_since };
-        let store = StoreFlags {
-            mailbox_id: id_bytes(mailbox),
-            folder: INBOX,
-            expected_uid_validity: 0,
-            uids: vec![UidRange::new(uid as u32, uid as u32)],
-            action: action as i32,
-            system_flags: bits,
-            keywords: Vec::new(),
+        let call = Call::Store(api::StoreFlagsRequest {
+            mailbox: Some(reference(self.database, mailbox)),
+            folder_id: folder_id(INBOX),
+            uids: Some(api::UidSet::range(uid as u32, uid as u32)),
+            operation: operation.into(),
+            system_flags,
             unchanged_since,
-        };
-        let answer = |response: &Response| match &response.outcome {
-            Some(mailbox::Outcome::FlagsStored(stored)) => {
-                let (result, modseq) = match stored {
-                    s if !s.changed.is_empty() => (StoreResult::Changed, Some(s.modseq)),
-                    s if !s.unchanged.is_empty() => (StoreResult::Same, None),
-                    s if !s.modified.is_empty() => (StoreResult::Modified, None),
-                    _ => (StoreResult::Missing, None),
-                };
-                Some(Answer::Stored { result, modseq, flags: None })
-            }
-            _ => None,
-        };
-        if let Some(Answer::Stored { modseq: Some(modseq), .. }) =
-            self.write(op, key, store.into(), answer).await
-        {
+            request_id,
+            ..Default::default()
+        });
+        if let Some(Answer::Stored { modseq: Some(modseq), .. }) = self.write(op, call).await {
             self.highest.insert(mailbox, modseq);
         }
     }
 
     async fn expunge(&mut self, mailbox: MailboxId, uid: u64) {
-        let key = self.new_key();
-        let op = Op::Expunge { place: inbox(mailbox), uids: vec![uid] };
-        let expunge = Expunge {
-            mailbox_id: id_bytes(mailbox),
-            folder: INBOX,
-            expected_uid_validity: 0,
-            uids: vec![UidRange::new(uid as u32, uid as u32)],
-            ..Expunge::default()
-        };
-        let answer = |response: &Response| match &response.outcome {
-            Some(mailbox::Outcome::Expunged(expunged)) => {
-                let ranges = expunged.vanished.iter().map(|range| range.first..=range.last);
-                let uids: Vec<u64> = ranges.flatten().map(u64::from).collect();
-                let modseq = if uids.is_empty() { 0 } else { expunged.modseq };
-                Some(Answer::Expunged { uids, modseq })
-            }
-            _ => None,
-        };
-        self.write(op, key, expunge.into(), answer).await;
+        let call = Call::Expunge(api::ExpungeMessagesRequest {
+            mailbox: Some(reference(self.database, mailbox)),
+            folder_id: folder_id(INBOX),
+            uids: Some(api::UidSet::range(uid as u32, uid as u32)),
+            request_id: self.new_key(),
+            ..Default::default()
+        });
+        self.write(Op::Expunge { place: inbox(mailbox), uids: vec![uid] }, call).await;
         if let Some(known) = self.known.get_mut(&mailbox) {
             known.retain(|other| *other != uid);
         }
@@ -433,6 +370,10 @@ impl Client {
                 self.highest.insert(mailbox, seen.highest_modseq.max(1));
                 (Outcome::Ok { answer: Answer::Seen(seen), token: Some(token) }, true)
             }
+            Some(Reply::NoMailbox) => {
+                self.report(format!("{}: the mailbox {mailbox} is gone", self.name));
+                (Outcome::Fail { reason: "no mailbox".to_owned() }, false)
+            }
             // A read has no effect, whatever became of it.
             _ => (Outcome::Fail { reason: "not read in time".to_owned() }, false),
         };
@@ -440,21 +381,16 @@ impl Client {
         read
     }
 
-    async fn write(
-        &mut self,
-        op: Op,
-        request_id: String,
-        operation: mailbox::Operation,
-        answer: impl FnOnce(&Response) -> Option<Answer>,
-    ) -> Option<Answer> {
+    async fn write(&mut self, op: Op, call: Call) -> Option<Answer> {
         let id = self.work.invoke(self.number, op);
-        let request =
-            Request::Write { database: self.database, request_id, operation: Box::new(operation) };
-        let outcome = match self.attempts(request).await {
-            Attempts::Answered(Reply::Written(response, token, _)) => {
-                self.judge(&response, token, answer(&response))
+        let outcome = match self.attempts(Request::Call(Box::new(call))).await {
+            Attempts::Answered(Reply::Answered(answer, token)) => {
+                Outcome::Ok { answer, token: Some(token) }
             }
-            Attempts::Answered(_) => Outcome::Unknown { reason: "another answer".to_owned() },
+            Attempts::Answered(other) => {
+                self.report(format!("an answer of another kind: {other:?}"));
+                Outcome::Unknown { reason: "an answer of another kind".to_owned() }
+            }
             Attempts::Refused => Outcome::Fail { reason: "refused everywhere".to_owned() },
             Attempts::Unsure => Outcome::Unknown { reason: "no answer in time".to_owned() },
         };
@@ -468,21 +404,6 @@ impl Client {
         };
         self.work.finish(id, outcome);
         answer
-    }
-
-    fn judge(&self, response: &Response, token: Token, answer: Option<Answer>) -> Outcome {
-        match (response.rejection(), answer) {
-            (Some(rejection), _) => Outcome::Fail { reason: rejection.to_string() },
-            (None, Some(answer)) => {
-                // A repetition is answered with where its first attempt stands.
-                let first = Token { index: response.log_index, part: response.log_part, ..token };
-                Outcome::Ok { answer, token: Some(if response.replayed { first } else { token }) }
-            }
-            (None, None) => {
-                self.report(format!("an answer of another kind: {response:?}"));
-                Outcome::Unknown { reason: "an answer of another kind".to_owned() }
-            }
-        }
     }
 
     fn report(&self, what: String) {
@@ -529,12 +450,4 @@ impl Client {
 /// The address of a mailbox.
 pub fn address(mailbox: MailboxId) -> String {
     format!("user{}-{}@example.org", mailbox.0[0], mailbox.0[15])
-}
-
-fn appended_at(stored: &mailbox::response::StoredAt) -> AppendedAt {
-    AppendedAt {
-        uid_validity: stored.uid_validity.into(),
-        uid: stored.uid.into(),
-        modseq: stored.modseq,
-    }
 }
