@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Context, bail};
 use dag_types::Mutant;
 
+use crate::nemesis::{Fault, Planned};
 use crate::run::run;
 use crate::schedule::Schedule;
 use crate::upgrade;
@@ -96,6 +97,7 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
         _ => {}
     }
     let schedule = match mutant {
+        Mutant::ChainNotChecked => forged_entry(seed),
         Mutant::PointerBeforeBody => body_files::draw(seed),
         Mutant::BodyFreedUnderSnapshot => body_files::snapshots(seed),
         _ if Mutant::WITNESS.contains(&mutant) => witness::draw(seed),
@@ -103,6 +105,15 @@ fn findings(mutant: Mutant, seed: u64) -> Vec<String> {
     };
     let outcome = run(&schedule, false);
     if outcome.proves_too_little() { Vec::new() } else { outcome.words() }
+}
+
+/// A short schedule that forges an entry which no flushed state contains yet, so that it is applied again.
+fn forged_entry(seed: u64) -> Schedule {
+    let mut schedule = Schedule { asked: Vec::new(), ..body_files::draw(seed) };
+    (schedule.weather.flush_age_ms, schedule.weather.erases) = (20_000, false);
+    let fault = Fault::Forged { node: schedule.weather.victim, draw: seed };
+    schedule.faults = vec![Planned { at_ms: 2_000, for_ms: 500, fault }];
+    schedule
 }
 
 fn is_clean_without(mutant: Mutant, seed: u64) -> bool {

@@ -83,7 +83,7 @@ pub struct Weather {
     /// The witness votes in every database.
     #[serde(default)]
     pub witness_votes: bool,
-    /// Half of the messages are stored in their compressed form.
+    /// Nodes compress the messages that they store.
     #[serde(default)]
     pub compresses: bool,
     /// Every copy is erased every few seconds, which purges its whole log and rewrites its body files.

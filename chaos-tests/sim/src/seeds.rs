@@ -106,7 +106,9 @@ pub fn draw(
         let database = dice.between(FIRST_DATABASE, LAST_DATABASE);
         let any = dice.between(1, DATA_NODES);
         let node = only.unwrap_or(any);
-        let (whole, limit) = (dice.chance(500), *dice.pick(&[0, 6_400, 12_800, 25_600]));
+        // A database grows by up to 5,500 bytes a second here. Under a limit near that, every checkpoint is outdated
+        // when it has arrived, and the seed spends the whole run on its renewals.
+        let (whole, limit) = (dice.chance(500), *dice.pick(&[0, 12_800, 25_600, 51_200]));
         // Mails are so small here that body files are mostly padding; a delta may fall back to files.
         let limit = match (has_body_files, whole) {
             (false, _) => limit,

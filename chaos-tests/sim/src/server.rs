@@ -189,15 +189,24 @@ impl Server {
         mailbox: MailboxId,
         patience: Duration,
     ) -> Result<Reply, Status> {
-        let request = api::ListMessagesRequest {
+        let mut request = api::ListMessagesRequest {
             mailbox: Some(reference(database, mailbox)),
             folder_id: folder_id(INBOX),
             page_size: dag_api::limits::PAGE_MAX,
             ..Default::default()
         };
-        let list = self.service.list_messages(within(patience, request)).await?.into_inner();
-        if !list.next_page_token.is_empty() {
-            return Ok(Reply::Broken("the INBOX does not fit on one page".to_owned()));
+        let first = self.service.list_messages(within(patience, request.clone())).await?;
+        let mut list = first.into_inner();
+        while !list.next_page_token.is_empty() {
+            request.page_token = list.next_page_token;
+            let page = self.service.list_messages(within(patience, request.clone())).await?;
+            let page = page.into_inner();
+            // Pages of two versions of the folder are no observation of either.
+            if page.highest_modseq != list.highest_modseq {
+                return Ok(Reply::Refused(None));
+            }
+            list.messages.extend(page.messages);
+            list.next_page_token = page.next_page_token;
         }
         let bodies = match list.messages.is_empty() {
             true => BTreeMap::new(),
