@@ -79,7 +79,7 @@ fn main() -> ExitCode {
         name: "holdfast-backup",
         service_user: "holdfast-backup",
         panic: PanicPolicy::Unwind,
-        config: &arguments.config,
+        config: Some(&arguments.config),
         check: arguments.check,
         user: arguments.user.as_deref(),
     };

@@ -81,11 +81,11 @@ impl Claim {
         let lock = File::create(directory.join("lock")).with_context(cannot)?;
         match lock.try_lock() {
             Ok(()) => Ok(Self { directory: directory.to_owned(), lock }),
-            Err(TryLockError::WouldBlock) => bail!(
+            Err(TryLockError::WouldBlock) => bail!(daemon::AlreadyRunning(format!(
                 "another holdfast-backup is using {}; stop it first, or give this one its own \
                  `mirror` and repository",
                 directory.display()
-            ),
+            ))),
             Err(TryLockError::Error(error)) => Err(error).with_context(cannot),
         }
     }

@@ -30,13 +30,13 @@ impl Configuration {
     /// Reads files and starts the log, and contacts nothing.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let settings = Settings::read(path)?;
-        let in_file = || path.display().to_string();
-        daemon::log::install(&settings.log_level).with_context(in_file)?;
+        daemon::log::install(&settings.log_level)?;
+        let tls_key = settings.tls.iter().map(|it| &it.key);
+        daemon::warn_about_exposed_keys(tls_key.chain([&settings.key]));
         Ok(Self {
             key: Key::read(&settings.key)?,
             target: settings.repository.open()?,
-            nodes: Nodes::new(settings.nodes.clone(), settings.tls.clone())
-                .with_context(in_file)?,
+            nodes: Nodes::new(settings.nodes.clone(), settings.tls.clone())?,
             health: Arc::default(),
             settings,
         })

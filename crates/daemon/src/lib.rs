@@ -3,6 +3,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | `program`, `user` | start-up, `--check` and exit codes; the user as whom files are checked |
+//! | `keys` | the warning about private keys that all users can read |
 //! | `signals`, `notify` | stopping and reloading; notifications to systemd |
 //! | [`log`], `journal` | the log; its priorities under systemd |
 //! | [`http`] | listeners, `/metrics`, and single requests |
@@ -12,13 +13,17 @@
 pub mod http;
 pub mod inventory;
 mod journal;
+mod keys;
 pub mod log;
 mod notify;
 mod program;
 mod signals;
 mod user;
 
-pub use program::{Misconfigured, PanicPolicy, Program, block_on, raise_file_limit};
+pub use keys::warn_about_exposed_keys;
+pub use program::{
+    AlreadyRunning, Misconfigured, PanicPolicy, Program, block_on, raise_file_limit,
+};
 pub use signals::Signals;
 
 /// The commit that the programs are built from; see tools/commit.rs.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{IsTerminal as _, stderr};
 use std::sync::OnceLock;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use serde::Deserialize;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
@@ -21,8 +21,8 @@ use crate::journal;
 const FORMS: &str =
     "use error, warn, info, debug or trace, or a filter such as info,replication=debug";
 
-/// The filter of the installed log.
-static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+/// The preset directives and the filter of the installed log.
+static FILTER: OnceLock<(&str, reload::Handle<EnvFilter, Registry>)> = OnceLock::new();
 
 /// How a line is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
@@ -35,33 +35,40 @@ pub enum LogFormat {
     Json,
 }
 
-/// What keeps a filter from showing anything: a word that is no level is taken for the name of a part.
-pub fn problem(filter: &str) -> Option<String> {
-    let shows = |word: &str| word.contains('=') || word.parse::<LevelFilter>().is_ok();
-    if !filter.split(',').map(str::trim).any(shows) {
-        return Some(format!("log_level: {filter:?} is not a valid level; {FORMS}"));
-    }
-    parse(filter).err().map(|error| error.to_string())
+/// Fails if no log can be installed with this filter.
+pub fn validate(filter: &str) -> anyhow::Result<()> {
+    parse("", filter).map(drop)
 }
 
-fn parse(filter: &str) -> anyhow::Result<EnvFilter> {
-    EnvFilter::try_new(filter)
+/// Describes a filter that has no level. It would show nothing, because its words are taken for names of modules.
+fn unknown_level(filter: &str) -> Option<String> {
+    let shows = |word: &str| word.contains('=') || word.parse::<LevelFilter>().is_ok();
+    let has_level = filter.split(',').map(str::trim).any(shows);
+    (!has_level).then(|| format!("log_level: {filter:?} is not a valid level; {FORMS}"))
+}
+
+fn parse(preset: &str, filter: &str) -> anyhow::Result<EnvFilter> {
+    EnvFilter::try_new(format!("{preset}{filter}"))
         .map_err(|error| anyhow!("log_level: {filter:?} is not a valid filter ({error}); {FORMS}"))
 }
 
 /// Installs a log of text lines.
 pub fn install(filter: &str) -> anyhow::Result<()> {
-    install_with(filter, LogFormat::Text, None)?;
-    // Releases have accepted such a filter, so it is not an error. The log itself would not show the warning.
-    if let Some(problem) = problem(filter) {
-        eprintln!("warning: {problem}");
-    }
-    Ok(())
+    install_with("", filter, LogFormat::Text, None)
 }
 
-/// Installs a log in this format. Every line ends with the number of the node, if there is one.
-pub fn install_with(filter: &str, format: LogFormat, node: Option<u64>) -> anyhow::Result<()> {
-    let (filter, handle) = reload::Layer::new(parse(filter)?);
+/// Installs a log in this format. `preset` has directives that the filter may override, each followed by a comma.
+/// Every line ends with the number of the node, if there is one.
+pub fn install_with(
+    preset: &'static str,
+    filter: &str,
+    format: LogFormat,
+    node: Option<u64>,
+) -> anyhow::Result<()> {
+    // Releases have started with an unknown level, so it is not an error.
+    let problem = unknown_level(filter);
+    let fallback = if problem.is_some() { "info," } else { "" };
+    let (filter, handle) = reload::Layer::new(parse(&format!("{preset}{fallback}"), filter)?);
     let is_journal = journal::logs_to_journal();
     let has_colours = format == LogFormat::Text && stderr().is_terminal();
     let frame = Frame { format, node, is_journal };
@@ -78,13 +85,20 @@ pub fn install_with(filter: &str, format: LogFormat, node: Option<u64>) -> anyho
         }
     };
     tracing_subscriber::registry().with(filter).with(lines).try_init()?;
-    FILTER.get_or_init(|| handle);
+    FILTER.get_or_init(|| (preset, handle));
+    if let Some(problem) = problem {
+        tracing::warn!("{problem}; using info instead");
+    }
     Ok(())
 }
 
-/// Replaces the filter, and returns whether the new one differs.
+/// Replaces the filter, and returns whether the new one differs. An unknown level changes nothing.
 pub fn change(filter: &str) -> anyhow::Result<bool> {
-    let (handle, filter) = (FILTER.get().context("the log is not installed")?, parse(filter)?);
+    if let Some(problem) = unknown_level(filter) {
+        bail!(problem);
+    }
+    let (preset, handle) = FILTER.get().context("the log is not installed")?;
+    let filter = parse(preset, filter)?;
     let differs = handle.with_current(ToString::to_string)? != filter.to_string();
     handle.reload(filter)?;
     Ok(differs)
@@ -126,6 +140,19 @@ where
                 let open = line.strip_suffix('}').unwrap_or(&line);
                 writeln!(writer, "{open},\"node\":{node}}}")
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_level_that_shows_nothing_is_unknown() {
+        for level in ["info", "WARN", "3", "", "info,replication=debug", "verbose"] {
+            assert!(validate(level).is_ok(), "{level}");
+            assert_eq!(unknown_level(level).is_some(), level == "verbose", "{level}");
         }
     }
 }

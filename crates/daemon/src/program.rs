@@ -20,6 +20,11 @@ const EXIT_CONFIGURATION: u8 = 2;
 #[error("cannot start")]
 pub struct Misconfigured;
 
+/// Another instance has the service's directory. That may end at any time, so it is never [`Misconfigured`].
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct AlreadyRunning(pub String);
+
 /// What a panic does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PanicPolicy {
@@ -51,8 +56,8 @@ pub struct Program<'a> {
     pub service_user: &'a str,
     /// What a panic does.
     pub panic: PanicPolicy,
-    /// The value of `--config`.
-    pub config: &'a Path,
+    /// The value of `--config`, unless the program was started in a way that reads no file.
+    pub config: Option<&'a Path>,
     /// Whether `--check` was given.
     pub check: bool,
     /// The value of `--user`.
@@ -73,15 +78,16 @@ impl Program<'_> {
             survive_hangup().and_then(|()| serve())
         };
         let Err(error) = result else { return ExitCode::SUCCESS };
+        let is_misconfigured =
+            self.check || (error.is::<Misconfigured>() && !error.is::<AlreadyRunning>());
         let text = format!("{error:#}");
-        eprintln!("{}{}: {text}", error_prefix(), self.name);
-        if !self.config.exists() && text.contains(&*self.config.to_string_lossy()) {
+        let file = self.config.filter(|_| is_misconfigured);
+        let is_named = file.is_some_and(|file| text.contains(&*file.to_string_lossy()));
+        eprintln!("{}{}: {}{text}", error_prefix(), self.name, label(file.filter(|_| !is_named)));
+        if is_named && file.is_some_and(|file| !file.exists()) {
             eprintln!("To use another configuration file, add --config FILE.");
         }
-        match self.check || error.is::<Misconfigured>() {
-            true => EXIT_CONFIGURATION.into(),
-            false => ExitCode::FAILURE,
-        }
+        if is_misconfigured { EXIT_CONFIGURATION.into() } else { ExitCode::FAILURE }
     }
 
     fn check_as_user(&self, check: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
@@ -89,9 +95,13 @@ impl Program<'_> {
             Some(user) => check().with_context(|| format!("checked as the user {user}"))?,
             None => check()?,
         }
-        println!("{}: the configuration is valid", self.config.display());
+        println!("{}the configuration is valid", label(self.config));
         Ok(())
     }
+}
+
+fn label(file: Option<&Path>) -> String {
+    file.map(|file| format!("{}: ", file.display())).unwrap_or_default()
 }
 
 /// Keeps a reload from killing a service that is still starting. Tokio's handler outlives its runtime.

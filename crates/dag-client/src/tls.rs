@@ -44,18 +44,16 @@ impl Tls {
     /// Trusts nodes of this authority; PEM, one certificate or several.
     pub fn new(authority: impl AsRef<[u8]>) -> Self {
         let config = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(authority))
+            .ca_certificate(Certificate::from_pem(without_mark(authority.as_ref())))
             .timeout(HANDSHAKE);
         Self { config, files: None, user_agent: None, person: None }
     }
 
     /// Shows this certificate to nodes that ask for one; both PEM.
     pub fn identity(self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
-        Self {
-            config: self.config.identity(Identity::from_pem(certificate, key)),
-            files: None,
-            ..self
-        }
+        let (certificate, key) = (without_mark(certificate.as_ref()), without_mark(key.as_ref()));
+        let config = self.config.identity(Identity::from_pem(certificate, key));
+        Self { config, files: None, ..self }
     }
 
     /// From files: the authority's, and a certificate with its key. A client reads them again when a node fails, so
@@ -123,6 +121,11 @@ impl Tls {
         let secured = named.and_then(|endpoint| endpoint.tls_config(self.config.clone()));
         secured.map_err(|error| format!("cannot use the certificates: {}", chain(&error)))
     }
+}
+
+/// The PEM parser would skip the first section if a byte order mark stood before it.
+fn without_mark(pem: &[u8]) -> &[u8] {
+    pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem)
 }
 
 /// Keys are in it.

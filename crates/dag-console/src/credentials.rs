@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use active_manager::access::{Name, Nameless, Signer, host_of};
 use anyhow::{Context as _, anyhow, ensure};
 use certificates::{client, pem, provider};
-use dag_admin::way::{Way, check_private};
+use dag_admin::way::Way;
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -145,6 +145,7 @@ impl Source {
                 (Way::with_tls(&tls.authority, Some((&tls.certificate, &tls.key)))?, Some(service))
             }
         };
+        // This key can act for any person, so a warning would not be enough.
         way.check_key()?;
         Ok(Loaded { digest, way, service })
     }
@@ -213,9 +214,8 @@ impl Pair {
             let chain = pem::chain(text)?;
             Ok((pem::expiry(&chain[0])?, chain))
         })?;
-        let parsed = read(&format!("{section}.key"), key, pem::key)?;
-        check_private(key)?;
-        Ok(Self { section, chain, key: parsed, expiry })
+        let key = read(&format!("{section}.key"), key, pem::key)?;
+        Ok(Self { section, chain, key, expiry })
     }
 }
 

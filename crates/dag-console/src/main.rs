@@ -147,7 +147,7 @@ fn main() -> ExitCode {
         name: "holdfast-console",
         service_user: if arguments.public { public::USER } else { "holdfast-console" },
         panic: PanicPolicy::Unwind,
-        config,
+        config: (!arguments.personal).then_some(config),
         check: arguments.check,
         user: arguments.user.as_deref(),
     };

@@ -40,19 +40,17 @@ pub fn check(file: &Path) -> anyhow::Result<()> {
 }
 
 fn configuration(file: &Path) -> anyhow::Result<(Settings, Option<ServerCertificate>)> {
-    let read = || {
-        let settings = Settings::load(file)?;
-        daemon::log::install(&settings.log_level)?;
-        let source = settings.https.clone().map(|https| Source {
-            section: "https",
-            certificate: https.certificate,
-            key: https.key,
-            protocols: &["http/1.1"],
-        });
-        let certificate = source.map(ServerCertificate::open).transpose();
-        anyhow::Ok((settings, certificate.map_err(|problems| anyhow!(problems.join("; ")))?))
-    };
-    read().with_context(|| file.display().to_string())
+    let settings = Settings::load(file).with_context(|| file.display().to_string())?;
+    daemon::log::install(&settings.log_level)?;
+    daemon::warn_about_exposed_keys(settings.https.iter().map(|it| &it.key));
+    let source = settings.https.clone().map(|https| Source {
+        section: "https",
+        certificate: https.certificate,
+        key: https.key,
+        protocols: &["http/1.1"],
+    });
+    let certificate = source.map(ServerCertificate::open).transpose();
+    Ok((settings, certificate.map_err(|problems| anyhow!(problems.join("; ")))?))
 }
 
 pub async fn serve(file: &Path) -> anyhow::Result<()> {

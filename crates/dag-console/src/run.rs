@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use daemon::{Misconfigured, Signals};
+use daemon::{AlreadyRunning, Misconfigured, Signals};
 use rustix::fs::{Access, access};
 use tokio::net::TcpListener;
 
@@ -41,14 +41,12 @@ pub fn check(file: &Path) -> anyhow::Result<()> {
 }
 
 fn configuration(file: &Path) -> anyhow::Result<(Settings, Credentials)> {
-    let read = || {
-        let settings = Settings::load(file)?;
-        daemon::log::install(&settings.log_level)?;
-        let credentials = Credentials::open(Source::Service(Box::new(settings.clone())))?;
-        crate::probes::check(&settings)?;
-        anyhow::Ok((settings, credentials))
-    };
-    read().with_context(|| file.display().to_string())
+    let settings = Settings::load(file).with_context(|| file.display().to_string())?;
+    daemon::log::install(&settings.log_level)?;
+    daemon::warn_about_exposed_keys(settings.https.iter().map(|it| &it.key));
+    let credentials = Credentials::open(Source::Service(Box::new(settings.clone())))?;
+    crate::probes::check(&settings)?;
+    Ok((settings, credentials))
 }
 
 pub async fn service(file: &Path) -> anyhow::Result<()> {
@@ -138,7 +136,9 @@ fn claim(directory: &Path) -> anyhow::Result<File> {
         .with_context(|| format!("directory: cannot open {shown}"))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => bail!("directory: another console is using {shown}"),
+        Err(TryLockError::WouldBlock) => {
+            bail!(AlreadyRunning(format!("directory: another console is using {shown}")))
+        }
         Err(TryLockError::Error(error)) => bail!("directory: cannot lock {shown}: {error}"),
     }
 }

@@ -10,19 +10,19 @@ use dag_types::NodeId;
 
 /// Directives that stand before the settings' own: openraft tells of each step at `info`, and of
 /// each attempt to reach a node that is down at `warn`.
-const QUIET: &str = "openraft=error";
+const QUIET: &str = "openraft=error,";
 
 /// The level that has replaced the one of the start.
 static CHANGED: std::sync::Mutex<Option<String>> = std::sync::Mutex::new(None);
 
 /// Installs the log of a node. `openraft=info` in `level` shows Raft's own steps.
 pub fn install(node: NodeId, level: &str, format: LogFormat) -> anyhow::Result<()> {
-    log::install_with(&format!("{QUIET},{level}"), format, Some(node.0))
+    log::install_with(QUIET, level, format, Some(node.0))
 }
 
 /// Takes another level; gives whether it is another one.
 pub fn change(level: &str) -> anyhow::Result<bool> {
-    let changed = log::change(&format!("{QUIET},{level}"))?;
+    let changed = log::change(level)?;
     *CHANGED.lock().expect("no panic while it is held") = Some(level.to_owned());
     Ok(changed)
 }

@@ -58,13 +58,10 @@ Examples:
 #[command(name = "holdfastd", version = daemon::VERSION, after_help = EXAMPLES)]
 struct Arguments {
     /// The node's configuration file
-    #[arg(
-        long,
-        visible_alias = "config",
-        value_name = "FILE",
-        default_value = "/etc/holdfast/holdfast.toml"
-    )]
-    settings: PathBuf,
+    // Releases call it `--settings`, and so do programs that may start the node of a release.
+    #[arg(long, alias = "settings", value_name = "FILE")]
+    #[arg(default_value = "/etc/holdfast/holdfast.toml")]
+    config: PathBuf,
     /// Validate the configuration and exit
     #[arg(long)]
     check: bool,
@@ -92,23 +89,30 @@ fn main() -> ExitCode {
         PanicPolicy::Abort.install();
         return offline::run(&arguments.offline);
     }
-    let file = &arguments.settings;
+    let file = &arguments.config;
     let program = Program {
         name: "holdfastd",
         service_user: "holdfast",
         // Ending is normal: another copy takes over, and the log restores this one.
         panic: PanicPolicy::Abort,
-        config: file,
+        config: Some(file),
         check: arguments.check,
         user: arguments.user.as_deref(),
     };
-    program.run(|| Settings::load(file).map(drop), || serve(file))
+    program.run(|| open(file).map(drop), || serve(file))
+}
+
+/// Reads the configuration, and starts the log.
+fn open(file: &Path) -> anyhow::Result<Settings> {
+    let settings = Settings::load(file)?;
+    logging::install(settings.node(), &settings.log_level, settings.log_format)?;
+    let keys = settings.tls.iter().map(|it| &it.key).chain(settings.web.iter().map(|it| &it.key));
+    daemon::warn_about_exposed_keys(keys.map(|key| settings.root.join(key)));
+    Ok(settings)
 }
 
 fn serve(file: &Path) -> anyhow::Result<()> {
-    let settings = Settings::load(file).context(Misconfigured)?;
-    logging::install(settings.node(), &settings.log_level, settings.log_format)
-        .context(Misconfigured)?;
+    let settings = open(file).context(Misconfigured)?;
     run::run(settings).map_err(|error| {
         tracing::error!(%error, "the node cannot run");
         // Its text already includes its cause.

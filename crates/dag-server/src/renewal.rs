@@ -38,8 +38,12 @@ pub async fn run(node: Arc<Node>, machine: Arc<Machine>, settings: Arc<Settings>
 fn read_again(node: &Node, file: &Path) -> anyhow::Result<()> {
     let settings = Settings::load(file)?;
     node.access.set_settings_operator(settings.operator());
-    if logging::change(&settings.log_level)? {
-        tracing::warn!(log_level = settings.log_level.as_str(), "changed the log level");
+    match logging::change(&settings.log_level) {
+        Ok(true) => {
+            tracing::warn!(log_level = settings.log_level.as_str(), "changed the log level")
+        }
+        Ok(false) => {}
+        Err(error) => tracing::error!(%error, "keeping the previous log level"),
     }
     Ok(())
 }

@@ -204,8 +204,6 @@ impl Settings {
         check(attempt.contains(&self.attempt.0), &|| {
             format!("attempt: {} is out of range; use 50ms to 30s", self.attempt)
         });
-        let log_level = daemon::log::problem(&self.log_level);
-        check(log_level.is_none(), &|| log_level.clone().unwrap_or_default());
         check(self.worker_threads <= 256, &|| "worker_threads: must be at most 256".into());
         self.listen.check(self.insecure || self.tls.is_some(), &mut check);
         self.listen.check_web(self.insecure || self.web.is_some(), &mut check);
@@ -227,6 +225,7 @@ impl Settings {
         check(self.scrub.compare.0 >= Duration::from_secs(1), &|| {
             format!("scrub.compare: {} is below the minimum of 1s", self.scrub.compare)
         });
+        problems.extend(daemon::log::validate(&self.log_level).err().map(|it| it.to_string()));
         problems.extend(self.tls.as_ref().and_then(|tls| tls.operator().err()));
         let DriftSettings { interval, packages, system_root, .. } = &self.drift;
         problems.extend(daemon::inventory::problems(interval.0, packages, system_root));

@@ -151,21 +151,6 @@ fn an_address_without_a_port_is_refused_with_the_right_form() {
 }
 
 #[test]
-fn a_log_level_that_shows_nothing_is_refused() {
-    for (level, fine) in [
-        ("info", true),
-        ("WARN", true),
-        ("3", true),
-        ("", true),
-        ("info,replication=debug", true),
-        ("verbose", false),
-    ] {
-        let settings = parse(&format!("log_level = \"{level}\"\n{LEAST}")).unwrap();
-        assert_eq!(settings.problems().is_empty(), fine, "{level}");
-    }
-}
-
-#[test]
 fn the_listener_for_http_is_off_unless_set_and_beyond_loopback_it_needs_a_certificate() {
     assert_eq!(parse(LEAST).unwrap().listen.web, None);
     let with = |web: &str, more: &str| {

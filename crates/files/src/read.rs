@@ -6,8 +6,8 @@ use std::path::Path;
 
 use serde::de::DeserializeOwned;
 
-/// The limit stops a wrong path, such as that of a device.
-const MIB_MAX: u64 = 16;
+/// The limit stops a wrong path, such as that of a device. A node takes about 200 bytes of `dag.toml`.
+const MIB_MAX: u64 = 256;
 
 /// Reads UTF-8 text. The result has no byte order mark, and its lines end with a line feed.
 pub fn read_text(path: &Path) -> io::Result<String> {

@@ -89,7 +89,7 @@ fn main() -> ExitCode {
         name: "holdfast-front",
         service_user: "holdfast-front",
         panic: PanicPolicy::Unwind,
-        config: &arguments.config,
+        config: arguments.local.is_none().then_some(&arguments.config),
         check: arguments.check,
         user: arguments.user.as_deref(),
     };
@@ -115,5 +115,7 @@ fn open(arguments: &Arguments) -> anyhow::Result<Gateway> {
         println!("Log in with a mailbox's address and the password {password}");
     }
     daemon::log::install(&settings.log_level)?;
+    daemon::warn_about_exposed_keys(settings.tls.iter().map(|it| &it.key));
+    daemon::warn_about_exposed_keys(settings.nodes_tls.iter().map(|it| &it.key));
     Gateway::new(settings)
 }

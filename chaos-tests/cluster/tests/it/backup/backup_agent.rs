@@ -292,7 +292,7 @@ async fn a_second_agent_stops_and_the_first_continues() -> anyhow::Result<()> {
     backup.start()?;
     backup.wait_complete()?;
     let same_mirror = backup.try_once()?;
-    ensure!(same_mirror.code == 2 && same_mirror.words.contains("is using"), "{same_mirror:?}");
+    ensure!(same_mirror.code == 1 && same_mirror.words.contains("is using"), "{same_mirror:?}");
     let twin = backup.twin(&cluster)?.try_once()?;
     ensure!(twin.code == 3 && twin.words.contains("another agent is writing"), "{twin:?}");
     deliver(&client, ANN, "second").await?;

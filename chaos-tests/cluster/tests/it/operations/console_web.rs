@@ -442,7 +442,7 @@ async fn a_service_needs_its_grant_and_renews_its_certificates() -> anyhow::Resu
     }
 
     console.start()?;
-    ends(&console, &[], 2, "another console is using")?;
+    ends(&console, &[], 1, "another console is using")?;
     let browser = console.sign_in("operator")?;
     expect(&Browser::new(console.address(), "", None).get("/")?, 400, "https-required");
 

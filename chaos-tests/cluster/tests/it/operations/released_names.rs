@@ -49,6 +49,9 @@ fn commands_and_flags() -> anyhow::Result<Vec<String>> {
         let options = columns.filter(|column| column.starts_with('-')).flat_map(flags);
         names.extend(options.map(|flag| format!("command {program} {flag}")));
     }
+    // The help does not list this alias.
+    help("holdfastd", &["--settings", "holdfast.toml", "-h"])?;
+    names.push("command holdfastd --settings".into());
     Ok(names)
 }
 

@@ -1,13 +1,15 @@
 //! All five services treat the same flags, configuration files and signals alike.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use certificates::authority::TlsFiles;
 use cluster::ask;
 use cluster::backup_agent::Backup;
 use cluster::console::Console;
@@ -19,6 +21,8 @@ struct Service {
     /// The program, with the option that selects the service.
     words: &'static str,
     config: PathBuf,
+    /// A private key that the configuration refers to.
+    key: PathBuf,
 }
 
 impl Service {
@@ -43,6 +47,7 @@ impl Service {
 
     fn flags(&self) -> anyhow::Result<()> {
         self.expect("--version", 0, concat!(env!("CARGO_PKG_VERSION"), " ("))?;
+        self.expect("--help", 0, "--config <FILE>")?;
         self.expect("--user=root", 2, "--check")?;
         self.expect("--check --user=no-such-user", 2, "cannot check as the user")
     }
@@ -68,11 +73,27 @@ impl Service {
             self.expect("--check", 2, words)?;
             self.expect("", 2, words)?;
         }
-        for (start, line_end) in [("", "\n"), ("\u{feff}", "\r\n"), ("", "\r")] {
+        fs::write(&self.config, after(b"log_level = 'verbose'"))?;
+        self.expect("--check", 0, "is not a valid level")?;
+        let long = "#".repeat(17 << 20) + "\n";
+        for (start, line_end) in [(&*long, "\n"), ("\u{feff}", "\r\n"), ("", "\r")] {
             fs::write(&self.config, format!("{start}{}", valid.replace('\n', line_end)))?;
             self.expect("--check", 0, "the configuration is valid")?;
         }
         Ok(())
+    }
+
+    fn keys(&self) -> anyhow::Result<()> {
+        let valid = fs::read_to_string(&self.key)?;
+        fs::write(&self.key, "HUSH")?;
+        for options in ["--check", ""] {
+            self.expect(options, 2, &self.config.to_string_lossy())?;
+        }
+        fs::write(&self.key, format!("\u{feff}{}", valid.replace('\n', "\r\n")))?;
+        fs::set_permissions(&self.key, Permissions::from_mode(0o644))?;
+        self.expect("--check", 0, "all users can read the private key")?;
+        fs::set_permissions(&self.key, Permissions::from_mode(0o600))?;
+        Ok(fs::write(&self.key, valid)?)
     }
 
     fn survives_hangup_and_stops_on(&self, stop: Signal) -> anyhow::Result<()> {
@@ -91,6 +112,7 @@ impl Service {
         let mut observe = || {
             let pid = Pid::from_child(&process);
             ensure!(notification(CALM).as_deref() == Some("READY=1"), "it is not ready");
+            self.expect("", 1, "").context("a second instance")?;
             kill_process(pid, Signal::HUP)?;
             let is_quiet = notification(Duration::from_millis(200)).is_none();
             ensure!(is_quiet && process.try_wait()?.is_none(), "SIGHUP stops it");
@@ -122,21 +144,28 @@ async fn all_services_treat_flags_files_and_signals_alike() -> anyhow::Result<()
     let [peers, clients, admin] = [free()?, free()?, free()?].map(|it| it.local_addr());
     let (peers, clients, admin, root) = (peers?, clients?, admin?, folder.join("root"));
     fs::create_dir(folder.join("www"))?;
+    cluster.authority()?.issue("spare", &[host])?.write(folder, "spare")?;
+    let TlsFiles { certificate, key, .. } = TlsFiles::in_folder(folder, "spare");
+    // The agent presents the operator's certificate.
+    let operator = cluster.operator().context("the cluster has TLS")?;
+    let pair = format!("certificate = {certificate:?}\nkey = {key:?}\n");
+    let tls = format!("authority = {:?}\n{pair}", operator.authority);
     let node = format!(
         "node_id = 9\nname = 'spare'\nroot = {root:?}\n\
-         [listen]\npeers = '{peers}'\nclients = '{clients}'\nadmin = '{admin}'\n"
+         [listen]\npeers = '{peers}'\nclients = '{clients}'\nadmin = '{admin}'\n[tls]\n{tls}"
     );
-    let front = format!("nodes = ['{clients}']\nlisten.lmtp = '{peers}'\n");
-    let public = format!("listen = '{admin}'\ndirectory = 'www'\n");
-    for (words, config) in [
-        ("holdfastd", written(folder, "holdfast.toml", node)?),
-        ("holdfast-front", written(folder, "front.toml", front)?),
-        ("holdfast-backup", backup.settings()),
-        ("holdfast-console", console.settings()),
-        ("holdfast-console --public", written(folder, "public.toml", public)?),
+    let front = format!("nodes = ['{clients}']\nlisten.lmtp = '{peers}'\n[nodes_tls]\n{tls}");
+    let public = format!("listen = '{admin}'\ndirectory = 'www'\n[https]\n{pair}");
+    for (words, config, key) in [
+        ("holdfastd", written(folder, "holdfast.toml", node)?, key.clone()),
+        ("holdfast-front", written(folder, "front.toml", front)?, key.clone()),
+        ("holdfast-backup", backup.settings(), operator.key),
+        ("holdfast-console", console.settings(), console.folder().join("https.key")),
+        ("holdfast-console --public", written(folder, "public.toml", public)?, key),
     ] {
-        let service = Service { words, config };
+        let service = Service { words, config, key };
         service.flags().and_then(|()| service.files()).context(words)?;
+        service.keys().context(words)?;
         for stop in [Signal::TERM, Signal::INT] {
             service.survives_hangup_and_stops_on(stop).context(words)?;
         }
