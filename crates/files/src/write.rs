@@ -99,4 +99,30 @@ mod tests {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o664);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
+
+    /// The test runs itself under strace, with the file's path in a variable.
+    #[test]
+    #[ignore = "needs strace"]
+    fn the_content_is_synced_before_the_rename_and_the_directory_after_it() {
+        if let Some(path) = std::env::var_os("TRACED_FILE") {
+            return replace(path.as_ref(), b"new", Access::mode(0o600)).unwrap();
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().canonicalize().unwrap().display().to_string();
+        let output = std::process::Command::new("strace")
+            .args(["-f", "-y", "-e", "trace=write,fsync,/^rename"])
+            .arg(std::env::current_exe().unwrap())
+            .args(["--ignored", "the_content_is_synced"])
+            .env("TRACED_FILE", format!("{directory}/a"))
+            .output();
+        let trace = String::from_utf8(output.unwrap().stderr).unwrap().replace(&directory, "DIR");
+        let calls: Vec<&str> = trace.lines().filter(|line| line.contains("DIR")).collect();
+        let draft = "<DIR/.a.new>";
+        let expected =
+            [["write(", draft], ["fsync(", draft], ["rename", "\"DIR/a\""], ["fsync(", "<DIR>"]];
+        assert_eq!(calls.len(), expected.len(), "{trace}");
+        for (call, parts) in calls.iter().zip(expected) {
+            assert!(parts.iter().all(|part| call.contains(part)), "{parts:?} in {trace}");
+        }
+    }
 }
