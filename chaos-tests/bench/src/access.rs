@@ -3,15 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
-use local_cluster::figures::Figures;
 use testkit::scratch::bins;
 
-use crate::arena::{Arena, FRONT_END};
+use crate::arena::{Arena, FRONT_END, Layout};
+use crate::cells::Used;
 use crate::load::{self, Supply, Way, Window};
-use crate::report::{Line, Report};
-use crate::series::Series;
+use crate::report::Report;
 
 const ROUNDS: u64 = 5;
 const BLOCKS: usize = 10;
@@ -29,18 +28,20 @@ pub async fn run(
     let mut costs = vec![Vec::new(); kinds.len()];
     for round in 1..=ROUNDS {
         for ((programs, names), values) in kinds.iter().zip(&mut costs) {
-            let arena = Arena::with_tls(folder, programs, CLIENTS).await?;
+            let layout = Layout::new("three-node", 1, CLIENTS)?;
+            let arena =
+                Arena::of(folder, Layout { bins: programs.clone(), tls: true, ..layout }).await?;
             grant(&arena, *names)?;
             values.push(microseconds_a_delivery(&arena, round, seconds).await?);
             if round == ROUNDS && *names > 0 {
                 let name = format!("Access, {names} names: seconds until a block ends all streams");
-                report.add(Line::Series(Series { name, values: blocks(&arena).await? }))?;
+                report.series(name, blocks(&arena).await?)?;
             }
         }
     }
     kinds.iter().zip(costs).try_for_each(|((_, names), values)| {
         let name = format!("Access, {names} names: CPU us of all nodes for a delivery of 4 KB");
-        report.add(Line::Series(Series { name, values }))
+        report.series(name, values)
     })
 }
 
@@ -61,20 +62,9 @@ async fn microseconds_a_delivery(
     seconds: Duration,
 ) -> anyhow::Result<f64> {
     let (supply, window) = (Supply::new(4_096, round), Window::after_warm_up(seconds));
-    let used = async {
-        tokio::time::sleep_until(window.from.into()).await;
-        let before = processor_time(arena)?;
-        tokio::time::sleep_until(window.to.into()).await;
-        Ok(processor_time(arena)?.saturating_sub(before))
-    };
-    let (tally, used) =
-        tokio::try_join!(load::closed(arena, &supply, CLIENTS, Way::Unary, window), used)?;
-    Ok(used.as_secs_f64() * 1e6 / tally.acknowledged as f64)
-}
-
-fn processor_time(arena: &Arena) -> anyhow::Result<Duration> {
-    let processes = arena.cluster.nodes().iter().map(|node| node.process.as_ref());
-    processes.map(|process| Ok(Figures::of(process.context("the node runs")?.pid)?.cpu)).sum()
+    let load = load::closed(arena, &supply, CLIENTS, Way::Unary, window);
+    let (tally, used) = tokio::try_join!(load, Used::over(arena, window))?;
+    Ok(used.nodes.cpu.as_secs_f64() * 1e6 / tally.acknowledged as f64)
 }
 
 /// Counts from the start of `dagctl` until the sessions on all nodes have ended.

@@ -84,7 +84,8 @@ impl Layout<'_> {
         LocalCluster::make(&UpOptions { shape, folder, bins, lifetime, settings, timeouts, tls })
     }
 
-    fn timeouts(mut self, timeouts: Timeouts) -> Self {
+    /// Replaces the timeouts of the shape.
+    pub fn timeouts(mut self, timeouts: Timeouts) -> Self {
         self.shape.dag.timeouts = timeouts;
         self
     }
@@ -95,49 +96,28 @@ impl Arena {
     pub async fn up(
         folder: &Path,
         shape: &str,
-        timeouts: Timeouts,
         databases: usize,
         mailboxes: usize,
     ) -> anyhow::Result<Self> {
-        Self::up_on(folder, shape, timeouts, databases, mailboxes, None).await
+        Self::of(folder, Layout::new(shape, databases, mailboxes)?).await
     }
 
     /// The same, with the copies of all databases on these nodes, the preferred one first.
     pub async fn up_on(
         folder: &Path,
         shape: &str,
-        timeouts: Timeouts,
         databases: usize,
         mailboxes: usize,
-        copies: Option<&str>,
+        copies: &str,
     ) -> anyhow::Result<Self> {
-        let layout = Layout::new(shape, databases, mailboxes)?.timeouts(timeouts);
-        Self::of(folder, Layout { copies, ..layout }).await
-    }
-
-    /// The same as [`up`](Self::up), with further settings for all nodes.
-    pub async fn up_with(
-        folder: &Path,
-        shape: &str,
-        timeouts: Timeouts,
-        databases: usize,
-        mailboxes: usize,
-        settings: Vec<Setting>,
-    ) -> anyhow::Result<Self> {
-        let layout = Layout::new(shape, databases, mailboxes)?.timeouts(timeouts);
-        Self::of(folder, Layout { settings, ..layout }).await
+        let layout = Layout::new(shape, databases, mailboxes)?;
+        Self::of(folder, Layout { copies: Some(copies), ..layout }).await
     }
 
     /// Three nodes with one database, run by the programs in `bins`.
     pub async fn of_programs(folder: &Path, bins: &Path, mailboxes: usize) -> anyhow::Result<Self> {
         let layout = Layout::new("three-node", 1, mailboxes)?;
         Self::of(folder, Layout { bins: bins.into(), ..layout }).await
-    }
-
-    /// The same with TLS; mail comes from [`FRONT_END`].
-    pub async fn with_tls(folder: &Path, bins: &Path, mailboxes: usize) -> anyhow::Result<Self> {
-        let layout = Layout::new("three-node", 1, mailboxes)?;
-        Self::of(folder, Layout { bins: bins.into(), tls: true, ..layout }).await
     }
 
     /// A cluster of this layout.
@@ -345,6 +325,11 @@ impl Arena {
             .max_frame_size(256 << 10)
             .tcp_nodelay(true);
         Ok(endpoint.connect().await?)
+    }
+
+    /// The memory of all nodes that is no file's, in MiB.
+    pub fn anonymous_mib(&self) -> f64 {
+        crate::statistics::mib(self.cluster.figures().anonymous_bytes)
     }
 
     /// The process ID of a node.

@@ -9,10 +9,11 @@ use local_cluster::shape::Setting;
 use rustix::process::getpid;
 use serde::{Deserialize, Serialize};
 
-use crate::arena::Arena;
+use crate::arena::{Arena, Layout};
 use crate::limits;
-use crate::load::{self, Supply, Tally, Way, Window};
-use crate::report::Report;
+use crate::load::{self, Supply, Way, Window};
+use crate::report::{Line, Report};
+use crate::statistics::mib;
 
 /// What is measured in all cells alike.
 pub struct Cells<'a> {
@@ -172,7 +173,7 @@ impl Cells<'_> {
                         Some(arena) => arena,
                         None => self.arena(databases).await?,
                     };
-                    report.cell(&self.closed(&on, size, clients, way).await?)?;
+                    report.add(Line::Cell(self.cell(&on, "closed", way, size, clients).await?))?;
                     if on.cluster.figures().written_bytes < WRITTEN_MAX {
                         arena = Some(on);
                     } else {
@@ -186,28 +187,10 @@ impl Cells<'_> {
     }
 
     async fn arena(&self, databases: usize) -> anyhow::Result<Arena> {
-        let settings = self.settings.clone();
         // Making thousands of mailboxes would take longer than the cells.
         let mailboxes = (4 * MAILBOXES / databases.max(1)).clamp(1, MAILBOXES);
-        Arena::up_with(self.folder, "three-node", self.timeouts, databases, mailboxes, settings)
-            .await
-    }
-
-    async fn closed(
-        &self,
-        arena: &Arena,
-        size: usize,
-        clients: usize,
-        way: Way,
-    ) -> anyhow::Result<Cell> {
-        let limit = limits::beside(self.folder, size)?;
-        let supply = Supply::new(size, run_number());
-        let window = Window::after_warm_up(self.seconds);
-        let (tally, used) = tokio::join!(
-            load::closed(arena, &supply, clients, way, window),
-            Used::over(arena, window)
-        );
-        Ok(self.cell("closed", way, size, clients, arena, &tally?, &used?, limit))
+        let layout = Layout::new("three-node", databases, mailboxes)?.timeouts(self.timeouts);
+        Arena::of(self.folder, Layout { settings: self.settings.clone(), ..layout }).await
     }
 
     /// One open-loop cell.
@@ -219,43 +202,34 @@ impl Cells<'_> {
         report: &mut Report,
     ) -> anyhow::Result<()> {
         let arena = self.arena(databases).await?;
-        let limit = limits::beside(self.folder, size)?;
-        let supply = Supply::new(size, run_number());
-        let window = Window::after_warm_up(self.seconds);
-        let (tally, used) =
-            tokio::join!(load::open(&arena, &supply, rate, window), Used::over(&arena, window));
-        let clients = rate as usize;
-        report.cell(&self.cell(
-            "open",
-            Way::Session,
-            size,
-            clients,
-            &arena,
-            &tally?,
-            &used?,
-            limit,
-        ))?;
+        let cell = self.cell(&arena, "open", Way::Session, size, rate as usize).await?;
+        report.add(Line::Cell(cell))?;
         arena.verify()
     }
 
-    #[allow(clippy::too_many_arguments)]
-    fn cell(
+    /// The arguments are the fields of [`Cell`] with the same names.
+    async fn cell(
         &self,
-        mode: &'static str,
+        arena: &Arena,
+        mode: &str,
         way: Way,
         size: usize,
         clients: usize,
-        arena: &Arena,
-        tally: &Tally,
-        used: &Used,
-        limit: f64,
-    ) -> Cell {
+    ) -> anyhow::Result<Cell> {
+        let limit = limits::beside(self.folder, size)?;
+        let supply = Supply::new(size, run_number());
+        let window = Window::after_warm_up(self.seconds);
+        let load = async {
+            match mode {
+                "open" => load::open(arena, &supply, clients as u64, window).await,
+                _ => load::closed(arena, &supply, clients, way, window).await,
+            }
+        };
+        let (tally, used) = tokio::try_join!(load, Used::over(arena, window))?;
         let seconds = self.seconds.as_secs_f64();
         let count = tally.acknowledged.max(1) as f64;
-        let millis = |micros: u64| micros as f64 / 1_000.0;
-        let mib = |bytes: u64| bytes as f64 / (1 << 20) as f64;
         let per_second = tally.acknowledged as f64 / seconds;
-        Cell {
+        Ok(Cell {
             mode: mode.to_owned(),
             way: way.name().to_owned(),
             size,
@@ -264,9 +238,9 @@ impl Cells<'_> {
             settings: self.settings.iter().map(Setting::to_string).collect(),
             seconds,
             per_second,
-            p50_ms: millis(tally.latency.value_at_quantile(0.5)),
-            p99_ms: millis(tally.latency.value_at_quantile(0.99)),
-            max_ms: millis(tally.latency.max()),
+            p50_ms: tally.latency.millis(0.5),
+            p99_ms: tally.latency.millis(0.99),
+            max_ms: tally.latency.millis(1.0),
             refused: tally.refused,
             node_cpu_us: used.nodes.cpu.as_secs_f64() * 1e6 / count,
             client_cpu_us: used.client.cpu.as_secs_f64() * 1e6 / count,
@@ -277,7 +251,7 @@ impl Cells<'_> {
             limit_per_second: limit,
             ratio: per_second / limit,
             others_cores: used.others_cores(seconds),
-        }
+        })
     }
 }
 
@@ -288,15 +262,15 @@ fn run_number() -> u64 {
 }
 
 /// What was used while a window was open.
-struct Used {
-    nodes: Figures,
+pub struct Used {
+    pub nodes: Figures,
     anonymous_before: u64,
-    client: Figures,
+    pub client: Figures,
     machine: Duration,
 }
 
 impl Used {
-    async fn over(arena: &Arena, window: Window) -> anyhow::Result<Self> {
+    pub async fn over(arena: &Arena, window: Window) -> anyhow::Result<Self> {
         let own = getpid().as_raw_nonzero().get();
         tokio::time::sleep_until(window.from.into()).await;
         let before = (arena.cluster.figures(), Figures::of(own)?, machine_cpu()?);

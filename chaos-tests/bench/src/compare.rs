@@ -18,6 +18,7 @@ use crate::arena::Arena;
 use crate::cells::{MAILBOXES, size_name, wanted};
 use crate::load::{self, Supply, Tally, Way, Window};
 use crate::report::{Line, Report};
+use crate::scale::turns;
 use crate::{disk, limits};
 pub use servers::on_path;
 pub use table::Comparison;
@@ -133,7 +134,7 @@ impl Cell<'_> {
         };
         for round in 0..rounds {
             result.limits.push(limits::beside(self.folder, self.size)?);
-            for place in (0..systems.len()).map(|turn| (round + turn) % systems.len()) {
+            for place in turns(round, systems.len()) {
                 let (name, system) = &systems[place];
                 let sample =
                     self.measure(system).await.with_context(|| format!("measure {name}"))?;
@@ -206,11 +207,10 @@ impl Cell<'_> {
             after.into_iter().zip(before).map(|(after, before)| after - before).collect();
         let all: Figures = used.iter().copied().sum();
         let cpu_us = |used: Figures| used.cpu.as_secs_f64() * 1e6 / tally.acknowledged as f64;
-        let millis = |quantile: f64| tally.latency.value_at_quantile(quantile) as f64 / 1e3;
         Ok(Sample {
             per_second: tally.acknowledged as f64 / self.seconds.as_secs_f64(),
-            p50_ms: millis(0.5),
-            p99_ms: millis(0.99),
+            p50_ms: tally.latency.millis(0.5),
+            p99_ms: tally.latency.millis(0.99),
             active_cpu_us: cpu_us(used[active]),
             cpu_us: cpu_us(all),
             written_per_byte: all.written_bytes as f64 / tally.bytes as f64,

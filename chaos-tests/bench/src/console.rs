@@ -19,8 +19,7 @@ use testkit::scratch::ScratchCluster;
 
 use self::reader::Readers;
 use crate::arena::{Arena, Layout};
-use crate::report::{Line, Report};
-use crate::series::Series;
+use crate::report::Report;
 use crate::slow_link::OwnNetwork;
 
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -130,9 +129,8 @@ pub async fn run(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let network = OwnNetwork::enter()?;
-    let mut add = |name: String, values: Vec<f64>| {
-        report.add(Line::Series(Series { name: format!("Console, {name}"), values }))
-    };
+    let mut add =
+        |name: String, values: Vec<f64>| report.series(format!("Console, {name}"), values);
     if options.parts.contains(&Part::Verdicts) {
         for shape in ["two-site-witness", "two-site"] {
             for fault in [Fault::Killed, Fault::Frozen, Fault::CutOff] {

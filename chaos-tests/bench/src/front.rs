@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use certificates::authority::Authority;
-use dag_admin::dag_file::Timeouts;
+use certificates::{client, pem};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use local_cluster::Lifetime;
@@ -20,15 +20,13 @@ use local_cluster::figures::Figures;
 use local_cluster::mail::Pool;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::arena::Arena;
 use crate::front_client::{PASSWORD, Wire, dial, free_addresses, user, wait_listening};
 use crate::load::{self, Supply, Window};
 use crate::report::{Line, Report};
 use crate::series::Series;
+use crate::statistics::{millis, quantile};
 
 const ROUNDS: u64 = 5;
 /// The users of each part begin at these numbers.
@@ -115,7 +113,7 @@ impl Gateway {
         let (issued, folder) = (authority.issue("front", &[host])?, arena.cluster.folder());
         let nodes: Vec<String> =
             arena.cluster.nodes().iter().map(|node| node.clients.to_string()).collect();
-        fs::write(folder.join("front.pem"), issued.certificate + &issued.key)?;
+        issued.write(folder, "front")?;
         fs::write(
             folder.join("users"),
             (0..2 * IDLERS).map(|it| user(it) + ":{PLAIN}" + PASSWORD + "\n").collect::<String>(),
@@ -125,7 +123,7 @@ impl Gateway {
             folder.join("front.toml"),
             format!(
                 "nodes = {nodes:?}\ninsecure = true\nlog_level = 'warn'\n{source}\nimap.create_mailboxes = true\n\
-         lmtp.create_mailboxes_in = ['example.org']\ntls = {{ certificate = 'front.pem', key = 'front.pem' }}\n\
+         lmtp.create_mailboxes_in = ['example.org']\ntls = {{ certificate = 'front.pem', key = 'front.key' }}\n\
          listen = {{ lmtp = '{lmtp}', imap = '{imap}', imaps = '{imaps}' }}"
             ),
         )?;
@@ -159,7 +157,7 @@ pub async fn run(
     seconds: Duration,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let arena = Arena::up(folder, "three-node", Timeouts::Default, 1, 1).await?;
+    let arena = Arena::up(folder, "three-node", 1, 1).await?;
     let authority = Authority::new("bench")?;
     let gateway = Gateway::start(&arena, &authority).await?;
     let imap = gateway.imap;
@@ -295,11 +293,9 @@ impl Bench {
 
     async fn idle(&mut self, authority: &Authority, gateway: &Gateway) -> anyhow::Result<()> {
         let (imaps, gateway) = (gateway.imaps, gateway.pid());
-        let (mut roots, host) = (RootCertStore::empty(), self.imap.ip());
-        roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;
-        let tls = TlsConnector::from(Arc::new(
-            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth(),
-        ));
+        let roots = pem::roots(authority.pem().as_bytes()).map_err(anyhow::Error::msg)?;
+        let tls = TlsConnector::from(Arc::new(client::trusting(roots).with_no_client_auth()));
+        let host = self.imap.ip();
         let open = async |number: usize| {
             let mut wire = Wire::imap(
                 tls.connect(host.into(), dial(imaps).await?).await?,
@@ -316,14 +312,9 @@ impl Bench {
             lmtp.deliver(IDLERS + number, &pool.mail(number as u64)).await?;
             let accepted = Instant::now();
             wire.ask(b"", "* 1 EXISTS").await?;
-            waits.push(accepted.elapsed());
+            waits.push(millis(accepted.elapsed()));
         }
-        waits.sort();
-        self.note(
-            0,
-            "ms from 250 to EXISTS, p99 of 1,000 sessions",
-            waits[989].as_secs_f64() * 1e3,
-        );
+        self.note(0, "ms from 250 to EXISTS, p99 of 1,000 sessions", quantile(&waits, 99));
         let _more: Vec<_> =
             stream::iter(IDLERS..10 * IDLERS).map(&open).buffered(32).try_collect().await?;
         // Each gets one sign of life meanwhile.
@@ -340,20 +331,11 @@ impl Bench {
     }
 
     async fn failover(&mut self) -> anyhow::Result<()> {
-        let (mut wire, target) =
-            (Wire::imap(dial(self.imap).await?, 0).await?, self.arena.databases[0].clone());
+        let mut wire = Wire::imap(dial(self.imap).await?, 0).await?;
         for trial in 0..ROUNDS as u32 {
-            let victim = self.arena.active(target.database).await?;
+            let victim = self.arena.active(self.arena.databases[0].database).await?;
             let own = async {
-                crate::gap::one(
-                    &mut self.arena,
-                    target.database,
-                    &target.mailboxes[0],
-                    &victim,
-                    trial,
-                )
-                .await
-                .map(|_| Instant::now())
+                crate::gap::one(&mut self.arena, &victim, trial).await.map(|_| Instant::now())
             };
             let command = async {
                 tokio::time::sleep(Duration::from_millis(200)).await;

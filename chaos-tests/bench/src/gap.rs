@@ -8,39 +8,18 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use dag_admin::dag_file::Timeouts;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
-use dag_api::mailbox::v1::{DeliverHeader, DeliverMessageRequest, Recipient};
+use dag_api::mailbox::v1::{DeliverHeader, DeliverMessageRequest};
 use local_cluster::Lifetime;
 use local_cluster::mail::Pool;
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tonic::Request;
 
-use crate::arena::Arena;
-use crate::report::{Line, Report};
+use crate::arena::{Arena, Layout};
+use crate::report::Report;
+use crate::statistics::millis;
 
 const EVERY: Duration = Duration::from_millis(10);
 const GIVE_UP: Duration = Duration::from_secs(30);
-
-/// The gaps of one set of timeouts.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Gaps {
-    /// `default` or `fast`.
-    pub timeouts: String,
-    /// The cluster's; empty in older results: three nodes in one site.
-    #[serde(default)]
-    pub shape: String,
-    /// Kills.
-    pub trials: usize,
-    /// After how many of them the database was active in the same site.
-    #[serde(default)]
-    pub in_site: usize,
-    /// Milliseconds.
-    pub median_ms: u64,
-    /// Milliseconds.
-    pub max_ms: u64,
-    /// All of them, ascending.
-    pub all_ms: Vec<u64>,
-}
 
 /// Kills the active node so many times.
 pub async fn run(
@@ -50,14 +29,12 @@ pub async fn run(
     timeouts: Timeouts,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let mut arena = Arena::up(folder, shape, timeouts, 1, 1).await?;
-    let (database, mailbox) =
-        (arena.databases[0].database, arena.databases[0].mailboxes[0].clone());
+    let mut arena = Arena::of(folder, Layout::new(shape, 1, 1)?.timeouts(timeouts)).await?;
+    let database = arena.databases[0].database;
     let (mut all_ms, mut in_site) = (Vec::new(), 0);
     for trial in 0..trials {
         let victim = arena.active(database).await?;
-        let gap = one(&mut arena, database, &mailbox, &victim, trial).await?;
-        all_ms.push(gap.as_millis() as u64);
+        all_ms.push(millis(one(&mut arena, &victim, trial).await?));
         let now = arena.active(database).await?;
         let site = |node: &str| Ok::<_, anyhow::Error>(arena.cluster.node(node)?.site.clone());
         in_site += usize::from(site(&now)? == site(&victim)?);
@@ -65,26 +42,15 @@ pub async fn run(
         arena.dagctl(&["status", "--wait-healthy", "--timeout", "60"])?;
     }
     arena.verify()?;
-    all_ms.sort_unstable();
-    report.add(Line::Gap(Gaps {
-        timeouts: timeouts.name().to_owned(),
-        shape: shape.to_owned(),
-        trials: all_ms.len(),
-        in_site,
-        median_ms: all_ms[all_ms.len() / 2],
-        max_ms: all_ms[all_ms.len() - 1],
-        all_ms,
-    }))
+    let subject =
+        format!("`kill -9` of the active node of `{shape}`, timeouts `{}`", timeouts.name());
+    report.series(format!("{subject}, until the next acknowledged write, ms"), all_ms)?;
+    report.figures(&subject, &[("failovers within the site", in_site as f64)])
 }
 
-/// Kills a node, and gives the time until a write is acknowledged.
-pub async fn one(
-    arena: &mut Arena,
-    database: u64,
-    mailbox: &Recipient,
-    victim: &str,
-    trial: u32,
-) -> anyhow::Result<Duration> {
+/// Kills a node, and gives the time until a write to the first mailbox is acknowledged.
+pub async fn one(arena: &mut Arena, victim: &str, trial: u32) -> anyhow::Result<Duration> {
+    let target = arena.databases[0].clone();
     let survivors = arena.cluster.names().into_iter().filter(|name| name != victim);
     let mut services = Vec::new();
     for name in survivors {
@@ -98,8 +64,8 @@ pub async fn one(
         for (place, service) in services.iter().enumerate() {
             let header = DeliverHeader {
                 delivery_id: format!("gap-{trial}-{count}-{place}"),
-                database_id: database,
-                recipients: vec![mailbox.clone()],
+                database_id: target.database,
+                recipients: vec![target.mailboxes[0].clone()],
                 size: 4_096,
                 ..DeliverHeader::default()
             };

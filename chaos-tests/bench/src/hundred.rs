@@ -4,43 +4,15 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use dag_admin::dag_file::Timeouts;
 use dag_client::Delivery;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use local_cluster::Lifetime;
 use local_cluster::mail::Pool;
-use serde::{Deserialize, Serialize};
 
 use crate::arena::Arena;
 use crate::disk;
-use crate::report::{Line, Report};
-
-/// What so many databases cost.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Hundred {
-    /// How many.
-    pub databases: usize,
-    /// From the first creation until all are mounted and have a mailbox.
-    pub create_seconds: f64,
-    /// One mail into each.
-    pub write_seconds: f64,
-    /// Processor cores of all nodes together while nothing is asked of them.
-    pub idle_cores: f64,
-    /// Memory of all nodes that is no file's.
-    pub anonymous_mib: f64,
-    /// All memory of all nodes.
-    pub resident_mib: f64,
-    /// Threads of all nodes.
-    pub threads: u64,
-    /// Open files of all nodes.
-    pub files: u64,
-    /// KiB on disk for each copy.
-    pub disk_kib_per_copy: f64,
-    /// From the start of all killed nodes until all databases are mounted again.
-    pub reopen_seconds: f64,
-    /// One mail into each after that.
-    pub write_again_seconds: f64,
-}
+use crate::report::Report;
+use crate::statistics::mib;
 
 /// Measures so many databases.
 pub async fn run(
@@ -50,7 +22,7 @@ pub async fn run(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let begin = Instant::now();
-    let mut arena = Arena::up(folder, "many-databases", Timeouts::Default, databases, 1).await?;
+    let mut arena = Arena::up(folder, "many-databases", databases, 1).await?;
     let create_seconds = begin.elapsed().as_secs_f64();
     let write_seconds = write_all(&arena, 1).await?;
     let idle_cores = idle_cores(&arena, idle).await;
@@ -66,20 +38,19 @@ pub async fn run(
     let write_again_seconds = write_all(&arena, 2).await?;
     arena.dagctl(&["status", "--wait-healthy", "--timeout", "120"])?;
     arena.verify()?;
-    let mib = |bytes: u64| bytes as f64 / (1 << 20) as f64;
-    report.add(Line::Databases(Hundred {
-        databases,
-        create_seconds,
-        write_seconds,
-        idle_cores,
-        anonymous_mib: mib(after.anonymous_bytes),
-        resident_mib: mib(after.resident_bytes),
-        threads: after.threads,
-        files: after.files,
-        disk_kib_per_copy,
-        reopen_seconds,
-        write_again_seconds,
-    }))
+    let figures = [
+        ("from the first creation until all are mounted and have a mailbox, s", create_seconds),
+        ("one message into each, s", write_seconds),
+        ("CPU of all nodes while idle, % of a core", 100.0 * idle_cores),
+        ("memory of all nodes that is no file's, MiB", mib(after.anonymous_bytes)),
+        ("resident memory of all nodes, MiB", mib(after.resident_bytes)),
+        ("threads of all nodes", after.threads as f64),
+        ("open files of all nodes", after.files as f64),
+        ("disk space of each copy, KiB", disk_kib_per_copy),
+        ("from the start of all killed nodes until all are mounted, s", reopen_seconds),
+        ("one message into each after that, s", write_again_seconds),
+    ];
+    report.figures(&format!("{databases} databases on three nodes"), &figures)
 }
 
 /// Delivers one mail into each database, sixteen at the same time.

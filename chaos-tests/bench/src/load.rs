@@ -17,13 +17,14 @@ use dag_api::mailbox::v1::{
     BodyChunk, DeliverHeader, DeliverMessageRequest, DeliverMessagesRequest,
 };
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
-use hdrhistogram::Histogram;
 use local_cluster::mail::Pool;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 
 use crate::arena::{Arena, Target};
+use crate::statistics::Latencies;
 
 /// How deliveries travel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -44,14 +45,11 @@ impl Way {
     }
 }
 
-/// A longer answer counts as this long.
-const LATENCY_MAX_US: u64 = 600_000_000;
-
 /// What a loop did while it was counted.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Tally {
-    /// Microseconds from sending to acknowledgement.
-    pub latency: Histogram<u64>,
+    /// From sending to acknowledgement.
+    pub latency: Latencies,
     /// Deliveries acknowledged.
     pub acknowledged: u64,
     /// Deliveries refused, or not answered in time; a closed loop sends each again as a new one.
@@ -61,24 +59,22 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Nothing yet.
-    pub fn new() -> Self {
-        // With fixed bounds: one that grows by itself saturates at the bound it has so far.
-        let latency = Histogram::new_with_bounds(1, LATENCY_MAX_US, 3).expect("valid bounds");
-        Self { latency, acknowledged: 0, refused: 0, bytes: 0 }
-    }
-
     fn add(&mut self, size: usize, took: Duration) {
         self.acknowledged += 1;
         self.bytes += size as u64;
-        self.latency.saturating_record(took.as_micros() as u64);
+        self.latency.add(took);
     }
 
-    fn merge(&mut self, other: &Self) {
-        self.latency.add(&other.latency).expect("both have three digits");
-        self.acknowledged += other.acknowledged;
-        self.refused += other.refused;
-        self.bytes += other.bytes;
+    async fn of_all(mut loops: JoinSet<anyhow::Result<Self>>) -> anyhow::Result<Self> {
+        let mut sum = Self::default();
+        while let Some(done) = loops.join_next().await {
+            let tally = done??;
+            sum.latency.merge(&tally.latency);
+            sum.acknowledged += tally.acknowledged;
+            sum.refused += tally.refused;
+            sum.bytes += tally.bytes;
+        }
+        Ok(sum)
     }
 }
 
@@ -92,6 +88,12 @@ pub struct Window {
 }
 
 impl Window {
+    /// Counts for so long, without a warm-up.
+    pub fn from_now(length: Duration) -> Self {
+        let from = Instant::now();
+        Self { from, to: from + length }
+    }
+
     /// Counts for so long, from two seconds after now.
     pub fn after_warm_up(length: Duration) -> Self {
         let from = Instant::now() + Duration::from_secs(2);
@@ -150,7 +152,7 @@ pub async fn closed(
     way: Way,
     window: Window,
 ) -> anyhow::Result<Tally> {
-    let mut loops = tokio::task::JoinSet::new();
+    let mut loops = JoinSet::new();
     for (place, target) in arena.databases.iter().enumerate() {
         let share =
             clients / arena.databases.len() + usize::from(place < clients % arena.databases.len());
@@ -178,11 +180,18 @@ pub async fn closed(
             }
         }
     }
-    let mut tally = Tally::new();
-    while let Some(done) = loops.join_next().await {
-        tally.merge(&done??);
+    Tally::of_all(loops).await
+}
+
+/// Delivers messages of 50 KB from 16 clients until so many bytes are acknowledged.
+pub async fn fill(arena: &Arena, way: Way, mut bytes: u64) -> anyhow::Result<()> {
+    let mut run = 100;
+    while bytes > 0 {
+        let (supply, window) = (Supply::new(51_200, run), Window::from_now(Duration::from_secs(2)));
+        bytes = bytes.saturating_sub(closed(arena, &supply, 16, way, window).await?.bytes);
+        run += 1;
     }
-    Ok(tally)
+    Ok(())
 }
 
 /// Runs a closed loop against another system: `deliver` stores a mail for the client of that number.
@@ -197,7 +206,7 @@ pub async fn closed_by(
         deliver(client, supply.mail(client, count)).await.map(|()| (client, count, since))
     };
     let mut open: FuturesUnordered<_> = (0..clients).map(|client| send(client, 1)).collect();
-    let mut tally = Tally::new();
+    let mut tally = Tally::default();
     while let Some((client, count, since)) = open.try_next().await? {
         let now = Instant::now();
         if (window.from..window.to).contains(&now) {
@@ -226,8 +235,8 @@ async fn session(
     }
     let answers = service.deliver_messages(UnboundedReceiverStream::new(queue)).await?;
     let mut answers = answers.into_inner();
-    let mut tally = Tally::new();
-    let (mut open, mut frames) = (clients, Some(frames));
+    let mut tally = Tally::default();
+    let mut open = clients;
     while open > 0 {
         let answer = answers.message().await?.context("the node ended the session")?;
         let now = Instant::now();
@@ -245,13 +254,11 @@ async fn session(
         if now < window.to {
             (*count, *since) = (*count + 1, now);
             let frame = supply.frame(&target, client, *count);
-            let frames = frames.as_ref().context("the stream is open")?;
             frames.send(frame).ok().context("the stream is open")?;
         } else {
             open -= 1;
         }
     }
-    frames.take();
     Ok(tally)
 }
 
@@ -269,7 +276,7 @@ async fn unary(
     window: Window,
 ) -> anyhow::Result<Tally> {
     let mut service = MailboxServiceClient::new(channel);
-    let mut tally = Tally::new();
+    let mut tally = Tally::default();
     for count in 1.. {
         let since = Instant::now();
         if since >= window.to {
@@ -299,17 +306,13 @@ pub async fn open(
     window: Window,
 ) -> anyhow::Result<Tally> {
     let share = (rate / arena.databases.len() as u64).max(1);
-    let mut loops = tokio::task::JoinSet::new();
+    let mut loops = JoinSet::new();
     for target in &arena.databases {
         let node = arena.active(target.database).await?;
         let channel = arena.channel(&node).await?;
         loops.spawn(open_session(channel, supply.clone(), target.clone(), share, window));
     }
-    let mut tally = Tally::new();
-    while let Some(done) = loops.join_next().await {
-        tally.merge(&done??);
-    }
-    Ok(tally)
+    Tally::of_all(loops).await
 }
 
 async fn open_session(
@@ -341,7 +344,7 @@ async fn open_session(
     let mut answers =
         service.deliver_messages(UnboundedReceiverStream::new(queue)).await?.into_inner();
     let sender = tokio::spawn(sender);
-    let mut tally = Tally::new();
+    let mut tally = Tally::default();
     while let Some(answer) = answers.message().await? {
         let now = Instant::now();
         let count: u64 = answer.delivery_id.rsplit('-').next().unwrap_or_default().parse()?;
@@ -381,11 +384,11 @@ mod tests {
 
     #[test]
     fn a_latency_is_found_again_as_it_was_added() {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         for millis in 1..=100 {
             tally.add(10, Duration::from_millis(millis));
         }
-        let median = tally.latency.value_at_quantile(0.5);
+        let median = tally.latency.micros(0.5);
         assert!(median.abs_diff(50_000) < 100, "{median} us");
         assert_eq!((tally.acknowledged, tally.bytes), (100, 1_000));
     }

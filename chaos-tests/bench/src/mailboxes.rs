@@ -9,22 +9,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use dag_admin::dag_file::Timeouts;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{
     AppendBatchItem, AppendBatchRequest, FetchMessageRequest, Folder, GetChangesRequest,
     ListFoldersRequest, ListMessagesRequest, MailboxRef, MessageView, ReadConsistency, ReadOptions,
     UidSet,
 };
-use hdrhistogram::Histogram;
-use local_cluster::figures::Figures;
 use local_cluster::mail::Pool;
-use rustix::process::getpid;
 use serde::{Deserialize, Serialize};
 use tonic::transport::Channel;
 
 use crate::arena::{Arena, Target};
+use crate::cells::Used;
+use crate::load::Window;
 use crate::report::{Line, Report};
+use crate::statistics::Latencies;
 
 type Service = MailboxServiceClient<Channel>;
 
@@ -62,29 +61,6 @@ pub struct Sizes {
     pub feed_small_us: u64,
 }
 
-/// Whole messages fetched.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Fetches {
-    /// Bytes of a message.
-    pub size: usize,
-    /// Clients, each with one call at a time.
-    pub clients: usize,
-    /// How new the answers had to be: linearizable, or at least as new as a list.
-    pub consistency: String,
-    /// Counted time.
-    pub seconds: f64,
-    /// Messages a second.
-    pub per_second: f64,
-    /// Milliseconds.
-    pub p50_ms: f64,
-    /// Milliseconds.
-    pub p99_ms: f64,
-    /// Processor microseconds of all nodes for each message.
-    pub node_cpu_us: f64,
-    /// Processor microseconds of the client for each message.
-    pub client_cpu_us: f64,
-}
-
 impl Sizes {
     /// For the report.
     pub fn sentence(&self) -> String {
@@ -106,25 +82,8 @@ impl Sizes {
     }
 }
 
-impl Fetches {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        format!(
-            "Whole messages of {} bytes by {} clients, {}: {:.0} a second, p50 {:.2} ms, p99 {:.2} ms, \
-             {:.0} us of the nodes' processor time for each and {:.0} us of the client's.",
-            self.size,
-            self.clients,
-            self.consistency,
-            self.per_second,
-            self.p50_ms,
-            self.p99_ms,
-            self.node_cpu_us,
-            self.client_cpu_us
-        )
-    }
-}
-
 /// A mailbox that is asked, and how to ask where it is active.
+#[derive(Clone)]
 struct Desk {
     service: Service,
     mailbox: MailboxRef,
@@ -253,14 +212,6 @@ impl Desk {
     }
 }
 
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 600_000_000, 3).expect("valid bounds")
-}
-
-fn note(into: &mut Histogram<u64>, took: Duration) {
-    into.saturating_record(took.as_micros() as u64);
-}
-
 /// A large mailbox beside a small one, for so long.
 pub async fn sizes(
     folder: &Path,
@@ -269,7 +220,7 @@ pub async fn sizes(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     ensure!(messages > FEW, "the large mailbox has more than {FEW} messages");
-    let arena = Arena::up(folder, "three-node", Timeouts::Default, 1, 2).await?;
+    let arena = Arena::up(folder, "three-node", 1, 2).await?;
     let target = &arena.databases[0];
     let channel = arena.channel(&arena.active(target.database).await?).await?;
     let mut large = Desk::new(channel.clone(), target, 0).await?;
@@ -281,18 +232,18 @@ pub async fn sizes(
     small.fill(&pool, FEW, FEW).await?;
     let last = large.inbox.highest_modseq;
     let places = [0, last / 2, last - 1];
-    let (mut selects, mut feeds) = ([histogram(), histogram()], [(); 4].map(|()| histogram()));
+    let (mut selects, mut feeds) = <([Latencies; 2], [Latencies; 4])>::default();
     let end = Instant::now() + seconds;
     while Instant::now() < end {
-        note(&mut selects[0], large.open().await?);
-        note(&mut selects[1], small.open().await?);
+        selects[0].add(large.open().await?);
+        selects[1].add(small.open().await?);
         for (feed, since) in feeds.iter_mut().zip(places) {
-            note(feed, large.feed(since).await?);
+            feed.add(large.feed(since).await?);
         }
-        note(&mut feeds[3], small.feed(0).await?);
+        feeds[3].add(small.feed(0).await?);
     }
-    let [p50, p99] = [0.5, 0.99].map(|q| selects.each_ref().map(|all| all.value_at_quantile(q)));
-    let feeds = feeds.map(|all| all.value_at_quantile(0.5));
+    let [p50, p99] = [0.5, 0.99].map(|q| selects.each_ref().map(|all| all.micros(q)));
+    let feeds = feeds.map(|all| all.micros(0.5));
     report.add(Line::Sizes(Sizes {
         messages,
         filled_per_second,
@@ -313,7 +264,7 @@ pub async fn fetches(
     seconds: Duration,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let arena = Arena::up(folder, "three-node", Timeouts::Default, 1, 1).await?;
+    let arena = Arena::up(folder, "three-node", 1, 1).await?;
     let target = &arena.databases[0];
     let node = arena.active(target.database).await?;
     let mut desk = Desk::new(arena.channel(&node).await?, target, 0).await?;
@@ -327,26 +278,20 @@ pub async fn fetches(
         if consistency == "at-least" {
             desk.read_at_least_now().await?;
         }
-        let desks = (0..clients).map(|client| Desk {
-            service: services[client / 4].clone(),
-            mailbox: desk.mailbox.clone(),
-            inbox: desk.inbox.clone(),
-            read: desk.read.clone(),
-        });
-        let (latency, nodes, client) = fetch_for(&arena, desks.collect(), seconds).await?;
-        let count = latency.len().max(1) as f64;
-        let millis = |q| latency.value_at_quantile(q) as f64 / 1_000.0;
-        report.add(Line::Fetches(Fetches {
-            size: FETCHED_BYTES,
-            clients,
-            consistency: consistency.to_owned(),
-            seconds: seconds.as_secs_f64(),
-            per_second: latency.len() as f64 / seconds.as_secs_f64(),
-            p50_ms: millis(0.5),
-            p99_ms: millis(0.99),
-            node_cpu_us: nodes.cpu.as_secs_f64() * 1e6 / count,
-            client_cpu_us: client.cpu.as_secs_f64() * 1e6 / count,
-        }))?;
+        let desks = (0..clients)
+            .map(|client| Desk { service: services[client / 4].clone(), ..desk.clone() });
+        let (latency, used) = fetch_for(&arena, desks.collect(), seconds).await?;
+        let count = latency.count().max(1) as f64;
+        let subject =
+            format!("Whole messages of {FETCHED_BYTES} bytes, {clients} clients, {consistency}");
+        let figures = [
+            ("messages a second", latency.count() as f64 / seconds.as_secs_f64()),
+            ("p50, ms", latency.millis(0.5)),
+            ("p99, ms", latency.millis(0.99)),
+            ("CPU of all nodes for each, us", used.nodes.cpu.as_secs_f64() * 1e6 / count),
+            ("CPU of the client for each, us", used.client.cpu.as_secs_f64() * 1e6 / count),
+        ];
+        report.figures(&subject, &figures)?;
     }
     arena.verify()
 }
@@ -356,35 +301,30 @@ async fn fetch_for(
     arena: &Arena,
     desks: Vec<Desk>,
     seconds: Duration,
-) -> anyhow::Result<(Histogram<u64>, Figures, Figures)> {
-    let from = Instant::now() + Duration::from_secs(2);
-    let to = from + seconds;
+) -> anyhow::Result<(Latencies, Used)> {
+    let window = Window::after_warm_up(seconds);
     let mut loops = tokio::task::JoinSet::new();
     for (client, mut desk) in desks.into_iter().enumerate() {
         loops.spawn(async move {
-            let mut latency = histogram();
+            let mut latency = Latencies::default();
             let mut uid = client as u64 * 61;
-            while Instant::now() < to {
+            while Instant::now() < window.to {
                 uid = (uid + 7) % FETCHED;
                 let begun = Instant::now();
                 desk.fetch(uid as u32 + 1).await?;
-                if begun >= from {
-                    note(&mut latency, begun.elapsed());
+                if begun >= window.from {
+                    latency.add(begun.elapsed());
                 }
             }
             anyhow::Ok(latency)
         });
     }
-    let own = getpid().as_raw_nonzero().get();
-    tokio::time::sleep_until(from.into()).await;
-    let before = (arena.cluster.figures(), Figures::of(own)?);
-    tokio::time::sleep_until(to.into()).await;
-    let (nodes, client) = (arena.cluster.figures() - before.0, Figures::of(own)? - before.1);
-    let mut latency = histogram();
+    let used = Used::over(arena, window).await?;
+    let mut latency = Latencies::default();
     while let Some(done) = loops.join_next().await {
-        latency.add(&done??)?;
+        latency.merge(&done??);
     }
-    Ok((latency, nodes, client))
+    Ok((latency, used))
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ mod seeds;
 mod series;
 mod site_loss;
 mod slow_link;
+mod statistics;
 mod sync;
 mod traffic;
 mod watching;
@@ -93,7 +94,16 @@ enum What {
         trials: u32,
     },
     /// Deliveries: a closed loop for each size, number of clients and number of databases
-    Cells(CellArgs),
+    Cells {
+        #[command(flatten)]
+        grid: Grid,
+        /// fast, default
+        #[arg(long, default_value = "default", value_parser = timeouts)]
+        timeouts: Timeouts,
+        /// Change a setting of every node, for instance --set budget.memory=1GiB
+        #[arg(long = "set", value_name = "NAME=VALUE")]
+        settings: Vec<Setting>,
+    },
     /// Deliveries beside PostgreSQL and etcd, where they are installed
     Compare(compare::Options),
     /// Deliveries at a fixed rate, whatever the answers do
@@ -114,8 +124,8 @@ enum What {
         #[arg(long, default_value_t = 30)]
         trials: u32,
         /// fast, default
-        #[arg(long, default_value = "default")]
-        timeouts: String,
+        #[arg(long, default_value = "default", value_parser = timeouts)]
+        timeouts: Timeouts,
         /// A folder of `cluster-configs`
         #[arg(long, default_value = "three-node")]
         shape: String,
@@ -244,18 +254,6 @@ enum What {
     },
 }
 
-#[derive(Debug, clap::Args)]
-struct CellArgs {
-    #[command(flatten)]
-    grid: Grid,
-    /// fast, default
-    #[arg(long, default_value = "default")]
-    timeouts: String,
-    /// Change a setting of every node, for instance --set budget.memory=1GiB
-    #[arg(long = "set", value_name = "NAME=VALUE")]
-    settings: Vec<Setting>,
-}
-
 fn main() -> anyhow::Result<()> {
     let cli = Cli::parse();
     // One thread for the client: the nodes need the processors.
@@ -288,10 +286,8 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
     let (folder, seconds) = (cli.folder.as_path(), Duration::from_secs(cli.seconds.max(1)));
     match cli.what {
         What::Limits => report.add(Line::Limits(limits::measure(folder)?)),
-        What::Cells(args) => {
-            let (timeouts, settings) = (timeouts(&args.timeouts)?, args.settings);
-            let cells = Cells { folder, seconds, timeouts, settings };
-            cells.run(&args.grid, report).await
+        What::Cells { grid, timeouts, settings } => {
+            Cells { folder, seconds, timeouts, settings }.run(&grid, report).await
         }
         What::Compare(options) => compare::run(folder, seconds, &options, report).await,
         What::Open { rate, size, databases } => {
@@ -299,8 +295,8 @@ async fn measure(cli: Cli, report: &mut Report) -> anyhow::Result<()> {
                 Cells { folder, seconds, timeouts: Timeouts::Default, settings: Vec::new() };
             cells.open(rate, size, databases, report).await
         }
-        What::Gap { trials, timeouts: name, shape } => {
-            gap::run(folder, &shape, trials, timeouts(&name)?, report).await
+        What::Gap { trials, timeouts, shape } => {
+            gap::run(folder, &shape, trials, timeouts, report).await
         }
         What::Moves { trials } => moves::switchovers(folder, trials, report).await,
         What::Drain { databases } => moves::drain(folder, databases, report).await,

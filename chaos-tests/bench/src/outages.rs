@@ -5,15 +5,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use dag_admin::dag_file::Timeouts;
 use local_cluster::Lifetime;
-use serde::{Deserialize, Serialize};
 
 use crate::arena::Arena;
 use crate::hundred;
 use crate::load::{self, Supply, Way, Window};
-use crate::moves::quantile;
-use crate::report::{Line, Report};
+use crate::report::Report;
+use crate::statistics::millis;
 use crate::traffic::Traffic;
 
 /// Databases of the two sites.
@@ -22,89 +20,9 @@ const EVERY: Duration = Duration::from_millis(5);
 /// How long a site is silent: longer than any lease.
 const SILENT: Duration = Duration::from_secs(10);
 
-/// All nodes lose their power, and come back: all of them, or all but one data node.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Power {
-    /// Databases.
-    pub databases: usize,
-    /// From the start of all nodes until every database acknowledged a mail: milliseconds, ascending.
-    pub all_ms: Vec<u64>,
-    /// The same with one of four data nodes staying away.
-    pub one_missing_ms: Vec<u64>,
-}
-
-impl Power {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        format!(
-            "Power off for two sites with a witness, {} times, and back: a mail into each of {} databases \
-             after {} ms in the median, {} ms at most; with one of the four data nodes staying \
-             away, {} times: {} ms, {} ms at most. No command.",
-            self.all_ms.len(),
-            self.databases,
-            quantile(&self.all_ms, 50),
-            quantile(&self.all_ms, 100),
-            self.one_missing_ms.len(),
-            quantile(&self.one_missing_ms, 50),
-            quantile(&self.one_missing_ms, 100)
-        )
-    }
-}
-
-/// The nodes of the passive site stand still.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Silence {
-    /// The longest wait of a delivery each time: milliseconds, ascending.
-    pub longest_ms: Vec<u64>,
-    /// The longest waits before, for comparison.
-    pub calm_ms: Vec<u64>,
-}
-
-impl Silence {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        format!(
-            "The passive site silent for {} s, {} times: the longest wait of a delivery is {} ms in \
-             the median, {} ms at most (before: {} ms, {} ms).",
-            SILENT.as_secs(),
-            self.longest_ms.len(),
-            quantile(&self.longest_ms, 50),
-            quantile(&self.longest_ms, 100),
-            quantile(&self.calm_ms, 50),
-            quantile(&self.calm_ms, 100)
-        )
-    }
-}
-
-/// Full load for a long time.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Steady {
-    /// How long.
-    pub seconds: f64,
-    /// Unanswered deliveries.
-    pub clients: usize,
-    /// Deliveries acknowledged.
-    pub acknowledged: u64,
-    /// Databases that were mounted anew, or whose group had another term at the end.
-    pub failovers: usize,
-    /// The longest wait.
-    pub max_ms: f64,
-}
-
-impl Steady {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        format!(
-            "Full load of {} clients for {:.0} s with default timeouts: {} mails, {} failovers, the \
-             longest wait {:.0} ms.",
-            self.clients, self.seconds, self.acknowledged, self.failovers, self.max_ms
-        )
-    }
-}
-
 /// Takes the power from all nodes so many times, and as often with one node staying away.
 pub async fn power(folder: &Path, trials: u32, report: &mut Report) -> anyhow::Result<()> {
-    let mut arena = Arena::up(folder, "two-site-witness", Timeouts::Default, DATABASES, 1).await?;
+    let mut arena = Arena::up(folder, "two-site-witness", DATABASES, 1).await?;
     let names = arena.cluster.names();
     let data: Vec<String> = names.iter().filter(|name| *name != "w").cloned().collect();
     let (mut all_ms, mut one_missing_ms) = (Vec::new(), Vec::new());
@@ -118,9 +36,11 @@ pub async fn power(folder: &Path, trials: u32, report: &mut Report) -> anyhow::R
         arena.dagctl(&["status", "--wait-healthy", "--timeout", "120"])?;
     }
     arena.verify()?;
-    all_ms.sort_unstable();
-    one_missing_ms.sort_unstable();
-    report.add(Line::Power(Power { databases: DATABASES, all_ms, one_missing_ms }))
+    let subject = format!(
+        "After a power loss, from the start until {DATABASES} databases in two sites accept mail"
+    );
+    report.series(format!("{subject}, all nodes started, ms"), all_ms)?;
+    report.series(format!("{subject}, one of four data nodes missing, ms"), one_missing_ms)
 }
 
 /// Kills all, starts some, and counts until every database acknowledged a mail: a status may name an
@@ -130,65 +50,57 @@ async fn back_in(
     all: &[String],
     back: &[String],
     round: u64,
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<f64> {
     arena.cluster.kill_all(all)?;
     let begin = Instant::now();
     arena.cluster.start_all(back, Lifetime::WithParent).await?;
     hundred::write_all(arena, round).await?;
-    Ok(begin.elapsed().as_millis() as u64)
+    Ok(millis(begin.elapsed()))
 }
 
 /// Stops the nodes of the passive site for a while, so many times.
 pub async fn silence(folder: &Path, trials: u32, report: &mut Report) -> anyhow::Result<()> {
-    let arena =
-        Arena::up_on(folder, "two-site-witness", Timeouts::Default, 1, 1, Some("a1,a2,b1,b2"))
-            .await?;
+    let arena = Arena::up_on(folder, "two-site-witness", 1, 1, "a1,a2,b1,b2").await?;
     let traffic = Traffic::begin(&arena, EVERY, 3).await?;
     let (mut longest_ms, mut calm_ms) = (Vec::new(), Vec::new());
     for _ in 0..trials {
         let active = arena.active(arena.databases[0].database).await?;
         ensure!(active.starts_with('a'), "the database is active on {active}");
-        let calm = Instant::now();
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        calm_ms.push(traffic.longest_since(calm).await?.as_millis() as u64);
+        calm_ms.push(traffic.longest_during(Duration::from_secs(2)).await?);
         let begin = Instant::now();
         for node in ["b1", "b2"] {
             arena.cluster.pause(node)?;
         }
         tokio::time::sleep(SILENT).await;
-        let longest = traffic.longest_since(begin).await?;
+        longest_ms.push(traffic.longest_since(begin).await?);
         for node in ["b1", "b2"] {
             arena.cluster.resume(node)?;
         }
-        longest_ms.push(longest.as_millis() as u64);
         arena.dagctl_beside(&["status", "--wait-healthy", "--timeout", "60"]).await?;
     }
     drop(traffic);
     arena.verify()?;
-    longest_ms.sort_unstable();
-    calm_ms.sort_unstable();
-    report.add(Line::Silence(Silence { longest_ms, calm_ms }))
+    let subject = format!("The passive site frozen for {SILENT:?}, longest wait of a delivery");
+    report.series(format!("{subject} meanwhile, ms"), longest_ms)?;
+    report.series(format!("{subject} before, ms"), calm_ms)
 }
 
 /// Full load for so long; counts failovers that nobody asked for.
 pub async fn steady(folder: &Path, seconds: Duration, report: &mut Report) -> anyhow::Result<()> {
     const CLIENTS: usize = 64;
-    let arena = Arena::up(folder, "three-node", Timeouts::Default, DATABASES, 16).await?;
+    let arena = Arena::up(folder, "three-node", DATABASES, 16).await?;
     let before = terms(&arena).await?;
-    let from = Instant::now();
-    let window = Window { from, to: from + seconds };
-    let supply = Supply::new(4_096, 4);
+    let (supply, window) = (Supply::new(4_096, 4), Window::from_now(seconds));
     let tally = load::closed(&arena, &supply, CLIENTS, Way::Unary, window).await?;
     let after = terms(&arena).await?;
     ensure!(before.len() == DATABASES && after.len() == DATABASES, "{before:?} {after:?}");
     let failovers = before.iter().zip(&after).filter(|(before, after)| before != after).count();
-    report.add(Line::Steady(Steady {
-        seconds: seconds.as_secs_f64(),
-        clients: CLIENTS,
-        acknowledged: tally.acknowledged,
-        failovers,
-        max_ms: tally.latency.max() as f64 / 1_000.0,
-    }))?;
+    let figures = [
+        ("deliveries", tally.acknowledged as f64),
+        ("databases with another active node or term at the end", failovers as f64),
+        ("longest wait, ms", tally.latency.millis(1.0)),
+    ];
+    report.figures(&format!("Full load of {CLIENTS} clients for {seconds:?}"), &figures)?;
     arena.verify()
 }
 

@@ -19,12 +19,11 @@ use local_cluster::mail::Pool;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::{sleep, timeout};
 
-use crate::arena::{Arena, Layout};
+use crate::arena::Arena;
 use crate::front::Gateway;
 use crate::front_client::{Wire, dial};
-use crate::report::{Line, Report};
+use crate::report::Report;
 use crate::scale::distance::Sites;
-use crate::series::Series;
 
 const GIVE_UP: Duration = Duration::from_secs(180);
 const RETRY: Duration = Duration::from_millis(100);
@@ -92,8 +91,7 @@ pub async fn run(
     let mut run = Run { folder, options, seconds, results: BTreeMap::new() };
     let outcome = run.rounds().await;
     for (name, values) in run.results {
-        let name = format!("{:?}: {name}", options.part);
-        report.add(Line::Series(Series { name, values }))?;
+        report.series(format!("{:?}: {name}", options.part), values)?;
     }
     outcome
 }
@@ -134,8 +132,7 @@ impl Run<'_> {
     }
 
     async fn service(&self, databases: usize, mailboxes: usize) -> anyhow::Result<Service> {
-        let layout = Layout::new("many-databases", databases, mailboxes)?;
-        Service::before(Arena::of(self.folder, layout).await?).await
+        Service::before(Arena::up(self.folder, "many-databases", databases, mailboxes).await?).await
     }
 
     async fn idle(&mut self) -> anyhow::Result<()> {

@@ -25,7 +25,6 @@ use local_cluster::cluster::find_program;
 use crate::arena::Arena;
 use crate::disk;
 use crate::report::{Line, Report};
-use crate::series::Series;
 pub use results::{Ratio, Stretch, tables};
 
 /// At the default size, a measurement that takes longer than this has hung.
@@ -199,10 +198,6 @@ impl Run<'_> {
 
     fn ratio(&mut self, ratio: Ratio) -> anyhow::Result<()> {
         self.report.add(Line::Ratio(ratio))
-    }
-
-    fn series(&mut self, name: &str, values: Vec<f64>) -> anyhow::Result<()> {
-        self.report.add(Line::Series(Series { name: name.to_owned(), values }))
     }
 }
 

@@ -4,28 +4,24 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::CopyStatus;
 use local_cluster::Lifetime;
 use local_cluster::figures::Figures;
-use local_cluster::shape::Setting;
 use serde::{Deserialize, Serialize};
 
-use crate::arena::Arena;
-use crate::load::{self, Supply, Way, Window};
+use crate::arena::{Arena, Layout};
+use crate::disk;
+use crate::load::{self, Way};
 use crate::report::{Line, Report};
+use crate::scale::Ratio;
+use crate::statistics::{self, median, quantile, sampled};
 use crate::traffic::Traffic;
 
-/// Bytes of a mail.
-const SIZE: usize = 51_200;
 const CLIENTS: usize = 16;
 const EVERY: Duration = Duration::from_millis(5);
-const MIB: f64 = (1 << 20) as f64;
 /// What a source may send a second while clients are watched.
 const LIMIT: &str = "100MB/s";
 
@@ -47,47 +43,10 @@ pub struct Seeded {
     pub target_growth_mib: f64,
 }
 
-/// What clients notice of a seed whose source is the active copy.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Sourcing {
-    /// MiB that were sent.
-    pub mib: f64,
-    /// How long each took.
-    pub seconds: Vec<f64>,
-    /// A delivery's p99 right before each, in milliseconds.
-    pub calm_p99_ms: Vec<f64>,
-    /// And meanwhile.
-    pub p99_ms: Vec<f64>,
-}
-
-/// All copies of a database move to another folder of the same file system.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct PathMove {
-    /// MiB of one copy's state.
-    pub mib: f64,
-    /// Seconds of each copy's move; the active one is the last.
-    pub seconds: Vec<f64>,
-    /// The longest wait of a delivery meanwhile, in milliseconds.
-    pub longest_ms: u64,
-    /// The longest wait before.
-    pub calm_ms: u64,
-}
-
-/// A node killed with a log that no flush has written.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Replay {
-    /// MiB of mail that were acknowledged and not flushed.
-    pub mib: f64,
-    /// From the start of all nodes until the database is mounted.
-    pub mounted_seconds: f64,
-    /// Until it acknowledged a mail.
-    pub written_seconds: f64,
-}
-
 impl Seeded {
     /// For the report.
     pub fn sentence(&self) -> String {
-        let (ours, cp) = (middle(&self.seconds), middle(&self.cp_seconds));
+        let (ours, cp) = (median(&self.seconds), median(&self.cp_seconds));
         let phases = self.phases.iter().map(|(name, took)| format!("{name} {took:.1}"));
         format!(
             "A copy of {:.0} MiB is built in {ours:.1} s ({:.0} MiB/s), {} times; `cp` and sync of \
@@ -104,86 +63,21 @@ impl Seeded {
     }
 }
 
-impl Sourcing {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        let each = |figures: &[f64]| {
-            let figures: Vec<_> = figures.iter().map(|it| format!("{it:.1}")).collect();
-            figures.join(", ")
-        };
-        let pairs = self.p99_ms.iter().zip(&self.calm_p99_ms);
-        let mut times: Vec<f64> = pairs.map(|(busy, calm)| busy / calm).collect();
-        times.sort_by(f64::total_cmp);
-        format!(
-            "While the active copy is the source of {:.0} MiB at {LIMIT}, for {} s, a delivery every \
-             {} ms takes {} ms at p99, and {} ms right before: {} times, {:.1} in the middle.",
-            self.mib,
-            each(&self.seconds),
-            EVERY.as_millis(),
-            each(&self.p99_ms),
-            each(&self.calm_p99_ms),
-            each(&times),
-            middle(&times)
-        )
-    }
-}
-
-impl PathMove {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        let each: Vec<String> = self.seconds.iter().map(|took| format!("{took:.1}")).collect();
-        format!(
-            "All copies of a database of {:.0} MiB move to another folder of one file system in {:.1} s \
-             ({} s each); the longest wait of a delivery every {} ms is {} ms ({} ms before).",
-            self.mib,
-            self.seconds.iter().sum::<f64>(),
-            each.join(", "),
-            EVERY.as_millis(),
-            self.longest_ms,
-            self.calm_ms
-        )
-    }
-}
-
-impl Replay {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        format!(
-            "All nodes killed with {:.0} MiB of mail that no flush had written: mounted after {:.1} s, \
-             a mail acknowledged after {:.1} s.",
-            self.mib, self.mounted_seconds, self.written_seconds
-        )
-    }
-}
-
-fn middle(ascending: &[f64]) -> f64 {
-    ascending.get(ascending.len() / 2).copied().unwrap_or_default()
-}
-
 /// Fills a database with so many bytes, and builds and moves its copies.
 pub async fn run(folder: &Path, mib: u64, trials: u32, report: &mut Report) -> anyhow::Result<()> {
-    let arena = Arena::up(folder, "three-node", Timeouts::Default, 1, CLIENTS).await?;
+    let arena = Arena::up(folder, "three-node", 1, CLIENTS).await?;
     fill(&arena, mib).await?;
     report.add(Line::Seeded(seeded(&arena, folder, trials).await?))?;
     let traffic = Traffic::begin(&arena, EVERY, 4).await?;
-    report.add(Line::Sourcing(sourcing(&arena, &traffic, trials).await?))?;
-    report.add(Line::PathMove(path_move(&arena, &traffic).await?))?;
+    sourcing(&arena, &traffic, trials, report).await?;
+    path_move(&arena, &traffic, report).await?;
     drop(traffic);
     arena.verify()
 }
 
 /// Delivers until so many MiB are acknowledged.
 async fn fill(arena: &Arena, mib: u64) -> anyhow::Result<()> {
-    let mut bytes = 0;
-    for run in 100.. {
-        if bytes >= mib << 20 {
-            break;
-        }
-        let from = Instant::now();
-        let window = Window { from, to: from + Duration::from_secs(2) };
-        let supply = Supply::new(SIZE, run);
-        bytes += load::closed(arena, &supply, CLIENTS, Way::Session, window).await?.bytes;
-    }
+    load::fill(arena, Way::Session, mib << 20).await?;
     arena.dagctl(&["status", "--wait-healthy", "--timeout", "60"]).map(drop)
 }
 
@@ -202,50 +96,61 @@ async fn seeded(arena: &Arena, folder: &Path, trials: u32) -> anyhow::Result<See
     let (mut source_growth_mib, mut target_growth_mib) = (0.0_f64, 0.0_f64);
     for _ in 0..trials {
         let files = state_folder(arena, &source)?;
-        forget(&files)?;
-        let watch = Watch::begin(arena, &[&source, &target])?;
-        let seed = reseed(arena, &target, &["--from", &source]).await?;
-        let grown = watch.end();
+        disk::evict(&files)?;
+        let memory = |node| anyhow::Ok(Figures::of(arena.pid(node)?)?.anonymous_bytes);
+        let sample = || Ok([memory(&source)?, memory(&target)?].map(statistics::mib));
+        let options = ["--from", &source];
+        let (seed, samples) =
+            sampled(Duration::from_millis(50), reseed(arena, &target, &options), sample).await?;
+        let grown =
+            |node: usize| samples.iter().map(|it| it[node] - samples[0][node]).fold(0.0, f64::max);
         (sent, phases) = (seed.bytes, seed.phases);
         seconds.push(seed.seconds);
-        source_growth_mib = source_growth_mib.max(grown[0] as f64 / MIB);
-        target_growth_mib = target_growth_mib.max(grown[1] as f64 / MIB);
-        forget(&files)?;
+        source_growth_mib = source_growth_mib.max(grown(0));
+        target_growth_mib = target_growth_mib.max(grown(1));
+        disk::evict(&files)?;
         let (copied, took) = copy_files(&files, &folder.join("cp"))?;
         // Compaction may have changed what there is: the same rate for as many bytes.
         cp_seconds.push(took * sent as f64 / copied.max(1) as f64);
     }
     seconds.sort_by(f64::total_cmp);
     cp_seconds.sort_by(f64::total_cmp);
-    let mib = sent as f64 / MIB;
+    let mib = statistics::mib(sent);
     Ok(Seeded { mib, seconds, phases, cp_seconds, source_growth_mib, target_growth_mib })
 }
 
 /// A quiet time and a seed, so many times: the disk of a machine that others share is not the same from
 /// one minute to the next.
-async fn sourcing(arena: &Arena, traffic: &Traffic, trials: u32) -> anyhow::Result<Sourcing> {
-    let mut seen =
-        Sourcing { mib: 0.0, seconds: Vec::new(), calm_p99_ms: Vec::new(), p99_ms: Vec::new() };
+async fn sourcing(
+    arena: &Arena,
+    traffic: &Traffic,
+    trials: u32,
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    let (mut sent, mut seconds, mut p99_ms) = (0, Vec::new(), [Vec::new(), Vec::new()]);
     for _ in 0..trials {
         let [active, _, target] = roles(arena).await?;
         let calm = Instant::now();
         tokio::time::sleep(Duration::from_secs(15)).await;
-        seen.calm_p99_ms.push(ms(traffic.p99_since(calm).await?));
+        p99_ms[1].push(quantile(&traffic.waits_since(calm).await?, 99));
         let begin = Instant::now();
         let seed = reseed(arena, &target, &["--from", &active, "--limit", LIMIT]).await?;
-        seen.p99_ms.push(ms(traffic.p99_since(begin).await?));
-        seen.mib = seed.bytes as f64 / MIB;
-        seen.seconds.push(seed.seconds);
+        p99_ms[0].push(quantile(&traffic.waits_since(begin).await?, 99));
+        sent = seed.bytes;
+        seconds.push(seed.seconds);
     }
-    Ok(seen)
+    let subject = format!("Seed from the active copy at {LIMIT}");
+    report.figures(&subject, &[("MiB", statistics::mib(sent))])?;
+    report.series(format!("{subject}, s"), seconds)?;
+    let name = format!("{subject}, p99 of a delivery every {EVERY:?}: meanwhile / right before");
+    report.add(Line::Ratio(Ratio::of_rounds(&name, "ms", p99_ms)?))
 }
 
-async fn path_move(arena: &Arena, traffic: &Traffic) -> anyhow::Result<PathMove> {
+/// Moves all copies to another directory of the same file system, the active one last.
+async fn path_move(arena: &Arena, traffic: &Traffic, report: &mut Report) -> anyhow::Result<()> {
     let [active, first, second] = roles(arena).await?;
-    let mib = size_of(&state_folder(arena, &active)?)? as f64 / MIB;
-    let calm = Instant::now();
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    let calm_ms = traffic.longest_since(calm).await?.as_millis() as u64;
+    let mib = statistics::mib(size_of(&state_folder(arena, &active)?)?);
+    let calm_ms = traffic.longest_during(Duration::from_secs(5)).await?;
     let begin = Instant::now();
     let mut seconds = Vec::new();
     for node in [&first, &second, &active] {
@@ -255,17 +160,22 @@ async fn path_move(arena: &Arena, traffic: &Traffic) -> anyhow::Result<PathMove>
         arena.dagctl_beside(&words).await?;
         seconds.push(begin.elapsed().as_secs_f64());
     }
-    let longest_ms = traffic.longest_since(begin).await?.as_millis() as u64;
-    Ok(PathMove { mib, seconds, longest_ms, calm_ms })
+    let figures = [
+        ("size of one copy's state, MiB", mib),
+        ("all copies, s", seconds.iter().sum()),
+        ("longest wait of a delivery meanwhile, ms", traffic.longest_since(begin).await?),
+        ("longest wait of a delivery before, ms", calm_ms),
+    ];
+    report.figures("Move to another directory", &figures)?;
+    report.series("Move to another directory, each copy, s", seconds)
 }
 
 /// Kills all nodes when so many MiB were acknowledged since the last flush.
 pub async fn replay(folder: &Path, mib: u64, report: &mut Report) -> anyhow::Result<()> {
     // A copy is flushed when it holds a quarter of the budget: here, not before the kill.
     let budget = format!("budget.memory={}MiB", 16 * mib);
-    let settings = vec![budget.parse::<Setting>()?];
     let mut arena =
-        Arena::up_with(folder, "three-node", Timeouts::Default, 1, CLIENTS, settings).await?;
+        Arena::of(folder, Layout::new("three-node", 1, CLIENTS)?.set(&[&budget])?).await?;
     fill(&arena, mib).await?;
     let names = arena.cluster.names();
     for name in &names {
@@ -283,8 +193,9 @@ pub async fn replay(folder: &Path, mib: u64, report: &mut Report) -> anyhow::Res
     let written_seconds = begin.elapsed().as_secs_f64();
     arena.dagctl(&["status", "--wait-healthy", "--timeout", "120"])?;
     arena.verify()?;
-    let mib = mib as f64;
-    report.add(Line::Replay(Replay { mib, mounted_seconds, written_seconds }))
+    let figures = [("until mounted, s", mounted_seconds), ("until a delivery, s", written_seconds)];
+    report
+        .figures(&format!("Start of all nodes, killed with {mib} MiB of unflushed mail"), &figures)
 }
 
 /// A seed as it was seen.
@@ -350,44 +261,6 @@ async fn healthy(arena: &Arena) -> anyhow::Result<()> {
     }
 }
 
-/// Memory of some processes from now on.
-struct Watch {
-    over: Arc<AtomicBool>,
-    before: Vec<u64>,
-    most: Arc<Vec<AtomicU64>>,
-    watcher: std::thread::JoinHandle<()>,
-}
-
-impl Watch {
-    fn begin(arena: &Arena, nodes: &[&str]) -> anyhow::Result<Self> {
-        let pids =
-            nodes.iter().map(|name| arena.pid(name)).collect::<anyhow::Result<Vec<i32>>>()?;
-        let bytes = |pid: i32| Figures::of(pid).map_or(0, |figures| figures.anonymous_bytes);
-        let before: Vec<u64> = pids.iter().map(|pid| bytes(*pid)).collect();
-        let most: Arc<Vec<AtomicU64>> =
-            Arc::new(before.iter().map(|b| AtomicU64::new(*b)).collect());
-        let over = Arc::new(AtomicBool::new(false));
-        let (seen, stop) = (most.clone(), over.clone());
-        let watcher = std::thread::spawn(move || {
-            while !stop.load(Ordering::Acquire) {
-                for (pid, most) in pids.iter().zip(seen.iter()) {
-                    most.fetch_max(bytes(*pid), Ordering::AcqRel);
-                }
-                std::thread::sleep(Duration::from_millis(50));
-            }
-        });
-        Ok(Self { over, before, most, watcher })
-    }
-
-    /// By how many bytes each grew at most.
-    fn end(self) -> Vec<u64> {
-        self.over.store(true, Ordering::Release);
-        self.watcher.join().expect("a watcher does not panic");
-        let most = self.most.iter().map(|most| most.load(Ordering::Acquire));
-        most.zip(self.before).map(|(most, before)| most - before).collect()
-    }
-}
-
 /// The state of the node's copy of the only database, wherever the newest replica keeps it.
 fn state_folder(arena: &Arena, node: &str) -> anyhow::Result<PathBuf> {
     let database = arena.databases[0].database.to_string();
@@ -413,18 +286,6 @@ fn size_of(folder: &Path) -> io::Result<u64> {
     Ok(sum)
 }
 
-/// Nothing of these files is in memory any more: a source is as cold as `cp` finds it.
-fn forget(folder: &Path) -> anyhow::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        match File::open(entry?.path()) {
-            Ok(file) => rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?,
-            Err(gone) if gone.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
-}
-
 /// `cp` and sync, file by file. Gives bytes and seconds.
 fn copy_files(from: &Path, to: &Path) -> anyhow::Result<(u64, f64)> {
     fs::create_dir_all(to)?;
@@ -445,10 +306,6 @@ fn copy_files(from: &Path, to: &Path) -> anyhow::Result<(u64, f64)> {
     let took = begin.elapsed().as_secs_f64();
     fs::remove_dir_all(to)?;
     Ok((bytes, took))
-}
-
-fn ms(span: Duration) -> f64 {
-    span.as_secs_f64() * 1e3
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::statistics::Spread;
+
 /// The values of one figure.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Series {
@@ -14,16 +16,10 @@ pub struct Series {
 impl Series {
     /// For the report.
     pub fn sentence(&self) -> String {
-        let mut sorted = self.values.clone();
-        sorted.sort_by(f64::total_cmp);
-        match sorted[..] {
-            [least, .., most] => format!(
-                "{}: median {:.2} of {}, {least:.2} to {most:.2}.",
-                self.name,
-                sorted[sorted.len() / 2],
-                sorted.len()
-            ),
-            _ => format!("{}: {:.2}.", self.name, sorted.iter().sum::<f64>()),
+        let (name, spread) = (&self.name, Spread::of(self.values.iter().copied()));
+        match self.values.len() {
+            1 => format!("{name}: {:.2}.", spread.median),
+            count => format!("{name}: {}, median and range of {count}.", spread.text(2)),
         }
     }
 }

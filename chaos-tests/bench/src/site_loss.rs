@@ -4,16 +4,14 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use dag_admin::dag_file::Timeouts;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 use local_cluster::Lifetime;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::arena::Arena;
 use crate::hundred;
 use crate::load::{self, Supply, Way, Window};
-use crate::report::{Line, Report};
+use crate::report::Report;
 use crate::traffic::Traffic;
 
 const DATABASES: usize = 20;
@@ -22,52 +20,16 @@ const EVERY: Duration = Duration::from_millis(5);
 const FILL: (Duration, usize) = (Duration::from_secs(10), 51_200);
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// One loss and return. Times count from the first command, which is typed at the moment of the loss.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SiteLoss {
-    /// Of the cluster.
-    pub shape: String,
-    /// Until every database acknowledged a mail.
-    pub serving_seconds: f64,
-    /// Until two disks hold every database.
-    pub two_disks_seconds: f64,
-    /// How long before the kill the earliest `AFTER` of the plan lies.
-    pub after_seconds: f64,
-    /// From the start of the lost nodes until their site counts again.
-    pub return_seconds: f64,
-    /// What their copies were sent, new mail included.
-    pub sent_bytes: u64,
-    /// What they took from their old copies.
-    pub spared_bytes: u64,
-}
-
-impl SiteLoss {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        format!(
-            "The active site of `{}` killed: {DATABASES} databases take mail {:.1} s after the command and are on \
-             two disks after {:.1} s; AFTER lies {:.2} s before the kill. It is back {:.1} s after its start, \
-             and was sent {} bytes beside {} that it had.",
-            self.shape,
-            self.serving_seconds,
-            self.two_disks_seconds,
-            self.after_seconds,
-            self.return_seconds,
-            self.sent_bytes,
-            self.spared_bytes
-        )
-    }
-}
-
-/// The lost site stays `away` for so long, without new mail.
+/// The lost site stays `away` for so long, without new mail. Times count from the first command, which is typed at the
+/// moment of the loss.
 pub async fn run(
     folder: &Path,
     shape: &str,
     away: Duration,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let mut arena = Arena::up(folder, shape, Timeouts::Default, DATABASES, 1).await?;
-    let window = Window { from: Instant::now(), to: Instant::now() + FILL.0 };
+    let mut arena = Arena::up(folder, shape, DATABASES, 1).await?;
+    let window = Window::from_now(FILL.0);
     load::closed(&arena, &Supply::new(FILL.1, 5), DATABASES, Way::Unary, window).await?;
     arena.verify()?;
     let traffic = Traffic::begin(&arena, EVERY, 6).await?;
@@ -97,15 +59,16 @@ pub async fn run(
         (sent_bytes, spared_bytes) = (sent_bytes + sent, spared_bytes + spared);
     }
     arena.verify()?;
-    report.add(Line::SiteLoss(SiteLoss {
-        shape: shape.to_owned(),
-        serving_seconds,
-        two_disks_seconds,
-        after_seconds: killed.duration_since(earliest_after(&plan)?)?.as_secs_f64(),
-        return_seconds,
-        sent_bytes,
-        spared_bytes,
-    }))
+    let after = killed.duration_since(earliest_after(&plan)?)?;
+    let figures = [
+        ("until every database has acknowledged a message, s", serving_seconds),
+        ("until two disks hold every database, s", two_disks_seconds),
+        ("from the plan's earliest AFTER until the kill, s", after.as_secs_f64()),
+        ("from the start of the lost nodes until their site counts again, s", return_seconds),
+        ("bytes sent to their copies, including new mail", sent_bytes as f64),
+        ("bytes taken from their old copies", spared_bytes as f64),
+    ];
+    report.figures(&format!("Active site of `{shape}` killed, {DATABASES} databases"), &figures)
 }
 
 async fn json(arena: &Arena, command: &str) -> anyhow::Result<Value> {

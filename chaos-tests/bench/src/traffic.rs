@@ -5,12 +5,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use dag_client::{Client, Delivery};
 use local_cluster::mail::Pool;
 use tokio::task::JoinHandle;
 
 use crate::arena::Arena;
+use crate::statistics::{millis, quantile};
 
 /// Bytes of a mail.
 const SIZE: usize = 4_096;
@@ -64,20 +65,20 @@ impl Traffic {
         self.seen.lock().expect("no panic with it").acknowledged.len()
     }
 
-    /// The longest wait of a delivery that was sent since then, once all of them are answered.
-    pub async fn longest_since(&self, from: Instant) -> anyhow::Result<Duration> {
-        Ok(self.waits_since(from).await?.last().copied().unwrap_or_default())
+    /// The longest wait of a delivery that is sent during this time from now, in milliseconds.
+    pub async fn longest_during(&self, time: Duration) -> anyhow::Result<f64> {
+        let from = Instant::now();
+        tokio::time::sleep(time).await;
+        self.longest_since(from).await
     }
 
-    /// The wait that 99 of 100 deliveries do not exceed that were sent since then.
-    pub async fn p99_since(&self, from: Instant) -> anyhow::Result<Duration> {
-        let waits = self.waits_since(from).await?;
-        let place = (waits.len() * 99).div_ceil(100).max(1) - 1;
-        waits.get(place).copied().context("nothing was sent")
+    /// The longest wait of a delivery that was sent since then, in milliseconds.
+    pub async fn longest_since(&self, from: Instant) -> anyhow::Result<f64> {
+        Ok(quantile(&self.waits_since(from).await?, 100))
     }
 
-    /// All of these waits, the longest one last.
-    async fn waits_since(&self, from: Instant) -> anyhow::Result<Vec<Duration>> {
+    /// The waits of the deliveries that were sent since then, in milliseconds, once all of them are answered.
+    pub async fn waits_since(&self, from: Instant) -> anyhow::Result<Vec<f64>> {
         // What was sent at the very end is answered too.
         let until = Instant::now();
         loop {
@@ -87,11 +88,10 @@ impl Traffic {
                 let newest = seen.acknowledged.iter().map(|sample| sample.sent).max();
                 let answered = seen.under_way == 0 || until.elapsed() > Duration::from_secs(1);
                 let since = seen.acknowledged.iter().filter(|sample| sample.sent >= from);
-                let waits: Vec<Duration> = since.map(|sample| sample.took).collect();
-                (answered && newest > Some(until)).then_some(waits)
+                (answered && newest > Some(until))
+                    .then(|| since.map(|it| millis(it.took)).collect())
             };
-            if let Some(mut waits) = waits {
-                waits.sort_unstable();
+            if let Some(waits) = waits {
                 return Ok(waits);
             }
             ensure!(until.elapsed() < Duration::from_secs(60), "mails stay unanswered");

@@ -4,81 +4,28 @@
 //! rate; what a watcher is told is timed from the moment that the mail was sent, so it has the
 //! commit in it, and from the moment that the sender was told.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use dag_admin::dag_file::Timeouts;
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::watch_mailboxes_response::Event;
 use dag_api::mailbox::v1::{
     DeliverHeader, DeliverMessageRequest, MailboxRef, WatchMailboxesRequest, WatchedMailbox,
 };
-use hdrhistogram::Histogram;
 use local_cluster::mail::Pool;
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
 
 use crate::arena::{Arena, Target};
-use crate::report::{Line, Report};
+use crate::report::Report;
+use crate::statistics::{Latencies, sampled};
 
 /// Streams of one connection.
 const STREAMS: usize = 100;
 /// Between two samples of memory.
 const EVERY: Duration = Duration::from_secs(2);
-
-/// Watchers while mails came in.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Watchers {
-    /// Streams, each of one mailbox.
-    pub watchers: usize,
-    /// Mailboxes that they watch.
-    pub mailboxes: usize,
-    /// Mails a second.
-    pub rate: u64,
-    /// Counted time.
-    pub seconds: f64,
-    /// Notifications.
-    pub told: u64,
-    /// Mails whose watchers were told; all that were acknowledged have to be among them.
-    pub mails: u64,
-    /// From sending the mail to the notification: median and 99th percentile, milliseconds.
-    pub p50_ms: f64,
-    /// Milliseconds.
-    pub p99_ms: f64,
-    /// From the acknowledgement; 0 where the watcher knew first.
-    pub after_acknowledgement_p99_ms: f64,
-    /// Memory of all nodes that is no file's before the watchers came.
-    pub anonymous_mib_before: f64,
-    /// While they watched, every two seconds.
-    pub anonymous_mib: Vec<f64>,
-}
-
-impl Watchers {
-    /// For the report.
-    pub fn sentence(&self) -> String {
-        let (first, last) = (self.anonymous_mib.first(), self.anonymous_mib.last());
-        format!(
-            "{} watchers of {} mailboxes, {} mails a second for {:.0} s ({} notifications): from \
-             sending to notification p50 {:.2} ms, p99 {:.2} ms, p99 {:.2} ms after the \
-             acknowledgement; memory of all nodes {:.0} MiB before they came, {:.0} at first and \
-             {:.0} at the end.",
-            self.watchers,
-            self.mailboxes,
-            self.rate,
-            self.seconds,
-            self.told,
-            self.p50_ms,
-            self.p99_ms,
-            self.after_acknowledgement_p99_ms,
-            self.anonymous_mib_before,
-            first.copied().unwrap_or(0.0),
-            last.copied().unwrap_or(0.0)
-        )
-    }
-}
 
 /// A mailbox by its number, and a mod-sequence of it.
 type Change = (usize, u64);
@@ -157,10 +104,6 @@ async fn deliver(
     Ok(changes)
 }
 
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 600_000_000, 3).expect("valid bounds")
-}
-
 /// What is asked for.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct Wanted {
@@ -184,11 +127,10 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     let Wanted { watchers, rate, .. } = wanted;
     let mailboxes = wanted.mailboxes.max(1);
-    let arena = Arena::up(folder, "three-node", Timeouts::Default, 1, mailboxes).await?;
+    let arena = Arena::up(folder, "three-node", 1, mailboxes).await?;
     let target = &arena.databases[0];
     let node = arena.active(target.database).await?;
-    let memory = || arena.cluster.figures().anonymous_bytes as f64 / (1 << 20) as f64;
-    let anonymous_mib_before = memory();
+    let memory_before = arena.anonymous_mib();
     let (told, mut heard) = mpsc::unbounded_channel();
     let mut channel = arena.channel(&node).await?;
     for watcher in 0..watchers {
@@ -197,44 +139,31 @@ pub async fn run(
         }
         watch(channel.clone(), target, watcher % mailboxes, told.clone()).await?;
     }
-    let until = Instant::now() + seconds;
-    let sample = async {
-        let mut samples = vec![memory()];
-        while Instant::now() + EVERY <= until {
-            tokio::time::sleep(EVERY).await;
-            samples.push(memory());
-        }
-        samples
-    };
-    let (sent, anonymous_mib) =
-        tokio::join!(deliver(arena.channel(&node).await?, target, rate, until), sample);
-    let mut sent = sent?;
+    let deliveries = deliver(arena.channel(&node).await?, target, rate, Instant::now() + seconds);
+    let (mut sent, memory) = sampled(EVERY, deliveries, || Ok(arena.anonymous_mib())).await?;
     sent.retain(|(mailbox, _), _| *mailbox < watchers);
     // What is still on its way.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (mut latency, mut after) = (histogram(), histogram());
-    let mut mails = HashMap::new();
+    let (mut latency, mut after) = (Latencies::default(), Latencies::default());
+    let mut mails = HashSet::new();
     while let Ok((change, at)) = heard.try_recv() {
         let Some((begun, acknowledged)) = sent.get(&change) else { continue };
-        latency.saturating_record((at - *begun).as_micros() as u64);
-        after.saturating_record(at.saturating_duration_since(*acknowledged).as_micros() as u64);
-        *mails.entry(change).or_insert(0_usize) += 1;
+        latency.add(at - *begun);
+        after.add(at.saturating_duration_since(*acknowledged));
+        mails.insert(change);
     }
     // Two mails into one mailbox at once may be told together, as of the later one.
     ensure!(mails.len() * 10 >= sent.len() * 9, "{} of {} were told", mails.len(), sent.len());
-    let millis = |all: &Histogram<u64>, q| all.value_at_quantile(q) as f64 / 1_000.0;
-    report.add(Line::Watchers(Watchers {
-        watchers,
-        mailboxes,
-        rate,
-        seconds: seconds.as_secs_f64(),
-        told: latency.len(),
-        mails: mails.len() as u64,
-        p50_ms: millis(&latency, 0.5),
-        p99_ms: millis(&latency, 0.99),
-        after_acknowledgement_p99_ms: millis(&after, 0.99),
-        anonymous_mib_before,
-        anonymous_mib,
-    }))?;
+    let subject = format!("{watchers} watchers of {mailboxes} mailboxes, {rate} messages a second");
+    let figures = [
+        ("notifications", latency.count() as f64),
+        ("messages whose watchers were notified", mails.len() as f64),
+        ("from sending to the notification, p50, ms", latency.millis(0.5)),
+        ("from sending to the notification, p99, ms", latency.millis(0.99)),
+        ("from the acknowledgement to the notification, p99, ms", after.millis(0.99)),
+        ("memory of all nodes before the watchers came, MiB", memory_before),
+    ];
+    report.figures(&subject, &figures)?;
+    report.series(format!("{subject}, memory of all nodes every {EVERY:?}, MiB"), memory)?;
     arena.verify()
 }

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::{GIVE_UP, RETRY, Run, Service};
 use crate::front_client::{Wire, dial, user};
 use crate::load::{self, Supply, Window};
+use crate::statistics::quantile;
 
 const RECIPIENTS: usize = 50;
 const MODERATE_SESSIONS: usize = 20;
@@ -109,11 +110,10 @@ impl Run<'_> {
         });
         let outcome = load.await;
         drop(running);
-        let mut waits = timer.await??;
-        waits.sort_by(f64::total_cmp);
+        let waits = timer.await??;
         self.note(&format!("deliveries timed {name}"), waits.len() as f64);
-        self.note(&format!("ms {name}, 90th percentile"), waits[waits.len() * 9 / 10]);
-        self.note(&format!("ms {name}, longest"), waits[waits.len() - 1]);
+        self.note(&format!("ms {name}, 90th percentile"), quantile(&waits, 90));
+        self.note(&format!("ms {name}, longest"), quantile(&waits, 100));
         outcome
     }
 }

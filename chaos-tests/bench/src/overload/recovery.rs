@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{sleep, timeout};
 
 use super::{GIVE_UP, Run, Service};
-use crate::arena::{Arena, Layout};
+use crate::arena::Arena;
 use crate::compare::{etcd, on_path};
 
 /// Elections that an event causes may come after the first writes.
@@ -54,9 +54,8 @@ impl Run<'_> {
 
     pub(super) async fn failover(&mut self, signal: Signal) -> anyhow::Result<()> {
         let databases = self.databases(1);
-        let layout = Layout::new("three-node", databases, 1)?;
-        let layout = Layout { copies: Some("n1,n2,n3"), ..layout };
-        let service = Service::before(Arena::of(self.folder, layout).await?).await?;
+        let arena = Arena::up_on(self.folder, "three-node", databases, 1, "n1,n2,n3").await?;
+        let service = Service::before(arena).await?;
         // A node does not vote in the first moments after its start.
         sleep(AFTERMATH).await;
         let victim = service.arena.active(service.arena.databases[0].database).await?;

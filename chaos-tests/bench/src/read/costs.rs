@@ -1,7 +1,6 @@
 //! What distance costs a read, and what the word index costs deliveries and memory.
 
 use std::path::Path;
-use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -19,14 +18,11 @@ use crate::front::Gateway;
 use crate::scale::distance::{ROUND_TRIP, Sites};
 use crate::scale::fill::Filler;
 use crate::scale::{Ratio, turns};
+use crate::statistics::{mib, millis, quantile, sampled};
 
 const DATABASES: usize = 100;
 /// With and without the word index.
 const SETTINGS: [&[&str]; 2] = [&[], &[index::WORDS_OFF]];
-
-fn milliseconds(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
-}
 
 /// The round trips between the voters that each command waits for.
 pub async fn distance(
@@ -53,12 +49,12 @@ pub async fn distance(
                 tokio::time::sleep(2 * ROUND_TRIP).await;
                 let begin = Instant::now();
                 session.run(command).await?;
-                times[side] = milliseconds(begin.elapsed());
+                times[side] = millis(begin.elapsed());
             }
             added.push(times[0] - times[1]);
         }
         let name = format!("{command}: time added by the delay between the voters / round trip");
-        let round_trips = vec![milliseconds(ROUND_TRIP); added.len()];
+        let round_trips = vec![millis(ROUND_TRIP); added.len()];
         ratios.push(Ratio::of_rounds(&name, "ms", [added, round_trips])?.target(1.3, 1.1));
     }
     Ok(ratios)
@@ -102,17 +98,13 @@ pub async fn memory(
     for settings in SETTINGS {
         let layout = Layout::new("many-databases", DATABASES, 0)?.set(settings)?;
         let arena = Arena::of(folder, layout).await?;
-        let mut work = pin!(fill_and_search(&arena, corpus, messages as usize / DATABASES, terms));
-        let (mut samples, mut peak) = (tokio::time::interval(Duration::from_millis(100)), 0.0_f64);
-        matches.push(loop {
-            tokio::select! {
-                found = &mut work => break found?,
-                _ = samples.tick() => peak = peak.max(largest_mebibytes(&arena)?),
-            }
-        });
+        let work = fill_and_search(&arena, corpus, messages as usize / DATABASES, terms);
+        let (found, samples) =
+            sampled(Duration::from_millis(100), work, || largest_mebibytes(&arena)).await?;
+        matches.push(found);
         let end = largest_mebibytes(&arena)?;
         ends.push(end);
-        peaks.push(peak.max(end));
+        peaks.push(quantile(&samples, 100).max(end));
     }
     ensure!(matches[0] == matches[1], "the word index has changed the result of a search");
     let name = "Memory of a node with 100 databases: with / without the word index";
@@ -127,7 +119,7 @@ fn largest_mebibytes(arena: &Arena) -> anyhow::Result<f64> {
     for node in arena.cluster.names() {
         largest = largest.max(Figures::of(arena.pid(&node)?)?.anonymous_bytes);
     }
-    Ok(largest as f64 / f64::from(1 << 20))
+    Ok(mib(largest))
 }
 
 /// Gives each database a mailbox with `each` messages, and returns the matches of the rare word in each.

@@ -95,7 +95,8 @@ async fn space(run: &mut Run<'_>, arena: &mut Arena) -> anyhow::Result<()> {
     arena.dagctl_beside(&["dag", "time", "--accept"]).await?;
     let begin = Instant::now();
     arena.dagctl_beside(&["db", "erase", "--apply", "--timeout", "5m"]).await?;
-    run.series("Seconds for `db erase` of the mixed store", vec![begin.elapsed().as_secs_f64()])?;
+    run.report
+        .series("Seconds for `db erase` of the mixed store", vec![begin.elapsed().as_secs_f64()])?;
     note(run, "after `db erase`")
 }
 

@@ -1,6 +1,5 @@
 //! What must not get worse: the rate of deliveries, and the gap at a failover.
 
-use anyhow::Context as _;
 use local_cluster::Lifetime;
 
 use super::{Ratio, Run, turns};
@@ -37,10 +36,8 @@ pub async fn gap(run: &mut Run<'_>) -> anyhow::Result<()> {
     for round in 0..run.rounds(9) {
         for place in turns(round, 2) {
             let arena = &mut arenas[place];
-            let target = arena.databases[0].clone();
-            let mailbox = target.mailboxes.first().context("the database has a mailbox")?;
-            let victim = arena.active(target.database).await?;
-            let gap = gap::one(arena, target.database, mailbox, &victim, round as u32).await?;
+            let victim = arena.active(arena.databases[0].database).await?;
+            let gap = gap::one(arena, &victim, round as u32).await?;
             seconds[place].push(gap.as_secs_f64());
             arena.cluster.start(&victim, Lifetime::WithParent).await?;
             arena.dagctl(&["status", "--wait-healthy", "--timeout", "60"])?;

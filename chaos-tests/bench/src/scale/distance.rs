@@ -91,7 +91,8 @@ impl Sites {
 /// Rebuilds a whole copy with and without the delay.
 pub(super) async fn seed(run: &mut Run<'_>) -> anyhow::Result<()> {
     let capacity = proxy::capacity(ROUND_TRIP, run.scaled(1 << 30))? / 1e6;
-    run.series("MB/s that the proxy alone carries with a round trip of 35 ms", vec![capacity])?;
+    run.report
+        .series("MB/s that the proxy alone carries with a round trip of 35 ms", vec![capacity])?;
     let sites = Sites::up(run.folder, &[]).await?;
     sites.fill(0..run.scaled(16_000)).await?;
     sites.wait_healthy().await?;
@@ -232,7 +233,7 @@ pub(super) async fn catch_up(run: &mut Run<'_>) -> anyhow::Result<()> {
         "{absent} was sent {sent:.1} MB for the {missed:.1} MB that it missed, but did not catch up \
          by difference; if the log had not been purged, raise --size"
     );
-    run.series(
+    run.report.series(
         "Seconds until the returning copy equals the others, at 35 ms",
         vec![took.as_secs_f64()],
     )?;

@@ -6,6 +6,7 @@ use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 
 use crate::report::Line;
+use crate::statistics::{Spread, median};
 
 /// A figure relative to its baseline.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -52,7 +53,7 @@ impl Ratio {
     /// From a figure and its baseline in each round.
     pub fn of_rounds(name: &str, unit: &str, rounds: [Vec<f64>; 2]) -> anyhow::Result<Self> {
         let [measured, baseline] = rounds;
-        let ratio = median(measured.iter().zip(&baseline).map(|(it, base)| it / base).collect());
+        let ratio = Spread::of(measured.iter().zip(&baseline).map(|(it, base)| it / base)).median;
         ensure!(ratio.is_finite(), "{name}: the baseline is too small to measure; raise --size");
         let (name, unit) = (name.to_owned(), unit.to_owned());
         Ok(Self { name, ratio, unit, measured, baseline, target: None })
@@ -71,7 +72,7 @@ impl Ratio {
     /// Its line in the table.
     pub fn row(&self) -> String {
         let Self { name, ratio, unit, .. } = self;
-        let [measured, baseline] = [&self.measured, &self.baseline].map(|it| median(it.clone()));
+        let [measured, baseline] = [&self.measured, &self.baseline].map(|it| median(it));
         let target = self.target.map_or_else(
             || "| |".to_owned(),
             |it| format!("{} | {} | {}", it.required, it.aim, it.verdict(*ratio)),
@@ -102,13 +103,6 @@ impl Stretch {
              {written_bytes:.0} |"
         )
     }
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    let at = |place: usize| values.get(place).copied().unwrap_or(f64::NAN);
-    let last = values.len().saturating_sub(1);
-    at(last / 2).midpoint(at(last.div_ceil(2)))
 }
 
 /// The tables of stretches and of ratios, in Markdown. A table without rows is empty.

@@ -109,7 +109,7 @@ pub async fn dial_tone(run: &mut Run<'_>) -> anyhow::Result<()> {
     ensure!(last == 2, "the last mailbox has {last} messages instead of the old and the new one");
     let name = format!("From `dag restore` until {count} mailboxes have received a message");
     run.ratio(within(&name, "s", receiving, 60.0, 20.0)?)?;
-    run.series(&format!("Seconds until all {count} mailboxes are readable"), vec![whole])
+    run.report.series(format!("Seconds until all {count} mailboxes are readable"), vec![whole])
 }
 
 /// The same messages are delivered to three nodes, and restored onto three others.

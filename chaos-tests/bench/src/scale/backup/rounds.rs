@@ -14,6 +14,7 @@ use super::within;
 use crate::arena::{Arena, Layout};
 use crate::scale::fill::Filler;
 use crate::scale::{Ratio, Run, turns};
+use crate::statistics::quantile;
 
 const PER_SECOND: u64 = 1_000;
 /// The agent's default. A sample covers whole intervals, because the agent works in bursts.
@@ -104,11 +105,18 @@ async fn compare(
         cpu[place].push(cost);
         rates.push(rate);
     }
-    run.series(&format!("Messages a second that the nodes accepted, of {PER_SECOND}"), rates)?;
-    run.series("Seconds from a start of the agent until it has caught up", starts)?;
+    run.report
+        .series(format!("Messages a second that the nodes accepted, of {PER_SECOND}"), rates)?;
+    run.report.series("Seconds from a start of the agent until it has caught up", starts)?;
     let name = "Node CPU per delivery: with the agent / without";
     run.ratio(Ratio::of_rounds(name, "us", cpu)?.target(1.15, 1.05))?;
-    run.ratio(within("Age of the newest restore point, p99", "s", p99(ages), 30.0, 20.0)?)?;
+    run.ratio(within(
+        "Age of the newest restore point, p99",
+        "s",
+        quantile(&ages, 99),
+        30.0,
+        20.0,
+    )?)?;
 
     if !is_running {
         warm_up(agent).await?;
@@ -125,7 +133,7 @@ async fn compare(
         ensure!(killed.elapsed() < HOPELESS, "the agent has not caught up after the failover");
         ages.extend(sample(agent, INTERVAL).await?);
     }
-    run.ratio(within("The same across a failover", "s", p99(ages), 60.0, 30.0)?)
+    run.ratio(within("The same across a failover", "s", quantile(&ages, 99), 60.0, 30.0)?)
 }
 
 /// Starts the agent, and waits until it has caught up with the mail that arrived without it. Returns the seconds.
@@ -150,11 +158,6 @@ async fn sample(agent: &Agent, length: Duration) -> anyhow::Result<Vec<f64>> {
     Ok(ages)
 }
 
-fn p99(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[(values.len() * 99).div_ceil(100) - 1]
-}
-
 /// The agent's peak memory during a first backup, and while it rebuilds a lost mirror.
 pub async fn memory(run: &mut Run<'_>) -> anyhow::Result<()> {
     let arena = Arena::of(run.folder, Layout::new("single-node", 1, 100)?).await?;
@@ -169,15 +172,4 @@ pub async fn memory(run: &mut Run<'_>) -> anyhow::Result<()> {
         std::fs::remove_dir_all(agent.path("mirror"))?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_99th_percentile_is_exceeded_by_at_most_a_hundredth_of_the_values() {
-        let of_first = |count: u32| p99((1..=count).rev().map(f64::from).collect());
-        assert_eq!([1, 50, 100, 400].map(of_first), [1.0, 50.0, 99.0, 396.0]);
-    }
 }
