@@ -19,8 +19,7 @@ fn outcome(error: Error) -> Outcome {
 
 #[tokio::test]
 async fn a_hint_leads_to_the_active_copy_and_is_remembered() {
-    let cluster = Cluster::start(3).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(3).await;
     let client = client(&cluster);
     client.mailbox("ann@x").await.unwrap();
     cluster.activate(DB_A, 2);
@@ -32,8 +31,7 @@ async fn a_hint_leads_to_the_active_copy_and_is_remembered() {
 
 #[tokio::test]
 async fn without_hints_every_node_is_tried() {
-    let cluster = Cluster::start(4).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(4).await;
     cluster.lock().hints = false;
     cluster.activate(DB_A, 3);
     client(&cluster).mailbox("ann@x").await.unwrap();
@@ -41,8 +39,7 @@ async fn without_hints_every_node_is_tried() {
 
 #[tokio::test]
 async fn a_node_that_nobody_listens_at_is_passed_over() {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     let endpoints = ["http://127.0.0.1:1".to_owned(), cluster.endpoints()[0].clone()];
     let client = Client::connect(endpoints, options()).unwrap();
     client.mailbox("ann@x").await.unwrap();
@@ -50,8 +47,7 @@ async fn a_node_that_nobody_listens_at_is_passed_over() {
 
 #[tokio::test]
 async fn a_lost_answer_is_asked_for_again_with_the_same_id() {
-    let cluster = Cluster::start(2).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(2).await;
     for fault in [
         Fault::DropAnswer,
         Fault::Break,
@@ -67,8 +63,7 @@ async fn a_lost_answer_is_asked_for_again_with_the_same_id() {
 
 #[tokio::test]
 async fn an_answer_after_the_end_of_its_attempt_does_not_count() {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     cluster.plant(0, [Fault::Delay(ATTEMPT * 3 / 2)]);
     let appended = client(&cluster).append("ann@x", append(100)).await.unwrap();
     assert!(appended.replayed);
@@ -77,8 +72,7 @@ async fn an_answer_after_the_end_of_its_attempt_does_not_count() {
 
 #[tokio::test]
 async fn what_is_refused_for_good_is_asked_once() {
-    let cluster = Cluster::start(2).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(2).await;
     let nowhere = Append { folder_id: "f9".into(), ..append(1) };
     let error = client(&cluster).append("ann@x", nowhere).await.unwrap_err();
     assert_eq!(error.problem().unwrap().reason, Reason::FolderNotFound);
@@ -87,8 +81,7 @@ async fn what_is_refused_for_good_is_asked_once() {
 
 #[tokio::test]
 async fn what_is_refused_for_now_is_asked_until_it_is_carried_out() {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     let wait = Duration::from_millis(80);
     let overloaded = Problem::new(Reason::Overloaded, "enough").limit(9, 8).retry_after(wait);
     let no_quorum = Problem::new(Reason::NoQuorum, "alone");
@@ -102,8 +95,7 @@ async fn what_is_refused_for_now_is_asked_until_it_is_carried_out() {
 
 #[tokio::test]
 async fn at_the_end_of_the_patience_it_is_said_whether_it_may_have_been_done() {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     let short = Options { patience: ATTEMPT * 2, ..options() };
     let client = Client::connect(cluster.endpoints(), short.clone()).unwrap();
     // The patience ends in a pause: an attempt that it cut off may have been carried out.
@@ -156,8 +148,7 @@ async fn only_the_directorys_active_copy_is_believed_that_there_is_no_mailbox() 
 
 #[tokio::test]
 async fn an_answer_of_an_older_lineage_does_not_count() {
-    let cluster = Cluster::start(2).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(2).await;
     let client = client(&cluster);
     client.append("ann@x", append(1)).await.unwrap();
     // The first node is cut off and goes on answering; the other one has been activated.
@@ -173,8 +164,7 @@ async fn an_answer_of_an_older_lineage_does_not_count() {
 
 #[tokio::test]
 async fn a_newer_lineage_is_followed_by_its_chain_and_a_fork_is_not() {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     let short = Options { patience: ATTEMPT, ..options() };
     let client = Client::connect(cluster.endpoints(), short).unwrap();
     client.append("ann@x", append(1)).await.unwrap();
@@ -187,8 +177,7 @@ async fn a_newer_lineage_is_followed_by_its_chain_and_a_fork_is_not() {
 
 #[tokio::test]
 async fn a_large_message_travels_in_chunks_both_ways() {
-    let cluster = Cluster::start(2).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(2).await;
     cluster.activate(DB_A, 1);
     let client = client(&cluster);
     let size = (3 << 20) + 17;
@@ -202,8 +191,7 @@ async fn a_large_message_travels_in_chunks_both_ways() {
 
 #[tokio::test]
 async fn a_fetched_message_with_a_flipped_bit_is_fetched_again() {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     let client = client(&cluster);
     let uid = client.append("ann@x", append(5_000)).await.unwrap().uid;
     cluster.plant(0, [Fault::FlipBit]);
@@ -254,16 +242,14 @@ async fn what_is_no_endpoint_is_refused_before_any_call() {
 
 #[tokio::test]
 async fn nodes_that_all_have_no_dag_are_not_waited_for() {
-    let cluster = Cluster::start(2).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(2).await;
     let client = client(&cluster);
     client.mailbox("ann@x").await.unwrap();
     let no_dag = || Fault::Refuse(Problem::new(Reason::Unprovisioned, "no DAG"));
     // One node without a DAG may only have lost its disk.
     cluster.plant(0, [no_dag()]);
     client.mailbox("ann@x").await.unwrap();
-    let alone = Cluster::start(1).await;
-    alone.lock().add_mailbox("ann@x", DB_A);
+    let alone = Cluster::with_ann(1).await;
     alone.plant(0, [no_dag()]);
     let error = crate::client(&alone).mailbox("ann@x").await.unwrap_err();
     assert_eq!(error.problem().map(|problem| problem.reason), Some(Reason::Unprovisioned));

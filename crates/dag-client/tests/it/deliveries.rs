@@ -34,8 +34,7 @@ async fn recipients_are_gathered_by_database_and_each_has_its_own_result() {
 
 #[tokio::test]
 async fn a_delivery_with_a_lost_answer_arrives_once() {
-    let cluster = Cluster::start(2).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(2).await;
     let client = client(&cluster);
     for (number, fault) in [Fault::DropAnswer, Fault::Break].into_iter().enumerate() {
         cluster.plant(0, [fault]);
@@ -88,8 +87,7 @@ async fn an_alias_that_went_to_another_mailbox_gets_its_own_copy() {
 
 #[tokio::test]
 async fn a_stale_directory_does_not_bounce_mail() {
-    let cluster = Cluster::start(2).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(2).await;
     cluster.lock().stale.insert("ann@x".into(), (dag_types::MailboxId([9; 16]), DB_B));
     let delivery = Delivery::new("d1", ["ann@x"], content(10));
     assert!(client(&cluster).deliver(delivery).await.unwrap().all_stored());
@@ -110,8 +108,7 @@ async fn a_delivery_that_cannot_be_is_refused_before_it_is_sent() {
 
 #[tokio::test]
 async fn a_large_delivery_follows_a_hint_and_survives_a_broken_stream() {
-    let cluster = Cluster::start(2).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(2).await;
     let client = client(&cluster);
     let elsewhere = Problem::new(Reason::NoQuorum, "alone");
     cluster.plant(0, [Fault::Refuse(elsewhere), Fault::Break]);

@@ -2,7 +2,7 @@
 
 use dag_client::{Append, Client, Delivery, Error, Problem, Reason};
 
-use crate::fake::{Cluster, DB_A, Fault, INBOX};
+use crate::fake::{Cluster, Fault, INBOX};
 use crate::{client, content};
 
 #[derive(Debug, Clone, Copy)]
@@ -28,8 +28,7 @@ async fn change(client: &Client, change: Change, id: &str) -> Result<(), Error> 
 
 /// Node 0 has served the client. Then its next attempt meets these faults, and the last of them is final.
 async fn reason(kind: Change, is_activated: bool, faults: Vec<Fault>) -> Reason {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     let client = client(&cluster);
     change(&client, kind, "first").await.unwrap();
     if is_activated {
@@ -59,8 +58,7 @@ async fn a_rejection_is_final_only_in_the_lineage_of_all_earlier_attempts() {
 #[tokio::test]
 async fn a_rejection_from_a_site_that_was_given_up_is_not_final() {
     for kind in [Change::Append, Change::Deliver, Change::DeliverInSession] {
-        let cluster = Cluster::start(2).await;
-        cluster.lock().add_mailbox("ann@x", DB_A);
+        let cluster = Cluster::with_ann(2).await;
         let client = client(&cluster);
         change(&client, kind, "first").await.unwrap();
         // Node 0 is activated and may have stored the message. Node 1 does not know, and still serves.
@@ -75,8 +73,7 @@ async fn a_rejection_from_a_site_that_was_given_up_is_not_final() {
 
 #[tokio::test]
 async fn a_rejected_read_is_always_final() {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     let client = client(&cluster);
     client.mailbox("ann@x").await.unwrap();
     cluster.lock().activate(2, &[]);

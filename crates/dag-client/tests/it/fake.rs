@@ -2,12 +2,12 @@
 //! a test plants: hints, lost and late answers, broken streams, moved mailboxes, other lineages.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dag_api::mailbox::v1::mailbox_service_server::{MailboxService, MailboxServiceServer};
 use dag_api::{Problem, Reason, Token, limits};
 use dag_client::v1::*;
 use dag_types::{ActivationId, DatabaseId, Generation, Lineage, MailboxId, NodeId};
@@ -15,7 +15,12 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_stream::{Stream, StreamExt};
+use tonic::body::Body;
+use tonic::codegen::http;
+use tonic::server::Grpc;
 use tonic::{Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
+use tower::service_fn;
 
 pub const DIRECTORY: u64 = 1;
 pub const DB_A: u64 = 16;
@@ -148,14 +153,21 @@ impl Cluster {
             let endpoint = format!("http://{}", listener.local_addr().unwrap());
             cluster.lock().endpoints.push(endpoint);
             let node = FakeNode { index, cluster: cluster.clone() };
+            let service = service_fn(move |request| route(node.clone(), request));
             let server = tonic::transport::Server::builder()
-                .add_service(MailboxServiceServer::new(node))
-                .serve_with_incoming(TcpListenerStream::new(listener));
+                .serve_with_incoming(service, TcpListenerStream::new(listener));
             tokio::spawn(server);
         }
         for database in [DIRECTORY, DB_A, DB_B] {
             cluster.lock().active.insert(database, 0);
         }
+        cluster
+    }
+
+    /// The same with the mailbox ann@x in [`DB_A`].
+    pub async fn with_ann(nodes: usize) -> Self {
+        let cluster = Self::start(nodes).await;
+        cluster.lock().add_mailbox("ann@x", DB_A);
         cluster
     }
 
@@ -290,13 +302,13 @@ impl FakeNode {
         Ok(Appended { uid_validity: 1, uid, replayed, token, ..Appended::default() })
     }
 
-    /// Serves one message of a session. `Err` ends the stream.
-    async fn session_message(
+    /// Serves one message of a session.
+    fn session_message(
         &self,
         header: DeliverHeader,
         content: Bytes,
         answers: &mpsc::Sender<Result<DeliverMessagesResponse, Status>>,
-    ) -> Result<(), Status> {
+    ) {
         use deliver_messages_response::Outcome;
         let delivery_id = header.delivery_id.clone();
         let node = self.clone();
@@ -315,7 +327,6 @@ impl FakeNode {
             answers.send(Ok(DeliverMessagesResponse { delivery_id, outcome: Some(outcome) })).await
         };
         tokio::spawn(work);
-        Ok(())
     }
 }
 
@@ -352,8 +363,47 @@ impl<H> Upload<H> {
     }
 }
 
-#[tonic::async_trait]
-impl MailboxService for FakeNode {
+/// Serves the methods that the fake knows. Implementing the generated trait would take a stub for each of the others.
+async fn route(
+    node: FakeNode,
+    request: http::Request<Body>,
+) -> Result<http::Response<Body>, Infallible> {
+    let path = request.uri().path().to_owned();
+    Ok(match path.trim_start_matches("/holdfast.mailbox.v1.MailboxService/") {
+        "LocateMailbox" => grpc().unary(service_fn(|it| node.locate_mailbox(it)), request).await,
+        "CreateMailbox" => grpc().unary(service_fn(|it| node.create_mailbox(it)), request).await,
+        "GetMailbox" => grpc().unary(service_fn(|it| node.get_mailbox(it)), request).await,
+        "ListFolders" => grpc().unary(service_fn(|it| node.list_folders(it)), request).await,
+        "LocateFolder" => grpc().unary(service_fn(|it| node.locate_folder(it)), request).await,
+        "DeliverMessage" => grpc().unary(service_fn(|it| node.deliver_message(it)), request).await,
+        "AppendMessage" => grpc().unary(service_fn(|it| node.append_message(it)), request).await,
+        "ListMessages" => grpc().unary(service_fn(|it| node.list_messages(it)), request).await,
+        "StoreFlags" => grpc().unary(service_fn(|it| node.store_flags(it)), request).await,
+        "ExpungeMessages" => {
+            grpc().unary(service_fn(|it| node.expunge_messages(it)), request).await
+        }
+        "FetchMessage" => {
+            grpc().server_streaming(service_fn(|it| node.fetch_message(it)), request).await
+        }
+        "DeliverMessages" => {
+            grpc().streaming(service_fn(|it| node.deliver_messages(it)), request).await
+        }
+        "AppendMessages" => {
+            grpc().streaming(service_fn(|it| node.append_messages(it)), request).await
+        }
+        _ => Status::unimplemented("the fake does not know it").into_http(),
+    })
+}
+
+fn grpc<A, Q>() -> Grpc<ProstCodec<A, Q>>
+where
+    A: prost::Message + 'static,
+    Q: prost::Message + Default + 'static,
+{
+    Grpc::new(ProstCodec::default())
+}
+
+impl FakeNode {
     async fn locate_mailbox(
         &self,
         request: Request<LocateMailboxRequest>,
@@ -452,13 +502,6 @@ impl MailboxService for FakeNode {
         self.act("folders", place.database_id, list).await.map(Response::new)
     }
 
-    async fn create_folder(
-        &self,
-        _request: Request<CreateFolderRequest>,
-    ) -> Answer<CreateFolderResponse> {
-        Err(Status::unimplemented("the fake has one folder"))
-    }
-
     async fn deliver_message(
         &self,
         request: Request<DeliverMessageRequest>,
@@ -472,17 +515,15 @@ impl MailboxService for FakeNode {
         Ok(Response::new(DeliverMessageResponse { delivered }))
     }
 
-    type DeliverMessagesStream = Stream_<DeliverMessagesResponse>;
-
     async fn deliver_messages(
         &self,
         request: Request<Streaming<DeliverMessagesRequest>>,
-    ) -> Answer<Self::DeliverMessagesStream> {
+    ) -> Answer<Stream_<DeliverMessagesResponse>> {
         let (node, mut frames) = (self.clone(), request.into_inner());
         self.state().streams += 1;
         let (answers, stream) = mpsc::channel(16);
         tokio::spawn(async move {
-            let mut upload = Upload::<DeliverHeader> { header: None, content: Vec::new() };
+            let mut upload = Upload::<DeliverHeader>::default();
             while let Some(Ok(frame)) = frames.next().await {
                 let (header, chunk) = (frame.header, frame.chunk.unwrap());
                 if let Some(header) = &header {
@@ -490,9 +531,7 @@ impl MailboxService for FakeNode {
                 }
                 if upload.take(header, chunk, |header| header.size) {
                     let (header, content) = upload.finish();
-                    if node.session_message(header, content, &answers).await.is_err() {
-                        return;
-                    }
+                    node.session_message(header, content, &answers);
                 }
             }
         });
@@ -521,15 +560,13 @@ impl MailboxService for FakeNode {
         Ok(Response::new(AppendMessageResponse { appended }))
     }
 
-    type AppendMessagesStream = Stream_<AppendMessagesResponse>;
-
     async fn append_messages(
         &self,
         request: Request<Streaming<AppendMessagesRequest>>,
-    ) -> Answer<Self::AppendMessagesStream> {
+    ) -> Answer<Stream_<AppendMessagesResponse>> {
         use append_messages_response::Outcome;
         let mut frames = request.into_inner();
-        let mut upload = Upload::<AppendHeader> { header: None, content: Vec::new() };
+        let mut upload = Upload::<AppendHeader>::default();
         while let Some(frame) = frames.next().await {
             let frame = frame?;
             if !upload.take(frame.header, frame.chunk.unwrap(), |header| header.size) {
@@ -573,12 +610,10 @@ impl MailboxService for FakeNode {
         self.act("list", place.database_id, list).await.map(Response::new)
     }
 
-    type FetchMessageStream = Stream_<FetchMessageResponse>;
-
     async fn fetch_message(
         &self,
         request: Request<FetchMessageRequest>,
-    ) -> Answer<Self::FetchMessageStream> {
+    ) -> Answer<Stream_<FetchMessageResponse>> {
         let request = request.into_inner();
         let place = request.mailbox.unwrap();
         let next = |state: &State| state.faults.get(&self.index)?.front().cloned();
@@ -652,22 +687,6 @@ impl MailboxService for FakeNode {
         self.act("expunge", place.database_id, expunge).await.map(Response::new)
     }
 
-    // What this fake does not know.
-
-    type WatchMailboxesStream = Stream_<WatchMailboxesResponse>;
-    type NotifyMailboxesStream = Stream_<NotifyMailboxesResponse>;
-
-    async fn notify_mailboxes(
-        &self,
-        _: Request<tonic::Streaming<NotifyMailboxesRequest>>,
-    ) -> Answer<Self::NotifyMailboxesStream> {
-        Err(unknown())
-    }
-
-    async fn sync_folder(&self, _: Request<SyncFolderRequest>) -> Answer<SyncFolderResponse> {
-        Err(unknown())
-    }
-
     async fn locate_folder(
         &self,
         request: Request<LocateFolderRequest>,
@@ -681,198 +700,6 @@ impl MailboxService for FakeNode {
         };
         self.act("locate folder", database, find).await.map(Response::new)
     }
-
-    async fn fetch_messages(
-        &self,
-        _: Request<FetchMessagesRequest>,
-    ) -> Answer<FetchMessagesResponse> {
-        Err(unknown())
-    }
-
-    async fn scan_messages(&self, _: Request<ScanMessagesRequest>) -> Answer<ScanMessagesResponse> {
-        Err(unknown())
-    }
-
-    async fn sort_messages(&self, _: Request<SortMessagesRequest>) -> Answer<SortMessagesResponse> {
-        Err(unknown())
-    }
-
-    async fn thread_messages(
-        &self,
-        _: Request<ThreadMessagesRequest>,
-    ) -> Answer<ThreadMessagesResponse> {
-        Err(unknown())
-    }
-
-    async fn query_messages(
-        &self,
-        _: Request<QueryMessagesRequest>,
-    ) -> Answer<QueryMessagesResponse> {
-        Err(unknown())
-    }
-
-    async fn watch_mailboxes(
-        &self,
-        _: Request<WatchMailboxesRequest>,
-    ) -> Answer<Self::WatchMailboxesStream> {
-        Err(unknown())
-    }
-
-    async fn update_mailbox(
-        &self,
-        _: Request<UpdateMailboxRequest>,
-    ) -> Answer<UpdateMailboxResponse> {
-        Err(unknown())
-    }
-
-    async fn get_quota(&self, _: Request<GetQuotaRequest>) -> Answer<GetQuotaResponse> {
-        Err(unknown())
-    }
-
-    async fn update_folder(&self, _: Request<UpdateFolderRequest>) -> Answer<UpdateFolderResponse> {
-        Err(unknown())
-    }
-
-    async fn delete_folder(&self, _: Request<DeleteFolderRequest>) -> Answer<DeleteFolderResponse> {
-        Err(unknown())
-    }
-
-    async fn rename_inbox(&self, _: Request<RenameInboxRequest>) -> Answer<RenameInboxResponse> {
-        Err(unknown())
-    }
-
-    async fn list_subscriptions(
-        &self,
-        _: Request<ListSubscriptionsRequest>,
-    ) -> Answer<ListSubscriptionsResponse> {
-        Err(unknown())
-    }
-
-    async fn set_subscription(
-        &self,
-        _: Request<SetSubscriptionRequest>,
-    ) -> Answer<SetSubscriptionResponse> {
-        Err(unknown())
-    }
-
-    async fn get_folder_rights(
-        &self,
-        _: Request<GetFolderRightsRequest>,
-    ) -> Answer<GetFolderRightsResponse> {
-        Err(unknown())
-    }
-
-    async fn set_folder_rights(
-        &self,
-        _: Request<SetFolderRightsRequest>,
-    ) -> Answer<SetFolderRightsResponse> {
-        Err(unknown())
-    }
-
-    async fn append_batch(&self, _: Request<AppendBatchRequest>) -> Answer<AppendBatchResponse> {
-        Err(unknown())
-    }
-
-    async fn search_messages(
-        &self,
-        _: Request<SearchMessagesRequest>,
-    ) -> Answer<SearchMessagesResponse> {
-        Err(unknown())
-    }
-
-    async fn copy_messages(&self, _: Request<CopyMessagesRequest>) -> Answer<CopyMessagesResponse> {
-        Err(unknown())
-    }
-
-    async fn move_messages(&self, _: Request<MoveMessagesRequest>) -> Answer<MoveMessagesResponse> {
-        Err(unknown())
-    }
-
-    async fn get_changes(&self, _: Request<GetChangesRequest>) -> Answer<GetChangesResponse> {
-        Err(unknown())
-    }
-
-    async fn get_folder_changes(
-        &self,
-        _: Request<GetFolderChangesRequest>,
-    ) -> Answer<GetFolderChangesResponse> {
-        Err(unknown())
-    }
-
-    async fn delete_mailbox(
-        &self,
-        _: Request<DeleteMailboxRequest>,
-    ) -> Answer<DeleteMailboxResponse> {
-        Err(unknown())
-    }
-
-    async fn undelete_mailbox(
-        &self,
-        _: Request<UndeleteMailboxRequest>,
-    ) -> Answer<UndeleteMailboxResponse> {
-        Err(unknown())
-    }
-
-    async fn purge_mailbox(&self, _: Request<PurgeMailboxRequest>) -> Answer<PurgeMailboxResponse> {
-        Err(unknown())
-    }
-
-    async fn plan_item_restore(
-        &self,
-        _: Request<PlanItemRestoreRequest>,
-    ) -> Answer<PlanItemRestoreResponse> {
-        Err(unknown())
-    }
-
-    async fn plan_mailbox_change(
-        &self,
-        _: Request<PlanMailboxChangeRequest>,
-    ) -> Answer<PlanMailboxChangeResponse> {
-        Err(unknown())
-    }
-
-    async fn change_mailbox_addresses(
-        &self,
-        _: Request<ChangeMailboxAddressesRequest>,
-    ) -> Answer<ChangeMailboxAddressesResponse> {
-        Err(unknown())
-    }
-
-    async fn move_mailbox(&self, _: Request<MoveMailboxRequest>) -> Answer<MoveMailboxResponse> {
-        Err(unknown())
-    }
-
-    async fn list_recoverable_items(
-        &self,
-        _: Request<ListRecoverableItemsRequest>,
-    ) -> Answer<ListRecoverableItemsResponse> {
-        Err(unknown())
-    }
-
-    async fn restore_recoverable_items(
-        &self,
-        _: Request<RestoreRecoverableItemsRequest>,
-    ) -> Answer<RestoreRecoverableItemsResponse> {
-        Err(unknown())
-    }
-
-    async fn search_message_trace(
-        &self,
-        _: Request<SearchMessageTraceRequest>,
-    ) -> Answer<SearchMessageTraceResponse> {
-        Err(unknown())
-    }
-
-    async fn purge_recoverable_items(
-        &self,
-        _: Request<PurgeRecoverableItemsRequest>,
-    ) -> Answer<PurgeRecoverableItemsResponse> {
-        Err(unknown())
-    }
-}
-
-fn unknown() -> Status {
-    Status::unimplemented("the fake does not know it")
 }
 
 fn meta(message: &Message) -> MessageMeta {

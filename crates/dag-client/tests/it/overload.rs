@@ -11,8 +11,7 @@ use crate::fake::{Cluster, DB_A, Fault};
 use crate::{ATTEMPT, client, content, options};
 
 async fn node(faults: impl IntoIterator<Item = Fault>) -> Cluster {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     cluster.lock().add_mailbox("bob@x", DB_A);
     cluster.plant(0, faults);
     cluster

@@ -35,8 +35,7 @@ fn assert_exactly_once(cluster: &Cluster, address: &str, numbers: std::ops::Rang
 }
 
 async fn two_databases(nodes: usize) -> Cluster {
-    let cluster = Cluster::start(nodes).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(nodes).await;
     cluster.lock().add_mailbox("bob@x", DB_B);
     cluster.activate(DB_B, nodes - 1);
     cluster

@@ -7,7 +7,7 @@ use dag_client::{Append, Client, Delivery, Error, Options, Outcome};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::fake::{Cluster, DB_A, Fault, INBOX};
+use crate::fake::{Cluster, Fault, INBOX};
 use crate::{content, options};
 
 const PATIENCE: Duration = Duration::from_secs(6);
@@ -17,8 +17,7 @@ const LARGE: usize = 9 << 20;
 
 /// One node behind a slow link, on which each connection stops after so many bytes.
 async fn behind_slow_link(bytes_per_connection: u64) -> (Cluster, Client) {
-    let cluster = Cluster::start(1).await;
-    cluster.lock().add_mailbox("ann@x", DB_A);
+    let cluster = Cluster::with_ann(1).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let link = format!("http://{}", listener.local_addr().unwrap());
     let node = std::mem::replace(&mut cluster.lock().endpoints[0], link).replace("http://", "");
@@ -75,8 +74,7 @@ async fn an_upload_whose_bytes_stop_ends_with_the_patience() {
 #[tokio::test]
 async fn a_late_success_counts_only_if_the_node_still_serves() {
     for (refusals, deliveries) in [(0, 1), (3, 2)] {
-        let cluster = Cluster::start(1).await;
-        cluster.lock().add_mailbox("ann@x", DB_A);
+        let cluster = Cluster::with_ann(1).await;
         let mut faults = vec![Fault::Delay(2 * options().attempt)];
         faults.resize(1 + refusals, Fault::Refuse(Problem::new(Reason::GateClosed, "closed")));
         cluster.lock().faults.insert(0, faults.into());
