@@ -1,7 +1,9 @@
 //! A cluster of real nodes, and the calls that tests make.
 
+use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use dag_admin::dag_file::{DagFile, Timeouts};
@@ -14,7 +16,7 @@ use local_cluster::cluster::{LocalCluster, UpOptions};
 use local_cluster::process::Lifetime;
 use local_cluster::shape::Shape;
 use tempfile::TempDir;
-use testkit::scratch::JOURNAL;
+use testkit::scratch::{JOURNAL, shapes};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
@@ -35,10 +37,6 @@ pub fn bins() -> PathBuf {
     Path::new(env!("CARGO_BIN_EXE_holdfastd")).parent().expect("a folder").to_path_buf()
 }
 
-pub fn shape(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../cluster-configs").join(name)
-}
-
 impl Nodes {
     /// Nodes that belong to nothing yet.
     pub async fn up(name: &str, settings: &[&str]) -> Self {
@@ -57,7 +55,7 @@ impl Nodes {
     async fn start_new(name: &str, settings: &[&str], tls: bool) -> Self {
         let folder = tempfile::Builder::new().prefix("holdfast-it-").tempdir().unwrap();
         let cluster = LocalCluster::up(UpOptions {
-            shape: Shape::read(&shape(name)).unwrap(),
+            shape: Shape::read(&shapes().join(name)).unwrap(),
             folder: folder.path().to_path_buf(),
             bins: bins(),
             lifetime: Lifetime::WithParent,
@@ -94,6 +92,13 @@ impl Nodes {
         (nodes, database)
     }
 
+    /// The same with the mailbox ann@example.org in that database.
+    pub async fn with_mailbox(name: &str, settings: &[&str]) -> (Self, mail::Mailbox) {
+        let (nodes, _) = Self::with_database(name, settings).await;
+        let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+        (nodes, mailbox)
+    }
+
     pub fn names(&self) -> Vec<String> {
         self.cluster.names()
     }
@@ -115,7 +120,7 @@ impl Nodes {
         Mail::new(self.connect(self.cluster.node(node).unwrap().clients))
     }
 
-    fn connect(&self, address: SocketAddr) -> Channel {
+    pub fn connect(&self, address: SocketAddr) -> Channel {
         let endpoint = match self.cluster.operator() {
             None => Endpoint::from_shared(format!("http://{address}")).unwrap(),
             Some(files) => {
@@ -153,18 +158,17 @@ impl Nodes {
             request_id: format!("create-{name}"),
             ..admin::CreateDatabaseRequest::default()
         };
-        let end = Instant::now() + LIMIT;
-        loop {
+        let create = async || {
             for node in self.names() {
                 let made = self.admin(&node).await.create_database(request.clone()).await;
                 match made.map_err(problem) {
-                    Ok(made) => return made.into_inner().database.unwrap(),
+                    Ok(made) => return Ok(made.into_inner().database.unwrap()),
                     Err(problem) => assert!(problem.is_retryable(), "{problem}"),
                 }
             }
-            assert!(Instant::now() < end, "no node made the database");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            Err("no node made the database")
+        };
+        eventually(create).await
     }
 
     pub async fn status(&self, node: &str) -> admin::GetStatusResponse {
@@ -178,15 +182,11 @@ impl Nodes {
         node: &str,
         wanted: impl Fn(&admin::GetStatusResponse) -> bool,
     ) -> admin::GetStatusResponse {
-        let end = Instant::now() + LIMIT;
-        loop {
+        let check = async || {
             let status = self.status(node).await;
-            if wanted(&status) {
-                return status;
-            }
-            assert!(Instant::now() < end, "{node} never says so: {status:#?}");
-            tokio::time::sleep(Duration::from_millis(30)).await;
-        }
+            if wanted(&status) { Ok(status) } else { Err((node, status)) }
+        };
+        eventually(check).await
     }
 
     /// The running node that says itself that it has the database mounted.
@@ -209,38 +209,28 @@ impl Nodes {
     }
 
     pub async fn until_mounted(&self, database: &str) -> String {
-        let end = Instant::now() + LIMIT;
-        loop {
-            if let Some(node) = self.active(database).await {
-                return node;
-            }
-            assert!(Instant::now() < end, "{database} is mounted nowhere");
-            tokio::time::sleep(Duration::from_millis(30)).await;
-        }
+        eventually(async || self.active(database).await.ok_or((database, "is mounted nowhere")))
+            .await
     }
 
     /// Repeats a call at every running node until one carries it out, as a client does.
-    pub async fn anywhere<T, F>(&self, call: impl Fn(Mail) -> F) -> Result<T, Problem>
-    where
-        F: Future<Output = Result<tonic::Response<T>, Status>>,
-    {
-        let end = Instant::now() + LIMIT;
-        loop {
-            for name in self.names() {
-                if !self.cluster.is_running(&name).unwrap() {
-                    continue;
-                }
-                match call(self.mail(&name).await).await {
-                    Ok(answer) => return Ok(answer.into_inner()),
+    pub async fn anywhere<T>(
+        &self,
+        call: impl AsyncFn(Mail) -> Result<tonic::Response<T>, Status>,
+    ) -> Result<T, Problem> {
+        let attempt = async || {
+            for name in self.names().iter().filter(|name| self.cluster.is_running(name).unwrap()) {
+                match call(self.mail(name).await).await {
+                    Ok(answer) => return Ok(Ok(answer.into_inner())),
                     Err(status) => match Problem::from_status(&status) {
-                        Some(problem) if !problem.is_retryable() => return Err(problem),
+                        Some(problem) if !problem.is_retryable() => return Ok(Err(problem)),
                         _ => {}
                     },
                 }
             }
-            assert!(Instant::now() < end, "no node carried it out");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            Err("no node carried it out")
+        };
+        eventually(attempt).await
     }
 
     pub async fn create_mailbox(&self, address: &str) -> mail::CreateMailboxResponse {
@@ -254,19 +244,13 @@ impl Nodes {
         database: u64,
     ) -> mail::CreateMailboxResponse {
         let request = creation(address, database);
-        let made = self.anywhere(|mut mail| {
-            let request = request.clone();
-            async move { mail.create_mailbox(request).await }
-        });
+        let made = self.anywhere(async |mut mail| mail.create_mailbox(request.clone()).await);
         made.await.unwrap()
     }
 
     pub async fn deliver(&self, mailbox: &mail::Mailbox, id: &str, body: &[u8]) -> mail::Delivered {
         let request = delivery(mailbox, id, body);
-        let delivered = self.anywhere(|mut mail| {
-            let request = request.clone();
-            async move { mail.deliver_message(request).await }
-        });
+        let delivered = self.anywhere(async |mut mail| mail.deliver_message(request.clone()).await);
         delivered.await.unwrap().delivered.unwrap()
     }
 
@@ -282,10 +266,7 @@ impl Nodes {
                 page_token,
                 ..mail::ListMessagesRequest::default()
             };
-            let page = self.anywhere(|mut mail| {
-                let request = request.clone();
-                async move { mail.list_messages(request).await }
-            });
+            let page = self.anywhere(async |mut mail| mail.list_messages(request.clone()).await);
             let page = page.await.unwrap();
             messages.extend(page.messages);
             page_token = page.next_page_token;
@@ -298,10 +279,7 @@ impl Nodes {
     /// A message's content.
     pub async fn fetch(&self, mailbox: &mail::Mailbox, uid: u32) -> Vec<u8> {
         let request = fetch(mailbox, uid);
-        let stream = self.anywhere(|mut mail| {
-            let request = request.clone();
-            async move { mail.fetch_message(request).await }
-        });
+        let stream = self.anywhere(async |mut mail| mail.fetch_message(request.clone()).await);
         let mut stream = stream.await.unwrap();
         let mut content = Vec::new();
         while let Some(frame) = stream.message().await.unwrap() {
@@ -320,19 +298,15 @@ impl Nodes {
             request_id: "verify".into(),
             ..admin::VerifyDatabaseRequest::default()
         };
-        let end = Instant::now() + LIMIT;
-        loop {
+        let verify = async || {
             let active = self.until_mounted(database).await;
-            match self.admin(&active).await.verify_database(request.clone()).await {
-                Ok(answer) => return answer.into_inner(),
-                // On a busy machine a leader may not have heard from the others for a moment.
-                Err(status) => match Problem::from_status(&status) {
-                    Some(problem) if problem.is_retryable() && Instant::now() < end => {}
-                    _ => panic!("{status}"),
-                },
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            let answer = self.admin(&active).await.verify_database(request.clone()).await;
+            // On a busy machine a leader may not have heard from the others for a moment.
+            answer
+                .map_err(problem)
+                .inspect_err(|problem| assert!(problem.is_retryable(), "{problem}"))
+        };
+        eventually(verify).await.into_inner()
     }
 }
 
@@ -454,10 +428,25 @@ pub fn fetch(mailbox: &mail::Mailbox, uid: u32) -> mail::FetchMessageRequest {
     }
 }
 
-pub async fn until(what: &str, check: impl AsyncFn() -> bool) {
+/// Repeats an attempt until it succeeds, and shows its last error if it never does.
+pub async fn eventually<T, E: Debug>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
     let end = Instant::now() + LIMIT;
-    while !check().await {
-        assert!(Instant::now() < end, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    loop {
+        match attempt().await {
+            Ok(result) => return result,
+            Err(seen) => assert!(Instant::now() < end, "not in time: {seen:#?}"),
+        }
+        tokio::time::sleep(Duration::from_millis(30)).await;
     }
+}
+
+pub async fn until(what: &str, check: impl AsyncFn() -> bool) {
+    eventually(async || check().await.then_some(()).ok_or(what)).await;
+}
+
+/// Starts the program on this file, and returns its exit code and what it printed.
+pub fn run(config: &Path) -> (Option<i32>, String) {
+    let ended =
+        Command::new(bins().join("holdfastd")).arg("--config").arg(config).output().unwrap();
+    (ended.status.code(), String::from_utf8_lossy(&ended.stderr).into_owned())
 }

@@ -1,13 +1,12 @@
 //! How a DAG comes to be, and how it does not.
 
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dag_api::Reason;
 use dag_api::admin::v1 as admin;
 use dag_api::mailbox::v1 as mail;
 
-use crate::cluster::{Nodes, form, founder, prepare, problem, reason};
+use crate::cluster::{Nodes, form, founder, prepare, problem, reason, run};
 
 #[tokio::test]
 async fn an_empty_node_waits_and_names_the_command() {
@@ -47,11 +46,7 @@ async fn creation_may_be_repeated_after_every_step() {
     nodes.until_mounted("directory").await;
     assert_eq!(nodes.status("n2").await.lineage.unwrap().epoch, 1);
     // A member learns of the others with the control group's log.
-    let until = Instant::now() + Duration::from_secs(30);
-    while nodes.status("n2").await.control.unwrap().voters.len() != 3 {
-        assert!(Instant::now() < until, "n2 does not know the control group's voters");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    nodes.until_status("n2", |it| it.control.as_ref().unwrap().voters.len() == 3).await;
 }
 
 #[tokio::test]
@@ -96,13 +91,6 @@ async fn wiped_nodes_wait_and_what_is_left_mounts_nothing() {
     for database in ["control", "directory", "DB1"] {
         assert_eq!(nodes.active(database).await, None, "{database}");
     }
-}
-
-/// Starts the program on these settings and gives how it ended and what it said.
-fn run(settings: &std::path::Path) -> (Option<i32>, String) {
-    let mut holdfastd = Command::new(env!("CARGO_BIN_EXE_holdfastd"));
-    let ended = holdfastd.arg("--settings").arg(settings).output().unwrap();
-    (ended.status.code(), String::from_utf8_lossy(&ended.stderr).into_owned())
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use dag_api::admin::v1::{
 };
 use dag_api::mailbox::v1 as mail;
 use dag_types::DatabaseId;
+use history::journal::Event;
 
 use crate::cluster::{Nodes, creation, delivery, fetch, problem, reason, until};
 
@@ -28,8 +29,7 @@ async fn all_there(nodes: &Nodes, mailbox: &mail::Mailbox, count: usize) {
 
 #[tokio::test]
 async fn the_active_node_is_killed_and_every_acknowledged_mail_is_there() {
-    let (mut nodes, _) = Nodes::with_database("three-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (mut nodes, mailbox) = Nodes::with_mailbox("three-node", &[]).await;
     for i in 0..20 {
         nodes.deliver(&mailbox, &format!("d{i}"), &body(i)).await;
     }
@@ -45,8 +45,7 @@ async fn the_active_node_is_killed_and_every_acknowledged_mail_is_there() {
 
 #[tokio::test]
 async fn everything_is_killed_at_once_and_comes_back_by_itself() {
-    let (mut nodes, _) = Nodes::with_database("three-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (mut nodes, mailbox) = Nodes::with_mailbox("three-node", &[]).await;
     for round in 0..3 {
         for i in 0..10 {
             let i = round * 10 + i;
@@ -69,8 +68,7 @@ async fn everything_is_killed_at_once_and_comes_back_by_itself() {
 
 #[tokio::test]
 async fn a_node_that_is_not_active_says_who_is() {
-    let (nodes, _) = Nodes::with_database("three-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("three-node", &[]).await;
     let active = nodes.until_mounted("DB1").await;
     let expected = nodes.cluster.node(&active).unwrap().clone();
     for name in nodes.names().into_iter().filter(|name| *name != active) {
@@ -91,8 +89,7 @@ async fn a_node_that_is_not_active_says_who_is() {
 
 #[tokio::test]
 async fn a_minority_acknowledges_nothing() {
-    let (mut nodes, _) = Nodes::with_database("three-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (mut nodes, mailbox) = Nodes::with_mailbox("three-node", &[]).await;
     let active = nodes.until_mounted("DB1").await;
     let others: Vec<String> = nodes.names().into_iter().filter(|n| *n != active).collect();
     nodes.cluster.kill_all(&others).unwrap();
@@ -244,15 +241,8 @@ fn cut_logs(database: &std::path::Path) {
 async fn a_stop_in_good_order_closes_every_copy() {
     let (mut nodes, _) = Nodes::with_database("single-node", &[]).await;
     assert!(nodes.cluster.stop("n1").unwrap(), "it ended by itself");
-    let folder = nodes.cluster.node("n1").unwrap().folder.clone();
-    let journal = std::fs::read_to_string(folder.join("journal.jsonl")).unwrap();
-    let events: Vec<history::journal::Event> = journal
-        .lines()
-        .map(|line| serde_json::from_str::<history::journal::Entry>(line).expect(line).event)
-        .collect();
-    let closed = |event: &&history::journal::Event| {
-        matches!(event, history::journal::Event::ReplicaClosed { .. })
-    };
+    let events = crate::told::journal(&nodes, "n1");
+    let closed = |event: &&Event| matches!(event, Event::ReplicaClosed { .. });
     assert_eq!(events.iter().filter(closed).count(), 3, "control, directory, DB1");
-    assert_eq!(events.last(), Some(&history::journal::Event::Stopped));
+    assert_eq!(events.last(), Some(&Event::Stopped));
 }

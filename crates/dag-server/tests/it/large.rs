@@ -72,8 +72,7 @@ async fn deliver(
 
 #[tokio::test]
 async fn a_message_of_64_mebibytes_comes_back_whole_and_in_stretches() {
-    let (nodes, _) = Nodes::with_database("three-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("three-node", &[]).await;
     let large = body(LARGE);
     let delivered = deliver(&nodes, &mailbox, "d1", &large).await;
     assert_eq!(delivered.results[0].code(), mail::DeliverCode::Stored);
@@ -85,10 +84,7 @@ async fn a_message_of_64_mebibytes_comes_back_whole_and_in_stretches() {
             length: length as u64,
             ..fetch(&mailbox, 1)
         };
-        let stream = nodes.anywhere(|mut client| {
-            let request = request.clone();
-            async move { client.fetch_message(request).await }
-        });
+        let stream = nodes.anywhere(async |mut client| client.fetch_message(request.clone()).await);
         let first = stream.await.unwrap().message().await.unwrap().unwrap();
         assert_eq!(first.section_size, LARGE as u64);
         let expected = large.slice(offset..LARGE.min(offset + length));
@@ -102,8 +98,7 @@ async fn a_message_of_64_mebibytes_comes_back_whole_and_in_stretches() {
 
 #[tokio::test]
 async fn one_byte_more_than_64_mebibytes_is_refused_before_it_is_sent() {
-    let (nodes, _) = Nodes::with_database("single-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("single-node", &[]).await;
     let frames = frames(&mailbox, "d1", &body(LARGE + 1));
     let refused = nodes.anywhere(|client| send(client, frames[..1].to_vec())).await.unwrap_err();
     assert_eq!(refused.reason, Reason::TooLarge);
@@ -115,8 +110,7 @@ async fn one_byte_more_than_64_mebibytes_is_refused_before_it_is_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_stops_when_its_caller_gives_up() {
     use mail::query::Condition;
-    let (nodes, _) = Nodes::with_database("single-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("single-node", &[]).await;
     let text = format!("Subject: large\r\n\r\n{}", "aaaaaaaaaaaaaa\r\n".repeat(1 << 21));
     deliver(&nodes, &mailbox, "d1", &text.into()).await;
     // A long term whose start is present needs a pass of its own.

@@ -11,8 +11,7 @@ use crate::cluster::{Nodes, delivery, problem};
 async fn beyond_the_budget_a_request_is_refused_at_once_and_told_when_to_come_again() {
     let settings =
         ["budget.message=512KiB", "budget.in_flight=1MiB", "budget.in_flight_per_database=1MiB"];
-    let (nodes, _) = Nodes::with_database("three-node", &settings).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("three-node", &settings).await;
     let body = vec![b'x'; 400 << 10];
     let (mut sent, mut stored, mut refused, mut unknown) = (0, 0, 0, 0);
     // How one burst ends depends on scheduling: on a busy machine its requests may not overlap, or all time out.
@@ -48,16 +47,14 @@ async fn beyond_the_budget_a_request_is_refused_at_once_and_told_when_to_come_ag
 #[tokio::test]
 async fn a_node_runs_with_budgets_beyond_four_gibibytes() {
     let settings = ["budget.in_flight=8G", "budget.in_flight_per_database=5GB"];
-    let (nodes, _) = Nodes::with_database("single-node", &settings).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("single-node", &settings).await;
     nodes.deliver(&mailbox, "d1", b"hello").await;
     assert_eq!(nodes.fetch(&mailbox, 1).await, b"hello");
 }
 
 #[tokio::test]
 async fn a_message_beyond_the_limit_is_refused_with_both_numbers() {
-    let (nodes, _) = Nodes::with_database("single-node", &["budget.message=64KiB"]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("single-node", &["budget.message=64KiB"]).await;
     let mut client = nodes.mail("n1").await;
     let large = delivery(&mailbox, "d1", &vec![0; (64 << 10) + 1]);
     let refused = problem(client.deliver_message(large).await.unwrap_err());
@@ -67,8 +64,7 @@ async fn a_message_beyond_the_limit_is_refused_with_both_numbers() {
 
 #[tokio::test]
 async fn a_hundred_mebibytes_announced_in_a_session_are_refused_before_they_are_sent() {
-    let (nodes, _) = Nodes::with_database("single-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("single-node", &[]).await;
     let mut header = delivery(&mailbox, "d1", b"").header.unwrap();
     header.size = 100 << 20;
     header.blake3 = vec![0; 32].into();
@@ -88,8 +84,7 @@ async fn a_hundred_mebibytes_announced_in_a_session_are_refused_before_they_are_
 
 #[tokio::test]
 async fn a_nearly_full_disk_refuses_writes_and_reads_go_on() {
-    let (mut nodes, _) = Nodes::with_database("single-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (mut nodes, mailbox) = Nodes::with_mailbox("single-node", &[]).await;
     nodes.deliver(&mailbox, "d1", b"hello").await;
     nodes.cluster.kill("n1").unwrap();
     let settings = nodes.cluster.node("n1").unwrap().settings.clone();
@@ -114,8 +109,7 @@ async fn a_nearly_full_disk_refuses_writes_and_reads_go_on() {
 
 #[tokio::test]
 async fn an_attempt_without_a_quorum_ends_before_its_caller_loses_patience() {
-    let (mut nodes, _) = Nodes::with_database("three-node", &["attempt=500ms"]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (mut nodes, mailbox) = Nodes::with_mailbox("three-node", &["attempt=500ms"]).await;
     let active = nodes.until_mounted("DB1").await;
     let mut client = nodes.mail(&active).await;
     client.deliver_message(delivery(&mailbox, "d0", b"x")).await.unwrap();

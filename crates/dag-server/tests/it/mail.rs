@@ -6,7 +6,7 @@ use dag_api::mailbox::v1 as mail;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Status};
 
-use crate::cluster::{INBOX, Nodes, delivery, fetch, problem, reason, reference};
+use crate::cluster::{INBOX, Nodes, delivery, eventually, fetch, problem, reason, reference};
 
 #[tokio::test]
 async fn what_is_delivered_comes_back_byte_for_byte() {
@@ -31,8 +31,7 @@ async fn what_is_delivered_comes_back_byte_for_byte() {
 
 #[tokio::test]
 async fn a_delivery_that_is_repeated_adds_nothing() {
-    let (nodes, _) = Nodes::with_database("single-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("single-node", &[]).await;
     let first = nodes.deliver(&mailbox, "d1", b"hello").await;
     let again = nodes.deliver(&mailbox, "d1", b"hello").await;
     assert!(again.replayed && !first.replayed);
@@ -53,19 +52,13 @@ async fn a_mailbox_is_made_once_and_found_by_its_address_in_any_case() {
         request_id: "another".into(),
         ..mail::CreateMailboxRequest::default()
     };
-    let taken = nodes.anywhere(|mut mail| {
-        let other = other.clone();
-        async move { mail.create_mailbox(other).await }
-    });
+    let taken = nodes.anywhere(async |mut mail| mail.create_mailbox(other.clone()).await);
     assert_eq!(taken.await.unwrap_err().reason, Reason::MailboxExists);
     let wanted = mail::LocateMailboxRequest {
         mailbox: Some(mail::locate_mailbox_request::Mailbox::Address("Ann@EXAMPLE.org".into())),
         authoritative: true,
     };
-    let found = nodes.anywhere(|mut mail| {
-        let wanted = wanted.clone();
-        async move { mail.locate_mailbox(wanted).await }
-    });
+    let found = nodes.anywhere(async |mut mail| mail.locate_mailbox(wanted.clone()).await);
     let found = found.await.unwrap();
     assert_eq!(found.mailbox.unwrap().database_id, database);
     assert!(found.active_endpoint.starts_with("http://127."), "{}", found.active_endpoint);
@@ -74,8 +67,7 @@ async fn a_mailbox_is_made_once_and_found_by_its_address_in_any_case() {
 
 #[tokio::test]
 async fn flags_and_removal_answer_with_sets_of_uids() {
-    let (nodes, _) = Nodes::with_database("single-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("single-node", &[]).await;
     for i in 1..=3 {
         nodes.deliver(&mailbox, &format!("d{i}"), b"x").await;
     }
@@ -108,8 +100,7 @@ async fn flags_and_removal_answer_with_sets_of_uids() {
 
 #[tokio::test]
 async fn a_session_answers_every_message_and_survives_broken_ones() {
-    let (nodes, _) = Nodes::with_database("three-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("three-node", &[]).await;
     let active = nodes.until_mounted("DB1").await;
     let frame = |id: &str, body: &'static [u8], damage: u32| {
         let single = delivery(&mailbox, id, body);
@@ -203,8 +194,7 @@ async fn bad_input_gets_a_typed_error_and_stores_nothing() {
 
 #[tokio::test]
 async fn a_reused_id_is_refused() {
-    let (nodes, _) = Nodes::with_database("single-node", &[]).await;
-    let mailbox = nodes.create_mailbox("ann@example.org").await.mailbox.unwrap();
+    let (nodes, mailbox) = Nodes::with_mailbox("single-node", &[]).await;
     nodes.deliver(&mailbox, "d1", b"hello").await;
     let mut client = nodes.mail("n1").await;
     let other = client.deliver_message(delivery(&mailbox, "d1", b"other")).await;
@@ -255,9 +245,7 @@ impl Decoder for Raw {
 #[tokio::test]
 async fn broken_utf8_and_broken_frames_are_refused_and_the_node_goes_on() {
     let (nodes, _) = Nodes::with_database("single-node", &[]).await;
-    let address = nodes.cluster.node("n1").unwrap().clients;
-    let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}")).unwrap();
-    let channel = channel.connect().await.unwrap();
+    let channel = nodes.connect(nodes.cluster.node("n1").unwrap().clients);
     // Field 1 of CreateMailboxRequest is the address: two bytes that are no UTF-8.
     let broken = Bytes::from_static(&[0x0a, 0x02, 0xff, 0xfe]);
     let truncated = Bytes::from_static(&[0x0a, 0x7f, 0x61]);
@@ -278,22 +266,17 @@ async fn health_tells_where_a_database_is_mounted() {
     let (nodes, _) = Nodes::with_database("three-node", &[]).await;
     let active = nodes.until_mounted("DB1").await;
     for name in nodes.names() {
-        let address = nodes.cluster.node(&name).unwrap().clients;
-        let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
-        let mut health = HealthClient::new(endpoint.unwrap().connect().await.unwrap());
+        let health = HealthClient::new(nodes.connect(nodes.cluster.node(&name).unwrap().clients));
         let expected =
             if name == active { ServingStatus::Serving } else { ServingStatus::NotServing };
-        let end = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
-        loop {
+        let check = async || {
             let service = "holdfast.mailbox.v1.MailboxService/DB1".to_owned();
             // A database that was not told of yet is not known.
-            let answer = health.check(HealthCheckRequest { service }).await;
-            let told = answer.map(|answer| answer.into_inner().status());
-            if told.as_ref().is_ok_and(|told| *told == expected) {
-                break;
+            match health.clone().check(HealthCheckRequest { service }).await {
+                Ok(answer) if answer.get_ref().status() == expected => Ok(()),
+                told => Err((&name, expected, told)),
             }
-            assert!(tokio::time::Instant::now() < end, "{name}: {told:?}, and not {expected:?}");
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
+        };
+        eventually(check).await;
     }
 }

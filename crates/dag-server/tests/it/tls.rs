@@ -1,20 +1,17 @@
 //! With TLS: who is let in, who is not, and what those are told.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use certificates::authority::{Authority, TlsFiles};
 use dag_api::admin::v1 as admin;
-use dag_api::mailbox::v1 as mail;
 use dag_client::tls::Trouble;
 use dag_client::{Client, Options, Tls};
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::Endpoint;
 
-use crate::cluster::{Nodes, until};
-
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::cluster::{Admin, Nodes, eventually, until};
 
 fn identity(files: &TlsFiles) -> Tls {
     Tls::read(&files.authority, Some((&files.certificate, &files.key))).unwrap()
@@ -23,19 +20,32 @@ fn identity(files: &TlsFiles) -> Tls {
 /// What a client is told, which does not succeed. The last of its attempts may be cut short by the
 /// end of its patience, so it is asked until it says the expected.
 async fn until_told(client: &Client, trouble: Trouble) -> dag_client::Error {
-    let end = Instant::now() + LIMIT;
-    loop {
+    let attempt = async || {
         let error = client.create_mailbox("bob@example.org").await.unwrap_err();
         if error.to_string().contains(&trouble.to_string()) {
-            return error;
+            Ok(error)
+        } else {
+            Err((trouble, error))
         }
-        assert!(Instant::now() < end, "{trouble:?} was never said: {error}");
-    }
+    };
+    eventually(attempt).await
 }
 
-/// A front end of this node.
-fn front_end(nodes: &Nodes, scheme: &str, tls: Option<Tls>) -> Client {
-    let patience = Duration::from_secs(3);
+/// The admin API at an address that has TLS.
+fn admin_at(address: SocketAddr, tls: &Tls) -> Admin {
+    let endpoint = Endpoint::from_shared(format!("https://{address}")).unwrap();
+    Admin::new(tls.secure(endpoint).unwrap().connect_lazy())
+}
+
+async fn assert_rejected(address: SocketAddr, tls: &Tls, trouble: Trouble) {
+    let refused = admin_at(address, tls).get_node(admin::GetNodeRequest {}).await.unwrap_err();
+    assert_eq!(Trouble::of(&refused), Some(trouble), "{refused:?}");
+}
+
+/// A front end of the node n1, which gives up after so many seconds.
+fn front_end(nodes: &Nodes, tls: Option<Tls>, seconds: u64) -> Client {
+    let (patience, scheme) =
+        (Duration::from_secs(seconds), if tls.is_some() { "https" } else { "http" });
     let options = Options { patience, attempt: patience, tls, ..Options::default() };
     let address = nodes.cluster.node("n1").unwrap().clients;
     Client::connect([format!("{scheme}://{address}")], options).unwrap()
@@ -80,49 +90,37 @@ async fn a_mailbox_is_made_on_another_node_through_tls() {
         }
     }
     let database_id = elsewhere.expect("a database that is active beside the directory");
-    let request = mail::CreateMailboxRequest {
-        address: "ann@example.org".into(),
-        database_id,
-        request_id: "create".into(),
-        ..mail::CreateMailboxRequest::default()
-    };
-    let made = nodes.anywhere(|mut service| {
-        let request = request.clone();
-        async move { service.create_mailbox(request).await }
-    });
-    assert_eq!(made.await.unwrap().mailbox.unwrap().database_id, database_id);
+    let made = nodes.create_mailbox_in("ann@example.org", database_id).await;
+    assert_eq!(made.mailbox.unwrap().database_id, database_id);
 }
 
 #[tokio::test]
 async fn a_front_end_finds_its_way_with_a_certificate_and_none_without() {
     let (nodes, _) = Nodes::with_tls("three-node", &[]).await;
     let files = nodes.cluster.operator().unwrap();
-    let trusted = front_end(&nodes, "https", Some(identity(&files)));
+    let trusted = front_end(&nodes, Some(identity(&files)), 3);
     trusted.create_mailbox("ann@example.org").await.unwrap();
     let nameless = Tls::read(&files.authority, None).unwrap();
-    let refused = front_end(&nodes, "https", Some(nameless));
+    let refused = front_end(&nodes, Some(nameless), 3);
     let error = until_told(&refused, Trouble::CertificateWanted).await;
     assert!(matches!(error, dag_client::Error::TimedOut { .. }), "{error}");
     let foreign = Authority::new("theirs").unwrap();
     let issued = foreign.issue("stranger", &[]).unwrap();
     let authority = std::fs::read(&files.authority).unwrap();
     let stranger = Tls::new(authority).identity(&issued.certificate, &issued.key);
-    let refused = front_end(&nodes, "https", Some(stranger));
+    let refused = front_end(&nodes, Some(stranger), 3);
     until_told(&refused, Trouble::CertificateRefused).await;
-    let elsewhere = front_end(&nodes, "https", Some(Tls::new(foreign.pem())));
+    let elsewhere = front_end(&nodes, Some(Tls::new(foreign.pem())), 3);
     until_told(&elsewhere, Trouble::NodeOfAnotherAuthority).await;
 }
 
 #[tokio::test]
 async fn whoever_speaks_plainly_to_tls_is_told_so() {
     let (nodes, _) = Nodes::with_tls("single-node", &[]).await;
-    let address = nodes.cluster.nodes()[0].clients;
-    let options = Options { patience: Duration::from_secs(3), ..Options::default() };
-    let client = Client::connect([format!("http://{address}")], options).unwrap();
-    until_told(&client, Trouble::NodeSpeaksTls).await;
+    until_told(&front_end(&nodes, None, 3), Trouble::NodeSpeaksTls).await;
     // Those who do not know Holdfast see the reason in the answer.
     let plain = Endpoint::from_shared(format!("http://{}", nodes.cluster.nodes()[0].admin));
-    let mut service = crate::cluster::Admin::new(plain.unwrap().connect_lazy());
+    let mut service = Admin::new(plain.unwrap().connect_lazy());
     let refused = service.get_node(admin::GetNodeRequest {}).await.unwrap_err();
     assert!(format!("{refused:?}").contains("speaks TLS: connect with https"), "{refused:?}");
 }
@@ -131,13 +129,7 @@ async fn whoever_speaks_plainly_to_tls_is_told_so() {
 async fn whoever_speaks_tls_to_a_plain_node_is_told_so() {
     let nodes = Nodes::formed("single-node", &[]).await;
     let authority = Authority::new("ours").unwrap();
-    let options = Options {
-        patience: Duration::from_secs(2),
-        tls: Some(Tls::new(authority.pem())),
-        ..Options::default()
-    };
-    let address = nodes.cluster.nodes()[0].clients;
-    let client = Client::connect([format!("https://{address}")], options).unwrap();
+    let client = front_end(&nodes, Some(Tls::new(authority.pem())), 2);
     until_told(&client, Trouble::NodeSpeaksPlainly).await;
 }
 
@@ -145,20 +137,9 @@ async fn whoever_speaks_tls_to_a_plain_node_is_told_so() {
 async fn front_ends_without_a_certificate_come_in_where_that_is_allowed_and_operators_do_not() {
     let (nodes, _) = Nodes::with_tls("single-node", &["tls.clients_anonymous=true"]).await;
     let files = nodes.cluster.operator().unwrap();
-    let options = Options {
-        patience: Duration::from_secs(10),
-        tls: Some(Tls::read(&files.authority, None).unwrap()),
-        ..Options::default()
-    };
-    let node = nodes.cluster.nodes()[0].clone();
-    let client = Client::connect([format!("https://{}", node.clients)], options).unwrap();
-    client.create_mailbox("ann@example.org").await.unwrap();
-    let authority = Certificate::from_pem(std::fs::read(&files.authority).unwrap());
-    let endpoint = Endpoint::from_shared(format!("https://{}", node.admin)).unwrap();
-    let endpoint = endpoint.tls_config(ClientTlsConfig::new().ca_certificate(authority)).unwrap();
-    let mut operator = crate::cluster::Admin::new(endpoint.connect_lazy());
-    let refused = operator.get_node(admin::GetNodeRequest {}).await.unwrap_err();
-    assert_eq!(Trouble::of(&refused), Some(Trouble::CertificateWanted), "{refused:?}");
+    let tls = Tls::read(&files.authority, None).unwrap();
+    front_end(&nodes, Some(tls.clone()), 10).create_mailbox("ann@example.org").await.unwrap();
+    assert_rejected(nodes.cluster.nodes()[0].admin, &tls, Trouble::CertificateWanted).await;
 }
 
 #[tokio::test]
@@ -171,23 +152,11 @@ async fn a_front_ends_certificate_opens_the_front_ends_listener_alone() {
     let (nodes, _) = Nodes::with_tls("single-node", &[&setting]).await;
     let authority = std::fs::read(nodes.cluster.operator().unwrap().authority).unwrap();
     let issued = front.issue("webmail", &[]).unwrap();
-    let options = Options {
-        patience: Duration::from_secs(10),
-        tls: Some(Tls::new(&authority).identity(&issued.certificate, &issued.key)),
-        ..Options::default()
-    };
-    let node = nodes.cluster.nodes()[0].clone();
-    let client = Client::connect([format!("https://{}", node.clients)], options).unwrap();
-    client.create_mailbox("ann@example.org").await.unwrap();
-    let tls = ClientTlsConfig::new()
-        .ca_certificate(Certificate::from_pem(&authority))
-        .identity(Identity::from_pem(&issued.certificate, &issued.key));
+    let tls = Tls::new(&authority).identity(&issued.certificate, &issued.key);
+    front_end(&nodes, Some(tls.clone()), 10).create_mailbox("ann@example.org").await.unwrap();
+    let node = &nodes.cluster.nodes()[0];
     for address in [node.admin, node.peers] {
-        let endpoint = Endpoint::from_shared(format!("https://{address}")).unwrap();
-        let endpoint = endpoint.tls_config(tls.clone()).unwrap();
-        let mut operator = crate::cluster::Admin::new(endpoint.connect_lazy());
-        let refused = operator.get_node(admin::GetNodeRequest {}).await.unwrap_err();
-        assert_eq!(Trouble::of(&refused), Some(Trouble::CertificateRefused), "{refused:?}");
+        assert_rejected(address, &tls, Trouble::CertificateRefused).await;
     }
 }
 
@@ -227,16 +196,9 @@ async fn a_node_of_another_authority_is_no_peer() {
     command.arg("--settings").arg(&file).stdout(Stdio::null()).stderr(Stdio::null());
     let _stray = Stray(command.spawn().unwrap());
     // It runs: its own operators, who trust its authority, hear from it.
-    let tls = ClientTlsConfig::new()
-        .ca_certificate(Certificate::from_pem(foreign.pem()))
-        .identity(Identity::from_pem(&issued.certificate, &issued.key));
-    let endpoint = Endpoint::from_shared(format!("https://{}", node.admin)).unwrap();
-    let mut stray = crate::cluster::Admin::new(endpoint.tls_config(tls).unwrap().connect_lazy());
-    let end = Instant::now() + LIMIT;
-    while stray.get_node(admin::GetNodeRequest {}).await.is_err() {
-        assert!(Instant::now() < end, "the node with other certificates does not run");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let tls = Tls::new(foreign.pem()).identity(&issued.certificate, &issued.key);
+    let mut stray = admin_at(node.admin, &tls);
+    eventually(async || stray.clone().get_node(admin::GetNodeRequest {}).await).await;
     // The others go on without it, and it neither hears nor is heard.
     for number in 0..20 {
         nodes.deliver(&mailbox, &format!("without-{number}"), b"two of three").await;
@@ -282,25 +244,16 @@ async fn new_certificates_are_used_without_a_restart() {
     for node in nodes.cluster.nodes() {
         let address: IpAddr = node.admin.ip();
         second.issue(&node.name, &[address]).unwrap().write(&folder, &node.name).unwrap();
-        let pid = rustix::process::Pid::from_raw(node.process.as_ref().unwrap().pid).unwrap();
-        rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
+        nodes.cluster.hang_up(&node.name).unwrap();
     }
     // Whoever trusts the second authority alone is answered now.
     let operator = nodes.cluster.operator().unwrap();
-    let identity = Identity::from_pem(
-        std::fs::read(&operator.certificate).unwrap(),
-        std::fs::read(&operator.key).unwrap(),
-    );
-    let trust = Certificate::from_pem(second.pem());
-    let tls = ClientTlsConfig::new().ca_certificate(trust).identity(identity);
+    let [certificate, key] =
+        [operator.certificate, operator.key].map(|it| std::fs::read(it).unwrap());
+    let tls = Tls::new(second.pem()).identity(certificate, key);
     for node in nodes.cluster.nodes() {
-        let answers = async || {
-            let endpoint = Endpoint::from_shared(format!("https://{}", node.admin)).unwrap();
-            let endpoint = endpoint.tls_config(tls.clone()).unwrap();
-            let mut service = crate::cluster::Admin::new(endpoint.connect_lazy());
-            service.get_node(admin::GetNodeRequest {}).await.is_ok()
-        };
-        until("the node shows its new certificate", answers).await;
+        eventually(async || admin_at(node.admin, &tls).get_node(admin::GetNodeRequest {}).await)
+            .await;
     }
     nodes.deliver(&mailbox, "renewed", b"renewed").await;
     let reachable = async || nodes.status("n1").await.nodes.iter().all(|node| node.reachable);

@@ -3,10 +3,10 @@
 use dag_api::admin::v1 as admin;
 use history::journal::{Entry, Event, StepState};
 
-use crate::cluster::{Nodes, delivery, problem};
+use crate::cluster::{Nodes, delivery, eventually, problem};
 
 /// All lines of a node's journal.
-fn journal(nodes: &Nodes, node: &str) -> Vec<Event> {
+pub fn journal(nodes: &Nodes, node: &str) -> Vec<Event> {
     let path = nodes.cluster.node(node).unwrap().folder.join("journal.jsonl");
     let text = std::fs::read_to_string(path).unwrap();
     text.lines().map(|line| serde_json::from_str::<Entry>(line).expect(line).event).collect()
@@ -21,19 +21,18 @@ async fn move_away(nodes: &Nodes, from: &str) -> String {
         request_id: "away".into(),
         ..admin::MoveDatabaseRequest::default()
     };
-    for round in 0.. {
+    let attempt = async || {
+        let mut refusals = Vec::new();
         for name in nodes.names() {
-            match nodes.admin(&name).await.move_database(request.clone()).await.map_err(problem) {
-                Ok(moved) => {
-                    assert!(moved.into_inner().moved);
-                    return to;
-                }
-                Err(refused) => assert!(round < 200, "{refused}"),
+            match nodes.admin(&name).await.move_database(request.clone()).await {
+                Ok(moved) => return Ok(moved.into_inner().moved),
+                Err(refused) => refusals.push(problem(refused)),
             }
         }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
-    unreachable!("it is moved, or the last refusal is shown");
+        Err(refusals)
+    };
+    assert!(eventually(attempt).await);
+    to
 }
 
 #[tokio::test]

@@ -2,30 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use certificates::authority::Authority;
 use testkit::http;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
-use crate::cluster::{Nodes, bins, delivery};
-
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::cluster::{Nodes, delivery, eventually, run};
 
 /// Asks until the answer is as wanted.
 async fn until(address: SocketAddr, path: &str, wanted: impl Fn(u16, &str) -> bool) -> String {
-    let end = Instant::now() + LIMIT;
-    loop {
-        let said = tokio::task::block_in_place(|| http::get(address, path));
-        match said {
-            Ok((status, body)) if wanted(status, &body) => return body,
-            said => assert!(Instant::now() < end, "{path} never says so: {said:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let ask = async || match tokio::task::block_in_place(|| http::get(address, path)) {
+        Ok((status, body)) if wanted(status, &body) => Ok(body),
+        said => Err((path, said)),
+    };
+    eventually(ask).await
 }
 
 /// The value of a series, written as the page has it.
@@ -156,14 +149,13 @@ async fn its_certificate_is_its_own_and_is_renewed_without_a_restart() {
 
     authority.issue("web", &[address.ip()]).unwrap().write(folder.path(), "web").unwrap();
     nodes.cluster.hang_up("n1").unwrap();
-    let end = Instant::now() + LIMIT;
-    let page = loop {
-        match tokio::task::block_in_place(|| over_tls(address, authority.pem(), "/metrics")) {
-            Ok((200, page)) => break page,
-            other => assert!(Instant::now() < end, "{other:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    let ask = async || match tokio::task::block_in_place(|| {
+        over_tls(address, authority.pem(), "/metrics")
+    }) {
+        Ok((200, page)) => Ok(page),
+        other => Err(other),
     };
+    let page = eventually(ask).await;
     let ends = value(&page, "holdfast_certificate_end_seconds{certificate=\"web\"}");
     assert!(ends > Some(3e9), "{ends:?}");
     assert!(!warned().await);
@@ -178,10 +170,8 @@ async fn open_to_the_network_it_needs_a_certificate_before_anything_is_opened() 
          clients = \"127.0.0.1:7402\"\nadmin = \"127.0.0.1:7403\"\nweb = \"0.0.0.0:7404\"\n"
     );
     std::fs::write(&file, text).unwrap();
-    let output = Command::new(bins().join("holdfastd")).arg("--settings").arg(&file).output();
-    let output = output.unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{said}");
+    let (code, said) = run(&file);
+    assert_eq!(code, Some(2), "{said}");
     assert!(said.contains("listen.web: 0.0.0.0:7404 is not loopback"), "{said}");
     assert!(said.contains("set the certificate and key in [web]"), "{said}");
     assert!(!root.exists(), "nothing was begun");
@@ -206,11 +196,7 @@ async fn the_log_is_json_and_its_level_changes_while_the_node_runs() {
         nodes.cluster.hang_up("n1").unwrap();
     };
     let until = async |wanted: &dyn Fn(&serde_json::Value) -> bool| {
-        let end = Instant::now() + LIMIT;
-        while !lines().iter().any(wanted) {
-            assert!(Instant::now() < end, "never told: {:#?}", lines());
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        eventually(async || lines().iter().any(wanted).then_some(()).ok_or_else(lines)).await;
     };
     change("loud");
     until(&|line| {
