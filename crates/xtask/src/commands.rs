@@ -7,11 +7,16 @@
 //! placeholders. `dagctl`'s own tests also parse the documents' command lines in full.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::Context;
+use crate::sources;
 
 const PAGE: &str = "docs/reference/commands.md";
+const TOPS: [&str; 7] =
+    ["crates", "chaos-tests", "docs", "proto", "tools", "cluster-configs", "packaging"];
+const TEXTS: [&str; 7] = ["rs", "md", "proto", "toml", "sh", "py", "go"];
+/// The checks' own examples are no advice to anybody.
+const EXEMPT: [&str; 3] = ["crates/xtask/src/commands.rs", "crates/dagctl/src/docs_test.rs", PAGE];
 
 /// Commands with their options, as the page has them.
 struct Known {
@@ -21,52 +26,17 @@ struct Known {
 
 /// Every command that is named and does not exist, in words.
 pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
-    let page = std::fs::read_to_string(root.join(PAGE)).with_context(|| format!("read {PAGE}"))?;
-    let known = Known::of(&page);
+    let known = Known::of(&sources::read(root, PAGE)?);
     let mut problems = Vec::new();
-    for path in texts(root)? {
-        let text =
-            std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
-        let document = path.extension().is_some_and(|extension| extension == "md");
-        for line in named(&text, document) {
+    let texts = sources::below(root, &TOPS, &TEXTS)?;
+    for (name, text) in texts.iter().filter(|(name, _)| !EXEMPT.contains(&name.as_str())) {
+        for line in named(text, name.ends_with(".md")) {
             if let Some(problem) = known.problem(&line) {
                 problems.push(format!("{name}: `dagctl {line}`: {problem}"));
             }
         }
     }
     Ok(problems)
-}
-
-fn texts(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(root)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "md") {
-            found.push(path);
-        }
-    }
-    for top in ["crates", "chaos-tests", "docs", "proto", "tools", "cluster-configs", "packaging"] {
-        collect(&root.join(top), &mut found)?;
-    }
-    // The checks' own examples are no advice to anybody.
-    let exempt = ["xtask/src/commands.rs", "dagctl/src/docs_test.rs", PAGE];
-    found.retain(|path| !exempt.iter().any(|exempt| path.ends_with(exempt)));
-    found.sort();
-    Ok(found)
-}
-
-fn collect(folder: &Path, found: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-    const TEXTS: [&str; 7] = ["rs", "md", "proto", "toml", "sh", "py", "go"];
-    for entry in std::fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            collect(&path, found)?;
-        } else if path.extension().is_some_and(|extension| TEXTS.iter().any(|t| extension == *t)) {
-            found.push(path);
-        }
-    }
-    Ok(())
 }
 
 /// What stands behind each `dagctl` that is meant to be typed, up to where the words end.

@@ -2,11 +2,13 @@
 //! each reason of an error. Every page is in the table of contents, and the README's figures are the measured ones.
 
 use std::collections::HashSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+use crate::sources::{self, read};
 
 const BENCHMARKS: &str = "docs/reference/benchmarks.md";
 /// The start of a page that only keeps a path alive which a released program prints.
@@ -17,15 +19,12 @@ pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
     let mut problems = Vec::new();
     let functions = functions(root)?;
     let contents = links(&read(root, "docs/SUMMARY.md")?);
-    for document in documents(root)? {
-        let text = std::fs::read_to_string(&document)
-            .with_context(|| format!("read {}", document.display()))?;
-        let name = document.strip_prefix(root).unwrap_or(&document).display().to_string();
+    for (name, text) in sources::below(root, &["docs", "cluster-configs"], &["md"])? {
         if is_unlisted(&name, &text, &contents) {
             problems.push(format!("{name}: docs/SUMMARY.md does not list this page"));
         }
         for link in links(&text) {
-            if let Some(problem) = broken(&link, &document)? {
+            if let Some(problem) = broken(&link, &root.join(&name))? {
                 problems.push(format!("{name}: broken link {link}: {problem}"));
             }
         }
@@ -47,10 +46,6 @@ pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
         problems.push(format!("README.md: the figure {figure} is not in {BENCHMARKS}"));
     }
     Ok(problems)
-}
-
-fn read(root: &Path, path: &str) -> anyhow::Result<String> {
-    std::fs::read_to_string(root.join(path)).with_context(|| format!("read {path}"))
 }
 
 /// Whether a page of the manual would be missing from the book.
@@ -102,45 +97,10 @@ fn name_of_reason(line: &str) -> Option<&str> {
     (known && !code.is_empty()).then_some(name)
 }
 
-/// The Markdown files at the top, and below `docs/` and `cluster-configs/`.
-fn documents(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(root)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "md") {
-            found.push(path);
-        }
-    }
-    for top in ["docs", "cluster-configs"] {
-        collect(&root.join(top), "md", &mut found)?;
-    }
-    found.sort();
-    Ok(found)
-}
-
-/// The files below a folder with this extension.
-pub fn collect(folder: &Path, wanted: &str, found: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            collect(&path, wanted, found)?;
-        } else if path.extension().is_some_and(|extension| extension == wanted) {
-            found.push(path);
-        }
-    }
-    Ok(())
-}
-
 /// The names of all functions of the repository, tests among them.
 fn functions(root: &Path) -> anyhow::Result<HashSet<String>> {
-    let mut sources = Vec::new();
-    for top in ["crates", "chaos-tests"] {
-        collect(&root.join(top), "rs", &mut sources)?;
-    }
     let mut names = HashSet::new();
-    for source in sources {
-        let text = std::fs::read_to_string(&source)
-            .with_context(|| format!("read {}", source.display()))?;
+    for (_, text) in sources::below(root, &["crates", "chaos-tests"], &["rs"])? {
         for after in text.split("fn ").skip(1) {
             names.insert(after.chars().take_while(|&c| is_of_name(c)).collect());
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::docs::collect;
+use crate::sources;
 
 /// Each call, what to use instead, and the files below `crates/` that may make it.
 const HOMES: &[(&str, &str, &[&str])] = &[
@@ -24,14 +24,12 @@ const HOMES: &[(&str, &str, &[&str])] = &[
 
 /// Describes every such call outside its homes. Tests and `xtask` itself may make any call.
 pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
-    let (crates, mut sources, mut problems) = (root.join("crates"), Vec::new(), Vec::new());
-    collect(&crates, "rs", &mut sources)?;
-    sources.sort();
-    for source in sources {
-        let name = source.strip_prefix(&crates)?.to_string_lossy();
+    let mut problems = Vec::new();
+    for (name, text) in sources::below(root, &["crates"], &["rs"])? {
+        let name = &name["crates/".len()..];
         let is_test = ["/tests/", "/tests.rs", "_test.rs"].iter().any(|it| name.contains(it));
         if !is_test && !name.starts_with("xtask/") {
-            problems.extend(misplaced_calls(&name, &std::fs::read_to_string(&source)?));
+            problems.extend(misplaced_calls(name, &text));
         }
     }
     Ok(problems)

@@ -5,9 +5,7 @@
 
 use std::path::Path;
 
-use anyhow::Context;
-
-use crate::docs::collect;
+use crate::sources;
 
 /// Names that were used beside the house's own, and what to say instead.
 const OTHER_NAMES: [(&str, &str); 12] = [
@@ -45,21 +43,12 @@ const LEVELS: [(&str, bool); 5] =
 
 /// Every field with a wrong name, in words.
 pub fn problems(root: &Path) -> anyhow::Result<Vec<String>> {
-    let mut sources = Vec::new();
-    for entry in std::fs::read_dir(root.join("crates"))? {
-        let source = entry?.path().join("src");
-        // The checks themselves spell out what they look for.
-        if source.is_dir() && !source.ends_with("xtask/src") {
-            collect(&source, "rs", &mut sources)?;
-        }
-    }
-    sources.sort();
     let mut problems = Vec::new();
-    for source in sources {
-        let text = std::fs::read_to_string(&source)
-            .with_context(|| format!("read {}", source.display()))?;
-        let name = source.strip_prefix(root).unwrap_or(&source).display().to_string();
-        problems.extend(problems_of(&text).into_iter().map(|what| format!("{name}: {what}")));
+    for (name, text) in sources::below(root, &["crates"], &["rs"])? {
+        // The checks themselves spell out what they look for.
+        if name.split('/').nth(2) == Some("src") && !name.starts_with("crates/xtask/") {
+            problems.extend(problems_of(&text).into_iter().map(|what| format!("{name}: {what}")));
+        }
     }
     Ok(problems)
 }

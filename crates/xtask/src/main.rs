@@ -16,6 +16,7 @@ mod passed;
 mod process;
 mod release;
 mod selection;
+mod sources;
 mod suite;
 
 use std::path::PathBuf;
