@@ -3,10 +3,7 @@
 mod drift;
 mod postfix;
 
-use std::fs;
-use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -327,8 +324,8 @@ impl Settings {
 fn local_probe_password(folder: &Path) -> anyhow::Result<PathBuf> {
     let file = folder.join("probe-password");
     if !file.exists() {
-        let created = fs::File::options().write(true).create_new(true).mode(0o600).open(&file);
-        let written = created.and_then(|mut it| writeln!(it, "{}", uuid::Uuid::new_v4()));
+        let password = format!("{}\n", uuid::Uuid::new_v4());
+        let written = files::create(&file, password.as_bytes(), files::Access::mode(0o600));
         written.with_context(|| format!("cannot create {}", file.display()))?;
     }
     Ok(file)

@@ -1,11 +1,26 @@
 //! The text of a header field, without its folding and the encodings of RFC 2047.
 
+use base64::prelude::*;
 use memchr::memmem;
 
 use crate::{charset, transfer};
 
 /// Bytes of a charset's name, with a language (RFC 2231 5).
 const CHARSET_BYTES: usize = 64;
+
+/// Leaves ASCII as it is, and turns other text into encoded words with at most `word_bytes` (4 or more) of it each.
+pub fn encode_text(mut text: &str, word_bytes: usize, separator: &str) -> String {
+    if text.is_ascii() {
+        return text.to_owned();
+    }
+    let mut words = Vec::new();
+    while !text.is_empty() {
+        let (word, rest) = text.split_at(text.floor_char_boundary(word_bytes));
+        words.push(format!("=?utf-8?B?{}?=", BASE64_STANDARD.encode(word)));
+        text = rest;
+    }
+    words.join(separator)
+}
 
 /// Never fails: what is no encoded word stays as it is, and undeclared 8-bit text is guessed.
 pub fn decode_text(value: &[u8]) -> String {

@@ -56,7 +56,7 @@ use dag_api::mailbox::v1::{BodyPart, Envelope};
 use prost::Message as _;
 
 pub use charset::header_in_utf8;
-pub use encoded_words::decode_text;
+pub use encoded_words::{decode_text, encode_text};
 pub use lines::{bare_line_feeds, to_crlf};
 pub use section::{Section, find};
 pub use seek::{Conversion, may_have_binary};

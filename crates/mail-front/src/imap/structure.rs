@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 
-use base64::prelude::*;
 use dag_client::v1::{BodyParameter, BodyPart, EmailAddress, Envelope};
 use mail_mime::address::Address;
 use mail_mime::{ENVELOPE_FIELDS, fields};
@@ -79,17 +78,8 @@ fn header_of(it: &Envelope) -> Vec<u8> {
 }
 
 /// RFC 2047, where a text needs it.
-fn words(mut text: &str) -> String {
-    if text.is_ascii() {
-        return text.to_owned();
-    }
-    let mut words = Vec::new();
-    while !text.is_empty() {
-        let (word, rest) = text.split_at(text.floor_char_boundary(45));
-        words.push(format!("=?utf-8?B?{}?=", BASE64_STANDARD.encode(word)));
-        text = rest;
-    }
-    words.join(" ")
+fn words(text: &str) -> String {
+    mail_mime::encode_text(text, 45, " ")
 }
 
 /// BODYSTRUCTURE where it is `extended`, else BODY.

@@ -31,7 +31,7 @@ impl Notice<'_> {
             Cause::Rejection => (&settings.rejected_subject, &settings.rejected_text),
         };
         let fill = |text: &str| text.replace("{percent}", &self.percent.min(100).to_string());
-        let subject = encoded_words(&fill(subject));
+        let subject = mail_mime::encode_text(&fill(subject), WORD_BYTES, "\r\n ");
         let (encoding, body) = encoded_body(&fill(text));
         let domain = address.rsplit_once('@').map_or("localhost", |(_, domain)| domain);
         let domain = idna::domain_to_ascii(domain).unwrap_or_else(|_| domain.to_owned());
@@ -46,19 +46,6 @@ impl Notice<'_> {
              Content-Transfer-Encoding: {encoding}\r\n\r\n{body}"
         )
     }
-}
-
-fn encoded_words(mut text: &str) -> String {
-    if text.is_ascii() {
-        return text.to_owned();
-    }
-    let mut words = Vec::new();
-    while !text.is_empty() {
-        let (word, rest) = text.split_at(text.floor_char_boundary(WORD_BYTES));
-        words.push(format!("=?utf-8?B?{}?=", STANDARD.encode(word)));
-        text = rest;
-    }
-    words.join("\r\n ")
 }
 
 fn encoded_body(text: &str) -> (&'static str, String) {
