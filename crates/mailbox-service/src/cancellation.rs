@@ -74,24 +74,9 @@ mod tests {
 
     use super::*;
 
-    struct NoRows;
-
-    impl StateRead for NoRows {
-        fn get(&self, _: &[u8]) -> Result<Option<Bytes>, StateError> {
-            Ok(None)
-        }
-
-        fn scan(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-            Ok(Vec::new())
-        }
-
-        fn scan_back(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-            Ok(Vec::new())
-        }
-    }
-
     fn successes(cancellation: &Cancellation) -> [bool; 5] {
-        let rows = cancellation.guard(&NoRows);
+        let empty = std::collections::BTreeMap::new();
+        let rows = cancellation.guard(&empty);
         [
             rows.get(b"a").is_ok(),
             rows.get_range(b"a", 0..1).is_ok(),

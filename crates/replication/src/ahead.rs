@@ -105,30 +105,15 @@ fn read_through<T>(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use std::collections::BTreeMap;
+
     use dag_types::Write;
     use openraft::EntryPayload;
-    use storage::state::{Row, StateError};
 
     use super::*;
     use crate::types::{Payload, raft_log_id};
 
     const BASE: Option<LogId> = Some(LogId { term: 2, index: 7 });
-
-    struct EmptyStore;
-
-    impl StateRead for EmptyStore {
-        fn get(&self, _: &[u8]) -> Result<Option<Bytes>, StateError> {
-            Ok(None)
-        }
-
-        fn scan(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-            Ok(Vec::new())
-        }
-
-        fn scan_back(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-            Ok(Vec::new())
-        }
-    }
 
     fn entry(term: u64, index: u64, text: &'static str) -> RaftEntry {
         let payload = EntryPayload::Normal(Payload(text.into()));
@@ -149,7 +134,7 @@ mod tests {
         let mut prepared = PreparedEntries::default();
         for entry in entries {
             assert_eq!(prepared.next_index(BASE), Some(entry.log_id.index));
-            prepared.prepare(&EmptyStore, entry.clone(), concatenate);
+            prepared.prepare(&BTreeMap::new(), entry.clone(), concatenate);
         }
         prepared
     }
@@ -191,7 +176,7 @@ mod tests {
     fn a_declined_entry_is_not_tried_again_and_the_next_one_follows_its_commit() {
         let (mut prepared, declined) = (prepared(&[]), entry(2, 8, "a"));
         assert_eq!(prepared.next_index(BASE), Some(8));
-        prepared.prepare(&EmptyStore, declined.clone(), |_, _| None);
+        prepared.prepare(&BTreeMap::new(), declined.clone(), |_, _| None);
         assert_eq!(prepared.next_index(BASE), None);
         assert!(prepared.take(BASE, &declined).is_none());
         assert_eq!(prepared.next_index(Some(log_id(&declined.log_id))), Some(9));

@@ -223,31 +223,8 @@ fn merge<'a>(
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::ops::Bound;
 
     use super::*;
-
-    /// A store of plain rows.
-    struct Below(BTreeMap<Bytes, Bytes>);
-
-    impl StateRead for Below {
-        fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
-            Ok(self.0.get(key).cloned())
-        }
-        fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
-            Ok(self.rows(from, to).take(limit).collect())
-        }
-        fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
-            Ok(self.rows(from, to).rev().take(limit).collect())
-        }
-    }
-
-    impl Below {
-        fn rows(&self, from: &[u8], to: &[u8]) -> impl DoubleEndedIterator<Item = Row> {
-            let range = (Bound::Included(from), Bound::Excluded(to));
-            self.0.range::<[u8], _>(range).map(|(k, v)| (k.clone(), v.clone()))
-        }
-    }
 
     fn key(number: u8) -> Bytes {
         Bytes::copy_from_slice(&[0x10, number])
@@ -261,8 +238,8 @@ mod tests {
         rows.iter().map(|(key, _)| key[1]).collect()
     }
 
-    fn below() -> Below {
-        Below((0..10).map(|n| (key(n * 2), Bytes::from_static(b"old"))).collect())
+    fn below() -> BTreeMap<Bytes, Bytes> {
+        (0..10).map(|n| (key(n * 2), Bytes::from_static(b"old"))).collect()
     }
 
     #[test]
@@ -280,7 +257,7 @@ mod tests {
     fn scans_meet_a_plain_map_in_both_directions_at_every_limit() {
         let below = below();
         let mut overlay = Overlay::new(&below, 1);
-        let mut plain = below.0.clone();
+        let mut plain = below.clone();
         for number in [0, 3, 4, 9, 18, 19, 25] {
             put(&mut overlay, number, "new");
             plain.insert(key(number), Bytes::from_static(b"new"));
@@ -289,7 +266,6 @@ mod tests {
             overlay.write(Write::Delete { key: key(number) });
             plain.remove(&key(number));
         }
-        let plain = Below(plain);
         for (from, to) in [(0, 30), (1, 9), (6, 14), (18, 26)] {
             let (from, to) = (key(from), key(to));
             for limit in 0..14 {

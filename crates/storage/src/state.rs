@@ -20,7 +20,8 @@
 //! and checked whenever it is read, so that a value that rotted, or came back under another key,
 //! is a [`StateError::Corrupt`] and never an answer.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -134,6 +135,22 @@ pub trait StateRead: Send + Sync {
     }
     /// The same from the end: the greatest keys first.
     fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError>;
+}
+
+/// Plain rows without frames, for the tests of what reads a state.
+impl StateRead for BTreeMap<Bytes, Bytes> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
+        Ok(BTreeMap::get(self, key).cloned())
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        let rows = self.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+        Ok(rows.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect())
+    }
+
+    fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
+        Ok(self.scan(from, to, usize::MAX)?.into_iter().rev().take(limit).collect())
+    }
 }
 
 /// The state of one copy.

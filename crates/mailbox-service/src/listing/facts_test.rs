@@ -1,5 +1,7 @@
 //! Summaries and bodies give the same answers.
 
+use std::collections::BTreeMap;
+
 use dag_api::mailbox::v1::BodyPart;
 use dag_node::store::parsed::Appendix;
 use dag_types::{DatabaseId, MailboxId, Millis};
@@ -8,7 +10,6 @@ use mail_index::Header;
 use mail_index::summary::{Builder, Segment};
 use mailbox::query::Email;
 use prost::Message as _;
-use storage::state::{Row, StateError, StateRead};
 
 use super::*;
 
@@ -56,21 +57,7 @@ const ENDINGS: [&str; 6] = [
 ];
 
 /// The messages of this test are handed to `Content` directly.
-struct NoRows;
-
-impl StateRead for NoRows {
-    fn get(&self, _: &[u8]) -> Result<Option<Bytes>, StateError> {
-        Ok(None)
-    }
-
-    fn scan(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-        Ok(Vec::new())
-    }
-
-    fn scan_back(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-        Ok(Vec::new())
-    }
-}
+static NO_ROWS: BTreeMap<Bytes, Bytes> = BTreeMap::new();
 
 fn message(dice: &mut Dice) -> Vec<u8> {
     let mut message = Vec::new();
@@ -124,14 +111,14 @@ fn email(dice: &mut Dice, id: u64, message: &[u8]) -> Email {
 }
 
 fn content(email: &Email, message: &[u8]) -> Content<'static> {
-    Content::of(View(&NoRows), email.clone(), true).with_stored(message.to_vec().into())
+    Content::of(View(&NO_ROWS), email.clone(), true).with_stored(message.to_vec().into())
 }
 
 /// Everything that `Facts` offers. `file` has the summaries, or is empty.
 fn answers(file: &Vec<u8>, email: &Email, message: &[u8], names: &[String]) -> (String, u32) {
     let segments = Segment::open(file).into_iter().collect();
     let summaries = Summaries::new(segments, |_, fault| panic!("{fault}"));
-    let (mut facts, id) = (Facts::new(View(&NoRows), PLACE, summaries), email.id);
+    let (mut facts, id) = (Facts::new(View(&NO_ROWS), PLACE, summaries), email.id);
     let content = content(email, message);
     facts.emails.current = Some(OpenEmail { content, header_in_utf8: None });
     let mut all = format!("{:?}", (facts.arrival(id), facts.sent(id), facts.size(id)));

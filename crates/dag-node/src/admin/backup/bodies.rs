@@ -97,16 +97,16 @@ mod tests {
     ) -> (BodyDigest, Vec<u8>) {
         let mut plain = b"0123456789a".repeat(size / 11 + 1);
         plain.truncate(size);
-        let hash = [state.0.len() as u8; 32];
+        let hash = [state.len() as u8; 32];
         let mut record = BodyRecord { size: size as u64, ..BodyRecord::default() };
         record.chunks = if size > row_bytes { size.div_ceil(row_bytes) as u32 } else { 0 };
         for (row, bytes) in plain.chunks(row_bytes).enumerate() {
             let packed = (row < compressed).then(|| compression::compress(bytes).unwrap());
             record.compressed.extend(packed.as_ref().map(|packed| packed.len() as u32));
             let value = packed.unwrap_or_else(|| Bytes::copy_from_slice(bytes));
-            state.0.insert(record.row_key(&hash, row as u32), value);
+            state.insert(record.row_key(&hash, row as u32), value);
         }
-        state.0.insert(keys::body_record(&hash), record.encode_to_vec().into());
+        state.insert(keys::body_record(&hash), record.encode_to_vec().into());
         (hash, plain)
     }
 
@@ -158,8 +158,8 @@ mod tests {
         let mut state = Rows::default();
         let record =
             |size: usize, chunks| BodyRecord { size: size as u64, chunks, ..Default::default() };
-        state.0.insert(keys::body_record(&[1; 32]), record(2 * CHUNK, 1).encode_to_vec().into());
-        state.0.insert(keys::body_record(&[2; 32]), record(9, 0).encode_to_vec().into());
+        state.insert(keys::body_record(&[1; 32]), record(2 * CHUNK, 1).encode_to_vec().into());
+        state.insert(keys::body_record(&[2; 32]), record(9, 0).encode_to_vec().into());
         let found = page(&state, &[[1; 32], [3; 32]], 7).unwrap().unwrap();
         assert_eq!((found.finished, found.next_offset), (2, 0));
         assert!(found.chunks.iter().all(|chunk| chunk.missing));

@@ -1,28 +1,11 @@
 use std::collections::BTreeMap;
 
 use mailbox::keys::table;
-use storage::state::StateError;
 
 use super::*;
 
 /// A state in memory.
-#[derive(Default)]
-pub(in crate::admin::backup) struct Rows(pub BTreeMap<Bytes, Bytes>);
-
-impl StateRead for Rows {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
-        Ok(self.0.get(key).cloned())
-    }
-
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
-        let range = self.0.range(Bytes::copy_from_slice(from)..Bytes::copy_from_slice(to));
-        Ok(range.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect())
-    }
-
-    fn scan_back(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-        unreachable!("pages are read forwards")
-    }
-}
+pub(in crate::admin::backup) type Rows = BTreeMap<Bytes, Bytes>;
 
 const IDS: [[u8; 16]; 4] = [[0; 16], [1; 16], [7; 16], [0xff; 16]];
 
@@ -37,7 +20,7 @@ fn state() -> Rows {
         let mut own = vec![keys::lost_numbers(id, 5), keys::delivery(id, &[0xff; 16])];
         own.extend((id.0 != IDS[2]).then(|| keys::mailbox(id)));
         own.extend((0..messages).map(|uid| keys::message(id, 1, uid)));
-        rows.0.extend(own.into_iter().map(|key| (key.clone(), key.slice(17..))));
+        rows.extend(own.into_iter().map(|key| (key.clone(), key.slice(17..))));
     }
     for other in [
         keys::mailbox(probe()),
@@ -45,7 +28,7 @@ fn state() -> Rows {
         keys::body_record(&[1; 32]),
         keys::trace(1, 1, 0),
     ] {
-        rows.0.insert(other, "not saved".into());
+        rows.insert(other, "not saved".into());
     }
     rows
 }
@@ -57,7 +40,7 @@ fn limits(size: usize) -> Limits {
 fn expected(state: &Rows, ids: &[[u8; 16]]) -> Vec<Row> {
     let of = |id: &[u8; 16]| {
         let id = Some(MailboxId(*id));
-        state.0.clone().into_iter().filter(move |(key, _)| mailbox_of(key) == id)
+        state.clone().into_iter().filter(move |(key, _)| mailbox_of(key) == id)
     };
     IDS.iter().filter(|id| ids.is_empty() || ids.contains(id)).flat_map(of).collect()
 }
@@ -104,7 +87,7 @@ fn a_digest_does_not_depend_on_where_the_pages_end() {
                 mailbox_id: id.to_vec().into(),
                 rows: rows.len() as u64,
                 digest: RowSum::of(rows).digest().to_vec().into(),
-                record: state.0.get(&keys::mailbox(MailboxId(*id))).cloned(),
+                record: state.get(&keys::mailbox(MailboxId(*id))).cloned(),
             }
         };
         let wanted = IDS.iter().filter(|id| ids.is_empty() || ids.contains(id));
@@ -126,7 +109,7 @@ fn a_digest_does_not_depend_on_where_the_pages_end() {
 fn the_directory_gives_only_the_tables_that_a_backup_saves() {
     let key = |table, id: u8| Bytes::from(first_key(table, MailboxId([id; 16])));
     let keys = (0x10..=0x17).flat_map(|table| [key(table, 1), key(table, 2)]);
-    let state = Rows(keys.map(|key| (key, Bytes::new())).collect());
+    let state: Rows = keys.map(|key| (key, Bytes::new())).collect();
     for size in [1, 2, 3, 100] {
         let found = all_pages(|start| {
             let page = directory(&state, &start, limits(size)).unwrap();
@@ -158,6 +141,6 @@ fn changes_tell_a_deleted_row_from_an_empty_one() {
 #[test]
 fn a_key_without_a_mailbox_is_a_fault_and_not_the_end() {
     let mut state = state();
-    state.0.insert(vec![table::EMAIL, 1, 2].into(), Bytes::new());
+    state.insert(vec![table::EMAIL, 1, 2].into(), Bytes::new());
     assert!(digests(&state, Selection::of(vec![]), DigestResume::default(), limits(99)).is_err());
 }

@@ -8,7 +8,6 @@ use active_manager::control::{
 use bytes::Bytes;
 use dag_api::admin::v1 as api;
 use dag_types::{LogId, Write};
-use storage::state::{Row, StateError, StateRead};
 
 use super::*;
 use crate::formation::{Own, Stage};
@@ -83,42 +82,19 @@ fn control() -> ControlState {
         name,
         ..CreateDatabase::default()
     }));
-    let mut rows = Rows::default();
+    let mut rows = BTreeMap::new();
     for (i, order) in orders.into_iter().enumerate() {
         let command = Command { order: Some(order), ..Command::default() };
         let at = LogId { term: 1, index: i as u64 };
         let applied = apply(&View(&rows), at, &command).unwrap();
-        rows.write(applied.writes);
-    }
-    ControlState::read(&View(&rows)).unwrap().unwrap()
-}
-
-#[derive(Default)]
-struct Rows(std::collections::BTreeMap<Bytes, Bytes>);
-
-impl Rows {
-    fn write(&mut self, writes: Vec<Write>) {
-        for write in writes {
+        for write in applied.writes {
             match write {
-                Write::Put { key, value } => self.0.insert(key, value),
-                Write::Delete { key } => self.0.remove(&key),
+                Write::Put { key, value } => rows.insert(key, value),
+                Write::Delete { key } => rows.remove(&key),
             };
         }
     }
-}
-
-impl StateRead for Rows {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StateError> {
-        Ok(self.0.get(key).cloned())
-    }
-    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
-        let range = self.0.range(Bytes::copy_from_slice(from)..Bytes::copy_from_slice(to));
-        Ok(range.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect())
-    }
-    fn scan_back(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, StateError> {
-        let range = self.0.range(Bytes::copy_from_slice(from)..Bytes::copy_from_slice(to));
-        Ok(range.rev().take(limit).map(|(key, value)| (key.clone(), value.clone())).collect())
-    }
+    ControlState::read(&View(&rows)).unwrap().unwrap()
 }
 
 /// A situation to be changed by a test.

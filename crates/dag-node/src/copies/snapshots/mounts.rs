@@ -83,27 +83,11 @@ fn busy() -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
-    use storage::state::Row;
-
-    struct Empty;
-
-    impl StateRead for Empty {
-        fn get(&self, _: &[u8]) -> Result<Option<Bytes>, StateError> {
-            Ok(None)
-        }
-        fn scan(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-            Ok(Vec::new())
-        }
-        fn scan_back(&self, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, StateError> {
-            Ok(Vec::new())
-        }
-    }
 
     fn open(mounts: &Mounts, id: u128, opened: &mut u32) -> Result<Arc<dyn StateRead>, Problem> {
         mounts.open(SnapshotId(id), || {
             *opened += 1;
-            Ok(Arc::new(Empty))
+            Ok(Arc::new(BTreeMap::new()))
         })
     }
 
