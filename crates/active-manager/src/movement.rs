@@ -18,7 +18,7 @@ use crate::check::{Check, SKIPPABLE};
 use crate::control::{ControlState, DatabaseRecord, move_object};
 use crate::placement::{self, Wish};
 use crate::report::Reports;
-use crate::seed::none_joins;
+use crate::seed::{control_majority, none_joins};
 use crate::tolerance;
 
 /// Where to.
@@ -473,12 +473,6 @@ const NEEDED: [(&str, &str); 15] = [
     ("no-seed", "no rebuild of the copy in progress"),
     ("maximum-active", "below its node's maximum"),
 ];
-
-fn control_majority(reports: &Reports) -> Check {
-    let leader = reports.control.leader;
-    let value = leader.map_or_else(|| "none known".into(), |node| format!("node {node}"));
-    Check::new("control-leader", leader.is_some(), value, "a leader of the control group")
-}
 
 fn queues(
     state: &ControlState,

@@ -32,7 +32,7 @@ pub use folders::{
     FolderChange, FolderChanges, folder_changes_since, list_subscribed_names, rights_of,
     rights_table,
 };
-pub use items::{Item, get_item, list_items};
+pub use items::{Item, list_items};
 pub use merge::{MergeCount, OldMailbox, history, is_sealed};
 pub use messages::{
     Email, Message, MessageFilter, find_delivery, get_email, get_message, get_messages,

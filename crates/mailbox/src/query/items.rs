@@ -60,17 +60,6 @@ pub fn list_items<V: MailboxView>(
     Ok(Page { items, next })
 }
 
-/// One recoverable item.
-pub fn get_item<V: MailboxView>(
-    view: &V,
-    mailbox: MailboxId,
-    item: u64,
-) -> Result<Option<Item>, V::Error> {
-    let record: MailboxRecord = read(view, &keys::mailbox(mailbox))?.unwrap_or_default();
-    let found: Option<ItemRecord> = read(view, &keys::item(mailbox, item))?;
-    found.map(|found| item_of(view, (mailbox, item), found, &record)).transpose()
-}
-
 fn item_of<V: MailboxView>(
     view: &V,
     (mailbox, id): (MailboxId, u64),
