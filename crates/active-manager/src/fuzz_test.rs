@@ -17,27 +17,15 @@ use crate::control::audit::{NoteEvents, NotedEvent};
 use crate::control::backup::{BackupRecord, Drill, ForgetBackup, NoteBackup, Progress};
 use crate::control::command::SetAddresses;
 use crate::control::command::*;
-use crate::control::definition::{NodeDefinition, example};
+use crate::control::definition::example;
 use crate::control::drift::{Acceptance, ForgottenGateway, Revocation};
 use crate::control::{ControlState, Settings};
+use crate::scene::creation;
 
 const NOW: u64 = 1_700_000_000_000;
 
 fn sixteen(byte: u64) -> Bytes {
     vec![byte as u8; 16].into()
-}
-
-fn creation() -> CreateDag {
-    let definition = example("A1 A2 B3 B4 C5w");
-    let founder = |node: &NodeDefinition| Founder { node: node.node, store: sixteen(node.node) };
-    CreateDag {
-        restoring: false,
-        dag: sixteen(7),
-        founders: definition.nodes.iter().map(founder).collect(),
-        definition: Some(definition),
-        activation: sixteen(8),
-        version: 0,
-    }
 }
 
 /// In an order in which most of them can be carried out.
@@ -89,7 +77,7 @@ fn orders() -> Vec<Order> {
     let record =
         RecordMove { database, from: 1, to: 2, cause: 1, acknowledged: true, operation: 9 };
     vec![
-        Order::CreateDag(creation()),
+        Order::CreateDag(creation("A1 A2 B3 B4 C5w")),
         Order::RegisterBoot(boot),
         Order::CreateDatabase(create),
         Order::SetNodePolicy(policy),

@@ -32,6 +32,19 @@ pub(crate) fn store(node: u64) -> Bytes {
     vec![node as u8; 16].into()
 }
 
+pub(crate) fn creation(shape: &str) -> CreateDag {
+    let definition = example(shape);
+    let founder = |node: u64| Founder { node, store: store(node) };
+    CreateDag {
+        restoring: false,
+        dag: vec![7; 16].into(),
+        founders: definition.nodes.iter().map(|node| founder(node.node)).collect(),
+        definition: Some(definition),
+        activation: vec![8; 16].into(),
+        version: 0,
+    }
+}
+
 impl Scene {
     /// A DAG of this shape with these databases, all healthy, each active on its first copy.
     pub(crate) fn new(shape: &str, names: &[&str]) -> Self {
@@ -40,15 +53,7 @@ impl Scene {
 
     pub(crate) fn of_version(version: u32, shape: &str, names: &[&str]) -> Self {
         let definition = example(shape);
-        let founder = |node: u64| Founder { node, store: store(node) };
-        let creation = CreateDag {
-            restoring: false,
-            dag: vec![7; 16].into(),
-            founders: definition.nodes.iter().map(|node| founder(node.node)).collect(),
-            activation: vec![8; 16].into(),
-            version,
-            definition: Some(definition.clone()),
-        };
+        let creation = CreateDag { version, ..creation(shape) };
         let mut state = State::default();
         let command =
             Command { at_ms: NOW, order: Some(Order::CreateDag(creation)), ..Command::default() };

@@ -419,4 +419,4 @@ fn refuse(renewal: &Renewal, why: NotGranted, actions: &mut Vec<Action>) {
 
 #[cfg(test)]
 #[path = "granter_test.rs"]
-mod tests;
+pub(crate) mod tests;

@@ -12,7 +12,7 @@ const TERM: u64 = 3;
 const TIMES: LeaseTimes = LeaseTimes::DEFAULT;
 
 /// Sites A (1, 2) and B (3, 4), both started.
-fn registry() -> Registry {
+pub(crate) fn registry() -> Registry {
     let node = |id: u64| RegisteredNode {
         node: NodeId(id),
         site: if id < 3 { "A" } else { "B" }.into(),

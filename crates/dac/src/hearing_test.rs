@@ -1,36 +1,12 @@
 //! When a control leader gives way because nobody reaches it, and when that would help nobody.
-
-use std::vec;
-
-use dag_types::{ActivationId, Boot, LineageChain, RegisteredNode, RegisteredSite, StoreId};
+//! The leader is node 1.
 
 use super::*;
+use crate::granter::tests::registry;
 
 const TIMES: LeaseTimes = LeaseTimes::DEFAULT;
 /// The witness, which no registry names.
 const WITNESS: u64 = 5;
-
-/// Sites A (1, 2) and B (3, 4); the leader is node 1.
-fn registry() -> Registry {
-    let site = |id: u64| if id < 3 { "A" } else { "B" };
-    let node = |id: u64| RegisteredNode {
-        node: NodeId(id),
-        site: site(id).into(),
-        store: StoreId([id as u8; 16]),
-        boot: Boot { counter: 1, id },
-        grant: None,
-    };
-    let sites = [("A", [1, 2]), ("B", [3, 4])].map(|(name, ids)| RegisteredSite {
-        name: name.into(),
-        started: true,
-        lists: vec![ids.into_iter().map(NodeId).collect()],
-    });
-    Registry {
-        chain: LineageChain::first(ActivationId([1; 16])),
-        sites: sites.into(),
-        nodes: (1..5).map(node).collect(),
-    }
-}
 
 /// Other voters: those that answer what the leader sends, and those that do not any more.
 fn voters<const A: usize, const S: usize>(answer: [u64; A], silent: [u64; S]) -> Vec<Voter> {

@@ -3,42 +3,13 @@
 use std::vec;
 use std::vec::Vec;
 
-use bytes::Bytes;
-use dag_types::{LogId, MailboxId};
-use recorded::State;
+use dag_types::MailboxId;
 
 use super::*;
-use crate::{Command, Confirm, Order, Reserve, apply};
-
-const NOW: u64 = 1_700_000_000_000;
-
-#[derive(Default)]
-struct Directory {
-    state: State,
-    now_ms: u64,
-}
+use crate::apply::tests::{Directory, NOW, id};
+use crate::{Confirm, Order, Reserve};
 
 impl Directory {
-    fn run(&mut self, order: Order) -> Outcome {
-        let command = Command { at_ms: NOW + self.now_ms, order: Some(order) };
-        let applied = apply(&self.state, LogId::default(), &command).unwrap();
-        self.state.write_step(
-            recorded::Machine::Directory,
-            LogId::default(),
-            &command,
-            applied.writes,
-        );
-        self.state.check_digest();
-        applied.response.outcome.unwrap()
-    }
-
-    fn refused(&mut self, order: Order) -> Rejection {
-        match self.run(order) {
-            Outcome::Rejected(rejected) => rejected.reason.unwrap(),
-            other => panic!("not refused: {other:?}"),
-        }
-    }
-
     fn make(&mut self, address: &str, mailbox: u8) -> Outcome {
         let request_id = std::format!("{address} {mailbox}").replace(' ', "-");
         let reserved = self.run(Order::Reserve(Reserve {
@@ -66,12 +37,8 @@ impl Directory {
     }
 }
 
-fn id(mailbox: u8) -> Bytes {
-    vec![mailbox; 16].into()
-}
-
 fn with_ann() -> Directory {
-    let mut directory = Directory::default();
+    let mut directory = Directory::new();
     assert!(matches!(directory.make("Ann@Example.org", 1), Outcome::Confirmed(_)));
     directory
 }
@@ -97,11 +64,11 @@ fn a_deleted_mailbox_is_not_found_and_keeps_its_addresses_until_its_time_is_over
     directory.run(retire(0));
     assert_eq!(directory.found("ann@example.org"), Some(1));
     directory.run(retire(NOW + 5));
-    directory.now_ms = 5;
+    directory.now = NOW + 5;
     assert!(matches!(directory.make("ann@example.org", 2), Outcome::Confirmed(_)));
     assert_eq!(directory.found("ann@example.org"), Some(2));
     assert_eq!(directory.counts(), [1, 0]);
-    assert!(matches!(directory.refused(retire(0)), Rejection::NoMailbox(_)));
+    assert!(matches!(directory.rejection(retire(0)), Rejection::NoMailbox(_)));
 }
 
 #[test]
@@ -128,15 +95,15 @@ fn a_mailbox_has_the_addresses_that_it_was_given_and_always_one() {
         assert_eq!(altered.addresses, ["Ann@example.org", "Sales@example.org"]);
     }
     assert_eq!(directory.found("sales@example.org"), Some(1));
-    let taken = directory.refused(change(&["BEN@example.org"], &[]));
+    let taken = directory.rejection(change(&["BEN@example.org"], &[]));
     assert!(matches!(taken, Rejection::AddressTaken(_)));
     assert!(matches!(
-        directory.refused(change(&["no address"], &[])),
+        directory.rejection(change(&["no address"], &[])),
         Rejection::InvalidAddress(_)
     ));
     directory.run(change(&[], &["ann@example.org"]));
     assert_eq!(directory.found("ann@example.org"), None);
-    let last = directory.refused(change(&[], &["sales@example.org"]));
+    let last = directory.rejection(change(&[], &["sales@example.org"]));
     assert!(matches!(last, Rejection::LastAddress(_)));
     assert_eq!(directory.found("sales@example.org"), Some(1));
     directory.run(change(&["new@example.org"], &["sales@example.org"]));

@@ -229,4 +229,4 @@ pub(super) fn shown(address: &str) -> String {
 
 #[cfg(test)]
 #[path = "apply_test.rs"]
-mod tests;
+pub(crate) mod tests;

@@ -9,20 +9,20 @@ use recorded::State;
 
 use super::*;
 
-const NOW: u64 = 1_700_000_000_000;
+pub(crate) const NOW: u64 = 1_700_000_000_000;
 
 #[derive(Default)]
-struct Directory {
-    state: State,
-    now: u64,
+pub(crate) struct Directory {
+    pub(crate) state: State,
+    pub(crate) now: u64,
 }
 
 impl Directory {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { now: NOW, ..Self::default() }
     }
 
-    fn run(&mut self, order: Order) -> Outcome {
+    pub(crate) fn run(&mut self, order: Order) -> Outcome {
         let command = Command { at_ms: self.now, order: Some(order) };
         let applied = apply(&self.state, LogId::default(), &command).unwrap();
         assert_eq!(apply(&self.state, LogId::default(), &command).unwrap(), applied);
@@ -43,7 +43,7 @@ impl Directory {
         }
     }
 
-    fn rejection(&mut self, order: Order) -> Rejection {
+    pub(crate) fn rejection(&mut self, order: Order) -> Rejection {
         match self.run(order) {
             Outcome::Rejected(rejected) => rejected.reason.unwrap(),
             other => panic!("not refused: {other:?}"),
@@ -51,7 +51,7 @@ impl Directory {
     }
 }
 
-fn id(mailbox: u8) -> Bytes {
+pub(crate) fn id(mailbox: u8) -> Bytes {
     vec![mailbox; 16].into()
 }
 

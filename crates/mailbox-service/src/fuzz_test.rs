@@ -7,19 +7,11 @@ use dag_types::MailboxId;
 use fuzzing::{Target, all, answer};
 use prost::Message as _;
 
+use super::upload::tests::header;
 use super::upload::{Assembler, Frame, Step};
 
 /// Bytes of a message that the session accepts.
 const LIMIT: u64 = 2_000;
-
-fn header(id: &str, content: &[u8]) -> DeliverHeader {
-    DeliverHeader {
-        delivery_id: id.into(),
-        size: content.len() as u64,
-        blake3: Bytes::copy_from_slice(blake3::hash(content).as_bytes()),
-        ..DeliverHeader::default()
-    }
-}
 
 /// A session's frames as the input writes them, one after the other: what to do, with what.
 fn frames(mut input: &[u8]) -> Vec<Frame<DeliverHeader>> {

@@ -272,4 +272,4 @@ fn bad(check: &str, text: &str) -> Problem {
 
 #[cfg(test)]
 #[path = "upload_test.rs"]
-mod tests;
+pub(crate) mod tests;

@@ -4,7 +4,7 @@ use super::*;
 
 const LIMIT: u64 = 4 << 20;
 
-fn header(id: &str, content: &[u8]) -> DeliverHeader {
+pub(crate) fn header(id: &str, content: &[u8]) -> DeliverHeader {
     DeliverHeader {
         delivery_id: id.into(),
         size: content.len() as u64,

@@ -5,10 +5,8 @@ use std::vec;
 use recorded::State;
 
 use super::*;
-use crate::control::definition::example;
 use crate::control::state;
-
-const NOW: u64 = 1_700_000_000_000;
+use crate::scene::{NOW, creation, store};
 
 struct Group {
     state: State,
@@ -60,23 +58,6 @@ impl Group {
 
     fn read(&self) -> ControlState {
         ControlState::read(&self.state).unwrap().unwrap()
-    }
-}
-
-fn store(node: u64) -> Bytes {
-    vec![node as u8; 16].into()
-}
-
-fn creation(shape: &str) -> CreateDag {
-    let definition = example(shape);
-    let founder = |node: &NodeDefinition| Founder { node: node.node, store: store(node.node) };
-    CreateDag {
-        restoring: false,
-        dag: vec![7; 16].into(),
-        founders: definition.nodes.iter().map(founder).collect(),
-        definition: Some(definition),
-        activation: vec![8; 16].into(),
-        version: 0,
     }
 }
 

@@ -35,10 +35,6 @@ fn items(world: &World) -> Vec<u64> {
     page.items.iter().map(|item| item.id).collect()
 }
 
-fn sweep_all(world: &mut World) {
-    while matches!(world.run(sweep(u64::MAX, 1_000)), Outcome::Swept(swept) if swept.more) {}
-}
-
 #[test]
 fn a_restored_message_has_a_new_uid_its_flags_and_the_same_email_id() {
     let mut world = with_retention();
@@ -60,12 +56,12 @@ fn an_item_goes_when_its_time_is_over_and_not_before() {
     world.fill_inbox(1);
     world.run(expunge(ANNA, &[(1, 1)]));
     world.now_ms += 14 * DAY - 1;
-    sweep_all(&mut world);
+    world.sweep_all();
     assert_eq!(items(&world), [1]);
     world.now_ms += 1;
-    sweep_all(&mut world);
+    world.sweep_all();
     assert!(items(&world).is_empty());
-    sweep_all(&mut world);
+    world.sweep_all();
     assert_eq!((world.rows(table::EMAIL), world.rows(table::BODY)), (0, 0));
 }
 
@@ -84,13 +80,13 @@ fn on_hold_nothing_is_removed_for_good_by_anybody() {
     world.run(expunge(ANNA, &[(1, 1)]));
     hold(&mut world, true);
     world.now_ms += 100 * DAY;
-    sweep_all(&mut world);
+    world.sweep_all();
     assert_eq!(items(&world), [1]);
     assert_eq!(world.reason(purge(&[1])), Reason::HoldActive);
     let gone = Expunge { beyond_recovery: true, ..expunge(ANNA, &[(2, 2)]) };
     assert_eq!(world.reason(gone), Reason::HoldActive);
     hold(&mut world, false);
-    sweep_all(&mut world);
+    world.sweep_all();
     assert!(items(&world).is_empty(), "its time was over long ago");
 }
 
@@ -110,7 +106,7 @@ fn over_the_quota_of_items_the_oldest_go_first() {
     world.fill_inbox(4);
     world.run(expunge(ANNA, &[(1, 4)]));
     assert_eq!(items(&world), [1, 2, 3, 4]);
-    sweep_all(&mut world);
+    world.sweep_all();
     assert_eq!(items(&world), [3, 4]);
     hold(&mut world, true);
     world.fill_inbox(1);
@@ -124,7 +120,7 @@ fn a_shorter_retention_counts_for_what_was_expunged_before() {
     world.run(expunge(ANNA, &[(1, 1)]));
     world.now_ms += DAY;
     world.set(SettingsChange { retention_ms: Some(DAY), ..SettingsChange::default() });
-    sweep_all(&mut world);
+    world.sweep_all();
     assert!(items(&world).is_empty());
 }
 

@@ -60,11 +60,6 @@ fn own_rows(world: &World, name: &str) -> Vec<(Bytes, Bytes)> {
     rows.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-fn check_digest(world: &World) {
-    let kept = query::database_digest(&world.view).expect("readable");
-    assert_eq!(query::recompute_digest(&world.view), Ok(kept));
-}
-
 fn used() -> (World, World) {
     let mut from = anna_and_ben();
     from.fill_inbox(20);
@@ -110,8 +105,8 @@ fn it_has_the_same_numbers_there_and_loses_nothing_that_came_meanwhile() {
     assert!(matches!(late, Some(Outcome::Appended(_))), "{late:?}");
     let again = to.deliver(deliver("d2", &[ANNA], "meanwhile"));
     assert_eq!(again[0].code(), DeliverCode::Duplicate);
-    check_digest(&to);
-    check_digest(&from);
+    to.check_digest();
+    from.check_digest();
 }
 
 #[test]
@@ -136,7 +131,7 @@ fn the_place_that_it_left_is_purged_and_it_can_come_back() {
     while matches!(from.run(sweep(u64::MAX, 9)), Outcome::Swept(swept) if swept.more) {}
     assert_eq!(from.rows(table::DUE), 0);
     assert_eq!(from.uids(ANNA, INBOX).len(), 19);
-    check_digest(&from);
+    from.check_digest();
 }
 
 #[test]
@@ -151,7 +146,7 @@ fn a_move_that_is_given_up_leaves_nothing_and_the_mailbox_goes_on() {
     to.now_ms += 1_000 * 24 * 60 * 60 * 1_000;
     while matches!(to.run(sweep(u64::MAX, 9)), Outcome::Swept(swept) if swept.more) {}
     assert_eq!((to.rows(table::BODY), to.rows(table::DUE)), (0, 0));
-    check_digest(&to);
+    to.check_digest();
 }
 
 #[test]
@@ -205,7 +200,7 @@ fn rows_of_two_attempts_are_never_mixed() {
     let mailbox_id = id_bytes(id(ANNA));
     let late = AdoptMailbox { mailbox_id, record, last_uid_validity: 9, move_id: 1, jump: 0 };
     assert_eq!(to.reason(late), Reason::MailboxNotFound);
-    check_digest(&to);
+    to.check_digest();
 }
 
 /// From a snapshot: what came later is lost, and its numbers name nothing else.
@@ -223,7 +218,7 @@ fn a_mailbox_that_comes_from_an_older_state_gives_no_lost_number_again() {
     let new = to.append(append(ANNA, INBOX, "new"));
     assert!(new.uid > lost.uid && new.modseq > lost.modseq && new.email_id > lost.email_id);
     assert_eq!(new.uid_validity, lost.uid_validity);
-    check_digest(&to);
+    to.check_digest();
 }
 
 #[test]

@@ -34,20 +34,11 @@ fn purge_all(world: &mut World, name: &str) -> u32 {
     }
 }
 
-fn sweep_all(world: &mut World) {
-    while matches!(world.run(sweep(u64::MAX, 1_000)), Outcome::Swept(swept) if swept.more) {}
-}
-
 fn rows_of(world: &World, name: &str) -> usize {
     let of = |key: &&bytes::Bytes| {
         keys::OF_MAILBOXES.contains(&key[0]) && key.get(1..17) == Some(&id(name).0[..])
     };
     world.view.rows().keys().filter(of).count()
-}
-
-fn check_digest(world: &World) {
-    let kept = query::database_digest(&world.view).expect("readable");
-    assert_eq!(query::recompute_digest(&world.view), Ok(kept));
 }
 
 /// Anna's mailbox with messages, expunged ones, a folder with messages, and a deleted folder.
@@ -87,9 +78,9 @@ fn a_deleted_mailbox_answers_nothing_and_comes_back_as_it_was() {
     assert!(rows_of(&world, ANNA) >= before);
     assert_eq!(query::get_database(&world.view).expect("readable").mailboxes, 2);
     world.now_ms += 100 * DAY;
-    sweep_all(&mut world);
+    world.sweep_all();
     assert_eq!(world.uids(ANNA, INBOX), [1, 4, 5, 6], "it is not due any more");
-    check_digest(&world);
+    world.check_digest();
 }
 
 #[test]
@@ -97,7 +88,7 @@ fn its_time_over_every_row_of_it_goes_and_none_of_another_mailbox() {
     let mut world = lived_in();
     delete(&mut world, ANNA);
     world.now_ms += 30 * DAY - 1;
-    sweep_all(&mut world);
+    world.sweep_all();
     assert!(rows_of(&world, ANNA) > 0);
     world.now_ms += 1;
     // A few rows at a time, with other work in between.
@@ -105,12 +96,12 @@ fn its_time_over_every_row_of_it_goes_and_none_of_another_mailbox() {
     assert_eq!(rows_of(&world, ANNA), 0);
     assert_eq!(world.uids(BEN, INBOX), [1]);
     assert_eq!(world.reason(UndeleteMailbox::new(id(ANNA))), Reason::MailboxNotFound);
-    check_digest(&world);
+    world.check_digest();
     world.now_ms += 1_000 * DAY;
-    sweep_all(&mut world);
+    world.sweep_all();
     assert_eq!(world.rows(table::BODY), 1, "the message that Ben has too");
     assert_eq!(world.rows(table::DUE), 0);
-    check_digest(&world);
+    world.check_digest();
 }
 
 #[test]
@@ -122,8 +113,8 @@ fn a_purge_ends_it_at_once_and_only_when_it_is_deleted() {
     assert_eq!(purge_all(&mut world, ANNA), rows);
     assert_eq!((rows_of(&world, ANNA), purge_all(&mut world, ANNA)), (0, 0));
     world.now_ms += 1_000 * DAY;
-    sweep_all(&mut world);
-    check_digest(&world);
+    world.sweep_all();
+    world.check_digest();
 }
 
 #[test]
@@ -140,7 +131,7 @@ fn a_large_mailbox_is_purged_in_parts_and_cannot_come_back_half() {
     assert_eq!(world.reason(UndeleteMailbox::new(id(ANNA))), Reason::MailboxNotFound);
     purge_all(&mut world, ANNA);
     assert_eq!(rows_of(&world, ANNA), 0);
-    check_digest(&world);
+    world.check_digest();
 }
 
 #[test]
@@ -188,7 +179,7 @@ fn an_old_deletion_has_no_end() {
     let Outcome::MailboxDeleted(deleted) = world.run(delete_mailbox(ANNA)) else { panic!() };
     assert_eq!(deleted.kept_until_ms, 0);
     world.now_ms += 1_000 * DAY;
-    sweep_all(&mut world);
+    world.sweep_all();
     assert!(rows_of(&world, ANNA) > 0);
     assert!(matches!(world.run(UndeleteMailbox::new(id(ANNA))), Outcome::Done(_)));
 }
@@ -211,5 +202,5 @@ fn only_an_empty_database_is_closed_and_then_it_stays_empty() {
     }
     let create = mailbox::command::CreateMailbox::new(id("carl"), vec!["carl@example.org".into()]);
     assert_eq!(world.reason(create), Reason::DatabaseClosed);
-    check_digest(&world);
+    world.check_digest();
 }

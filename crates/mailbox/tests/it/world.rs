@@ -129,6 +129,16 @@ pub fn ranges(uids: &[(u32, u32)]) -> Vec<UidRange> {
 }
 
 impl World {
+    /// The stored digest must be the one that the rows give.
+    pub fn check_digest(&self) {
+        let kept = query::database_digest(&self.view).expect("readable");
+        assert_eq!(query::recompute_digest(&self.view), Ok(kept));
+    }
+
+    pub fn sweep_all(&mut self) {
+        while matches!(self.run(sweep(u64::MAX, 1_000)), Outcome::Swept(swept) if swept.more) {}
+    }
+
     /// Applies under a fresh request id.
     pub fn run(&mut self, operation: impl Into<Operation>) -> Outcome {
         self.fresh_id += 1;

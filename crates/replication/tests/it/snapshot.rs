@@ -55,12 +55,18 @@ fn read_all_the_time(group: Group) -> tokio::task::JoinHandle<()> {
     })
 }
 
-async fn a_lagging_follower_gets_a_snapshot(ground: Ground) {
+/// Three copies with one key, and the index of the last entry on node 3.
+async fn with_first_entry(ground: Ground) -> (Cluster, u64) {
     let mut cluster = Cluster::new(3, ground, eager_purge()).await;
     cluster.create_database(DB, 3, 3).await;
     cluster.put("first", b"1").await;
     cluster.has(3, "first", b"1").await;
     let has = cluster.status(3).last.expect("a log").index;
+    (cluster, has)
+}
+
+async fn a_lagging_follower_gets_a_snapshot(ground: Ground) {
+    let (mut cluster, has) = with_first_entry(ground).await;
     cluster.kill(3).await;
     purge_beyond(&cluster, 3, has).await;
     cluster.start_node(3).await;
@@ -94,11 +100,7 @@ async fn a_follower_that_lags_beyond_the_log_gets_a_snapshot_over_grpc_and_rocks
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_waits_for_the_views_of_the_old_state() {
-    let mut cluster = Cluster::new(3, Ground::Simulated, eager_purge()).await;
-    cluster.create_database(DB, 3, 3).await;
-    cluster.put("first", b"1").await;
-    cluster.has(3, "first", b"1").await;
-    let has = cluster.status(3).last.expect("a log").index;
+    let (cluster, has) = with_first_entry(Ground::Simulated).await;
     let view = cluster.group(3, DB).view();
     cluster.network.cut(NodeId(1), NodeId(3));
     cluster.network.cut(NodeId(2), NodeId(3));
@@ -116,11 +118,7 @@ async fn a_snapshot_waits_for_the_views_of_the_old_state() {
 /// A power cut during and after the replacement leaves one of the two states, whole.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_was_put_in_place_survives_a_power_cut() {
-    let mut cluster = Cluster::new(3, Ground::Simulated, eager_purge()).await;
-    cluster.create_database(DB, 3, 3).await;
-    cluster.put("first", b"1").await;
-    cluster.has(3, "first", b"1").await;
-    let has = cluster.status(3).last.expect("a log").index;
+    let (mut cluster, has) = with_first_entry(Ground::Simulated).await;
     cluster.kill(3).await;
     purge_beyond(&cluster, 3, has).await;
     cluster.start_node(3).await;

@@ -26,7 +26,7 @@ fn node(seed: u64) -> Node {
     node
 }
 
-fn install_order(node: &Node, replica: u64) -> InstallOrder {
+pub fn install_order(node: &Node, replica: u64) -> InstallOrder {
     let staged = seed_folder(&node.place.folder, ReplicaId(replica));
     InstallOrder { place: node.place.clone(), identity: node.identity(replica), staged, vote: None }
 }

@@ -3,25 +3,21 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dag_types::{Millis, ReplicaId};
+use dag_types::Millis;
 use seeding::SeedFault;
-use seeding::install::{InstallOrder, install, is_installed};
+use seeding::install::{install, is_installed};
 use seeding::progress::Phase;
-use seeding::target::{Target, Way, seed_folder};
+use seeding::target::{Target, Way};
 use seeding::wire::Reply;
 use storage::disk::{Disk, OpenMode};
 use storage::state::map::MapState;
 use storage::state::{StateEngine, StateRead};
 
 use crate::common::*;
+use crate::seed::install_order;
 
 const OLD: u64 = 3;
 const NEW: u64 = 9;
-
-fn install_order(node: &Node) -> InstallOrder {
-    let staged = seed_folder(&node.place.folder, ReplicaId(NEW));
-    InstallOrder { place: node.place.clone(), identity: node.identity(NEW), staged, vote: None }
-}
 
 fn old_state(node: &Node) -> PathBuf {
     node.place.folder.join(format!("gen-1-{OLD}/state"))
@@ -47,7 +43,7 @@ fn target(node: &Node, old: Option<Arc<dyn StateRead>>) -> Result<Target, SeedFa
 }
 
 fn expect_equal(node: &mut Node, peer: &Peer) {
-    let copy = install(&install_order(node), &node.engine()).unwrap();
+    let copy = install(&install_order(node, NEW), &node.engine()).unwrap();
     assert_eq!(all_rows(&*copy.state), all_rows(&*peer.store));
     node.close(copy);
 }
@@ -125,7 +121,7 @@ fn seed(
         build(&mut target, peer)?;
         received = target.received_bytes();
     }
-    let copy = install(&install_order(node), &node.engine())?;
+    let copy = install(&install_order(node, NEW), &node.engine())?;
     let rows = all_rows(&*copy.state);
     drop(copy);
     if node.disk.is_burnt() {

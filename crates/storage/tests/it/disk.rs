@@ -226,8 +226,8 @@ fn random_calls_have_the_same_effect_on_both_disks() {
 
 // What only the simulated disk can show.
 
-fn sim() -> SimDisk {
-    let disk = SimDisk::new(9, SimDiskOptions::default());
+fn sim(seed: u64) -> SimDisk {
+    let disk = SimDisk::new(seed, SimDiskOptions::default());
     disk.create_dir_all(Path::new("/d")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
     disk
@@ -246,9 +246,7 @@ fn segment(disk: &SimDisk, name: &str, blocks: usize) -> Arc<dyn DiskFile> {
 fn what_was_synced_survives_every_crash_and_what_was_not_may_be_torn() {
     let (mut torn, mut lost, mut kept) = (0, 0, 0);
     for seed in 0..200 {
-        let disk = SimDisk::new(seed, SimDiskOptions::default());
-        disk.create_dir_all(Path::new("/d")).unwrap();
-        disk.sync_dir(Path::new("/")).unwrap();
+        let disk = sim(seed);
         let file = segment(&disk, "s", 3);
         file.write_at(block(1).padded(), 0).unwrap();
         file.sync().unwrap();
@@ -269,9 +267,7 @@ fn what_was_synced_survives_every_crash_and_what_was_not_may_be_torn() {
 #[test]
 fn a_stream_is_durable_by_its_own_sync_alone() {
     let lost = (0..50).filter(|seed| {
-        let disk = SimDisk::new(*seed, SimDiskOptions::default());
-        disk.create_dir_all(Path::new("/d")).unwrap();
-        disk.sync_dir(Path::new("/")).unwrap();
+        let disk = sim(*seed);
         let (segment, staged) = (segment(&disk, "segment", 1), segment(&disk, "staged", 1));
         drop(staged);
         let stream = disk.open(Path::new("/d/staged"), OpenMode::Stream).unwrap();
@@ -288,9 +284,7 @@ fn a_stream_is_durable_by_its_own_sync_alone() {
 fn names_that_were_not_synced_are_lost_in_some_crashes() {
     let (mut lost, mut kept) = (0, 0);
     for seed in 0..100 {
-        let disk = SimDisk::new(seed, SimDiskOptions::default());
-        disk.create_dir_all(Path::new("/d")).unwrap();
-        disk.sync_dir(Path::new("/")).unwrap();
+        let disk = sim(seed);
         replace_whole(&disk, Path::new("/d/durable"), b"old").unwrap();
         let file = disk.open(Path::new("/d/new"), OpenMode::Create).unwrap();
         file.write_at(b"new", 0).unwrap();
@@ -309,9 +303,7 @@ fn names_that_were_not_synced_are_lost_in_some_crashes() {
 #[test]
 fn one_sync_covers_unbuffered_writes_to_other_files_but_no_growth_and_no_buffered_ones() {
     for seed in 0..50 {
-        let disk = SimDisk::new(seed, SimDiskOptions::default());
-        disk.create_dir_all(Path::new("/d")).unwrap();
-        disk.sync_dir(Path::new("/")).unwrap();
+        let disk = sim(seed);
         let (first, second) = (segment(&disk, "1", 2), segment(&disk, "2", 2));
         assert!(first.flush_group().is_some() && first.flush_group() == second.flush_group());
         first.write_at(block(7).padded(), 0).unwrap();
@@ -320,9 +312,7 @@ fn one_sync_covers_unbuffered_writes_to_other_files_but_no_growth_and_no_buffere
         assert_eq!(read_whole(&disk, Path::new("/d/1")).unwrap()[0], 7);
     }
     let grown = (0..50).filter(|seed| {
-        let disk = SimDisk::new(*seed, SimDiskOptions::default());
-        disk.create_dir_all(Path::new("/d")).unwrap();
-        disk.sync_dir(Path::new("/")).unwrap();
+        let disk = sim(*seed);
         let (first, second) = (segment(&disk, "1", 1), segment(&disk, "2", 1));
         first.write_at(block(7).padded(), BLOCK as u64).unwrap();
         second.sync().unwrap();
@@ -334,7 +324,7 @@ fn one_sync_covers_unbuffered_writes_to_other_files_but_no_growth_and_no_buffere
 
 #[test]
 fn a_failed_sync_loses_what_a_later_one_claims() {
-    let disk = sim();
+    let disk = sim(9);
     let file = segment(&disk, "s", 1);
     file.write_at(block(5).padded(), 0).unwrap();
     disk.fail_sync("/d/s", 0, ErrorKind::Other);
@@ -346,7 +336,7 @@ fn a_failed_sync_loses_what_a_later_one_claims() {
 
 #[test]
 fn a_full_disk_takes_no_growth_and_still_takes_writes_in_place() {
-    let disk = sim();
+    let disk = sim(9);
     let file = segment(&disk, "s", 2);
     disk.set_capacity(disk.used_bytes());
     assert_eq!(disk.free_bytes(Path::new("/d")).unwrap(), 0);
@@ -359,7 +349,7 @@ fn a_full_disk_takes_no_growth_and_still_takes_writes_in_place() {
 
 #[test]
 fn damage_from_outside_sets_off_no_fault_that_waits_for_a_call() {
-    let (disk, path) = (sim(), Path::new("/d/s"));
+    let (disk, path) = (sim(9), Path::new("/d/s"));
     let file = segment(&disk, "s", 3);
     disk.misdirect_write(path, 2 * BLOCK as u64);
     disk.fail_sync("/d/s", 0, ErrorKind::Other);
@@ -377,7 +367,7 @@ fn damage_from_outside_sets_off_no_fault_that_waits_for_a_call() {
 
 #[test]
 fn calls_cost_time_that_the_caller_is_told_once() {
-    let disk = sim();
+    let disk = sim(9);
     let file = segment(&disk, "s", 1);
     disk.take_latency();
     file.sync().unwrap();

@@ -1,13 +1,13 @@
 //! How a node joins, how a new store takes a lost one's place, and what stops both.
 
 use alloc::vec;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 use dag_types::DatabaseId;
 
 use super::*;
-use crate::control::command::{PlaceControlVoters, RegisterBoot, RemoveNode, RetireNode};
+use crate::control::apply::members::tests::{lists, place};
+use crate::control::command::{RegisterBoot, RemoveNode, RetireNode};
 use crate::control::definition::example;
 use crate::control::{CreateDatabase, Order, Outcome};
 use crate::scene::{Scene, TERM};
@@ -43,21 +43,11 @@ fn dismiss(node: u64, keeps: u64) -> Order {
     Order::DismissNode(DismissNode { node, store: store(99), keeps, term: TERM })
 }
 
-fn place(nodes: &[u64]) -> Order {
-    Order::PlaceControlVoters(PlaceControlVoters { nodes: nodes.to_vec(), term: TERM })
-}
-
 fn replace(scene: &Scene, number: u64, byte: u8) -> AdmitNode {
     let old = scene.control.node(NodeId(number)).unwrap();
     let word = format!("{}{number}{}", old.site, if old.witness { "w" } else { "" });
     let opening = Some(last_opening(&scene.control, NodeId(number)));
     AdmitNode { replaces: true, opening, ..order(&word, byte) }
-}
-
-fn lists(scene: &Scene) -> Vec<Vec<u64>> {
-    let registry = scene.control.registry().unwrap();
-    let lists = registry.sites[0].lists.iter();
-    lists.map(|list| list.iter().map(|node| node.0).collect()).collect()
 }
 
 fn control_copy(scene: &Scene, node: u64) -> ReplicaRecord {

@@ -218,4 +218,4 @@ fn held(
 
 #[cfg(test)]
 #[path = "members_test.rs"]
-mod tests;
+pub(crate) mod tests;

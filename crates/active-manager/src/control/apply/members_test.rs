@@ -13,7 +13,7 @@ fn retire(node: u64) -> Order {
     Order::RetireNode(RetireNode { node, stays: false, term: TERM })
 }
 
-fn place(nodes: &[u64]) -> Order {
+pub(crate) fn place(nodes: &[u64]) -> Order {
     Order::PlaceControlVoters(PlaceControlVoters { nodes: nodes.to_vec(), term: TERM })
 }
 
@@ -25,7 +25,7 @@ fn no_directory(node: u64) -> Order {
     Order::RemoveCopy(RemoveCopy { database: DatabaseId::DIRECTORY.0, node, voters: Vec::new() })
 }
 
-fn lists(scene: &Scene) -> Vec<Vec<u64>> {
+pub(crate) fn lists(scene: &Scene) -> Vec<Vec<u64>> {
     let registry = scene.control.registry().unwrap();
     let lists = registry.sites[0].lists.iter();
     lists.map(|list| list.iter().map(|node| node.0).collect()).collect()
