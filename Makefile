@@ -128,7 +128,7 @@ browser: faults-built ## The console in Chromium: changes under load, the loss o
 screenshots: faults-built ## The README's picture, and every page of the console in target/screenshots (DATABASES=500)
 	tools/browser install
 	HOLDFAST_BIN=$(BIN) HOLDFAST_DATABASES=$(or $(DATABASES),0) \
-		$(CARGO) test --locked --workspace --test cluster -- --ignored --nocapture console_browser::screenshots
+		$(CARGO) test --locked --workspace --test cluster -- --ignored --nocapture --test-threads=1 console_browser::screenshots
 	cp target/screenshots/readme.png docs/console.png
 
 .PHONY: clients

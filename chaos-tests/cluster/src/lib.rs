@@ -1,8 +1,8 @@
 //! Faults against real clusters: real processes, real sockets on loopback, real disks.
 //!
 //! The tests stand in `tests/it`; here is what they share. Each test makes a cluster of its own in
-//! a temporary folder, and nothing of it is left afterwards. Tests in one process take turns. Under
-//! nextest each has its own process, and `.config/nextest.toml` says which run side by side.
+//! a temporary folder, and nothing of it is left afterwards. Under nextest each has its own process,
+//! and `.config/nextest.toml` says which run side by side. Without nextest, use `--test-threads=1`.
 //!
 //! | module | what it does |
 //! | --- | --- |
@@ -52,16 +52,6 @@ pub mod trial;
 pub mod volume;
 pub mod wait;
 pub mod work;
-
-use std::sync::OnceLock;
-
-use tokio::sync::{Mutex, MutexGuard};
-
-/// Waits until no other test runs a cluster.
-pub async fn turn() -> MutexGuard<'static, ()> {
-    static TURN: OnceLock<Mutex<()>> = OnceLock::new();
-    TURN.get_or_init(Mutex::default).lock().await
-}
 
 /// A number from the environment, for runs that are longer than those of every day.
 pub fn number(variable: &str, default: u64) -> u64 {

@@ -77,7 +77,6 @@ pub fn program(folder: &Path, line: &str) -> anyhow::Result<Command> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_backup_takes_three_commands() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
     cluster.certify("backup", &["vault"])?;
     cluster.grant("vault=backup")?;
@@ -189,7 +188,6 @@ fn init_rejects_mistakes_overwrites_nothing_and_resumes() -> anyhow::Result<()> 
 async fn a_hold_outlasts_expiry_and_an_erasure_hides_a_purged_mailbox() -> anyhow::Result<()> {
     const BOB: &str = "bob@example.org";
     const CAT: &str = "cat@example.org";
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
     for (address, subject) in [(ANN, "evidence"), (BOB, "private"), (CAT, "other")] {
         store(&cluster, address, subject)?;

@@ -92,7 +92,6 @@ fn wait_for_words(backup: &mut Backup, words: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_follows_failovers_reseeds_moves_and_restarts_under_load() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("three-node", &["DB1", "DB2"], "backup_agent::it_follows", "kill")
             .await?;
@@ -169,7 +168,6 @@ async fn it_follows_failovers_reseeds_moves_and_restarts_under_load() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_resumes_after_kills_while_bases_are_renewed_and_objects_expire() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) =
         Trial::under_load("single-node", &["DB1", "DB2"], "backup_agent::it_resumes", "kill")
             .await?;
@@ -212,7 +210,6 @@ async fn it_resumes_after_kills_while_bases_are_renewed_and_objects_expire() -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_follows_a_site_activation_and_earlier_points_keep_what_was_lost() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site").formed().await?;
     fill(&cluster)?;
     ALPHA.deliver(&cluster, &["first"]).await?;
@@ -242,7 +239,6 @@ async fn it_follows_a_site_activation_and_earlier_points_keep_what_was_lost() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_saves_other_databases_while_one_is_lost_and_follows_its_reform() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site-witness").formed().await?;
     ask::wait_healthy(&cluster, CALM)?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
@@ -286,7 +282,6 @@ async fn it_saves_other_databases_while_one_is_lost_and_follows_its_reform() -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_agent_stops_and_the_first_continues() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (cluster, client) = small().await?;
     let mut backup = Backup::init(&cluster)?;
     backup.start()?;
@@ -304,7 +299,6 @@ async fn a_second_agent_stops_and_the_first_continues() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_key_an_unmounted_directory_and_an_empty_dag_change_nothing() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let (cluster, client) = small().await?;
     let mut backup = Backup::init(&cluster)?;
     let check = |backup: &Backup| {
@@ -351,7 +345,6 @@ async fn a_wrong_key_an_unmounted_directory_and_an_empty_dag_change_nothing() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_tls_it_needs_the_role_backup_and_no_other() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     let client = cluster.client_as("operator")?;
     deliver(&client, ANN, "first").await?;

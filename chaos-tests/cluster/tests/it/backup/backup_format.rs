@@ -60,7 +60,6 @@ fn unpacked(folder: &Path, message: &[u8]) -> Option<Vec<u8>> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs age"]
 async fn the_manual_recovers_what_the_agent_saved_without_holdfast() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     ask::json(&cluster, "mailbox create ben@example.org --db DB1")?;

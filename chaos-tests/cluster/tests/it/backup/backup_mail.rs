@@ -72,7 +72,6 @@ fn tree(top: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mass_deletion() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let (mut ann, mut bob) = (front.login("ann")?, front.login("bob")?);
     ask::json(&front.cluster, "mailbox create cat@example.org dan@example.net")?;
@@ -145,7 +144,6 @@ async fn mass_deletion() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_a_folder_and_a_mailbox_come_back_once() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let (mut ann, _bob) = (front.login("ann")?, front.login("bob")?);
     let backup = Backup::init(&front.cluster)?;
@@ -192,7 +190,6 @@ async fn a_message_a_folder_and_a_mailbox_come_back_once() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn customer_exported() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let run = |command: &str| ask::json(&front.cluster, command);
     let customer = ["ann", "bob", "cat", "dan", "eve", "zoe"].map(|it| format!("{it}@example.org"));
@@ -262,7 +259,6 @@ async fn customer_exported() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_in_the_history_is_reported_and_what_lies_on_both_sides_comes_back()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let mut ann = front.login("ann")?;
     // Every run of the agent writes a base.
@@ -293,7 +289,6 @@ async fn a_gap_in_the_history_is_reported_and_what_lies_on_both_sides_comes_back
 /// Dangerous schedule 9.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_reform_loses_is_in_the_history_and_comes_back() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site-witness").formed().await?;
     ask::wait_healthy(&cluster, CALM)?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
@@ -348,7 +343,6 @@ async fn what_a_reform_loses_is_in_the_history_and_comes_back() -> anyhow::Resul
 async fn a_mailbox_that_came_and_went_is_reported_and_so_is_a_truncated_base() -> anyhow::Result<()>
 {
     const EVE: &str = "eve@example.net";
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     let store = async |address: &str| {
         cluster.dagctl(["mailbox", "create", address])?;

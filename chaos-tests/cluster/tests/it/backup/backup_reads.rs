@@ -205,7 +205,6 @@ fn purge_eve(cluster: &ScratchCluster) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_copy_gives_all_changed_rows_and_whole_bodies_also_after_a_failover()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let ((mut sent, database), names) = (with_mail(&cluster).await?, cluster.names());
     // Only one node is read at first. The others start their journals because of the report.
@@ -249,7 +248,6 @@ async fn every_copy_gives_all_changed_rows_and_whole_bodies_also_after_a_failove
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_a_witness_nor_an_isolated_or_lagging_copy_passes_for_current() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-servers").formed().await?;
     let (_, database_id) = with_mail(&cluster).await?;
     let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
@@ -283,7 +281,6 @@ async fn neither_a_witness_nor_an_isolated_or_lagging_copy_passes_for_current() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_delays_neither_an_erasure_nor_a_stop() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("single-node").formed().await?;
     let ((mut sent, database), node) = (with_mail(&cluster).await?, cluster.names().remove(0));
     let secret = crate::store::scanner::word("read by a backup");
@@ -319,7 +316,6 @@ fn lint_codes(cluster: &ScratchCluster) -> anyhow::Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_reach_every_node_and_survive_a_restart_without_filling_the_log()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.certify("backup", &["vault"])?;
     cluster.grant("vault=backup")?;
@@ -386,7 +382,6 @@ async fn reports_reach_every_node_and_survive_a_restart_without_filling_the_log(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_who_reads_like_an_agent_is_audited() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     cluster.certify("backup", &["vault"])?;
     cluster.grant("vault=backup")?;

@@ -210,7 +210,6 @@ fn expect_finished(cluster: &ScratchCluster, databases: &[&str]) -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_destroyed_dag_is_restored_onto_another_topology() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (old, mail) = filled_dag().await?;
     let large = format!("Subject: large\r\n\r\n{}", dense_lines(1, 5 << 20));
     deliver_one(&mail, "large", ANN, large).await?;

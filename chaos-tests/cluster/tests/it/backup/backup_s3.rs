@@ -116,7 +116,6 @@ async fn keeps_the_contract(target: &dyn Target) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs seaweedfs"]
 async fn seaweedfs_lists_every_version_and_init_judges_each_lock() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let server = S3Server::seaweed()?;
     let init = |user, more: &str, code, text: &str| {
         let home = tempfile::tempdir()?;
@@ -157,7 +156,6 @@ async fn seaweedfs_lists_every_version_and_init_judges_each_lock() -> anyhow::Re
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs garage"]
 async fn garage_lists_every_object_and_is_reported_as_not_locked() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let server = S3Server::garage()?;
     let home = tempfile::tempdir()?;
     let (arguments, setup) = (arguments(&server, User::Agent), setup(&server, User::Agent));
@@ -219,7 +217,6 @@ fn attack(server: &S3Server, objects: &[Version]) -> anyhow::Result<()> {
 #[ignore = "needs seaweedfs"]
 async fn seaweedfs_keeps_a_point_from_the_agents_credentials_and_an_operator() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let server = S3Server::seaweed()?;
     let mut cluster = Secured::up(Scratch::shape("single-node")).await?;
     let (backup, created) = init(&cluster, &server, User::Admin)?;
@@ -272,7 +269,6 @@ async fn seaweedfs_keeps_a_point_from_the_agents_credentials_and_an_operator() -
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs seaweedfs"]
 async fn seaweedfs_locks_a_hold_and_status_notices_a_shortened_default() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let server = S3Server::seaweed()?;
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
     let (backup, created) = init(&cluster, &server, User::Admin)?;
@@ -307,7 +303,6 @@ async fn seaweedfs_locks_a_hold_and_status_notices_a_shortened_default() -> anyh
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs faketime, garage"]
 async fn garage_is_left_alone_by_an_agent_with_a_wrong_clock() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let server = S3Server::garage()?;
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
     let (backup, _) = init(&cluster, &server, User::Agent)?;
@@ -336,7 +331,6 @@ async fn garage_is_left_alone_by_an_agent_with_a_wrong_clock() -> anyhow::Result
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs garage"]
 async fn garage_that_is_full_down_or_frozen_delays_the_backup_only() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut server = S3Server::garage()?;
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
     let (mut backup, _) = init(&cluster, &server, User::Agent)?;

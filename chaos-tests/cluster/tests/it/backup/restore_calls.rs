@@ -240,7 +240,6 @@ fn is_ready(front: &Front) -> anyhow::Result<bool> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn held_mailboxes_receive_mail_and_open_only_when_they_are_complete() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("patience_seconds = 8").await?;
     let (nodes, host) = (Nodes::of(&front.cluster)?, front.host);
     let ann = Saved::new(1, "ann", &[message("old", 100), message("large", 5 << 20), Bytes::new()]);
@@ -318,7 +317,6 @@ async fn held_mailboxes_receive_mail_and_open_only_when_they_are_complete() -> a
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mailbox_that_is_incomplete_or_in_use_is_refused() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let nodes = Nodes::of(&front.cluster)?;
     let ann = Saved::new(1, "ann", &[message("one", 100), message("two", 100)]);
@@ -443,7 +441,6 @@ async fn a_mailbox_that_is_incomplete_or_in_use_is_refused() -> anyhow::Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn no_delivery_is_lost_or_repeated_while_a_node_dies_in_a_hand_over() -> anyhow::Result<()> {
     const HELD: usize = 100;
-    let _turn = cluster::turn().await;
     let mut front = Front::up("").await?;
     let (nodes, host) = (Nodes::of(&front.cluster)?, front.host);
     let ann = Saved::new(1, "ann", &[message("old", 100)]);
@@ -485,7 +482,6 @@ async fn no_delivery_is_lost_or_repeated_while_a_node_dies_in_a_hand_over() -> a
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_mailboxes_are_held_in_ten_calls() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-servers").formed().await?;
     let nodes = Nodes::of(&cluster)?;
     let holding = nodes.create_holding().await?;

@@ -63,7 +63,6 @@ fn expect_open(mut session: Wire) -> anyhow::Result<()> {
 /// One cluster serves all parts. Its gateways have only the roles that the manual lists.
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_decide_every_login_on_every_gateway() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("two-servers")).await?;
     cluster.certify("front-end", &[gateway::NAME])?;
     cluster.grant("clients/gateway=mail")?;
@@ -312,7 +311,6 @@ async fn an_outage_is_temporary(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_password_outlasts_its_site() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site").formed().await?;
     fill(&cluster)?;
     set(&ALPHA.client(&cluster)?, ["anna", "bob"].map(|user| with_password(user, OLD))).await?;
@@ -355,7 +353,6 @@ async fn a_changed_password_outlasts_its_site() -> anyhow::Result<()> {
 /// The directory's active node is killed, or frozen every third time, `HOLDFAST_KILLS` times.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_correct_password_is_never_wrong_during_failovers() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-servers").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, CALM)?;

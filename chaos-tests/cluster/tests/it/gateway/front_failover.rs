@@ -35,7 +35,6 @@ fn send(host: IpAddr, sender: usize, accepted: &AtomicU64, stopped: &AtomicBool)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_mail_is_lost_or_doubled_and_no_session_ends_with_a_node() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = Front::up("").await?;
     let (host, stopped) = (front.host, Arc::new(AtomicBool::new(false)));
     front.login("ann")?;
@@ -90,7 +89,6 @@ async fn no_mail_is_lost_or_doubled_and_no_session_ends_with_a_node() -> anyhow:
 #[tokio::test(flavor = "multi_thread")]
 async fn without_an_active_copy_mail_is_deferred_and_the_reading_room_serves() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut front = Front::up("patience_seconds = 4").await?;
     let (mut ann, mut lmtp) = (front.login("ann")?, Wire::lmtp(front.host)?);
     let web = (front.host, WEB).into();
@@ -121,7 +119,6 @@ async fn without_an_active_copy_mail_is_deferred_and_the_reading_room_serves() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_stays_down_holds_up_no_other() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     for (database, node, user) in [("DB1", "n1", ANN), ("DB2", "n3", "bob@example.org")] {
         cluster.dagctl(["db", "create", database, "--copies", node])?;

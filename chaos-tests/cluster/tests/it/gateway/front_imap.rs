@@ -25,7 +25,6 @@ fn fits(pattern: &str, line: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_get_the_responses_of_the_rfcs() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     play(&Front::up("").await?, include_str!("front_imap.txt"))
 }
 
@@ -55,7 +54,6 @@ pub fn play(front: &Front, script: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn thousands_of_messages_change_as_one_and_a_large_one_comes_back() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let (mut ann, mut other) = (front.login("ann")?, front.login("ann")?);
     for number in 0..80 {
@@ -100,7 +98,6 @@ async fn thousands_of_messages_change_as_one_and_a_large_one_comes_back() -> any
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_input_is_refused_and_failed_logins_are_logged() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("imap.connections_per_user = 2\nimap.proxies = ['127.0.0.0/8']").await?;
     let mut guest = Wire::connect(front.host, IMAP)?;
     guest.expect("LOGIN {4294967296}", "BAD [TOOBIG]")?;

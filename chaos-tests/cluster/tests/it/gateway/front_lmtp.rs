@@ -8,7 +8,6 @@ const ANN: &str = "ann@example.org";
 /// The example of RFC 2033 4.2 is in it: stored, unknown, and over quota, where we bounce and it defers.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_accepted_recipient_gets_one_answer() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("lmtp.create_mailboxes_in = ['bücher.example']").await?;
     let (mut ann, mut lmtp) = (front.login("ann")?, Wire::lmtp(front.host)?);
     front.login("bob")?;
@@ -127,7 +126,6 @@ fn only_a_proven_retry_is_dropped_after_a_deletion(front: &Front) -> anyhow::Res
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_sent_again_is_stored_once() -> anyhow::Result<()> {
     const RELAYED: &str = "Received: by mx id 4Q; Fri, 25 Dec 2026 10:00:00 +0000\r\n";
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let (mut ann, mut lmtp) = (front.login("ann")?, Wire::lmtp(front.host)?);
     let unknown = "[UNAVAILABLE]";

@@ -24,7 +24,6 @@ async fn front() -> anyhow::Result<Front> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_search_ends_when_its_client_leaves_but_not_when_it_only_stops_sending()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = front().await?;
     // Without a sequence set, a sort would first wait for the folder's news.
     let commands =
@@ -55,7 +54,6 @@ async fn a_search_ends_when_its_client_leaves_but_not_when_it_only_stops_sending
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_database_is_not_probed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = front().await?;
     let lookups = || {
         let metrics = http::get((front.host, NODE_WEB).into(), "/metrics")?.1;
@@ -73,7 +71,6 @@ async fn an_idle_database_is_not_probed() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_databases_prefer_the_nodes_of_the_primary_site_in_turn() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-site").formed().await?;
     let names = cluster.names();
     for arguments in ["A B", "C D --copies 4", "E F --copies 3", "G H --copies 2"] {

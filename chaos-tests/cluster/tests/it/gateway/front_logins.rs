@@ -13,7 +13,6 @@ const REVOKED: &str = "* BYE the login is no longer valid; log in again";
 /// One cluster serves all parts, because forming it takes longer than they do.
 #[tokio::test(flavor = "multi_thread")]
 async fn logins_start_together_and_end_with_their_password() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front =
         Front::up("proxy_protocol = { from = ['127.0.0.0/8'], listeners = ['reading_room'] }")
             .await?;

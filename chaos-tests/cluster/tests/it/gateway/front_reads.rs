@@ -252,7 +252,6 @@ fn depose(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn no_imap_answer_is_stale_when_the_active_node_is_cut_off_or_frozen() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(cluster) = cuts::separable_cluster(Scratch::shape("three-node")).await? else {
         return Ok(());
     };

@@ -73,7 +73,6 @@ async fn gateways_and_nodes_of_the_second_release_work_with_new_ones() -> anyhow
 }
 
 async fn read_across(release: &str) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let programs = released(release)?;
     let cluster = Scratch::shape("two-servers").daemons(&programs).formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;

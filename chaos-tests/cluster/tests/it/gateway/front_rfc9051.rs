@@ -7,7 +7,6 @@ use crate::gateway::front_imap::play;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn examples_of_one_step() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     play(&Front::up("").await?, include_str!("front_rfc9051.txt"))
 }
 
@@ -25,7 +24,6 @@ fn converse(wire: &mut Wire, steps: &[(&str, &[&str])]) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn examples_of_several_steps() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let connect = || Wire::connect(front.host, IMAP);
     // 6.2.2

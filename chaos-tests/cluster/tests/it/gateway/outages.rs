@@ -26,7 +26,6 @@ fn peer_lines(cluster: &ScratchCluster, node: &str, count: usize) -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_server_and_the_witness_log_a_lost_peer_and_its_return() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-servers").formed().await?;
     ask::wait_healthy(&cluster, PATIENCE)?;
     // A peer that has never responded gets a minute to start.
@@ -58,7 +57,6 @@ fn metric(front: &Front, name: &str) -> anyhow::Result<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn gateway_down() -> anyhow::Result<()> {
     const DEFERRALS: &str = "holdfast_front_deferrals_total";
-    let _turn = cluster::turn().await;
     let mut front = Front::up("patience_seconds = 4").await?;
     let words = RULES.split(|c: char| !c.is_ascii_lowercase() && c != '_');
     for name in words.filter(|word| word.starts_with("holdfast_front_")) {
@@ -94,7 +92,6 @@ async fn gateway_down() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_for_health_does_not_pass_before_a_stopped_node_is_missed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["status", "--wait-healthy"])?;
     cluster.kill("n3")?;

@@ -163,7 +163,6 @@ fn the_domain_is_reserved(front: &Front) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_database_has_a_probe_mailbox_that_users_never_notice() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = Front::up("").await?;
     front.cluster.dagctl(["db", "create", "DB2"])?;
     ask::wait_healthy(&front.cluster, PATIENCE)?;

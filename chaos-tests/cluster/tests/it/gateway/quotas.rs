@@ -42,7 +42,6 @@ fn is_rejected(lmtp: &mut Wire, to: &str) -> anyhow::Result<bool> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_gateways_warn_once_and_old_junk_and_trash_are_expunged() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = Front::up("quota_warnings = { thresholds = [50, 90], period = '14d' }").await?;
     let second = second_gateway(&front)?;
     let period = || std::time::UNIX_EPOCH.elapsed().map(|now| now.as_secs() / (14 * 86_400));

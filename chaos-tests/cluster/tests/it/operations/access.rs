@@ -104,7 +104,6 @@ async fn blocked_stream(cluster: &Secured) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn names_come_from_certificates_alone() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     cluster.grant("")?;
     odd_subjects(&cluster).await?;
@@ -117,7 +116,6 @@ async fn names_come_from_certificates_alone() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs injected-bugs"]
 async fn planted_faults_are_found() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     for (fault, sign) in [
         ("HeaderBelieved", "operator is let in"),
         ("AuthorityForgotten", "the other authority's name is let in"),
@@ -147,7 +145,6 @@ async fn planted_faults_are_found() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn open_streams_end_with_a_block_a_revocation_or_their_certificate() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     blocked_stream(&cluster).await?;
     cluster.certify("operator", &["revoked", "kept"])?;
@@ -172,7 +169,6 @@ async fn open_streams_end_with_a_block_a_revocation_or_their_certificate() -> an
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_grant_all_is_as_before_and_status_and_lint_say_so() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     cluster.certify("operator", &["webmail", "gone"])?;
     cluster.client_as("webmail")?.deliver(Delivery::new("1", [ANN], "x")).await?;
@@ -205,7 +201,6 @@ async fn without_a_grant_all_is_as_before_and_status_and_lint_say_so() -> anyhow
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_tls_nobody_has_a_name() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1", "--reason", "first"])?;
     let events = ask::json(&cluster, "events")?;
@@ -225,7 +220,6 @@ async fn without_tls_nobody_has_a_name() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_operator_always_stays() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.certify("operator", &["bob"])?;
     cluster.grant("")?;
@@ -261,7 +255,6 @@ async fn one_operator_always_stays() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_enforces_what_it_has_applied_without_a_quorum_and_from_its_start()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.certify("operator", &["vera", "eve"])?;
     cluster.grant("vera=viewer eve=viewer")?;
@@ -292,7 +285,6 @@ async fn a_node_enforces_what_it_has_applied_without_a_quorum_and_from_its_start
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_role_can_use_its_commands() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     cluster.certify("operator", &["vera", "sam", "pat"])?;
     cluster.certify("front-end", &["mx", "maker"])?;

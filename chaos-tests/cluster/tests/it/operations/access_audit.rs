@@ -25,7 +25,6 @@ fn lines(cluster: &Secured, action: &str, count: usize) -> anyhow::Result<Vec<St
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hold_its_end_and_a_purge_are_told_with_names() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("two-servers")).await?;
     cluster.certify("operator", &["pat"])?;
     cluster.certify("front-end", &["imap", "panel"])?;
@@ -98,7 +97,6 @@ async fn a_hold_its_end_and_a_purge_are_told_with_names() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn looks_into_mail_are_told_also_when_no_majority_saw_them() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.certify("operator", &["sam"])?;
     cluster.grant("sam=support")?;

@@ -39,7 +39,6 @@ async fn join(cluster: &mut Secured, name: &str, id: u64) -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_its_certificate_from_its_address_speaks_as_a_node() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = enforced().await?;
     let leader = cluster.node(&ask::control_leader(&cluster)?)?.clone();
     let other = cluster.nodes().iter().find(|node| node.id != leader.id).context("three nodes")?;
@@ -98,7 +97,6 @@ async fn only_its_certificate_from_its_address_speaks_as_a_node() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_joins_and_once_removed_is_refused() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = enforced().await?;
     join(&mut cluster, "n4", 4).await?;
     ask::json(&cluster, "copy add DB1@n4 --follow --timeout 90")?;
@@ -131,7 +129,6 @@ async fn a_node_joins_and_once_removed_is_refused() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_renumbering_the_operator_says_who_is_where() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = enforced().await?;
     let names = cluster.names();
     cluster.kill_all(&names)?;
@@ -152,7 +149,6 @@ async fn after_a_renumbering_the_operator_says_who_is_where() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_away_hears_members_that_it_does_not_know() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = enforced().await?;
     join(&mut cluster, "n4", 4).await?;
     // n4 has no vote, so the others go on without it; and it misses that all of them move but one.
@@ -183,7 +179,6 @@ async fn a_node_that_was_away_hears_members_that_it_does_not_know() -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_date_stops_mail() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = enforced().await?;
     let (names, end) = (cluster.names(), SystemTime::now() + Duration::from_secs(25));
     cluster.kill_all(&names)?;
@@ -211,7 +206,6 @@ async fn no_date_stops_mail() -> anyhow::Result<()> {
 /// A frozen node accepts connections and never completes a handshake.
 #[tokio::test(flavor = "multi_thread")]
 async fn with_tls_a_frozen_node_is_unreachable_and_a_raise_is_rejected() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Secured(cluster) = Secured::up(Scratch::shape("three-node")).await?;
     cluster.pause("n3")?;
     let is_missed = |status: &Value| status["warnings"].to_string().contains("NODE_UNREACHABLE");

@@ -63,7 +63,6 @@ async fn stored(cluster: &Secured) -> anyhow::Result<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_front_ends_key_was_stolen() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.certify("front-end", &["mx", "webmail"])?;
     cluster.grant("clients/mx=delivery clients/webmail=mail,provisioner")?;
@@ -104,7 +103,6 @@ async fn a_front_ends_key_was_stolen() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_operator_keys_are_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.grant("")?;
     cluster.certify("operator", &["rescue"])?;
@@ -148,7 +146,6 @@ async fn all_operator_keys_are_lost() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateway_files_mail_with_the_role_delivery() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("two-servers")).await?;
     cluster.certify("front-end", &["gateway"])?;
     cluster.grant("clients/gateway=delivery")?;
@@ -177,7 +174,6 @@ async fn the_gateway_files_mail_with_the_role_delivery() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs release-5eecefc"]
 async fn a_released_dag_gets_its_first_grants_under_load() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(
         Scratch::shape("three-node")
             .daemons(&crate::store::upgrade::released(crate::store::upgrade::FIRST_RELEASE)?),

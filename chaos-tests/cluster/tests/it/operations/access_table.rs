@@ -273,13 +273,11 @@ fn the_page_has_every_method_with_its_roles() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_caller_gets_what_the_table_says() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     compare(Secured::single("").await?, &[]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn so_it_is_where_front_ends_need_no_certificate() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     compare(
         Secured::up(Scratch::shape("single-node").set("tls.clients_anonymous=true")).await?,
         &["clients"],
@@ -290,7 +288,6 @@ async fn so_it_is_where_front_ends_need_no_certificate() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs injected-bugs"]
 async fn a_method_that_lets_everybody_in_is_found() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let found = compare(Secured::single("MethodWithoutRole").await?, &[])
         .await
         .err()

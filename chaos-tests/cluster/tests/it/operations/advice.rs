@@ -50,7 +50,6 @@ fn expect_service(stage: &Stage) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_advice_helps_with_a_single_node() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     let screen = text(&stage.run("status")?);
     ensure!(screen.starts_with("WELL: all 2 databases are served"), "{screen}");
@@ -89,7 +88,6 @@ async fn the_first_advice_helps_with_a_single_node() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_advice_ends_the_outage_of_a_frozen_site() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     stage.enter(State::SiteFrozen).await?;
     let has_leader = |it: &Value| it["verdict"]["outlook"]["gone"]["answer"] == "yes";
@@ -115,7 +113,6 @@ async fn the_first_advice_ends_the_outage_of_a_frozen_site() -> anyhow::Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_advice_helps_without_a_majority_also_right_after_a_restart() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     stage.enter(State::NoMajority).await?;
     let no_leader =
@@ -140,7 +137,6 @@ async fn the_first_advice_helps_without_a_majority_also_right_after_a_restart() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_helps_where_the_site_fails_over_automatically() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     stage.cluster.dagctl(["dag", "set", "--site-failover", "25"])?;
     stage.enter(State::SiteFrozen).await?;
@@ -156,7 +152,6 @@ async fn waiting_helps_where_the_site_fails_over_automatically() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_database_is_waited_for() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("two-servers")).await?;
     for database in ["DB2", "DB3", "DB4"] {
         cluster.dagctl(["db", "create", database])?;
@@ -170,7 +165,6 @@ async fn a_new_database_is_waited_for() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_that_fails_is_not_called_done() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("two-servers")).await?;
     let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
     cluster.dagctl(["node", "block", &passive])?;
@@ -183,7 +177,6 @@ async fn a_drain_that_fails_is_not_called_done() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn blocked_nodes_are_reported_before_and_after_they_matter() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
     let active = ask::active(&cluster, "DB1")?;
     let others: Vec<String> = cluster.names().into_iter().filter(|it| *it != active).collect();
@@ -207,7 +200,6 @@ async fn blocked_nodes_are_reported_before_and_after_they_matter() -> anyhow::Re
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_reports_the_certificates_of_the_witness_and_of_a_gateway() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("two-servers")).await?;
     let soon = SystemTime::now() + Duration::from_secs(5 * 86_400);
     let (authority, folder) = (cluster.authority()?, cluster.certificates());

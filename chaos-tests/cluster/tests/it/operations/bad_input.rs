@@ -54,7 +54,6 @@ async fn expect_unharmed(desk: &Desk) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_of_another_size_or_digest_is_refused_by_name() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut desk = desk().await?;
     let content = local_cluster::mail::mixed(1);
     let right = blake3::hash(&content).as_bytes().to_vec();
@@ -74,7 +73,6 @@ async fn a_body_of_another_size_or_digest_is_refused_by_name() -> anyhow::Result
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chunk_with_another_checksum_fails_its_message_and_not_the_session() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut desk = desk().await?;
     let content = local_cluster::mail::mixed(2);
     let frame = |id: &str, crc32: u32| DeliverMessagesRequest {
@@ -108,7 +106,6 @@ async fn a_chunk_with_another_checksum_fails_its_message_and_not_the_session() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_of_100_mebibytes_is_refused_by_name_and_costs_no_memory() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut desk = desk().await?;
     let before = desk.cluster.figures().anonymous_bytes;
     let total: u64 = 100 << 20;

@@ -233,7 +233,6 @@ fn run(stage: &Stage, state: State, cases: &[Case]) -> Vec<String> {
 }
 
 async fn sweep(states: &[State]) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     let (cases, mut faults) = (cases(&stage)?, Vec::new());
     for state in states {
@@ -258,7 +257,6 @@ async fn slice_with_one_node_frozen() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_witness_alone_leads_to_the_nodes_that_have_the_data() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let stage = Stage::up().await?;
     let mut cases = cases(&stage)?;
     let witness = stage.cluster.node("w")?.admin;

@@ -108,7 +108,6 @@ fn be_refused(browser: &mut Chromium, cluster: &ScratchCluster, to: &str) -> any
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs browser"]
 async fn an_operator_signs_in_moves_a_database_and_finds_a_message() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut browser = Chromium::start()?;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
@@ -162,7 +161,6 @@ async fn two_sites(databases: u64) -> anyhow::Result<(Secured, Console)> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs browser"]
 async fn under_load_a_lost_site_is_replaced_and_its_mail_is_found() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut browser = Chromium::start()?;
     let (mut cluster, console) = two_sites(2).await?;
     let client = cluster.client_as("operator")?;
@@ -318,7 +316,6 @@ impl Inspection {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs browser"]
 async fn every_page_is_accessible_when_healthy_and_in_an_outage() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut inspection = Inspection { browser: Chromium::start()?, pictures: None, faults: vec![] };
     inspection.through_an_outage().await?;
     expect_none(&inspection.faults.into())
@@ -333,7 +330,6 @@ fn with_pictures() -> anyhow::Result<Inspection> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make screenshots"]
 async fn screenshots_through_an_outage() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut inspection = with_pictures()?;
     inspection.through_an_outage().await?;
     expect_none(&inspection.faults.into())
@@ -342,7 +338,6 @@ async fn screenshots_through_an_outage() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make screenshots"]
 async fn screenshots_without_and_with_many_databases() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut inspection = with_pictures()?;
     inspection.empty_then_with(cluster::number("HOLDFAST_DATABASES", 0)).await?;
     expect_none(&inspection.faults.into())

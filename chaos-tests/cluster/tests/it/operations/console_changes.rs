@@ -94,7 +94,6 @@ fn places(cluster: &ScratchCluster) -> anyhow::Result<[String; 3]> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.grant("ann=operator vera=viewer")?;
     let console = Console::service(&cluster, "console-alpha", "")?;
@@ -159,7 +158,6 @@ async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.grant("ann=operator")?;
     let console = Console::service(&cluster, "console-alpha", "")?;
@@ -220,7 +218,6 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_site_is_given_up_only_with_its_name_and_a_statement() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site").formed().await?;
     sites::fill(&cluster)?;
     ALPHA.deliver(&cluster, &["before"]).await?;
@@ -257,7 +254,6 @@ async fn a_lost_site_is_given_up_only_with_its_name_and_a_statement() -> anyhow:
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs release-6445618"]
 async fn with_old_nodes_only_what_has_a_token_is_executed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let old = crate::store::upgrade::released(crate::store::upgrade::SECOND_RELEASE)?;
     let cluster = Scratch::shape("three-node").daemons(&old).formed().await?;
     ask::json(&cluster, "db create DB1")?;

@@ -40,7 +40,6 @@ fn files(console: &Console) -> anyhow::Result<Vec<PathBuf>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_of_a_lost_site_survives_it_and_a_torn_restart() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut dag = Secured::up(Scratch::shape("two-site")).await?;
     dag.grant("on-call=operator watcher=viewer")?;
     let (mut alpha, mut beta) =
@@ -122,7 +121,6 @@ async fn the_history_of_a_lost_site_survives_it_and_a_torn_restart() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_has_graphs_and_a_wrong_address_is_explained() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let node = front.cluster.nodes()[0].web();
     let gateways =
@@ -152,7 +150,6 @@ async fn a_gateway_has_graphs_and_a_wrong_address_is_explained() -> anyhow::Resu
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs release-6445618"]
 async fn old_nodes_have_a_timeline_and_say_why_they_have_no_graphs() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let old = crate::store::upgrade::released(crate::store::upgrade::SECOND_RELEASE)?;
     let cluster = Scratch::shape("single-node").daemons(&old).formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;

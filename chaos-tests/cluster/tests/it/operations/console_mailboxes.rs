@@ -27,7 +27,6 @@ fn search(browser: &Browser, term: &str, wanted: &[&str]) -> anyhow::Result<Stri
 #[tokio::test(flavor = "multi_thread")]
 async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.certify("operator", &["sam"])?;
     cluster.grant("sam=support")?;
@@ -107,7 +106,6 @@ async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dagctl_starts_a_personal_console_and_gets_links_from_a_service() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     cluster.certify("operator", &["sam", "stranger"])?;
     cluster.grant("sam=support")?;

@@ -83,7 +83,6 @@ pub async fn person_is_checked(cluster: &Secured) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delegate_acts_only_for_people_and_within_both_roles() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     let node = cluster.names().remove(0);
     provide(&cluster)?;
@@ -148,7 +147,6 @@ async fn a_delegate_acts_only_for_people_and_within_both_roles() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn viewers_plan_and_a_repeated_request_acts_once() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("three-node")).await?;
     provide(&cluster)?;
     let names = cluster.names();
@@ -243,7 +241,6 @@ async fn viewers_plan_and_a_repeated_request_acts_once() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_drains_that_were_planned_side_by_side_one_is_stale() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("two-site")).await?;
     provide(&cluster)?;
     let leader = admin(&cluster, CONSOLE, &ask::control_leader(&cluster)?)?;
@@ -270,7 +267,6 @@ async fn of_two_drains_that_were_planned_side_by_side_one_is_stale() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_alone_answers_polls_and_records_every_look() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
     provide(&cluster)?;
     let message = Delivery::new("4Q", [ANN], "Subject: x\r\n\r\n");
@@ -365,7 +361,6 @@ async fn one_node_alone_answers_polls_and_records_every_look() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_survivor_takes_an_activation_for_a_person() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("two-site")).await?;
     provide(&cluster)?;
     let of_site = |site: &str| -> Vec<String> {

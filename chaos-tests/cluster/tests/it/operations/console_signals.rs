@@ -76,7 +76,6 @@ pub fn expect_alert(cluster: &Secured, code: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn failing_probes_wake_somebody_once_and_a_silent_console_gives_no_all_clear()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let folder = tempfile::tempdir()?;
     let told = pager(folder.path())?;
     let setting = format!("hooks=\"{}\"", folder.path().display());
@@ -225,7 +224,6 @@ fn delete_and_recover(probed: &Probed) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silence_and_a_mass_deletion_raise_warnings_that_outlast_a_restart() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
     cluster.dagctl(["mailbox", "create", BOB, "cat@example.org"])?;
     let database = cluster::work::database_id(&ask::status(&cluster)?, "DB1")?;

@@ -30,7 +30,6 @@ fn expect_alerts_have_metrics(console: &Console) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_site_is_an_outage_until_the_other_is_activated() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-site-witness").formed().await?;
     sites::fill(&cluster)?;
     cluster::ask::wait_healthy(&cluster, CALM)?;
@@ -57,7 +56,6 @@ async fn a_frozen_site_is_an_outage_until_the_other_is_activated() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_known_state_outlasts_all_nodes_and_a_restart() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("single-node")).await?;
     cluster.grant("ann=viewer")?;
     // Some metrics exist only with a status page.

@@ -129,7 +129,6 @@ fn every_route_is_listed() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_obeys_its_roles() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let granted: BTreeSet<_> = dag_types::Roles::GRANTABLE.iter().map(|it| it.name()).collect();
     assert_eq!(granted, ROLES.into(), "a new role needs its place in ROUTES");
     let cluster = Secured::single("").await?;
@@ -180,7 +179,6 @@ async fn every_route_obeys_its_roles() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_link_works_once_and_a_block_ends_its_session() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::single("").await?;
     cluster.grant("ann=operator bob=viewer brief=viewer")?;
     let mut console = Console::service(&cluster, "console-beta", "")?;
@@ -263,7 +261,6 @@ async fn a_link_works_once_and_a_block_ends_its_session() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_proxys_certificate_may_name_a_person() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     cluster.certify("operator", &["proxy", "bob"])?;
     cluster.grant("jörg@example.org=support bob=viewer")?;
@@ -308,7 +305,6 @@ async fn only_the_proxys_certificate_may_name_a_person() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_forms_hosts_and_malformed_requests_are_refused() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     let mut console = Console::personal(&cluster)?;
     let (address, browser) = (console.address(), console.sign_in("")?);
@@ -379,7 +375,6 @@ async fn foreign_forms_hosts_and_malformed_requests_are_refused() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_readers_who_never_read_keep_nobody_waiting() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let cluster = Secured::single("").await?;
@@ -410,7 +405,6 @@ async fn a_thousand_readers_who_never_read_keep_nobody_waiting() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_needs_its_grant_and_renews_its_certificates() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     let mut console = Console::without_grant(&cluster, "console-beta")?;
     let ends = |console: &Console, options: &[&str], code: i32, words: &str| {

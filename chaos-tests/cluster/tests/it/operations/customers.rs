@@ -127,7 +127,6 @@ fn longest(report: &Value) -> &Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_matches_the_senders_record_across_an_outage_and_a_move() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     let mut sender = Sender { host: stage.it.gateways[0].host, replies: BTreeMap::new() };
     for round in 0..3 {
@@ -247,7 +246,6 @@ async fn a_report_matches_the_senders_record_across_an_outage_and_a_move() -> an
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_shows_a_period_of_possible_loss_before_and_after_its_merge() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site").formed().await?;
     sites::fill(&cluster)?;
     ALPHA.deliver(&cluster, &["first"]).await?;
@@ -267,7 +265,6 @@ async fn a_report_shows_a_period_of_possible_loss_before_and_after_its_merge() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_depend_on_the_domain_alone_and_survive_the_nodes() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     let folder = stage.it.console.folder().to_owned();
     let server = PublicServer::start(&folder, stage.it.console.address().ip(), SERVING)?;
@@ -380,7 +377,6 @@ async fn answers_depend_on_the_domain_alone_and_survive_the_nodes() -> anyhow::R
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs browser"]
 async fn in_a_browser_the_form_the_link_and_the_report_are_accessible() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut browser = Chromium::start()?;
     let mut stage = Stage::up().await?;
     let mut sender = Sender { host: stage.it.gateways[0].host, replies: BTreeMap::new() };

@@ -45,7 +45,6 @@ fn plain(cluster: &ScratchCluster, line: &str) -> Command {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_port_and_half_a_handshake_are_named_and_passed_over() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     let (mute, half) = (port_that_sends(b"")?, port_that_sends(HALF_A_HANDSHAKE)?);
     let live = cluster.node("n1")?.admin;
@@ -77,7 +76,6 @@ async fn a_silent_port_and_half_a_handshake_are_named_and_passed_over() -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_name_is_waited_for_until_the_deadline_and_no_longer() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     let source = cluster.folder().join("slow_name.c");
     let library = source.with_extension("so");
@@ -110,7 +108,6 @@ async fn a_slow_name_is_waited_for_until_the_deadline_and_no_longer() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nodes_certificate_is_told_to_use_an_operators() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     cluster.certify("operator", &["vera"])?;
     cluster.grant("vera=viewer")?;
@@ -124,7 +121,6 @@ async fn a_nodes_certificate_is_told_to_use_an_operators() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_command_ends_without_progress_and_goes_on_with_it() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, CALM)?;
@@ -152,7 +148,6 @@ async fn a_long_command_ends_without_progress_and_goes_on_with_it() -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_times_out_exits_with_5_and_a_stale_list_is_marked() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     ensure!(!expect(stage.command("mailbox list")?, 0, &[ANN])?.words.contains("STALE"));
     stage.enter(State::SiteFrozen).await?;
@@ -166,7 +161,6 @@ async fn a_read_that_times_out_exits_with_5_and_a_stale_list_is_marked() -> anyh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mail_client_connects_again_after_a_handshake_that_never_ends() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     let (node, files) = (cluster.node("n1")?.clients, cluster.files("operator"));
     let proxy = tokio::net::TcpListener::bind((node.ip(), 0)).await?;

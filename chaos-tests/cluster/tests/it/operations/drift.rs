@@ -202,7 +202,6 @@ fn acceptance(cluster: &Secured) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn differences_between_nodes_are_named_accepted_and_remembered() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = two_sites().await?;
     expect(&cluster, &[])?;
     let equal = ask::json(&cluster, "lint drift")?;
@@ -262,7 +261,6 @@ async fn differences_between_nodes_are_named_accepted_and_remembered() -> anyhow
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs two-cores"]
 async fn a_site_with_fewer_cores_and_without_a_rehearsal_is_named() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("two-site-witness").set("drift.grace=\"0s\"");
     let mut cluster = scratch.set("drift.rehearsal_age=\"2s\"").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
@@ -288,7 +286,6 @@ fn reconfigure(gateway: &mut Gateway, table: &str, lines: &str) -> anyhow::Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn differences_between_gateways_are_named_without_their_secrets() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch =
         Scratch::shape("single-node").set("drift.grace=\"1s\"").set("drift.users_grace=\"1s\"");
     let Probed { mut console, mut gateways, cluster } =
@@ -383,7 +380,6 @@ async fn differences_between_gateways_are_named_without_their_secrets() -> anyho
 #[ignore = "needs release-6445618"]
 async fn a_node_of_the_second_release_is_unknown_and_nothing_is_stored_before_the_raise()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster =
         Scratch::shape("two-servers").daemons(&released(SECOND_RELEASE)?).formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;

@@ -288,7 +288,6 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_machine_is_set_up_despite_kills_and_grows() -> Result<()> {
-    let _turn = cluster::turn().await;
     let fleet = Fleet::new()?;
     let init = "init example.org --server n1={n1}";
     let with_user = format!("{init} --user {ANN}");
@@ -349,7 +348,6 @@ async fn one_machine_is_set_up_despite_kills_and_grows() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_servers_and_a_witness_refuse_bad_tokens_and_replace_their_machines() -> Result<()> {
-    let _turn = cluster::turn().await;
     let fleet = Fleet::new()?;
     let authority = fleet.issue_mail_certificate()?;
     let line = "init example.org --server n1={n1} --server n2={n2} --witness w={w} --with-ca \
@@ -436,7 +434,6 @@ async fn two_servers_and_a_witness_refuse_bad_tokens_and_replace_their_machines(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_sites_are_set_up_from_a_workstation_and_grow() -> Result<()> {
-    let _turn = cluster::turn().await;
     let fleet = Fleet::new()?;
     let line = "init example.org --workstation {laptop} --witness w={w} \
                 --server n1={n1}@alpha,n2={n2}@alpha,n3=";

@@ -9,7 +9,6 @@ const STEERING: &str = "\x1b]0;x\x07\x1b[2J\u{9b}2J\u{202e}";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn control_characters_are_shown_as_escapes_and_kept_in_the_data() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     let mail = format!("Message-ID: <a{STEERING}@x>\r\nSubject: s{STEERING}\r\n\r\n{STEERING}\r\n");
     let delivery = dag_client::Delivery::new("d1", [ANN], mail.clone());

@@ -108,7 +108,6 @@ fn with_mail(account: Account) -> Account {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs dovecot"]
 async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let root = scratch.path().join("dovecot");
     for folder in 0..FOLDERS {
@@ -219,7 +218,6 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs dovecot"]
 async fn an_unreadable_message_is_named_and_keeps_no_other_out() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let root = scratch.path().join("dovecot");
     let cur = root.join("home").join(ANN).join("Maildir/.Project \"X\"/cur");

@@ -135,7 +135,6 @@ impl Bench {
 }
 
 async fn disturb_every_point(kinds: &[Option<usize>]) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let seed = std::env::var("HOLDFAST_SEED").unwrap_or_else(|_| "1".to_owned());
     let server = ScriptedServer::start(Account::default())?;
     let proxy = FaultProxy::start(server.listener.port)?;

@@ -26,7 +26,6 @@ fn inbox_of(count: u32) -> anyhow::Result<(ScriptedServer, u16)> {
 /// The cases share a cluster, because starting one takes longer than all of them.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_follows_its_rules() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let to = Destination::start().await?;
     bad_bodies_are_retried(&to).await.context("bodies")?;
     odd_folders_stop_nothing(&to).await.context("folders")?;

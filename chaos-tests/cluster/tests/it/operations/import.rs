@@ -38,7 +38,6 @@ fn contents(folder: &Path) -> anyhow::Result<BTreeMap<[u8; 32], u64>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_mail_is_back_once_after_the_active_node_was_killed_in_the_middle()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let folder = mails(scratch.path())?;
     let count: u64 = contents(&folder)?.values().sum();

@@ -175,7 +175,6 @@ async fn all(client: &Client, address: &str) -> anyhow::Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_mailbox_comes_back_as_it_was() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;

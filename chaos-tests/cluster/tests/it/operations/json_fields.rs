@@ -121,7 +121,6 @@ fn expect_fields(command: &str, answer: &Value, objects: &[Fields]) -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_json_of_the_overviews_keeps_its_fields() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;

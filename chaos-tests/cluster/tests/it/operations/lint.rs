@@ -49,7 +49,6 @@ async fn all_heard(cluster: &ScratchCluster) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
@@ -105,7 +104,6 @@ async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lint_judges_two_sites_with_and_without_a_witness() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     for (shape, wanted) in [
         ("two-site-witness", vec!["SHORT_TIMEOUTS", "SHORT_TIMEOUTS", "NO_MAXIMUM", "NO_BACKUP"]),
         (
@@ -131,7 +129,6 @@ async fn lint_judges_two_sites_with_and_without_a_witness() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_servers_and_a_witness_lack_only_a_backup_as_they_are_created() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-servers").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     // On a busy machine, the first calls to the witness are slow.

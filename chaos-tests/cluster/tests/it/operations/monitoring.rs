@@ -101,7 +101,6 @@ async fn slow_down(cluster: &ScratchCluster, prometheus: &Prometheus) -> anyhow:
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs prometheus"]
 async fn each_alert_fires_by_its_fault_and_the_dashboard_is_answered() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let folder = tempfile::tempdir()?;
     let authority = Authority::new("the watchers'")?;
     let name = [IpAddr::from([127, 0, 0, 1])];
@@ -231,7 +230,6 @@ fn each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test() -> any
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs prometheus"]
 async fn the_page_of_metrics_pleases_promtool() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let folder = tempfile::tempdir()?;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
@@ -259,7 +257,6 @@ pub fn pager(folder: &Path) -> anyhow::Result<PathBuf> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hook_wakes_somebody_once_when_a_node_is_lost_and_once_when_it_is_back()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let folder = tempfile::tempdir()?;
     let told = pager(folder.path())?;
     let setting = format!("hooks=\"{}\"", folder.path().display());

@@ -64,7 +64,6 @@ fn fetch_all(front: &Front, user: &str, folder: &str) -> anyhow::Result<Vec<Stri
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mail_exported_offline() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     let (top, root) = (cluster.folder().to_owned(), cluster.node("n1")?.folder.clone());
     let (disk, out) = (top.join("disk"), |name: &str| top.join(name));

@@ -360,7 +360,6 @@ fn all_cases() -> impl Iterator<Item = &'static Case> {
 }
 
 async fn agree(state: State) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, mut faults) = (Trial::up(state).await?, Vec::new());
     if state == State::FirstSecond {
         for case in all_cases() {
@@ -413,7 +412,6 @@ fn every_changing_command_has_a_case() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_plan_changes_anything() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let trial = Trial::up(State::Healthy).await?;
     let cluster = &trial.stage.cluster;
     let state = || {
@@ -455,7 +453,6 @@ async fn no_plan_changes_anything() -> anyhow::Result<()> {
 /// Scripts were written against the codes of the releases, in which only some plans exit with 0.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_without_effect_keeps_its_released_exit_code() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let stage = Stage::up().await?;
     for (line, code) in [
         ("dag set --snapshots-kept 3", 10),
@@ -507,7 +504,6 @@ async fn agree_on_an_empty_node() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_recovery_plans_and_the_trace_still_answer() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stage = Stage::up().await?;
     let trace = |stage: &Stage, filter: &str| {
         let output = stage.run(&format!("mail trace {filter} -o json"))?;
@@ -534,7 +530,6 @@ async fn without_a_majority_recovery_plans_and_the_trace_still_answer() -> anyho
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs release-6445618"]
 async fn with_old_nodes_a_plan_says_what_is_not_checked() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let old = crate::store::upgrade::released(crate::store::upgrade::SECOND_RELEASE)?;
     let cluster = Scratch::shape("single-node").daemons(&old).formed().await?;
     ask::json(&cluster, "db create DB1")?;

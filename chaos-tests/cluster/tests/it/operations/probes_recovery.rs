@@ -36,7 +36,6 @@ fn deliver(probed: &Probed, id: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_follow_a_forced_activation_its_merge_and_a_reform() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut probed = Probed::up("two-site", &[], "").await?;
     deliver(&probed, "before")?;
     ask::expect_equal(&probed.cluster, "DB1", 4)?;
@@ -82,7 +81,6 @@ async fn they_follow_a_forced_activation_its_merge_and_a_reform() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_follow_the_restore_of_the_whole_dag() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut probed = Probed::prepare(Secured::single("").await?, 1)?;
     probed.start()?;
     deliver(&probed, "before")?;
@@ -110,7 +108,6 @@ async fn they_follow_the_restore_of_the_whole_dag() -> anyhow::Result<()> {
 #[ignore = "needs release-6445618"]
 async fn they_are_refused_before_the_raise_and_need_no_restart_of_a_gateway_after_it()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("single-node").daemons(&released(SECOND_RELEASE)?);
     let mut probed = Probed::without_grant(Secured::up(scratch).await?, 1)?;
     probed.cluster.grant("console-1=viewer")?;

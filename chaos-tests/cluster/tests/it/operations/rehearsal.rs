@@ -214,7 +214,6 @@ fn restart_leader(cluster: &mut Secured) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_three_levels_keep_a_report_and_leave_everything_as_it_was() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let hooks = tempfile::tempdir()?;
     let told = hooks.path().join("told");
     let hook = hooks.path().join("tell");
@@ -290,7 +289,6 @@ async fn all_three_levels_keep_a_report_and_leave_everything_as_it_was() -> anyh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mail_survives_leaders_that_die_and_an_early_return() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut probed = prepare(Scratch::shape("two-site-witness")).await?;
     probed.start()?;
     let sender = Sender::start(probed.gateways[0].host);
@@ -330,7 +328,6 @@ async fn mail_survives_leaders_that_die_and_an_early_return() -> anyhow::Result<
 #[tokio::test(flavor = "multi_thread")]
 async fn it_gives_way_to_a_cancellation_an_operator_and_an_emergency() -> anyhow::Result<()> {
     const FULL: &str = "--full --for 1h --skip probes,drift";
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site").formed().await?;
     cluster::sites::fill(&cluster)?;
 

@@ -75,7 +75,6 @@ fn metrics(address: SocketAddr) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_released_command_flag_key_or_metric_is_gone() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut present = BTreeSet::from_iter(commands_and_flags()?);
     present.extend(configuration_keys(&fs::read_to_string(

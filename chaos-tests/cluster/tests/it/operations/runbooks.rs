@@ -14,7 +14,6 @@ use crate::store::snapshots::{self, ADDRESS, Filed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn planned_switchover() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) =
         Trial::under_load("three-node", &["DB1"], "planned_switchover", "moved").await?;
     let from = now();
@@ -56,7 +55,6 @@ async fn planned_switchover() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_maintenance() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("three-node", &["DB1", "DB2", "DB3"], "node_maintenance", "maintenance")
             .await?;
@@ -82,7 +80,6 @@ async fn node_maintenance() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("three-node", &["DB1"], "node_lost", "node lost").await?;
     let lost = ask::active(&trial.cluster, "DB1")?;
@@ -102,7 +99,6 @@ async fn node_lost() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn witness_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("two-site-witness", &["DB1"], "witness_lost", "witness lost").await?;
     let active = ask::active(&trial.cluster, "DB1")?;
@@ -126,7 +122,6 @@ async fn witness_lost() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn passive_site_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("two-site-witness", &["DB1"], "passive_site_lost", "passive site lost")
             .await?;
@@ -150,7 +145,6 @@ async fn passive_site_lost() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn active_site_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let databases = ["DB1", "DB2", "DB3"];
     let begun =
         Trial::under_load("two-site-witness", &databases, "active_site_lost", "active site lost");
@@ -199,7 +193,6 @@ async fn active_site_lost() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whole_dag_powered_off() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) = Trial::under_load(
         "two-site-witness",
         &["DB1", "DB2"],
@@ -227,7 +220,6 @@ async fn whole_dag_powered_off() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn path_move() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) =
         Trial::under_load("three-node", &["DB1"], "path_move", "path moved").await?;
     let node = ask::passive(&trial.cluster, "DB1")?;
@@ -248,7 +240,6 @@ async fn path_move() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_failed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("three-node", &["DB1"], "copy_failed", "bit flip").await?;
     let victim = ask::passive(&trial.cluster, "DB1")?;
@@ -284,7 +275,6 @@ async fn copy_failed() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn database_reformed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("two-site-witness", &["DB1"], "database_reformed", "majority lost")
             .await?;
@@ -331,7 +321,6 @@ async fn database_reformed() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mailbox_restored() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) =
         Trial::under_load("three-node", &["DB1"], "mailbox_restored", "moved").await?;
     let filed = Filed::make(&trial.cluster, 120).await?;
@@ -379,7 +368,6 @@ async fn mailbox_restored() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn disk_replaced() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("three-node", &["DB1", "DB2"], "disk_replaced", "disk replaced").await?;
     let node = ask::passive(&trial.cluster, "DB1")?;
@@ -425,7 +413,6 @@ async fn disk_replaced() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificate_renewed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let folder = tempfile::tempdir()?;
     let authority = Authority::new("ours")?;
     let soon = SystemTime::now() + Duration::from_secs(5 * 24 * 3600);

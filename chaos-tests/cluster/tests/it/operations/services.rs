@@ -135,7 +135,6 @@ fn written(folder: &Path, name: &str, text: String) -> anyhow::Result<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_services_treat_flags_files_and_signals_alike() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Secured::single("").await?;
     let (console, backup) = (Console::prepare(&cluster, "console")?, Backup::init(&cluster)?);
     let (folder, host) = (tempfile::tempdir()?, cluster.nodes()[0].admin.ip());

@@ -44,7 +44,6 @@ fn listed(cluster: &ScratchCluster, address: &str, folder: &str) -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tree_is_verified_only_when_every_user_has_all_their_mail() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let root = scratch.path();
     let ann = root.join("example.org/a/n/n/ann-2021.03.04.10.11.12/Maildir");
@@ -107,7 +106,6 @@ fn openssl(words: &str, directory: &Path) -> anyhow::Result<String> {
 #[ignore = "needs dovecot, openssl"]
 async fn dovecots_compressed_files_come_in_and_its_encrypted_ones_by_the_advised_way()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let root = scratch.path().join("dovecot");
     let key = openssl("genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256", scratch.path())?;

@@ -59,7 +59,6 @@ fn listed(cluster: &ScratchCluster, address: &str, folder: &str) -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mails_of_a_server_come_in_once_and_what_was_deleted_stays_away() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let home = scratch.path().join("home");
     server(&home)?;
@@ -112,7 +111,6 @@ async fn mails_of_a_server_come_in_once_and_what_was_deleted_stays_away() -> any
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_full_mailbox_refused_comes_in_once_there_is_room() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     server(scratch.path())?;
     let cluster = Scratch::shape("three-node").formed().await?;
@@ -136,7 +134,6 @@ async fn what_a_full_mailbox_refused_comes_in_once_there_is_room() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_imports_at_once_double_nothing() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let mbox = scratch.path().join("all.mbox");
     let line = "From ben@example.org Tue Mar 12 09:14:02 2024\r\n";
@@ -165,7 +162,6 @@ async fn two_imports_at_once_double_nothing() -> anyhow::Result<()> {
 /// UID 20 of one server must not name a mail of another.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_has_the_numbers_of_one_server_alone() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = tempfile::tempdir()?;
     let [one, next] = ["one", "next"].map(|name| scratch.path().join(name));
     server(&one)?;

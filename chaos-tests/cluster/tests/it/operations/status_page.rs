@@ -101,7 +101,6 @@ impl Reader {
 #[ignore = "needs browser"]
 async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut browser = Chromium::start()?;
     let mut it = Probed::up("two-site-witness", &["DB1", "DB2"], PUBLISHING).await?;
     it.cluster.certify("operator", &["helpdesk"])?;
@@ -212,7 +211,6 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_stays_true_through_silence_crashes_a_hanging_hook_and_a_total_loss()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut it = Probed::prepare(Secured::single("").await?, 1)?;
     let mut other = Console::prepare(&it.cluster, "console-2")?;
     let peers = format!("peers = ['{}', '{}']\n", it.console.url(), other.url());
@@ -425,7 +423,6 @@ async fn cut_links_neither_invent_an_outage_nor_double_one() -> anyhow::Result<(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a measurement that takes three minutes"]
 async fn time_until_an_incident_is_public_with_the_default_periods() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (page, _) = PUBLISHING.split_once("open_after").context("the periods")?;
     let settings = format!("{page}[probes]\ninterval = '30s'\nretry = '5s'\ntimeout = '10s'");
     let mut it = Probed::up("two-site-witness", &["DB1", "DB2"], &settings).await?;

@@ -64,7 +64,6 @@ fn generated(cluster: &ScratchCluster, line: &str) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_domains_and_forwards_are_managed_by_hand() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     let run = |line: &str, input, code, text| run(&cluster, line, input, code, text).map(drop);
     run("user add ann@example.org --generate", "", 1, "dagctl db create")?;
@@ -131,7 +130,6 @@ async fn accounts_domains_and_forwards_are_managed_by_hand() -> anyhow::Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sync_resumes_guards_against_bad_files_and_keeps_later_passwords() -> anyhow::Result<()> {
     const USERS: usize = 3_000;
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     ask::json(&cluster, "db create DB1 DB2")?;
     let mail = client(&cluster, CALM)?;

@@ -88,7 +88,6 @@ pub fn directory_node(cluster: &ScratchCluster) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_follow_their_mailboxes_and_are_never_guessed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1", "DB2"])?;
     ask::wait_healthy(&cluster, CALM)?;
@@ -240,7 +239,6 @@ async fn a_lone_node_never_says_not_found(cluster: &mut ScratchCluster) -> anyho
 async fn after_a_lost_site_the_later_change_is_kept() -> anyhow::Result<()> {
     const NEW: &str = "new@new.example";
     const EVE: &str = "eve@example.org";
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site").formed().await?;
     fill(&cluster)?;
     let alpha = ALPHA.client(&cluster)?;

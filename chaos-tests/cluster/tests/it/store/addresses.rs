@@ -41,7 +41,6 @@ fn renumber(cluster: &mut ScratchCluster, names: &[String]) -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_new_address_is_found_by_itself() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_mail().await?;
     let moved = ask::active(&cluster, "DB1")?;
     renumber(&mut cluster, std::slice::from_ref(&moved))?;
@@ -63,7 +62,6 @@ async fn a_node_with_a_new_address_is_found_by_itself() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn network_renumbered() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_mail().await?;
     let names = cluster.names();
     renumber(&mut cluster, &names)?;

@@ -83,7 +83,6 @@ async fn restart(cluster: &mut ScratchCluster, node: &str) -> anyhow::Result<(u6
 #[tokio::test(flavor = "multi_thread")]
 async fn each_mail_of_a_round_has_its_own_position_and_trace_and_outlasts_reseeds()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut cluster, client) = with_mailbox(Scratch::shape("three-node")).await?;
     let stored = deliver(client.clone(), LARGE - 100..LARGE + 500).await?;
     let positions: BTreeSet<_> = stored.iter().map(|stored| stored.position).collect();
@@ -118,7 +117,6 @@ async fn each_mail_of_a_round_has_its_own_position_and_trace_and_outlasts_reseed
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs release-5eecefc"]
 async fn a_released_store_changes_to_body_files_under_load() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut cluster, client) =
         with_mailbox(Scratch::shape("three-node").daemons(&released(FIRST_RELEASE)?)).await?;
     let (nodes, new) = (cluster.names(), cluster.bins().to_path_buf());

@@ -126,7 +126,6 @@ impl Absentee {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_missed_thousands_of_entries_and_a_failover_reads_the_log() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut cluster = flushing_often().formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let away = Absentee::leave(&mut cluster, &sent)?;
@@ -148,7 +147,6 @@ async fn a_node_that_missed_thousands_of_entries_and_a_failover_reads_the_log() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_entries_were_purged_is_sent_only_the_difference() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_tiny_log().formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     sent.deliver_all(noises(0..300, LARGE), 4).await?;
@@ -164,7 +162,6 @@ async fn a_node_whose_entries_were_purged_is_sent_only_the_difference() -> anyho
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn a_crash_in_the_middle_of_a_difference_costs_no_whole_transfer() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(mut cluster) = cuts::separable_cluster(with_tiny_log()).await? else {
         return Ok(());
     };
@@ -191,7 +188,6 @@ async fn a_crash_in_the_middle_of_a_difference_costs_no_whole_transfer() -> anyh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_seed_is_not_overtaken_by_the_log() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = with_tiny_log().formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     sent.deliver_all(noises(0..80, LARGE), 4).await?;
@@ -221,7 +217,6 @@ async fn a_nearly_full_volume_gives_up_the_log_and_mail_continues() -> anyhow::R
     /// A message of this size that arrives alone is written to the log, and again to the state.
     const SMALL: usize = 60_000;
     const RESERVE_MIB: u64 = 64;
-    let _turn = cluster::turn().await;
     let scratch = flushing_often().set(&format!("budget.disk_reserve={RESERVE_MIB}MiB"));
     let mut cluster = scratch.up().await?;
     let volumes = Volumes::give(&mut cluster).await?;
@@ -245,7 +240,6 @@ async fn a_nearly_full_volume_gives_up_the_log_and_mail_continues() -> anyhow::R
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn large_messages_and_a_seed_cross_a_slow_link_once() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("three-node");
     let Some(mut cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
     ask::json(&cluster, "dag create")?;

@@ -137,7 +137,6 @@ fn deliver_with_real_date(front: &Front, id: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs faketime"]
 async fn clock_wrong() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (cluster, started) = with_fake_clocks("two-servers").await?;
     let mut front = Front::before(cluster, "")?;
     let (all, active) = (front.cluster.names(), [ask::active(&front.cluster, "DB1")?]);
@@ -196,7 +195,6 @@ async fn clock_wrong() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs faketime"]
 async fn a_single_node_expires_by_a_new_time_only_once_it_is_accepted() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut cluster, _) = with_fake_clocks("single-node").await?;
     let node = cluster.names();
     delete_and_snapshot(&cluster, &node[0])?;

@@ -75,7 +75,6 @@ fn layout(status: &Value) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_cloned() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut mail = Correspondent::before(Scratch::shape("three-node").formed().await?)?;
     let before = layout(&ask::status(&mail.front.cluster)?);
     let clone = [clone_of(&mut mail.front.cluster, "n3")?];
@@ -102,7 +101,6 @@ async fn node_cloned() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clone_with_its_own_certificate_is_reported_and_cannot_be_reconnected()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
     cluster.certify("front-end", &["mx"])?;
     cluster.grant("clients/mx=mail")?;
@@ -124,7 +122,6 @@ async fn a_clone_with_its_own_certificate_is_reported_and_cannot_be_reconnected(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cloned_cluster_leaves_production_alone_even_while_production_is_down()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut mail = Correspondent::before(Scratch::shape("three-node").formed().await?)?;
     let cluster = &mut mail.front.cluster;
     let (production, before) = (cluster.names(), layout(&ask::status(cluster)?));
@@ -168,7 +165,6 @@ async fn a_cloned_cluster_leaves_production_alone_even_while_production_is_down(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reconnect_fails_until_a_displaced_node_can_return_and_then_works() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut mail = Correspondent::before(Scratch::shape("three-node").formed().await?)?;
     let cluster = &mut mail.front.cluster;
     let (names, n3) = (cluster.names(), ["n3".to_owned()]);

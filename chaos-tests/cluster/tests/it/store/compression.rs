@@ -73,7 +73,6 @@ fn state_bytes(cluster: &ScratchCluster, node: &str) -> anyhow::Result<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fetches_are_exact_across_frames_and_chunks() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-servers").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let sizes =
@@ -117,7 +116,6 @@ async fn fetches_are_exact_across_frames_and_chunks() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_disk_shrinks_unless_compression_is_off() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("single-node").set("compression=false").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let batch =
@@ -163,7 +161,6 @@ fn expect_export(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_forms_survive_moves_reseeds_restores_and_exports() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").set("compression=false").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     ask::json(&cluster, "db create DB2")?;
@@ -221,7 +218,6 @@ async fn a_frame_with_a_wrong_size_fails_its_copy_and_the_client_gets_the_messag
 }
 
 async fn expect_rebuilt(offset_in_frame: u64) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let message = sent.deliver(ANN, text(0, 200_000)).await?;
@@ -250,7 +246,6 @@ async fn expect_rebuilt(offset_in_frame: u64) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rerun_finishes_what_a_crash_interrupted() -> anyhow::Result<()> {
     const MESSAGES: u64 = 60;
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").set("compression=false").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     sent.deliver_all((0..MESSAGES).map(|number| text(number, 100_000)), 4).await?;
@@ -277,7 +272,6 @@ async fn a_rerun_finishes_what_a_crash_interrupted() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_incompressible_message_fits_into_a_small_container() -> anyhow::Result<()> {
     const CONTAINER_KIB: u64 = 512 << 10;
-    let _turn = cluster::turn().await;
     // These are the defaults in a cgroup with 512 MiB.
     let budgets = ["cache", "memory", "in_flight", "in_flight_per_database"];
     let small = |scratch: Scratch, budget| scratch.set(&format!("budget.{budget}=64MiB"));

@@ -108,7 +108,6 @@ fn wait_until_merged(front: &Front, serving: Site, other: Site) -> anyhow::Resul
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn caches_converge_after_a_site_is_destroyed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(mut front) = start().await? else {
         return Ok(());
     };
@@ -150,7 +149,6 @@ async fn caches_converge_after_a_site_is_destroyed() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn numbers_do_not_go_back_when_the_original_site_is_chosen() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(mut front) = start().await? else { return Ok(()) };
     cut(&front)?;
     deliver(&front, &["alpha"])?;
@@ -192,7 +190,6 @@ async fn numbers_do_not_go_back_when_the_original_site_is_chosen() -> anyhow::Re
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn an_append_that_the_merge_stores_is_not_rejected() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(mut front) = start().await? else {
         return Ok(());
     };
@@ -224,7 +221,6 @@ async fn an_append_that_the_merge_stores_is_not_rejected() -> anyhow::Result<()>
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn the_merge_does_not_restore_expunged_mail() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(mut front) = start().await? else {
         return Ok(());
     };

@@ -31,7 +31,6 @@ fn gate_of<'a>(status: &'a Value, node: &str) -> Option<&'a str> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_is_cut_off_acknowledges_nothing_after_its_lease_and_follows_when_healed()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) =
         Trial::under_load("two-site-witness", &["DB1"], "a_site_that_is_cut_off", "site cut off")
             .await?;
@@ -76,7 +75,6 @@ async fn a_site_that_is_cut_off_acknowledges_nothing_after_its_lease_and_follows
 /// Longer than its lease, so that it wakes with a gate that time alone has closed.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_late_answers_of_a_frozen_node_count_for_nobody() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) =
         Trial::under_load("three-node", &["DB1"], "the_late_answers", "active node frozen").await?;
     let frozen = ask::active(&trial.cluster, "DB1")?;
@@ -102,7 +100,6 @@ async fn the_late_answers_of_a_frozen_node_count_for_nobody() -> anyhow::Result<
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs namespaces"]
 async fn a_node_that_leads_everything_and_that_nobody_reaches_is_replaced() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     if !cuts::in_own_network()? {
         return Ok(());
     }

@@ -69,7 +69,6 @@ fn mail_in(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Result<(
 async fn expect_failed_copy(
     damage: impl Fn(&ScratchCluster, &str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -152,7 +151,6 @@ async fn a_bit_flip_in_the_table_of_contents_of_a_state_fails_the_copy_and_nothi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_another_answers()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -192,7 +190,6 @@ async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_anot
 /// Nobody reads a passive copy, so its node does.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("three-node").set("scrub.rate=64MiB").set("scrub.every=2s");
     let mut cluster = scratch.formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
@@ -227,7 +224,6 @@ async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow:
 /// A pass takes several times as long as the node ever runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_restarts_often_is_still_scrubbed_and_remembers_it() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("single-node").set("scrub.rate=256KiB").set("scrub.every=8s");
     let mut cluster = scratch.formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
@@ -260,7 +256,6 @@ fn name(path: &Path) -> &str {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_torn_end_of_the_log_behind_the_last_claim_is_cut_and_the_copy_catches_up()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -297,7 +292,6 @@ fn state_of(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Arc<dyn Stat
 /// A copy with another history: the digest that is kept with every command is not that of the others.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_differs_is_told_of_without_a_command() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").set("scrub.compare=2s").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -328,7 +322,6 @@ async fn a_copy_that_differs_is_told_of_without_a_command() -> anyhow::Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_that_is_lost_behind_a_copys_back_is_found_by_comparing_deeply() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;

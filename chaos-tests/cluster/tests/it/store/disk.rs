@@ -29,7 +29,6 @@ async fn with_mailbox(scratch: Scratch) -> anyhow::Result<ScratchCluster> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_below_the_disk_reserve_is_refused_by_name_and_reads_go_on() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_mailbox(Scratch::shape("three-node")).await?;
     let client = trial::client(&cluster, Duration::from_secs(2))?;
     deliver(&client, 1, 4_096).await?;
@@ -54,7 +53,6 @@ async fn a_write_below_the_disk_reserve_is_refused_by_name_and_reads_go_on() -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_fails_its_copies_and_they_come_back_when_there_is_room() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     // Nothing is refused in time: the disk itself says that it is full.
     let scratch = Scratch::shape("three-node").set("budget.disk_reserve=0B");
     let mut cluster = scratch.up().await?;

@@ -110,7 +110,6 @@ fn reseed(cluster: &ScratchCluster, secrets: &Secrets) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_servers_and_a_witness_erase_a_purged_mailbox() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-servers").formed().await?;
     let (mut sent, mut secrets) = (with_eve(&cluster)?, Secrets::default());
     secrets.deliver(&mut sent, "only", &SIZES).await?;
@@ -126,7 +125,6 @@ async fn two_servers_and_a_witness_erase_a_purged_mailbox() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn purged_mail_leaves_logs_bodies_tables_and_trash_but_not_snapshots() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").set("compression=false").formed().await?;
     let (mut sent, mut secrets) = (with_eve(&cluster)?, Secrets::default());
     secrets.deliver(&mut sent, "plain", &SIZES).await?;
@@ -173,7 +171,6 @@ async fn expunged_mail_is_erased_after_its_retention_unless_it_is_held() -> anyh
     const SHORT: Duration = Duration::from_secs(1);
     const HELD: &str = "held@example.org";
     const RETAINED: &str = "retained@example.org";
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let (mut expired, mut kept) = (Secrets::default(), Secrets::default());
@@ -216,7 +213,6 @@ async fn expunged_mail_is_erased_after_its_retention_unless_it_is_held() -> anyh
 /// This takes over a minute, because a node's first sweep is a minute after its start.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_deadline_erases_without_a_command() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let (mut sent, mut secrets) = (with_eve(&cluster)?, Secrets::default());
     secrets.deliver(&mut sent, "only", &SIZES).await?;
@@ -236,7 +232,6 @@ async fn the_deadline_erases_without_a_command() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_away_keeps_no_log_alive_and_is_erased_by_a_rerun() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let (mut sent, mut secrets) = (with_eve(&cluster)?, Secrets::default());
     secrets.deliver(&mut sent, "before", &SIZES).await?;
@@ -264,7 +259,6 @@ async fn a_node_that_is_away_keeps_no_log_alive_and_is_erased_by_a_rerun() -> an
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_trash_of_a_removed_database_is_erased() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     let (mut sent, mut secrets) = (Sent::to_new_database(&cluster)?, Secrets::default());
     ask::json(&cluster, "db create DB2")?;
@@ -290,7 +284,6 @@ fn erasing(status: &Value) -> Option<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_during_an_erasure_under_load_loses_nothing() -> anyhow::Result<()> {
     const TEST: &str = "a_crash_during_an_erasure";
-    let _turn = cluster::turn().await;
     let (mut trial, work) = Trial::under_load("three-node", &["DB1"], TEST, "killed").await?;
     ask::json(&trial.cluster, &format!("mailbox create {ANN}"))?;
     let mut sent = Sent { client: client(&trial.cluster, CALM)?, messages: Vec::new() };
@@ -340,7 +333,6 @@ async fn blob_files_of_the_second_release_are_erased() -> anyhow::Result<()> {
 }
 
 async fn erase_after_upgrade_from(release: &str) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").daemons(&released(release)?).formed().await?;
     let (mut sent, mut secrets) = (with_eve(&cluster)?, Secrets::default());
     secrets.deliver(&mut sent, "released", &SIZES).await?;

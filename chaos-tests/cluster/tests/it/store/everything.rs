@@ -36,7 +36,6 @@ const KINDS: [&str; 8] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acknowledged_is_lost_or_doubled_whatever_happens_one_after_the_other()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let seconds = number("HOLDFAST_TRIAL_SECONDS", SECONDS);
     let promise = Promise {
         reproduce: "HOLDFAST_TRIAL_SECONDS=600 make chaos ONLY=everything",

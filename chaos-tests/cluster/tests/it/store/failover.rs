@@ -28,7 +28,6 @@ fn failovers(events: &Value) -> Vec<(&str, &str)> {
 /// Under load, so that the copies' logs end in different places: the one in the other site may have more.
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_stays_in_the_site_and_is_told() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let promise = Promise {
         reproduce: "make chaos ONLY=failover_stays",
         faults: &["active node killed"],

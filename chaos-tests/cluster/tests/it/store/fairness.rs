@@ -70,7 +70,6 @@ async fn serve_bob(cluster: &ScratchCluster) -> anyhow::Result<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flooded_mailbox_causes_no_refusal_for_another() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (cluster, _) = node_with(&["budget.requests=64"]).await?;
     let (session, mut flood) = (trial::client(&cluster, CALM)?.session(), JoinSet::new());
     let content = bytes::Bytes::from(text(0, 4 * KIB));
@@ -93,7 +92,6 @@ async fn a_flooded_mailbox_causes_no_refusal_for_another() -> anyhow::Result<()>
 /// The budget for requests is that of a node with 512 MiB.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hundred_searches_hold_one_large_message_at_a_time() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let budgets = ["budget.in_flight=64MiB", "budget.in_flight_per_database=64MiB"];
     let (cluster, mut sent) = node_with(&[budgets[0], budgets[1], "index.words=false"]).await?;
     let line = "one line of a long message, which every search has to read whole\r\n";
@@ -111,7 +109,6 @@ async fn a_hundred_searches_hold_one_large_message_at_a_time() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn searches_with_9000_terms_hold_up_no_delivery() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (cluster, mut sent) = node_with(&[]).await?;
     let term = |number: u32| blake3::hash(&number.to_le_bytes()).to_hex()[..30].to_owned();
     sent.deliver(ANN, format!("Subject: x\r\n\r\n{}\r\n", term(8_999)).into_bytes()).await?;

@@ -43,7 +43,6 @@ const KINDS: [&str; 13] = [
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces, ext4"]
 async fn nothing_acknowledged_is_lost_or_doubled_by_any_kind_of_fault() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     if !cuts::in_own_network()? {
         return Ok(());
     }

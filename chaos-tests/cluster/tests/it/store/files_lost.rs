@@ -83,7 +83,6 @@ fn expect_failed(cluster: &ScratchCluster, database: &str, node: &str) -> anyhow
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut mail = with_mail("three-node").await?;
     let victim = ask::active(&mail.front.cluster, "DB1")?;
     let root = mail.front.cluster.node(&victim)?.folder.clone();
@@ -116,7 +115,6 @@ async fn files_lost() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_copies_miss_a_single_file_and_are_rebuilt() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut mail = with_mail("three-node").await?;
     let cluster = &mail.front.cluster;
     for database in ["DB2", "DB3", "DB4"] {
@@ -148,7 +146,6 @@ async fn idle_copies_miss_a_single_file_and_are_rebuilt() -> anyhow::Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_copy_refuses_mail_without_its_files_and_is_never_served_empty()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut mail = with_mail("single-node").await?;
     let names = mail.front.cluster.names();
     let home =
@@ -175,7 +172,6 @@ async fn the_only_copy_refuses_mail_without_its_files_and_is_never_served_empty(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_witness_without_its_files_does_not_acknowledge() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut mail = with_mail("two-servers").await?;
     let cluster = &mail.front.cluster;
     let damaged = directory(cluster, "DB1", "w")?;
@@ -215,7 +211,6 @@ async fn a_witness_without_its_files_does_not_acknowledge() -> anyhow::Result<()
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs namespaces"]
 async fn nothing_is_rebuilt_on_the_volume_under_an_unmounted_one() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").up().await?;
     let volumes = Volumes::give(&mut cluster).await?;
     ensure!(!matches!(volumes, Volumes::Limited), "no file system may be mounted here");
@@ -251,7 +246,6 @@ async fn nothing_is_rebuilt_on_the_volume_under_an_unmounted_one() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn seeds_moves_and_removals_are_not_taken_for_lost_files() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut mail = with_mail("three-node").await?;
     let passive = ask::passive(&mail.front.cluster, "DB1")?;
     let path = mail.front.cluster.folder().join("moved");

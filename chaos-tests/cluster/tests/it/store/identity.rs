@@ -11,7 +11,6 @@ use testkit::scratch::{Scratch, ScratchCluster};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_setting_that_nobody_knows_keeps_a_node_from_starting_and_is_named() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let started = Scratch::shape("single-node").set("budget.rams=\"1GiB\"").up().await;
     let words = format!("{:#}", started.expect_err("an unknown key"));
     ensure!(words.contains("rams"), "{words}");
@@ -20,7 +19,6 @@ async fn a_setting_that_nobody_knows_keeps_a_node_from_starting_and_is_named() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_definition_with_a_key_that_nobody_knows_is_refused_and_named() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").up().await?;
     let file = cluster.dag_file();
     let text = std::fs::read_to_string(&file)?;
@@ -33,7 +31,6 @@ async fn a_definition_with_a_key_that_nobody_knows_is_refused_and_named() -> any
 
 #[tokio::test(flavor = "multi_thread")]
 async fn simultaneous_commands_create_one_dag() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").up().await?;
     let start = |_| cluster.command(["dag", "create"]).spawn();
     for mut command in (0..8).map(start).collect::<Result<Vec<_>, _>>()? {
@@ -54,7 +51,6 @@ fn rewrite(cluster: &ScratchCluster, node: &str, from: &str, to: &str) -> anyhow
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_nodes_with_one_number_make_no_dag() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").up().await?;
     cluster.kill("n2")?;
     let folder = cluster.node("n2")?.folder.clone();
@@ -70,7 +66,6 @@ async fn two_nodes_with_one_number_make_no_dag() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_does_not_start_from_the_disk_of_another_number() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.kill("n3")?;
     rewrite(&cluster, "n3", "node_id = 3", "node_id = 2")?;
@@ -82,7 +77,6 @@ async fn a_node_does_not_start_from_the_disk_of_another_number() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_disk_runs_one_node_at_a_time() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     let node = cluster.node("n1")?;
     // Other addresses, the same root.
@@ -98,7 +92,6 @@ async fn one_disk_runs_one_node_at_a_time() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_of_another_dag_is_let_in_nowhere_and_disturbs_nobody() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut stranger = Scratch::shape("three-node").formed().await?;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
@@ -134,7 +127,6 @@ async fn a_store_of_another_dag_is_let_in_nowhere_and_disturbs_nobody() -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_clusters_run_side_by_side_and_end_without_a_trace() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let first = Scratch::shape("single-node").formed().await?;
     let second = Scratch::shape("single-node").formed().await?;
     ensure!(ask::status(&first)?["dag_id"] != ask::status(&second)?["dag_id"]);

@@ -101,7 +101,6 @@ fn words_in(cluster: &ScratchCluster, node: &str, kind: &str) -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn erasure_removes_words_and_header_fields_from_every_copy() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     ask::json(&cluster, &format!("mailbox create {EVE} --db DB1"))?;
@@ -148,7 +147,6 @@ async fn erasure_removes_words_and_header_fields_from_every_copy() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_catches_up_by_difference_updates_its_index() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let mut sent = Sent::to_new_database(&cluster)?;
     let (content, secrets) = marked("missed");
@@ -178,7 +176,6 @@ async fn a_copy_that_catches_up_by_difference_updates_its_index() -> anyhow::Res
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs namespaces"]
 async fn indexing_stops_before_mail_is_refused_and_resumes_by_itself() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("single-node").set("budget.disk_reserve=16MiB");
     let mut cluster = scratch.set("budget.snapshot_floor=256MiB").up().await?;
     let volumes = Volumes::give(&mut cluster).await?;
@@ -227,7 +224,6 @@ async fn indexing_stops_before_mail_is_refused_and_resumes_by_itself() -> anyhow
 #[tokio::test(flavor = "multi_thread")]
 async fn old_mail_is_indexed_across_crashes_and_words_can_be_turned_off() -> anyhow::Result<()> {
     const MESSAGES: u32 = 600;
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("single-node").formed().await?;
     let (mut sent, node) = (Sent::to_new_database(&cluster)?, cluster.names());
     deliver(&mut sent, 0..MESSAGES).await?;

@@ -90,7 +90,6 @@ async fn stays_out(cluster: &ScratchCluster, machine: &str, name: &str) -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_joined() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load("three-node", &["DB1"], "node_joined", "node joined").await?;
     let from = now();
@@ -147,7 +146,6 @@ async fn node_joined() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_another_dag_does_not_join_and_an_empty_one_does_not_replace_a_live_one()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let other = Scratch::shape("single-node").formed().await?;
     ask::wait_healthy(&cluster, SOON)?;
@@ -260,7 +258,6 @@ fn some_met(met: &[bool]) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_goes_on_when_its_control_leader_is_killed_at_any_step() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut met = Vec::new();
     // A witness gets a vote, a data node a copy of the directory: all steps that there are.
     for step in 1..=5 {
@@ -273,7 +270,6 @@ async fn a_join_goes_on_when_its_control_leader_is_killed_at_any_step() -> anyho
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_goes_on_when_its_control_leader_is_killed_at_any_step() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut met = Vec::new();
     // Admitted, formed, level, voting, settled; then its copies of the directory and of DB1.
     for step in 1..=7 {
@@ -284,7 +280,6 @@ async fn a_replacement_goes_on_when_its_control_leader_is_killed_at_any_step() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_witness_follows_when_the_control_leader_is_killed_at_any_step() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut met = Vec::new();
     // Admitted, formed, level, voting, the old one gone, settled.
     for step in 1..=6 {
@@ -307,7 +302,6 @@ async fn once_over(cluster: &ScratchCluster, command: &str, check: &str) -> anyh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_replaced() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     const MAILS: u64 = 12;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
@@ -354,7 +348,6 @@ async fn node_replaced() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn witness_replaced() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site-witness").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, SOON)?;

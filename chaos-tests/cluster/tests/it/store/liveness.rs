@@ -18,7 +18,6 @@ const LONG: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_node_votes_after_a_pause_of_all_nodes_under_load() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) =
         Trial::under_load("three-node", &DATABASES, "no_node_votes", "all paused").await?;
     let (nodes, from) = (trial.cluster.names(), now());
@@ -44,7 +43,6 @@ async fn no_node_votes_after_a_pause_of_all_nodes_under_load() -> anyhow::Result
 #[ignore = "needs root, namespaces, release-7755771"]
 async fn a_mixed_cluster_under_load_loses_nothing_in_failovers_and_partitions() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("three-node").daemons(&released(LAST_RELEASE)?);
     let Some(cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
     cluster.dagctl(["dag", "create"])?;

@@ -34,7 +34,6 @@ async fn changes(client: &Client, since_modseq: u64) -> Result<usize, dag_client
 
 #[tokio::test(flavor = "multi_thread")]
 async fn numbers_of_lost_mail_are_given_to_nothing_else() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site-witness").formed().await?;
     ask::wait_healthy(&cluster, CALM)?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;

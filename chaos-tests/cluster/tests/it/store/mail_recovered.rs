@@ -13,7 +13,6 @@ fn column(rows: &Value, name: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mail_recovered() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let run = |command: &str| ask::json(&front.cluster, command);
     let (mut ann, mut lmtp) = (front.login("ann")?, Wire::lmtp(front.host)?);
@@ -75,7 +74,6 @@ async fn mail_recovered() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_retention_period_reaches_new_mailboxes_and_on_request_old_ones() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let run = |command: &str| ask::json(&front.cluster, command);
     let create = |user: &str| run(&format!("mailbox create {user}@example.org"));

@@ -77,7 +77,6 @@ async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::
 /// Each command costs round trips, and mail waits for the last ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_mailbox_moves_in_a_few_commands() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1", "DB2"])?;
     ask::wait_healthy(&cluster, CALM)?;
@@ -93,7 +92,6 @@ async fn a_small_mailbox_moves_in_a_few_commands() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mailbox_moved() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site-witness").formed().await?;
     for database in ["DB1", "DB2"] {
         cluster.dagctl(["db", "create", database, "--copies", "a1,a2,b1"])?;
@@ -132,7 +130,6 @@ async fn mailbox_moved() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mailbox_deleted() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, CALM)?;
@@ -187,7 +184,6 @@ async fn mailbox_deleted() -> anyhow::Result<()> {
 /// Every copy of a database is damaged, and a snapshot is left.
 #[tokio::test(flavor = "multi_thread")]
 async fn database_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1", "DB2"])?;
     ask::wait_healthy(&cluster, CALM)?;

@@ -80,7 +80,6 @@ async fn gone_for_good(cluster: &mut ScratchCluster, node: &str) -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_removed_under_load_and_nothing_that_needs_it() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let promise = Promise {
         reproduce: "make chaos ONLY=a_node_is_removed_under_load",
         faults: &["node removed"],
@@ -124,7 +123,6 @@ async fn a_node_is_removed_under_load_and_nothing_that_needs_it() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_node_of_three_is_removed_and_of_two_it_is_refused() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     let leader = ask::control_leader(&cluster)?;
@@ -156,7 +154,6 @@ async fn a_dead_node_of_three_is_removed_and_of_two_it_is_refused() -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_whose_list_is_on_no_majority_is_taken_back_or_cancelled() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site-witness").formed().await?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     let leader = led_by_another(&mut cluster, "b2").await?;
@@ -234,7 +231,6 @@ async fn killed_at(step: usize) -> anyhow::Result<usize> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_goes_on_when_its_control_leader_is_killed_at_any_step() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut met = Vec::new();
     for step in 1..=4 {
         met.push(killed_at(step).await?);

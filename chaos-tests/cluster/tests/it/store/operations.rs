@@ -50,7 +50,6 @@ fn drain_half_way(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Child>
 }
 
 async fn drained_without_its_leader(kill: bool) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let kind = if kill { "control leader killed" } else { "control leader frozen" };
     let promise =
         Promise { reproduce: "make chaos ONLY=operations", faults: &[kind], acknowledged_min: 50 };
@@ -110,7 +109,6 @@ async fn drained_without_its_leader(kill: bool) -> anyhow::Result<()> {
 /// resumed. One that is needed does not rest.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_suspended_copy_rests_until_it_is_resumed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -168,7 +166,6 @@ async fn a_control_leader_that_wakes_up_repeats_no_step() -> anyhow::Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_has_left_a_node_meanwhile_is_not_moved_back_by_its_evacuation()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let names: Vec<String> = (1..=MANY).map(|number| format!("DB{number}")).collect();
     ask::json(&cluster, &format!("db create {} --copies n1,n2,n3", names.join(" ")))?;
@@ -193,7 +190,6 @@ async fn a_database_that_has_left_a_node_meanwhile_is_not_moved_back_by_its_evac
 #[tokio::test(flavor = "multi_thread")]
 async fn two_administrators_cannot_move_one_database_at_once_and_the_same_move_twice_changes_nothing()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
@@ -236,7 +232,6 @@ async fn two_administrators_cannot_move_one_database_at_once_and_the_same_move_t
 /// Two voters and the leader where the database is active, and one voter where it was.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_moves_to_another_site_with_its_voters_and_back() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) = Trial::under_load(
         "two-site-witness",
         &["DB1"],
@@ -290,7 +285,6 @@ async fn a_database_moves_to_another_site_with_its_voters_and_back() -> anyhow::
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_at_its_maximum_is_not_elected_and_databases_go_back_by_themselves()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let names = cluster.names();
     let [first, second, third] = [&names[0], &names[1], &names[2]];
@@ -333,7 +327,6 @@ async fn a_node_at_its_maximum_is_not_elected_and_databases_go_back_by_themselve
 #[tokio::test(flavor = "multi_thread")]
 async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> anyhow::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
-    let _turn = cluster::turn().await;
     let folder = tempfile::tempdir()?;
     let told = folder.path().join("told");
     let make = |name: &str, body: String| -> anyhow::Result<()> {
@@ -407,7 +400,7 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
 async fn the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off()
 -> anyhow::Result<()> {
     use cluster::cuts;
-    let (_turn, patience) = (cluster::turn().await, Duration::from_secs(60));
+    let patience = Duration::from_secs(60);
     let scratch = testkit::scratch::Scratch::shape("three-node");
     let Some(cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
     cluster.dagctl(["dag", "create"])?;

@@ -18,7 +18,6 @@ const ADDRESS: &str = "busy@example.org";
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
 async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is_refused()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("three-node")
         .set("budget.requests=16")
         .set("budget.in_flight=16MiB")

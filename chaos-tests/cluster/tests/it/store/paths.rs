@@ -44,7 +44,6 @@ fn expect_moved(cluster: &ScratchCluster, node: &str, to: &Path) -> anyhow::Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_moves_to_another_folder_under_load_with_one_handing_over() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let (trial, work) = Trial::under_load(
         "three-node",
         &["DB1"],
@@ -80,7 +79,6 @@ async fn a_database_moves_to_another_folder_under_load_with_one_handing_over() -
 /// the active copy's folder moves.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_with_a_copy_in_each_site_moves_to_another_folder() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-site").formed().await?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "a1,b1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -136,7 +134,6 @@ fn ended(cluster: &ScratchCluster, operation: u64) -> anyhow::Result<Value> {
 /// built, and while it joins: the move goes on, and every copy opens where it is.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_path_move_goes_on_after_kills() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) = Trial::under_load(
         "three-node",
         &["DB1"],
@@ -178,7 +175,6 @@ async fn a_path_move_goes_on_after_kills() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_that_cannot_be_a_databases_are_refused_and_nothing_is_left_there()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     cluster.dagctl(["db", "create", "DB2"])?;

@@ -91,7 +91,6 @@ async fn trial(
 /// nothing, and all of it comes back with the other site.
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_power_cut_nothing_is_given_up_while_a_site_is_awaited() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         trial(SHAPE, "a1,a2,b1", "after_a_power_cut_nothing_is_given_up", "power cut").await?;
     let (from, all) = (now(), trial.cluster.names());
@@ -129,7 +128,6 @@ async fn after_a_power_cut_nothing_is_given_up_while_a_site_is_awaited() -> anyh
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_two_copies_goes_on_by_itself_under_load_and_nothing_is_lost() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         trial("three-node", "n1,n2", "one_of_two_copies_goes_on_by_itself", "majority lost")
             .await?;
@@ -151,7 +149,6 @@ async fn one_of_two_copies_goes_on_by_itself_under_load_and_nothing_is_lost() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_majority_is_given_up_by_a_plan_that_states_the_loss() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) = trial(
         "two-site-witness",
         "a1,a2,b1",
@@ -213,7 +210,6 @@ async fn a_lost_majority_is_given_up_by_a_plan_that_states_the_loss() -> anyhow:
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_whose_voters_stand_in_the_lost_site_is_listed_and_goes_on() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape(SHAPE).formed().await?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     cluster.dagctl(["dag", "set", "--auto-balance", "false"])?;
@@ -242,7 +238,6 @@ async fn a_database_whose_voters_stand_in_the_lost_site_is_listed_and_goes_on() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_node_that_answers_with_an_open_gate_is_not_given_up() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape(SHAPE).formed().await?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
@@ -318,7 +313,6 @@ async fn killed_at(step: usize, leader: bool) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reforming_goes_on_when_a_node_is_killed_at_any_step() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     for (step, leader) in [(1, true), (2, true), (1, false), (2, false)] {
         killed_at(step, leader).await.with_context(|| format!("step {step}, leader {leader}"))?;
     }
@@ -327,7 +321,6 @@ async fn a_reforming_goes_on_when_a_node_is_killed_at_any_step() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_database_of_a_lost_site_is_formed_anew_by_one_command() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let databases = ["DB1", "DB2", "DB3"];
     let begun = Trial::under_load(
         "two-site-witness",

@@ -74,7 +74,6 @@ fn rebuilds(cluster: &ScratchCluster) -> anyhow::Result<Vec<Value>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_index_is_shown_and_rebuilt_on_the_chosen_copies() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     let sent = indexed(&cluster).await?;
     let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
@@ -135,7 +134,6 @@ async fn the_index_is_shown_and_rebuilt_on_the_chosen_copies() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_files_are_counted_and_an_index_that_is_off_is_not_rebuilt() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("single-node").formed().await?;
     let sent = indexed(&cluster).await?;
     // A merge may replace the files meanwhile.

@@ -125,7 +125,6 @@ async fn open(archive: &Path) -> anyhow::Result<(ScratchCluster, Value)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_of_every_version_open_as_they_were() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut archives: Vec<PathBuf> =
         fs::read_dir(releases())?.map(|file| Ok(file?.path())).collect::<anyhow::Result<_>>()?;
     archives.retain(|path| path.extension().is_some_and(|kind| kind == "xz"));
@@ -210,7 +209,6 @@ async fn old_mail_is_indexed(client: &Client) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "`make sample` runs it"]
 async fn make_the_sample_of_this_version() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let version = ReadableVersions::OURS.newest;
     let (cluster, client) = filled("three-node").await?;
     let mailboxes = shown(&client, &addresses(&cluster)?).await?;

@@ -23,7 +23,6 @@ fn is_replaying_behind_an_open_gate(status: &Value, node: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_replay_keeps_no_gate_closed_and_delays_no_shutdown() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = Front::up("").await?;
     let mut ann = front.login("ann")?;
     for number in 0..8 {

@@ -696,7 +696,6 @@ async fn disturb(cluster: &mut ScratchCluster, done: &AtomicBool) -> anyhow::Res
 #[tokio::test(flavor = "multi_thread")]
 async fn every_answer_is_the_models_while_the_active_copy_is_killed_and_moved() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let (seed, commands) = (number("HOLDFAST_SEED", 1), number("HOLDFAST_COMMANDS", COMMANDS));
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", DATABASE])?;

@@ -134,7 +134,6 @@ fn uids(responses: &str, prefix: &str) -> anyhow::Result<Vec<u32>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_letter_punctuation_and_thousands_of_terms_get_the_right_answer() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let mut inbox = Inbox::new("single-node", Vec::new()).await?;
     let before = inbox.peak_memory()?;
     inbox.expect_all()?;
@@ -164,7 +163,6 @@ async fn one_letter_punctuation_and_thousands_of_terms_get_the_right_answer() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_million_distinct_words_are_found_without_being_indexed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let line = |line: usize| {
         (0..10).map(|word| format!("w{line}y{word} ")).collect::<String>() + "end\r\n"
     };
@@ -206,7 +204,6 @@ fn shorten(file: &Path, length: fn(u64) -> u64) -> std::io::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_cut_and_corrupt_files_change_no_result_and_are_replaced() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut inbox = Inbox::new("single-node", Vec::new()).await?;
     let damages: [(&str, fn(&Path) -> std::io::Result<()>); 6] = [
         ("deleted", |file| fs::remove_file(file)),
@@ -240,7 +237,6 @@ async fn deleted_cut_and_corrupt_files_change_no_result_and_are_replaced() -> an
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_interrupts_no_sort_and_the_new_copy_has_its_index() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut inbox = Inbox::new("two-servers", Vec::new()).await?;
     let sort = "UID SORT (REVERSE SUBJECT) UTF-8 BODY zebra";
     let sorted = uids(&inbox.imap.ok(sort)?, "* SORT")?;

@@ -125,7 +125,6 @@ fn expect(imap: &mut Wire, key: &str, uids: &[u32]) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_index_never_changes_what_a_search_finds() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     let (mut sent, mut inbox) = (Sent::to_new_database(&cluster)?, Inbox::default());
     inbox.add_cases(&mut sent, "").await?;

@@ -96,7 +96,6 @@ fn expect_whole(cluster: &ScratchCluster, node: &str, before: u64) -> anyhow::Re
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sound_copy_is_reseeded_under_load_and_nothing_is_lost_or_doubled() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let (trial, work) = Trial::under_load(
         "three-node",
         &["DB1"],
@@ -163,7 +162,6 @@ enum Victim {
 /// whole copy, and without receiving everything twice.
 async fn expect_resumed(victim: Victim) -> anyhow::Result<()> {
     const MAILS: u64 = 80;
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -214,7 +212,6 @@ async fn a_seed_goes_on_when_the_leader_of_control_is_killed() -> anyhow::Result
 /// left behind would be sent whole once more, as a snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_seed_takes_what_its_source_has_by_then() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -235,7 +232,6 @@ async fn a_later_seed_takes_what_its_source_has_by_then() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_seed_leaves_the_old_copy_and_no_files() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -265,7 +261,6 @@ async fn a_cancelled_seed_leaves_the_old_copy_and_no_files() -> anyhow::Result<(
 /// What is followed goes on by itself: giving up early says so, and silent nodes are asked again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seed_is_followed_for_its_time_and_over_the_loss_of_every_node() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -292,7 +287,6 @@ async fn a_seed_is_followed_for_its_time_and_over_the_loss_of_every_node() -> an
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_are_added_and_removed_with_the_votes_that_their_number_asks_for()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1", "--copies", "n1,n2"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -326,7 +320,6 @@ async fn copies_are_added_and_removed_with_the_votes_that_their_number_asks_for(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn seeds_that_make_no_sense_are_refused_by_check_value_and_limit() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -428,7 +421,6 @@ async fn a_failed_copy_is_built_anew_of_itself_and_is_sent_only_what_it_lacks() 
 {
     const MAILS: u64 = 120;
     const MORE: u64 = 10;
-    let _turn = cluster::turn().await;
     let (cluster, victim, before) = with_failed_copy(MAILS, MORE).await?;
     let new = |status: &Value| {
         let id = copy(status, "DB1", &victim).and_then(|copy| copy["replica_id"].as_u64());
@@ -479,7 +471,6 @@ async fn a_failed_copy_is_built_anew_of_itself_and_is_sent_only_what_it_lacks() 
 async fn a_delta_goes_on_whichever_of_its_nodes_is_killed() -> anyhow::Result<()> {
     const MAILS: u64 = 60;
     const MORE: u64 = 60;
-    let _turn = cluster::turn().await;
     for kind in ["target", "source", "control leader"] {
         let (mut cluster, target, before) = with_failed_copy(MAILS, MORE).await?;
         let failed = |status: &Value| {

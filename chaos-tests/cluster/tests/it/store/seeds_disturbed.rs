@@ -40,7 +40,6 @@ const KINDS: [&str; 7] = [
 #[ignore = "needs namespaces"]
 async fn copies_are_built_whatever_node_dies_falls_silent_or_is_cut_off_at_whatever_moment()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     if !cuts::in_own_network()? {
         return Ok(());
     }

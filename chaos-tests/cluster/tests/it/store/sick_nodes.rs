@@ -118,7 +118,6 @@ fn has(status: &Value, code: &str) -> bool {
 /// The copies have a volume of their own here, so the data directory's volume has room throughout.
 #[tokio::test(flavor = "multi_thread")]
 async fn disk_full() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-servers").set("budget.disk_reserve=200MiB").up().await?;
     let volumes = Volumes::give(&mut cluster).await?;
     let mut service = Service::on(cluster)?;
@@ -165,7 +164,6 @@ async fn disk_full() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_stalled() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-servers").up().await?;
     prepare_slow_disks(&mut cluster).await?;
     let mut service = Service::on(cluster)?;
@@ -195,7 +193,6 @@ async fn writes_stalled() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, nft, namespaces"]
 async fn a_wrong_mtu_causes_one_failover() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let scratch = Scratch::shape("two-servers");
     let Some(cluster) = cuts::separable_cluster(scratch).await? else { return Ok(()) };
     let mut service = Service::on(cluster)?;
@@ -212,7 +209,6 @@ async fn a_wrong_mtu_causes_one_failover() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_node_sends_the_gateway_elsewhere() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut service = Service::on(Scratch::shape("two-servers").up().await?)?;
     let emptied = [ask::active(service.cluster(), "DB1")?];
     let cluster = &mut service.front.cluster;

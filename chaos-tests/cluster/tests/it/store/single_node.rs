@@ -8,7 +8,6 @@ use testkit::scratch::Scratch;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mail_goes_in_and_comes_out_byte_for_byte() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("single-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
@@ -32,7 +31,6 @@ async fn a_mail_goes_in_and_comes_out_byte_for_byte() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn creating_a_dag_twice_changes_nothing_and_says_so() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("three-node").formed().await?;
     let before = ask::status(&cluster)?;
     let again = ask::json(&cluster, "dag create")?;
@@ -43,7 +41,6 @@ async fn creating_a_dag_twice_changes_nothing_and_says_so() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dag_is_not_created_while_a_node_is_missing() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").up().await?;
     cluster.kill("n2")?;
     let refused = cluster.try_dagctl(["dag", "create"])?;
@@ -58,7 +55,6 @@ async fn a_dag_is_not_created_while_a_node_is_missing() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_single_node_answers_status() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;

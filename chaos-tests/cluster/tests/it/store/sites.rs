@@ -61,7 +61,6 @@ async fn expunge(client: &Client, uid: u32) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_witness_a_site_takes_over_and_what_it_lacked_comes_back() -> anyhow::Result<()> {
     const BOB: &str = "bob@example.org";
-    let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site")).await?;
     ALPHA.deliver(&cluster, &["changed twice", "deleted in alpha", "deleted in beta"]).await?;
     expect_whole(&cluster)?;
@@ -120,7 +119,6 @@ async fn without_a_witness_a_site_takes_over_and_what_it_lacked_comes_back() -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn databases_with_one_copy_in_the_second_site_fail_back() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site")).await?;
     cluster.dagctl(["db", "create", "TwoAndOne", "--copies", "a1,a2,b1"])?;
     cluster.dagctl(["db", "create", "OneAndOne", "--copies", "a1,b1"])?;
@@ -147,7 +145,6 @@ async fn databases_with_one_copy_in_the_second_site_fail_back() -> anyhow::Resul
 /// Neither of the new machines can be admitted by the other, and nobody needs that.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_burnt_is_built_anew_on_empty_machines() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     for shape in SHAPES {
         let mut cluster = cluster(Scratch::shape(shape)).await?;
         cluster.kill_all(&ALPHA.names())?;
@@ -166,7 +163,6 @@ async fn a_site_that_burnt_is_built_anew_on_empty_machines() -> anyhow::Result<(
 /// Its processes live, and know nothing of what was decided when they go on.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_was_only_frozen_follows_when_it_wakes() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = cluster(Scratch::shape("two-site-witness")).await?;
     ALPHA.nodes.iter().try_for_each(|node| cluster.pause(node))?;
     BETA.activate(&cluster, "")?;
@@ -183,7 +179,6 @@ async fn a_site_that_was_only_frozen_follows_when_it_wakes() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_is_lost_while_databases_move_home() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
     cluster.dagctl(["db", "create", "DB3", "DB4", "DB5", "DB6", "DB7", "DB8"])?;
     expect_whole(&cluster)?;
@@ -202,7 +197,6 @@ async fn a_site_is_lost_while_databases_move_home() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_of_each_site_goes_on() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site")).await?;
     let lost = ["a2", "b1"].map(str::to_owned);
     cluster.kill_all(&lost)?;
@@ -215,7 +209,6 @@ async fn one_node_of_each_site_goes_on() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_fails_over_by_itself_where_that_is_set() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
     cluster.dagctl(["dag", "set", "--site-failover", "10"])?;
     cluster.kill_all(&ALPHA.names())?;
@@ -226,7 +219,6 @@ async fn a_site_fails_over_by_itself_where_that_is_set() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_that_is_closed_late_is_not_sent_anew() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site-witness")).await?;
     cluster.kill_all(&ALPHA.names())?;
     BETA.activate(&cluster, "")?;
@@ -253,7 +245,6 @@ async fn an_old_copy_that_is_closed_late_is_not_sent_anew() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = cluster(Scratch::shape("two-site")).await?;
     let kept = [snapshot(&cluster, "a1")?, snapshot(&cluster, "a2")?];
     cluster.kill_all(&ALPHA.names())?;
@@ -287,7 +278,6 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
 #[ignore = "needs release-5eecefc"]
 async fn a_lost_site_with_the_released_program_stays_closed_until_it_is_upgraded()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let released = crate::store::upgrade::released(crate::store::upgrade::FIRST_RELEASE)?;
     let mut cluster = cluster(Scratch::shape("two-site").daemons(&released)).await?;
     cluster.kill_all(&BETA.names())?;

@@ -21,7 +21,6 @@ async fn apart() -> anyhow::Result<Option<ScratchCluster>> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn a_site_that_served_on_closes_at_first_contact() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(cluster) = apart().await? else {
         return Ok(());
     };
@@ -44,7 +43,6 @@ async fn a_site_that_served_on_closes_at_first_contact() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn both_activated_go_on_until_one_is_chosen() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(cluster) = apart().await? else {
         return Ok(());
     };
@@ -67,7 +65,6 @@ async fn both_activated_go_on_until_one_is_chosen() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn a_node_that_answers_on_its_admin_port_is_not_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let Some(cluster) = apart().await? else {
         return Ok(());
     };

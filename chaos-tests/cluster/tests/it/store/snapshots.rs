@@ -172,7 +172,6 @@ async fn formed() -> anyhow::Result<ScratchCluster> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is_built_anew()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = formed().await?;
     let filed = Filed::make(&cluster, 40).await?;
     let (id, taken) = create(&cluster, "--reason flip")?;
@@ -220,7 +219,6 @@ fn wait_event(cluster: &ScratchCluster, what: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_outlive_their_node_and_their_copy_and_are_listed_without_a_quorum()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = formed().await?;
     let filed = Filed::make(&cluster, 20).await?;
     let (id, taken) = create(&cluster, "--protect")?;
@@ -318,7 +316,6 @@ fn export_whole(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_taken_by_schedule_kept_for_its_time_and_goes_for_space() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let cluster = formed().await?;
     let _filed = Filed::make(&cluster, 10).await?;
     let (by_hand, _) = create(&cluster, "--protect")?;
@@ -353,7 +350,6 @@ async fn a_snapshot_is_taken_by_schedule_kept_for_its_time_and_goes_for_space() 
 #[tokio::test(flavor = "multi_thread")]
 async fn below_the_floor_of_free_space_the_unprotected_snapshot_goes_with_an_event()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = formed().await?;
     let _filed = Filed::make(&cluster, 10).await?;
     let (kept, taken) = create(&cluster, "--protect")?;

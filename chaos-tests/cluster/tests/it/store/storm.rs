@@ -15,7 +15,6 @@ const ROUNDS: u64 = 3;
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acknowledged_is_lost_or_doubled_when_all_nodes_die_again_and_again()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let rounds = number("HOLDFAST_STORMS", ROUNDS);
     let promise = Promise {
         reproduce: "HOLDFAST_STORMS=20 make chaos ONLY=storm",
@@ -49,7 +48,6 @@ async fn nothing_acknowledged_is_lost_or_doubled_when_all_nodes_die_again_and_ag
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acknowledged_is_lost_or_doubled_when_the_active_node_dies_or_freezes()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let rounds = number("HOLDFAST_STORMS", ROUNDS);
     let promise = Promise {
         reproduce: "HOLDFAST_STORMS=20 make chaos ONLY=freezes",

@@ -135,7 +135,6 @@ fn responses(imap: &mut Wire) -> anyhow::Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_body_is_read_with_summaries_and_nothing_differs_without_them() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (front, mut sent, mut imap) =
         inbox("single-node", (1..=MESSAGES).map(message).collect()).await?;
     sent.deliver_all((1..=70).map(|number| message(MESSAGES + number)), 16).await?;
@@ -184,7 +183,6 @@ async fn no_body_is_read_with_summaries_and_nothing_differs_without_them() -> an
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateway_does_what_is_too_large_for_one_call() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     // Six keys of 800 bytes each are more than a node keeps for a message.
     let long_keys = |number: u32| {
         let text = format!("{:03}{}", number * 7 % MESSAGES, "\u{20000}".repeat(200));
@@ -232,7 +230,6 @@ async fn the_gateway_does_what_is_too_large_for_one_call() -> anyhow::Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn a_uid_fetch_returns_a_message_that_the_session_has_not_been_told_of() -> anyhow::Result<()>
 {
-    let _turn = cluster::turn().await;
     let (_front, mut sent, mut imap) = inbox("single-node", vec![message(1)]).await?;
     for (uid, set) in [(2, "2"), (3, "3:*")] {
         sent.deliver(ANN, message(uid)).await?;
@@ -244,7 +241,6 @@ async fn a_uid_fetch_returns_a_message_that_the_session_has_not_been_told_of() -
 /// Each session has located the mailbox before the move, and its first command afterwards has to notice.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_command_reads_what_a_moved_mailbox_has_left_behind() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (front, _sent, _imap) = inbox("single-node", (1..=3).map(message).collect()).await?;
     front.cluster.dagctl(["db", "create", "DB2"])?;
     ask::wait_healthy(&front.cluster, CALM)?;
@@ -271,7 +267,6 @@ async fn no_command_reads_what_a_moved_mailbox_has_left_behind() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sort_a_thread_and_a_listing_outlive_their_node() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let messages = (1..=MESSAGES).map(message).collect();
     let (mut front, _sent, _imap) = inbox("two-servers", messages).await?;
     // With sequence numbers there is no call for news first, so the call that is lost is the one that does the work.

@@ -43,7 +43,6 @@ async fn lose(mut trial: Trial, work: Work, lost: &[String]) -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn site_outlasted() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (trial, work) =
         Trial::under_load("two-site-witness", &["DB1", "DB2"], "site_outlasted", "killed").await?;
     let set = "db set --all --survive site";
@@ -57,7 +56,6 @@ async fn site_outlasted() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_one_server_in_each_site_it_is_the_default() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let shape = tempfile::tempdir()?;
     for file in ["dag.toml", "n1.toml", "n2.toml", "w.toml"] {
         let text = fs::read_to_string(shapes().join("two-servers").join(file))?;
@@ -80,7 +78,6 @@ async fn with_one_server_in_each_site_it_is_the_default() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_needs_a_third_place() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let cluster = Scratch::shape("two-site").formed().await?;
     ask::refused_by_check(&cluster, "db create DB1 --survive site", "third-place")?;
     cluster.dagctl(["db", "create", "DB1"])?;

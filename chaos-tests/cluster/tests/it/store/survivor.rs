@@ -124,7 +124,6 @@ fn expect_redundant(cluster: &ScratchCluster, copies: usize) -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn majority_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = with_mail(Scratch::shape("three-node").formed().await?, "")?;
     ask::refused_by_check(&front.cluster, "dag recover --lost n1,n2", "lost-is-silent")?;
     ensure!(ask::json(&front.cluster, "dag recover")?["was_so"] == true);
@@ -157,7 +156,6 @@ async fn majority_lost() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_nodes_that_return_open_no_gate_of_their_own_and_their_mail_is_merged()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = with_mail(Scratch::shape("three-node").formed().await?, "")?;
     front.cluster.kill("n3")?;
     deliver(&front, "missing")?;
@@ -180,7 +178,6 @@ async fn lost_nodes_that_return_open_no_gate_of_their_own_and_their_mail_is_merg
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fork_within_one_site_ends_when_one_side_is_named() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = with_mail(Scratch::shape("three-node").formed().await?, "")?;
     front.cluster.kill_all(&names("n1,n2"))?;
     recover(&front.cluster, "n1,n2")?;
@@ -204,7 +201,6 @@ async fn a_fork_within_one_site_ends_when_one_side_is_named() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_server_recovers_without_the_other_and_without_the_witness() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = with_mail(Scratch::shape("two-servers").formed().await?, "")?;
     front.cluster.kill_all(&names("n1,w"))?;
     let plan = recover(&front.cluster, "n1,w")?;
@@ -220,7 +216,6 @@ async fn one_server_recovers_without_the_other_and_without_the_witness() -> anyh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_of_five_voters_recover_and_the_lost_nodes_are_removed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     join(&mut cluster, 4).await?;
     join(&mut cluster, 5).await?;
@@ -242,7 +237,6 @@ async fn two_of_five_voters_recover_and_the_lost_nodes_are_removed() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_survivor_that_votes_nowhere_is_enough() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     join(&mut cluster, 4).await?;
     let mut front = with_mail(cluster, "--copies n1,n2,n3,n4")?;
@@ -258,7 +252,6 @@ async fn a_survivor_that_votes_nowhere_is_enough() -> anyhow::Result<()> {
 /// With TLS and roles. The CA is lost too, and every machine has a new address.
 #[tokio::test(flavor = "multi_thread")]
 async fn data_directory_recovered() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let secured = Secured::up(Scratch::shape("three-node")).await?;
     secured.certify("front-end", &["gateway"])?;
     secured.grant("clients/gateway=mail")?;

@@ -77,7 +77,6 @@ impl ThinCluster {
 #[ignore = "needs root, namespaces"]
 async fn small_messages_pass_one_of_50_mb() -> anyhow::Result<()> {
     const SIZE: usize = 50_000_000;
-    let _turn = cluster::turn().await;
     let thin = ThinCluster::start("three-node", 0).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     let (session, mut passed) = (thin.sent.client.session(), 0);
@@ -102,7 +101,6 @@ async fn small_messages_pass_one_of_50_mb() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let thin = ThinCluster::start("three-node", 0).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     for (number, size) in [(1, 4 * MIB), (2, 8 * MIB)] {
@@ -126,7 +124,6 @@ async fn retries_and_moves_repeat_nothing() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn a_new_leader_does_not_resend_what_its_followers_have() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let thin = ThinCluster::start("three-node", 0).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     let second = thin.cluster.names().swap_remove(1);
@@ -141,7 +138,6 @@ async fn a_new_leader_does_not_resend_what_its_followers_have() -> anyhow::Resul
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn a_witness_gets_each_message_once() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let thin = ThinCluster::start("two-servers", 0).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     thin.send_every_kind().await?;
@@ -152,7 +148,6 @@ async fn a_witness_gets_each_message_once() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, namespaces"]
 async fn a_far_client_uploads_once() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let thin = ThinCluster::start("three-node", 2).await?;
     let Some(mut thin) = thin else { return Ok(()) };
     thin.send_every_kind().await

@@ -73,7 +73,6 @@ async fn with_mail() -> anyhow::Result<ScratchCluster> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_on_a_disk_that_was_turned_back_is_built_anew() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_mail().await?;
     let victim = ask::passive(&cluster, "DB1")?;
     let before = replica(&ask::status(&cluster)?, &victim);
@@ -105,7 +104,6 @@ async fn a_copy_on_a_disk_that_was_turned_back_is_built_anew() -> anyhow::Result
 /// them when it returns.
 #[tokio::test(flavor = "multi_thread")]
 async fn disk_turned_back() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_mail().await?;
     let active = ask::active(&cluster, "DB1")?;
     let others: Vec<String> = cluster.names().into_iter().filter(|name| *name != active).collect();

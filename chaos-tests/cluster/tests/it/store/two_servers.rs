@@ -54,7 +54,6 @@ async fn expect_mails(cluster: &ScratchCluster, count: usize) -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_two_lost() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load(SHAPE, &["DB1", "DB2"], "one_of_two_lost", "killed").await?;
     for node in trial.cluster.names() {
@@ -73,7 +72,6 @@ async fn one_of_two_lost() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_machine_burns_and_is_replaced() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     for node in ["n1", "w", "n2"] {
@@ -92,7 +90,6 @@ async fn each_machine_burns_and_is_replaced() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_lost_in_turn() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (mut trial, work) =
         Trial::under_load(SHAPE, &["DB1"], "both_lost_in_turn", "killed").await?;
     let from = now();
@@ -109,7 +106,6 @@ async fn both_lost_in_turn() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_witness_passes_on_mail_of_which_its_disk_shows_no_word() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     // Compression would hide the words from the search even if they were not encrypted.
     let mut cluster = with_database(Scratch::shape(SHAPE).set("compression=false")).await?;
     cluster.kill("n1")?;
@@ -139,7 +135,6 @@ async fn the_witness_passes_on_mail_of_which_its_disk_shows_no_word() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let hooks = tempfile::tempdir()?;
     let told = pager(hooks.path())?;
     let mut cluster =
@@ -173,7 +168,6 @@ async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_witness_from_an_old_image_does_not_vote() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     let image = snapshot(&cluster, "w")?;
@@ -196,7 +190,6 @@ async fn a_witness_from_an_old_image_does_not_vote() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_witness_is_no_copy() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
     for (command, check) in [
         ("copy add DB1@w", "data-node"),
@@ -227,7 +220,6 @@ async fn the_witness_is_no_copy() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs release-5eecefc"]
 async fn a_released_database_gets_the_witness_by_one_command() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let promise = Promise {
         reproduce: "make chaos ONLY=gets_the_witness",
         faults: &["killed"],

@@ -120,7 +120,6 @@ async fn upgrade_from_the_second_release() -> anyhow::Result<()> {
 }
 
 async fn upgrade_from(release: &str) -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let old = released(release)?;
     let has_new_version = release != LAST_RELEASE
         || u64::from(ReadableVersions::OURS.newest.0) > LAST_RELEASED_VERSION;

@@ -12,7 +12,6 @@ use testkit::scratch::Scratch;
 #[tokio::test(flavor = "multi_thread")]
 async fn after_the_loss_of_most_disks_nothing_mounts_and_the_message_names_the_command()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("two-site-witness").timeouts(Timeouts::Fast).formed().await?;
     cluster.dagctl(["db", "create", "DB1"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;

@@ -10,7 +10,6 @@ fn shown(cluster: &ScratchCluster) -> anyhow::Result<Vec<Value>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_return_with_the_dag_and_with_purged_mailboxes() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (old, _) = filled_dag().await?;
     let backup = Backup::init(&old)?;
     // The accounts arrive as changes to a repository that had none.

@@ -14,7 +14,6 @@ fn recipient(front: &Front, address: &str) -> anyhow::Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_mailboxes_receive_mail_stay_closed_and_are_restored_in_order_of_demand()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (old, mail) = filled_dag().await?;
     ask::json(&old, "mailbox create dan@example.org eve@example.org")?;
     deliver(&mail, "larger", ANN).await?;
@@ -70,7 +69,6 @@ async fn waiting_mailboxes_receive_mail_stay_closed_and_are_restored_in_order_of
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_disaster_during_a_restore_loses_no_saved_mail_and_reuses_no_uid()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (old, mail) = filled_dag().await?;
     let cat = Contents::read(&mail, CAT).await?;
     // The second DAG does not get as far as this account before its point is taken.
@@ -119,7 +117,6 @@ async fn a_second_disaster_during_a_restore_loses_no_saved_mail_and_reuses_no_ui
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_compares_every_message_and_the_status_shows_its_result() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (cluster, mail) = filled_dag().await?;
     let backup = Backup::init(&cluster)?;
     backup.once()?;

@@ -168,7 +168,6 @@ async fn keep_delivering(
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn everything_acknowledged_before_the_point_survives_kills_at_every_step()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (backup, sent) = live_and_die().await?;
     eprintln!("the old DAG is destroyed after {} messages", sent.len());
     let mut new = Scratch::shape("two-site-witness").up().await?;

@@ -4,7 +4,6 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_mailboxes_of_a_lost_database_are_restored_into_another() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut cluster = Scratch::shape("three-node").formed().await?;
     ask::json(&cluster, "db create DB1 --copies n3")?;
     ask::json(&cluster, "db create DB2")?;
@@ -64,7 +63,6 @@ async fn the_mailboxes_of_a_lost_database_are_restored_into_another() -> anyhow:
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purged_mailbox_is_restored_unless_it_was_erased_or_its_address_is_taken()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (cluster, mail) = filled_dag().await?;
     let backup = Backup::init(&cluster)?;
     backup.once()?;
@@ -109,7 +107,6 @@ async fn an_empty_dag_keeps_its_placement_and_gets_later_holds_and_the_grants() 
 {
     use cluster::secured::Secured;
 
-    let _turn = cluster::turn().await;
     let old = Secured::up(Scratch::shape("single-node")).await?;
     old.grant("vera=viewer")?;
     ask::json(&old, "access block thief --skip name-known")?;

@@ -4,7 +4,6 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ransomware() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let (old, mail) = filled_dag().await?;
     let backup = Backup::init(&old)?;
     backup.once()?;

@@ -55,7 +55,6 @@ fn append(wire: &mut Wire, messages: impl Iterator<Item = String>) -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_has_at_most_one_barrier() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let (mut ann, mut other) = (front.login("ann")?, front.login("ann")?);
     append(&mut ann, (1..=20).map(message))?;
@@ -126,7 +125,6 @@ async fn a_command_has_at_most_one_barrier() -> anyhow::Result<()> {
 /// The message is larger than the buffers between the gateway and its reader, so most of its calls come afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_continues_after_a_mailbox_move_and_a_failover() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = Front::up("").await?;
     let (mut reader, mut other) = (front.login("ann")?, front.login("ann")?);
     let text: String = (0..150_000).map(|number| format!("{number:078}\r\n")).collect();
@@ -158,7 +156,6 @@ async fn a_command_continues_after_a_mailbox_move_and_a_failover() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_barrier_no_read_claims_that_nothing_has_changed() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = Front::up("patience_seconds = 2").await?;
     let mut ann = None;
     // On a busy machine, so little patience may not suffice for a login.
@@ -189,7 +186,6 @@ fn walk(wire: &mut Wire, uids: impl IntoIterator<Item = u32>) -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sequential_reader_is_read_ahead() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let (mut ann, mut other) = (front.login("ann")?, front.login("ann")?);
     (0..3).try_for_each(|at| append(&mut ann, (at * 100 + 1..=at * 100 + 100).map(message)))?;
@@ -235,7 +231,6 @@ async fn a_sequential_reader_is_read_ahead() -> anyhow::Result<()> {
 /// The node remembers the outline and the rows of a large folder, and the gateway lists it from columns.
 #[tokio::test(flavor = "multi_thread")]
 async fn select_and_listings_follow_random_changes() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     let mut ann = front.login("ann")?;
     append(&mut ann, (1..=100).map(message))?;

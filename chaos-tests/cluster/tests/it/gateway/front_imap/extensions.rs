@@ -12,7 +12,6 @@ use super::play;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn extensions_work_and_refuse_bad_input() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     play(&front, include_str!("extensions.txt"))?;
     several_messages(&front)?;

@@ -11,7 +11,6 @@ use super::play;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_given_comes_back() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let front = Front::up("").await?;
     play(&front, include_str!("fidelity.txt"))?;
     a_path_is_found_without_the_other_folders(&front).await?;

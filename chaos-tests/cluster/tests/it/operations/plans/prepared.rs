@@ -75,7 +75,6 @@ impl Trial {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repairs_of_mail_and_copies() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut trial = Trial::up(State::Healthy).await?;
     let client = trial.stage.cluster.client_as("operator")?;
     let folder_id = client.inbox(ANN).await?.folder_id;
@@ -116,7 +115,6 @@ async fn repairs_of_mail_and_copies() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_nodes_and_a_reform() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut trial = Trial::up(State::Healthy).await?;
     trial.start_new("THIRD", ("b2", "b3", 6)).await?;
     trial.accept(JOIN)?;

@@ -139,7 +139,6 @@ async fn expect_recovery(mut front: Front, seen_in_beta: &Inbox) -> anyhow::Resu
 /// Alpha starts only after beta is gone, and learns from the witness alone that its copies were left behind.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_old_copies_left() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = front("two-site-witness").await?;
     let seen = fail_over_to_beta(&mut front).await?;
     front.cluster.kill_all(&BETA.names())?;
@@ -158,7 +157,6 @@ async fn only_old_copies_left() -> anyhow::Result<()> {
 /// Alpha's mail has been merged into beta by then, so its old copies are no longer kept for that reason.
 #[tokio::test(flavor = "multi_thread")]
 async fn old_copies_serve_while_their_replacements_are_being_seeded() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = front("two-site").await?;
     fail_over_to_beta(&mut front).await?;
     let in_beta = |front: &Front, command: String| {
@@ -190,7 +188,6 @@ async fn old_copies_serve_while_their_replacements_are_being_seeded() -> anyhow:
 /// The locks keep alpha from reading its old copies, so the new ones are complete before the merge is.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_copies_serve_and_an_unfinished_merge_continues() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = front("two-site").await?;
     let seen = fail_over_to_beta(&mut front).await?;
     let locks = lock_old_copies(&front.cluster)?;
@@ -209,7 +206,6 @@ async fn new_copies_serve_and_an_unfinished_merge_continues() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_activation_fails_if_a_database_does_not_serve_afterwards() -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let mut front = front("two-site").await?;
     front.cluster.dagctl(["db", "create", "DB2", "--copies", "a1,a2"])?;
     ask::wait_healthy(&front.cluster, PATIENCE)?;
@@ -228,7 +224,6 @@ async fn an_activation_fails_if_a_database_does_not_serve_afterwards() -> anyhow
 #[tokio::test(flavor = "multi_thread")]
 async fn with_one_server_in_each_site_the_first_serves_after_the_second_is_lost()
 -> anyhow::Result<()> {
-    let _turn = cluster::turn().await;
     let shape = tempfile::tempdir()?;
     for file in ["dag.toml", "n1.toml", "n2.toml", "w.toml"] {
         let text = fs::read_to_string(shapes().join("two-servers").join(file))?;
