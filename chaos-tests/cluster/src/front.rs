@@ -13,7 +13,7 @@ use flate2::write::DeflateEncoder;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::gateway::GatewayProcess;
-use crate::{ask, wait};
+use crate::{setup, wait};
 
 /// The port of IMAP.
 pub const IMAP: u16 = 1143;
@@ -59,10 +59,7 @@ pub struct Front {
 impl Front {
     /// With further settings, as dotted keys.
     pub async fn up(settings: &str) -> anyhow::Result<Self> {
-        let cluster = Scratch::shape("two-servers").formed().await?;
-        cluster.dagctl(["db", "create", "DB1"])?;
-        ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-        Self::before(cluster, settings)
+        Self::before(setup::with_database(Scratch::shape("two-servers")).await?, settings)
     }
 
     /// The same before a cluster that runs already.

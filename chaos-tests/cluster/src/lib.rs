@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`trial`] | a cluster with a history: phases, faults, and the verdict at the end |
 //! | [`work`] | clients that append, change flags, read and expunge, and write down what they saw |
+//! | [`setup`] | a healthy cluster with a database and a mailbox |
 //! | [`ask`] | what `dagctl` says of the cluster |
 //! | [`wait`] | waits for a condition, with a deadline |
 //! | [`mail`] | delivers a message through the API |
@@ -44,6 +45,7 @@ pub mod public;
 pub mod s3_server;
 pub mod scripted_imap;
 pub mod secured;
+pub mod setup;
 pub mod sickness;
 pub mod sites;
 pub mod slow_link;

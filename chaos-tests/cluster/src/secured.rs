@@ -15,7 +15,7 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use tonic::Status;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
-use crate::{ask, wait};
+use crate::{ask, setup, wait};
 
 /// How long anything may take.
 pub const CALM: Duration = Duration::from_secs(90);
@@ -28,11 +28,7 @@ pub struct Secured(pub ScratchCluster);
 impl Secured {
     /// Starts it.
     pub async fn up(scratch: Scratch) -> anyhow::Result<Self> {
-        let cluster = scratch.tls().formed().await?;
-        cluster.dagctl(["db", "create", "DB1"])?;
-        ask::wait_healthy(&cluster, CALM)?;
-        cluster.dagctl(["mailbox", "create", ANN])?;
-        Ok(Self(cluster))
+        setup::with_mailbox(scratch.tls(), ANN).await.map(Self)
     }
 
     /// One node, with this fault planted.

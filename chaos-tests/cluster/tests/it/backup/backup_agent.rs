@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use backup::{Key, Repository, Settings};
-use cluster::ask;
 use cluster::backup_agent::Backup;
 use cluster::mail::deliver_one;
 use cluster::secured::{ANN, Secured};
 use cluster::sites::{ALPHA, ANNA, BETA, fill};
 use cluster::trial::{Trial, client};
+use cluster::{ask, setup};
 use dag_client::Client;
 use local_cluster::mail::{Dice, dense_lines};
 use mailbox::keys::{self, table};
@@ -77,10 +77,7 @@ async fn deliver(client: &Client, address: &str, name: &str) -> anyhow::Result<(
 
 /// One node with a mailbox that has one message.
 async fn small() -> anyhow::Result<(ScratchCluster, Client)> {
-    let cluster = Scratch::shape("single-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
-    cluster.dagctl(["mailbox", "create", ANN])?;
+    let cluster = setup::with_mailbox(Scratch::shape("single-node"), ANN).await?;
     let client = client(&cluster, CALM)?;
     deliver(&client, ANN, "first").await?;
     Ok((cluster, client))

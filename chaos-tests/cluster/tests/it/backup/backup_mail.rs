@@ -7,12 +7,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::backup_agent::Backup;
 use cluster::damage::files_below;
 use cluster::front::{Front, Wire};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
+use cluster::{ask, setup};
 use dag_client::Delivery;
 use local_cluster::mail::{dense_lines, mixed};
 use serde_json::{Value, json};
@@ -289,10 +289,7 @@ async fn a_gap_in_the_history_is_reported_and_what_lies_on_both_sides_comes_back
 /// Dangerous schedule 9.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_reform_loses_is_in_the_history_and_comes_back() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
-    ask::wait_healthy(&cluster, CALM)?;
-    cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let mut cluster = setup::with_one_copy_in_beta().await?;
     cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
     let mail = client(&cluster, CALM)?;
     let deliver = async |numbers: std::ops::Range<u64>| {

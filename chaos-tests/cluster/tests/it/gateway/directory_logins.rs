@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use base64::prelude::*;
-use cluster::ask;
 use cluster::front::{IMAP, PROBE_PASSWORD, READING_ROOM, WEB, Wire};
 use cluster::secured::{CALM, Secured};
 use cluster::sites::{ALPHA, BETA, expect_whole, fill};
+use cluster::{ask, setup};
 use dag_client::v1::{AccountChange, AppPassword, SetAccountsRequest, TextList};
 use dag_client::{Client, Options};
 use rustix::process::Signal;
@@ -353,9 +353,7 @@ async fn a_changed_password_outlasts_its_site() -> anyhow::Result<()> {
 /// The directory's active node is killed, or frozen every third time, `HOLDFAST_KILLS` times.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_correct_password_is_never_wrong_during_failovers() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-servers").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let mut cluster = setup::with_database(Scratch::shape("two-servers")).await?;
     let servers = cluster.nodes().iter().filter(|node| !node.witness);
     let endpoints = servers.map(|node| format!("http://{}", node.clients));
     let client = Client::connect(endpoints, Options { patience: CALM, ..Options::default() })?;

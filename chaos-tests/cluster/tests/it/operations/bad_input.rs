@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::{ask, trial};
+use cluster::{setup, trial};
 use dag_api::mailbox::v1::mailbox_service_client::MailboxServiceClient;
 use dag_api::mailbox::v1::{
     BodyChunk, DeliverHeader, DeliverMessageRequest, DeliverMessagesRequest, Recipient,
@@ -24,9 +24,7 @@ struct Desk {
 }
 
 async fn desk() -> anyhow::Result<Desk> {
-    let cluster = Scratch::shape("single-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_database(Scratch::shape("single-node")).await?;
     let client = trial::client(&cluster, Duration::from_secs(10))?;
     let made = client.create_mailbox(ADDRESS).await?;
     let endpoint = format!("http://{}", cluster.node("n1")?.clients);

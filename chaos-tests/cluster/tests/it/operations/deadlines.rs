@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::ask::{self, Ending};
 use cluster::secured::{ANN, CALM, Secured};
+use cluster::setup;
 use cluster::states::{Stage, State};
 use dag_client::{Client, Options, Tls};
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -121,9 +122,7 @@ async fn a_nodes_certificate_is_told_to_use_an_operators() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_command_ends_without_progress_and_goes_on_with_it() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let folder = tempfile::tempdir()?;
     for number in 0..100 {
         let mut body = vec![0; 50_000];

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::dovecot::{Dovecot, MASTER, PASSWORD};
-use cluster::{ask, trial};
+use cluster::{ask, setup, trial};
 use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
 use dag_client::{Client, Delivery, Expunge, FlagChange};
 use testkit::scratch::Scratch;
@@ -121,9 +121,7 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
         }
     }
     let dovecot = Dovecot::start(&root, &[ANN]).await?;
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let client = trial::client(&cluster, Duration::from_secs(20))?;
     let password = scratch.path().join("password");
     fs::write(&password, PASSWORD)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::scripted_imap::Account;
-use cluster::{ask, trial};
+use cluster::{setup, trial};
 use dag_client::Client;
 use dag_client::v1::SystemFlag;
 use serde_json::Value;
@@ -33,9 +33,7 @@ pub struct Ending {
 
 impl Destination {
     pub async fn start() -> anyhow::Result<Self> {
-        let cluster = Scratch::shape("single-node").formed().await?;
-        cluster.dagctl(["db", "create", "DB1"])?;
-        ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+        let cluster = setup::with_database(Scratch::shape("single-node")).await?;
         let client = trial::client(&cluster, Duration::from_secs(20))?;
         let scratch = tempfile::tempdir()?;
         std::fs::write(scratch.path().join("password"), "secret")?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::{ask, trial, wait};
+use cluster::{ask, setup, trial, wait};
 use testkit::scratch::Scratch;
 
 const ADDRESS: &str = "archive@example.org";
@@ -17,12 +17,7 @@ fn mails(scratch: &Path) -> anyhow::Result<PathBuf> {
     }
     let folder = scratch.join("mails");
     std::fs::create_dir(&folder)?;
-    for number in 0..3_000 {
-        std::fs::write(
-            folder.join(format!("{number:05}.eml")),
-            local_cluster::mail::mixed(number),
-        )?;
-    }
+    setup::write_messages(&folder, 3_000)?;
     Ok(folder)
 }
 
@@ -41,10 +36,7 @@ async fn every_mail_is_back_once_after_the_active_node_was_killed_in_the_middle(
     let scratch = tempfile::tempdir()?;
     let folder = mails(scratch.path())?;
     let count: u64 = contents(&folder)?.values().sum();
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     let victim = ask::active(&cluster, "DB1")?;
 
     let from = folder.to_string_lossy().into_owned();

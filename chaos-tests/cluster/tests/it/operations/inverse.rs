@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::{ask, trial};
+use cluster::{ask, setup, trial};
 use dag_client::v1::{CreateFolderRequest, Folder, MessageMeta, SpecialUse};
 use dag_client::{Append, Client, Timestamp};
 use proptest::collection::{btree_set, vec};
@@ -176,9 +176,7 @@ async fn all(client: &Client, address: &str) -> anyhow::Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_mailbox_comes_back_as_it_was() -> anyhow::Result<()> {
     let scratch = tempfile::tempdir()?;
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let client = trial::client(&cluster, Duration::from_secs(20))?;
     let mut runner = TestRunner::deterministic();
     for number in 0..MAILBOXES {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
+use cluster::{ask, setup};
 use serde_json::Value;
 use testkit::scratch::Scratch;
 
@@ -121,9 +121,7 @@ fn expect_fields(command: &str, answer: &Value, objects: &[Fields]) -> anyhow::R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_json_of_the_overviews_keeps_its_fields() -> anyhow::Result<()> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     cluster.dagctl(["db", "move", "DB1", "--to", &ask::passive(&cluster, "DB1")?])?;
     expect_fields("status", &ask::wait_healthy(&cluster, Duration::from_secs(60))?, &STATUS)?;
     let commands: [(&str, &[Fields]); 8] = [

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::{ask, wait};
+use cluster::{ask, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -49,9 +49,7 @@ async fn all_heard(cluster: &ScratchCluster) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     all_heard(&cluster).await?;
     let before = ask::json(&cluster, "events")?;
     expect(&cluster, &[], &["SINGLE_SITE", "NO_MAXIMUM", "NO_BACKUP"])?;
@@ -118,9 +116,7 @@ async fn lint_judges_two_sites_with_and_without_a_witness() -> anyhow::Result<()
             ],
         ),
     ] {
-        let cluster = Scratch::shape(shape).formed().await?;
-        cluster.dagctl(["db", "create", "DB1"])?;
-        ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+        let cluster = setup::with_database(Scratch::shape(shape)).await?;
         all_heard(&cluster).await?;
         expect(&cluster, &[], &wanted)?;
     }

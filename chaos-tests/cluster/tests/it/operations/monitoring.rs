@@ -15,8 +15,8 @@ use certificates::authority::Authority;
 use cluster::damage::{flip_bit, in_log};
 use cluster::prometheus::{self, Prometheus, RULES};
 use cluster::sites::{ALPHA, BETA};
-use cluster::wait;
 use cluster::{ask, trial};
+use cluster::{setup, wait};
 use dag_client::{Client, Delivery};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use serde_json::Value;
@@ -111,14 +111,13 @@ async fn each_alert_fires_by_its_fault_and_the_dashboard_is_answered() -> anyhow
     let file = |name: &str| folder.path().join(name).display().to_string();
     // The alert comes at twice the reserve, which is a file of 3 GiB away.
     let reserve = (free(folder.path())?.checked_sub(2 * GIB).context("4 GiB of free disk")?) / 2;
-    let mut cluster = Scratch::shape("two-site-witness")
-        .set(&format!("web.certificate={}", file("web.pem")))
-        .set(&format!("web.key={}", file("web.key")))
-        .set(&format!("budget.disk_reserve={reserve}B"))
-        .formed()
-        .await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let mut cluster = setup::with_database(
+        Scratch::shape("two-site-witness")
+            .set(&format!("web.certificate={}", file("web.pem")))
+            .set(&format!("web.key={}", file("web.key")))
+            .set(&format!("budget.disk_reserve={reserve}B")),
+    )
+    .await?;
     let prometheus =
         Prometheus::start(&cluster, &folder.path().join("authority.pem"), folder.path())?;
     let mut seen = Seen { prometheus: &prometheus, alerts: BTreeSet::new() };
@@ -231,9 +230,7 @@ fn each_alert_of_the_gateway_and_of_a_total_outage_passes_its_rule_test() -> any
 #[ignore = "needs prometheus"]
 async fn the_page_of_metrics_pleases_promtool() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let client = trial::client(&cluster, Duration::from_secs(10))?;
     client.create_mailbox(ANN).await?;
     client.deliver(Delivery::new("d", [ANN], "Subject: x\r\n\r\n")).await?;
@@ -260,9 +257,8 @@ async fn a_hook_wakes_somebody_once_when_a_node_is_lost_and_once_when_it_is_back
     let folder = tempfile::tempdir()?;
     let told = pager(folder.path())?;
     let setting = format!("hooks=\"{}\"", folder.path().display());
-    let mut cluster = Scratch::shape("two-site-witness").set(&setting).formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let mut cluster =
+        setup::with_database(Scratch::shape("two-site-witness").set(&setting)).await?;
     for event in ["health-error", "health-error-gone"] {
         cluster.dagctl(["dag", "hook", "add", event, "page-me"])?;
     }

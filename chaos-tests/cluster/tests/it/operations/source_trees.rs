@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::dovecot::Dovecot;
-use cluster::{ask, trial};
+use cluster::{ask, setup, trial};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -17,13 +17,6 @@ fn write(root: &Path, name: &str, text: &str) -> anyhow::Result<()> {
     let path = root.join(name);
     fs::create_dir_all(path.parent().context("a directory")?)?;
     Ok(fs::write(path, text)?)
-}
-
-async fn one_node() -> anyhow::Result<ScratchCluster> {
-    let cluster = Scratch::shape("single-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    Ok(cluster)
 }
 
 /// The exit code of an import, and its report.
@@ -54,7 +47,7 @@ async fn a_tree_is_verified_only_when_every_user_has_all_their_mail() -> anyhow:
     write(&ann, ".Tab\there/cur/5:2,", "Subject: odd name\n\n")?;
     write(root, "example.org/a/l/e/alex-2022.01.02.03.04.05/Maildir/cur/1", "Subject: alex\n\n")?;
     write(root, "left/Maildir/cur/1", "Subject: left\n\n")?;
-    let cluster = one_node().await?;
+    let cluster = setup::with_database(Scratch::shape("single-node")).await?;
 
     let mixed =
         ask::refused(&cluster, &format!("mail import {} --to {ANN} --create", root.display()))?;
@@ -132,7 +125,7 @@ async fn dovecots_compressed_files_come_in_and_its_encrypted_ones_by_the_advised
             format!("-o plugin/mail_crypt_save_version={version} -o plugin/zlib_save={packing}");
         doveadm(&format!("{options} save -u {ANN} {}", root.join("mail").display()))?;
     }
-    let cluster = one_node().await?;
+    let cluster = setup::with_database(Scratch::shape("single-node")).await?;
     let (exit, report) = import(&cluster, &root.join("home"), "--users --create")?;
     ensure!(exit == 1 && report[0]["stored"] == 4 && report[0]["skipped"] == 1, "{report}");
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::{ask, trial};
+use cluster::{ask, setup, trial};
 use dag_client::Expunge;
 use dag_client::v1::UidSet;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -62,9 +62,7 @@ async fn mails_of_a_server_come_in_once_and_what_was_deleted_stays_away() -> any
     let scratch = tempfile::tempdir()?;
     let home = scratch.path().join("home");
     server(&home)?;
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let import = format!("mail import {} --to {ANN}", home.display());
     let first = ask::json(&cluster, &format!("{import} --create"))?;
     ensure!(first["stored"] == 5 && first["failed"] == 0, "{first}");
@@ -113,10 +111,7 @@ async fn mails_of_a_server_come_in_once_and_what_was_deleted_stays_away() -> any
 async fn what_a_full_mailbox_refused_comes_in_once_there_is_room() -> anyhow::Result<()> {
     let scratch = tempfile::tempdir()?;
     server(scratch.path())?;
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ANN])?;
+    let cluster = setup::with_mailbox(Scratch::shape("three-node"), ANN).await?;
     cluster.dagctl(["mailbox", "set-quota", ANN, "--storage", "50"])?;
     let path = scratch.path().to_string_lossy().into_owned();
     let import = ["mail", "import", path.as_str(), "--to", ANN];
@@ -139,10 +134,7 @@ async fn two_imports_at_once_double_nothing() -> anyhow::Result<()> {
     let line = "From ben@example.org Tue Mar 12 09:14:02 2024\r\n";
     let mails = (0..4_000).map(|number| format!("{line}{}\r\n", mail(&number.to_string())));
     fs::write(&mbox, mails.collect::<String>())?;
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ANN])?;
+    let cluster = setup::with_mailbox(Scratch::shape("three-node"), ANN).await?;
     let path = mbox.to_string_lossy().into_owned();
     let begin = || cluster.command(["mail", "import", path.as_str(), "--to", ANN]).spawn();
     for mut import in [begin()?, begin()?] {
@@ -168,9 +160,7 @@ async fn a_folder_has_the_numbers_of_one_server_alone() -> anyhow::Result<()> {
     fs::create_dir_all(next.join("cur"))?;
     fs::write(next.join("cur/1.x:2,S"), mail("of another server"))?;
     fs::write(next.join("dovecot-uidlist"), "3 V1672569999 N21 G0123\n20 :1.x\n")?;
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let both = format!("{} {}", one.display(), next.display());
     ask::json(&cluster, &format!("mail import {both} --to {ANN} --create"))?;
     let found = numbers(&cluster, ANN)?;

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::in_log;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
 use cluster::trial::client;
-use cluster::{ask, wait};
+use cluster::{ask, setup, wait};
 use dag_client::v1::{
     Account, AccountChange, AppPassword, ChangePasswordRequest, DomainChange, Effect,
     ForwardChange, GetLoginsRequest, ListAccountsRequest, LoginState, ResolveAddressRequest,
@@ -88,9 +88,7 @@ pub fn directory_node(cluster: &ScratchCluster) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_follow_their_mailboxes_and_are_never_guessed() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1", "DB2"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let mut cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 DB2").await?;
     let client = client(&cluster, CALM)?;
     spellings_are_one_and_items_fail_alone(&client).await?;
     an_account_follows_its_mailbox(&cluster, &client).await?;

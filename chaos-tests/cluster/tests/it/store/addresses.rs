@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::ask;
 use cluster::mail::deliver_one;
 use cluster::trial::client;
+use cluster::{ask, setup};
 use local_cluster::mail::mixed;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -15,10 +15,7 @@ const CALM: Duration = Duration::from_secs(60);
 const MAILS: u64 = 20;
 
 async fn with_mail() -> anyhow::Result<ScratchCluster> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     deliver(&cluster, 0).await?;
     Ok(cluster)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::mail::deliver_one;
-use cluster::{ask, trial};
+use cluster::{ask, setup, trial};
 use dag_client::Client;
 use dag_client::v1::SearchMessageTraceRequest;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -58,10 +58,7 @@ async fn expect_mails(client: &Client, stored: &[Stored]) -> anyhow::Result<()> 
 }
 
 async fn with_mailbox(scratch: Scratch) -> anyhow::Result<(ScratchCluster, Client)> {
-    let cluster = scratch.formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let cluster = setup::with_mailbox(scratch, ADDRESS).await?;
     let client = trial::client(&cluster, CALM)?;
     Ok((cluster, client))
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::damage::{cut, files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
-use cluster::wait;
 use cluster::{ask, trial, work};
+use cluster::{setup, wait};
 use dag_types::Write;
 use mailbox::records::DatabaseRecord;
 use prost::Message as _;
@@ -69,10 +69,7 @@ fn mail_in(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Result<(
 async fn expect_failed_copy(
     damage: impl Fn(&ScratchCluster, &str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     deliver(&cluster, 0..200).await?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     let victim = ask::passive(&cluster, "DB1")?;
@@ -151,10 +148,7 @@ async fn a_bit_flip_in_the_table_of_contents_of_a_state_fails_the_copy_and_nothi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_another_answers()
 -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     deliver(&cluster, 0..200).await?;
     // Otherwise the indexer could find the damage first.
     ask::wait_indexed(&cluster, "DB1")?;
@@ -191,10 +185,7 @@ async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_anot
 #[tokio::test(flavor = "multi_thread")]
 async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow::Result<()> {
     let scratch = Scratch::shape("three-node").set("scrub.rate=64MiB").set("scrub.every=2s");
-    let mut cluster = scratch.formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster = setup::with_mailbox(scratch, ADDRESS).await?;
     deliver(&cluster, 0..200).await?;
     // Otherwise the indexer could find the damage first.
     ask::wait_indexed(&cluster, "DB1")?;
@@ -256,10 +247,7 @@ fn name(path: &Path) -> &str {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_torn_end_of_the_log_behind_the_last_claim_is_cut_and_the_copy_catches_up()
 -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     let victim = ask::passive(&cluster, "DB1")?;
     for round in 0..3 {
         deliver(&cluster, round * 50..(round + 1) * 50).await?;
@@ -292,10 +280,8 @@ fn state_of(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Arc<dyn Stat
 /// A copy with another history: the digest that is kept with every command is not that of the others.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_differs_is_told_of_without_a_command() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").set("scrub.compare=2s").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster =
+        setup::with_mailbox(Scratch::shape("three-node").set("scrub.compare=2s"), ADDRESS).await?;
     deliver(&cluster, 0..20).await?;
     let victim = ask::passive(&cluster, "DB1")?;
     ensure!(cluster.stop(&victim)?, "{victim} had to be killed");
@@ -322,10 +308,7 @@ async fn a_copy_that_differs_is_told_of_without_a_command() -> anyhow::Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_that_is_lost_behind_a_copys_back_is_found_by_comparing_deeply() -> anyhow::Result<()>
 {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     cluster.dagctl(["mailbox", "create", "other@example.org"])?;
     deliver(&cluster, 0..50).await?;
     let deep = |cluster: &ScratchCluster| -> anyhow::Result<(bool, serde_json::Value)> {

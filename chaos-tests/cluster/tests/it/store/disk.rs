@@ -7,10 +7,10 @@ use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, now};
 use cluster::volume::Volumes;
 use cluster::work::{Load, Work};
-use cluster::{ask, trial};
+use cluster::{ask, setup, trial};
 use dag_client::{Client, Reason};
 use history::event::Phase;
-use testkit::scratch::{Scratch, ScratchCluster};
+use testkit::scratch::Scratch;
 
 const ADDRESS: &str = "reader@example.org";
 
@@ -19,17 +19,9 @@ async fn deliver(client: &Client, number: u64, size: usize) -> Result<(), dag_cl
     deliver_one(client, format!("mail-{number}"), ADDRESS, content).await.map(|_| ())
 }
 
-async fn with_mailbox(scratch: Scratch) -> anyhow::Result<ScratchCluster> {
-    let cluster = scratch.formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
-    Ok(cluster)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_below_the_disk_reserve_is_refused_by_name_and_reads_go_on() -> anyhow::Result<()> {
-    let mut cluster = with_mailbox(Scratch::shape("three-node")).await?;
+    let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     let client = trial::client(&cluster, Duration::from_secs(2))?;
     deliver(&client, 1, 4_096).await?;
     let names = cluster.names();

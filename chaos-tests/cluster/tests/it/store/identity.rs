@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::ask;
+use cluster::{ask, setup};
 use local_cluster::LocalCluster;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -93,9 +93,7 @@ async fn one_disk_runs_one_node_at_a_time() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_of_another_dag_is_let_in_nowhere_and_disturbs_nobody() -> anyhow::Result<()> {
     let mut stranger = Scratch::shape("three-node").formed().await?;
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     stranger.destroy()?;
     cluster.kill("n3")?;
     let is_heard = |status: &serde_json::Value| {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Trial, now};
-use cluster::{ask, wait};
+use cluster::{ask, setup, wait};
 use history::event::Phase;
 use local_cluster::ready::get_node;
 use serde_json::Value;
@@ -176,7 +176,7 @@ struct Scene {
 impl Scene {
     /// A machine more, which gets no vote.
     async fn joining() -> anyhow::Result<Self> {
-        let mut cluster = formed("three-node").await?;
+        let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
         let at = machine(&mut cluster, "n3", "x", 4).await?;
         let command = format!("node join x --address {at} --site alpha");
         Ok(Self { cluster, command, kind: "JoinNode", count: 4, voters: 3 })
@@ -184,7 +184,7 @@ impl Scene {
 
     /// A witness where there was none, which gets a vote.
     async fn joining_as_witness() -> anyhow::Result<Self> {
-        let mut cluster = formed("two-site").await?;
+        let mut cluster = setup::with_database(Scratch::shape("two-site")).await?;
         let at = machine(&mut cluster, "b2", "x", 5).await?;
         let command = format!("node join x --address {at} --site third --witness");
         Ok(Self { cluster, command, kind: "JoinNode", count: 5, voters: 5 })
@@ -192,7 +192,7 @@ impl Scene {
 
     /// An empty machine in the place of a lost one, whose gate is surely closed by now.
     async fn replacing() -> anyhow::Result<Self> {
-        let mut cluster = formed("two-site-witness").await?;
+        let mut cluster = setup::with_database(Scratch::shape("two-site-witness")).await?;
         let leader = ask::control_leader(&cluster)?;
         let lost = ask::passive(&cluster, "DB1")?;
         let lost = if lost == leader { ask::active(&cluster, "DB1")? } else { lost };
@@ -209,7 +209,7 @@ impl Scene {
 
     /// A witness that follows a dead one.
     async fn following() -> anyhow::Result<Self> {
-        let mut cluster = formed("two-site-witness").await?;
+        let mut cluster = setup::with_database(Scratch::shape("two-site-witness")).await?;
         led_by_another(&mut cluster, "w").await?;
         cluster.kill("w")?;
         ask::wait_for(&cluster, "it is missed", SOON, |status| misses(status, "w"))?;
@@ -240,14 +240,6 @@ impl Scene {
         ensure!(again["was_so"] == true, "{again:#}");
         Ok(met)
     }
-}
-
-/// With a database, and healthy.
-async fn formed(shape: &str) -> anyhow::Result<ScratchCluster> {
-    let cluster = Scratch::shape(shape).formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, SOON)?;
-    Ok(cluster)
 }
 
 /// Steps take some tens of milliseconds, so a kill may come one step late; not all of them.
@@ -303,9 +295,7 @@ async fn once_over(cluster: &ScratchCluster, command: &str, check: &str) -> anyh
 #[tokio::test(flavor = "multi_thread")]
 async fn node_replaced() -> anyhow::Result<()> {
     const MAILS: u64 = 12;
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, SOON)?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     fill(&cluster, MAILS).await?;
     let lost = ask::active(&cluster, "DB1")?;
     let number = cluster.node(&lost)?.id;
@@ -348,9 +338,7 @@ async fn node_replaced() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn witness_replaced() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, SOON)?;
+    let mut cluster = setup::with_database(Scratch::shape("two-site-witness")).await?;
     fill(&cluster, 3).await?;
     led_by_another(&mut cluster, "w").await?;
     cluster.kill("w")?;

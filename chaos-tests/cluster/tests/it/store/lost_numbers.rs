@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::mail::deliver_one;
 use cluster::trial::client;
+use cluster::{ask, setup};
 use dag_client::v1::GetChangesRequest;
 use dag_client::{Client, Reason};
 use local_cluster::mail::mixed;
-use testkit::scratch::Scratch;
 
 const ADDRESS: &str = "ann@example.org";
 const CALM: Duration = Duration::from_secs(60);
@@ -34,10 +33,7 @@ async fn changes(client: &Client, since_modseq: u64) -> Result<usize, dag_client
 
 #[tokio::test(flavor = "multi_thread")]
 async fn numbers_of_lost_mail_are_given_to_nothing_else() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
-    ask::wait_healthy(&cluster, CALM)?;
-    cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let mut cluster = setup::with_one_copy_in_beta().await?;
     cluster.dagctl(["mailbox", "create", ADDRESS, "--db", "DB1"])?;
     let mail = client(&cluster, CALM)?;
     let (validity, kept) = deliver(&mail, "kept").await?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, wait};
+use cluster::{ask, setup, wait};
 use dag_client::{Client, Delivery};
 use local_cluster::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -77,9 +77,7 @@ async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::
 /// Each command costs round trips, and mail waits for the last ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_mailbox_moves_in_a_few_commands() -> anyhow::Result<()> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1", "DB2"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 DB2").await?;
     cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
     deliver_one(&client(&cluster, CALM)?, "one", ANN, "Subject: one\r\n\r\n").await?;
     let mark = || anyhow::Ok(ask::digests(&cluster, "DB2")?.0);
@@ -130,9 +128,7 @@ async fn mailbox_moved() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mailbox_deleted() -> anyhow::Result<()> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     cluster.dagctl(["mailbox", "create", ANN, "ben@example.org"])?;
     cluster.dagctl(["mailbox", "add-address", ANN, "sales@example.org"])?;
     let mail = client(&cluster, CALM)?;
@@ -184,9 +180,7 @@ async fn mailbox_deleted() -> anyhow::Result<()> {
 /// Every copy of a database is damaged, and a snapshot is left.
 #[tokio::test(flavor = "multi_thread")]
 async fn database_lost() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1", "DB2"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let mut cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 DB2").await?;
     cluster.dagctl(["mailbox", "create", ANN, "--db", "DB1"])?;
     let mail = client(&cluster, CALM)?;
     let deliver = async |name: &str| -> anyhow::Result<Vec<u32>> {

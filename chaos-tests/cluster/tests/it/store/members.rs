@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
-use cluster::{ask, wait};
+use cluster::{ask, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -208,9 +208,8 @@ pub(crate) async fn led_by_another(
 
 /// Kills the control leader while a step is under way, brings it back, and sees the removal through.
 async fn killed_at(step: usize) -> anyhow::Result<usize> {
-    let mut cluster = Scratch::shape("two-site-witness").formed().await?;
-    cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let mut cluster =
+        setup::with_databases(Scratch::shape("two-site-witness"), "DB1 --copies a1,a2,b1").await?;
     let leader = led_by_another(&mut cluster, "b2").await?;
     let removing = ask::begin(&cluster, "node remove b2 --timeout 90")?;
     let begun = |known: &Value| known["steps"].as_array().is_some_and(|steps| steps.len() >= step);

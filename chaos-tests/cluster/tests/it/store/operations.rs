@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use cluster::trial::{Promise, Trial, now};
-use cluster::{ask, wait};
+use cluster::{ask, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -109,9 +109,7 @@ async fn drained_without_its_leader(kill: bool) -> anyhow::Result<()> {
 /// resumed. One that is needed does not rest.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_suspended_copy_rests_until_it_is_resumed() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let (active, rests) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
     let other = cluster.names().into_iter().find(|node| *node != active && *node != rests);
     ask::refused_by_check(&cluster, &format!("copy suspend DB1@{active}"), "not-active")?;
@@ -123,10 +121,7 @@ async fn a_suspended_copy_rests_until_it_is_resumed() -> anyhow::Result<()> {
     };
     ask::wait_for(&cluster, "the copy rests", Duration::from_secs(10), is_suspended)?;
     let mails = tempfile::tempdir()?;
-    for number in 0..50 {
-        let file = mails.path().join(format!("{number}.eml"));
-        std::fs::write(file, local_cluster::mail::mixed(number))?;
-    }
+    setup::write_messages(mails.path(), 50)?;
     let import = format!("mail import {} --to a@example.org --create", mails.path().display());
     ensure!(ask::json(&cluster, &import)?["stored"] == 50);
     cluster.kill(&rests)?;
@@ -190,9 +185,7 @@ async fn a_database_that_has_left_a_node_meanwhile_is_not_moved_back_by_its_evac
 #[tokio::test(flavor = "multi_thread")]
 async fn two_administrators_cannot_move_one_database_at_once_and_the_same_move_twice_changes_nothing()
 -> anyhow::Result<()> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let mut met = false;
     for _ in 0..20 {
         let active = ask::active(&cluster, "DB1")?;
@@ -338,9 +331,8 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
     make("fail", "echo no such pager >&2; exit 3".into())?;
     make("hang", "exec sleep 60".into())?;
     let setting = format!("hooks=\"{}\"", folder.path().display());
-    let mut cluster = Scratch::shape("two-site-witness").set(&setting).formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let mut cluster =
+        setup::with_database(Scratch::shape("two-site-witness").set(&setting)).await?;
     for hook in ["tell", "fail", "hang", "missing"] {
         cluster.dagctl(["dag", "hook", "add", "database-moved", hook, "--limit", "2"])?;
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::damage::files_below;
 use cluster::trial::{Trial, now};
-use cluster::wait;
 use cluster::{ask, work};
+use cluster::{setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -79,14 +79,9 @@ async fn a_database_moves_to_another_folder_under_load_with_one_handing_over() -
 /// the active copy's folder moves.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_with_a_copy_in_each_site_moves_to_another_folder() -> anyhow::Result<()> {
-    let cluster = Scratch::shape("two-site").formed().await?;
-    cluster.dagctl(["db", "create", "DB1", "--copies", "a1,b1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_databases(Scratch::shape("two-site"), "DB1 --copies a1,b1").await?;
     let mails = tempfile::tempdir()?;
-    for number in 0..20 {
-        let file = mails.path().join(format!("{number}.eml"));
-        std::fs::write(file, local_cluster::mail::mixed(number))?;
-    }
+    setup::write_messages(mails.path(), 20)?;
     let import = format!("mail import {} --to a@example.org --create", mails.path().display());
     ensure!(ask::json(&cluster, &import)?["stored"] == 20);
     for node in ["a1", "b1"] {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
 use cluster::work::{Work, database_id};
-use cluster::{ask, wait};
+use cluster::{ask, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -238,10 +238,7 @@ async fn a_database_whose_voters_stand_in_the_lost_site_is_listed_and_goes_on() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_node_that_answers_with_an_open_gate_is_not_given_up() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape(SHAPE).formed().await?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-    cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let mut cluster = setup::with_one_copy_in_beta().await?;
     cluster.kill_all(&names(&["a1", "a2"]))?;
     let found = possible(&cluster, "DB1")?;
     let token = found["token"].as_str().context("a token")?.to_owned();
@@ -257,10 +254,7 @@ async fn a_missing_node_that_answers_with_an_open_gate_is_not_given_up() -> anyh
 
 /// Kills the control leader, or the node whose copy goes on, once an operation has so many steps.
 async fn killed_at(step: usize, leader: bool) -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape(SHAPE).formed().await?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-    cluster.dagctl(["db", "create", "DB1", "--copies", "a1,a2,b1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(60))?;
+    let mut cluster = setup::with_one_copy_in_beta().await?;
     cluster.kill_all(&names(&["a1", "a2"]))?;
     let found = possible(&cluster, "DB1")?;
     let token = found["token"].as_str().context("a token")?.to_owned();

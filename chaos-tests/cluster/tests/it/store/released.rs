@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
-use cluster::{ask, trial};
+use cluster::{ask, setup, trial};
 use dag_client::v1::query::Condition;
 use dag_client::v1::{FieldText, SystemFlag};
 use dag_client::{Append, Client, Delivery};
@@ -223,9 +223,7 @@ async fn make_the_sample_of_this_version() -> anyhow::Result<()> {
 }
 
 async fn filled(shape: &str) -> anyhow::Result<(ScratchCluster, Client)> {
-    let cluster = Scratch::shape(shape).formed().await?;
-    cluster.dagctl(["db", "create", "DB1", "DB2"])?;
-    ask::wait_healthy(&cluster, CALM)?;
+    let cluster = setup::with_databases(Scratch::shape(shape), "DB1 DB2").await?;
     let client = trial::client(&cluster, CALM)?;
     for (address, database) in [(ANN, "DB1"), (BEN, "DB2")] {
         cluster.dagctl(["mailbox", "create", address, "--db", database])?;

@@ -7,8 +7,8 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
 use cluster::trial::{Trial, now};
-use cluster::wait;
 use cluster::{ask, trial, work};
+use cluster::{setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -162,9 +162,7 @@ enum Victim {
 /// whole copy, and without receiving everything twice.
 async fn expect_resumed(victim: Victim) -> anyhow::Result<()> {
     const MAILS: u64 = 80;
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     fill(&cluster, MAILS).await?;
     let target = ask::passive(&cluster, "DB1")?;
     let before = replica(&cluster, "DB1", &target)?;
@@ -212,9 +210,7 @@ async fn a_seed_goes_on_when_the_leader_of_control_is_killed() -> anyhow::Result
 /// left behind would be sent whole once more, as a snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_seed_takes_what_its_source_has_by_then() -> anyhow::Result<()> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let (source, target) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
     let reseed = format!("copy reseed DB1@{target} --whole --from {source} --follow");
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
@@ -232,9 +228,7 @@ async fn a_later_seed_takes_what_its_source_has_by_then() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_seed_leaves_the_old_copy_and_no_files() -> anyhow::Result<()> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     fill(&cluster, 40).await?;
     let target = ask::passive(&cluster, "DB1")?;
     let before = replica(&cluster, "DB1", &target)?;
@@ -261,9 +255,7 @@ async fn a_cancelled_seed_leaves_the_old_copy_and_no_files() -> anyhow::Result<(
 /// What is followed goes on by itself: giving up early says so, and silent nodes are asked again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seed_is_followed_for_its_time_and_over_the_loss_of_every_node() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     fill(&cluster, 10).await?;
     let target = ask::passive(&cluster, "DB1")?;
     let seed = format!("copy reseed DB1@{target} --whole --limit 1MB/s");
@@ -287,9 +279,7 @@ async fn a_seed_is_followed_for_its_time_and_over_the_loss_of_every_node() -> an
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_are_added_and_removed_with_the_votes_that_their_number_asks_for()
 -> anyhow::Result<()> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1", "--copies", "n1,n2"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_databases(Scratch::shape("three-node"), "DB1 --copies n1,n2").await?;
     fill(&cluster, 5).await?;
     let voters = |wanted: usize, copies: usize| {
         move |status: &Value| {
@@ -320,9 +310,7 @@ async fn copies_are_added_and_removed_with_the_votes_that_their_number_asks_for(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn seeds_that_make_no_sense_are_refused_by_check_value_and_limit() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let (active, passive) = (ask::active(&cluster, "DB1")?, ask::passive(&cluster, "DB1")?);
     let before = ask::json(&cluster, "ops list")?;
     for (command, check) in [
@@ -380,9 +368,7 @@ fn rot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
 /// A cluster with mails in it, and a passive node whose copy is Failed: its log does not hold, one
 /// mail of its state rotted, and it lacks what was delivered last.
 async fn with_failed_copy(mails: u64, more: u64) -> anyhow::Result<(ScratchCluster, String, u64)> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     fill(&cluster, mails).await?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     let victim = ask::passive(&cluster, "DB1")?;

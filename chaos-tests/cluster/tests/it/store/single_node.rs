@@ -3,21 +3,14 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::ask;
+use cluster::{ask, setup};
 use testkit::scratch::Scratch;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mail_goes_in_and_comes_out_byte_for_byte() -> anyhow::Result<()> {
-    let cluster = Scratch::shape("single-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let cluster = setup::with_database(Scratch::shape("single-node")).await?;
     let folder = tempfile::tempdir()?;
-    for number in 0..20 {
-        std::fs::write(
-            folder.path().join(format!("{number:02}.eml")),
-            local_cluster::mail::mixed(number),
-        )?;
-    }
+    setup::write_messages(folder.path(), 20)?;
     let from = folder.path().to_string_lossy().into_owned();
     let report = ask::json(&cluster, &format!("mail import {from} --to a@example.org --create"))?;
     ensure!(report["stored"] == 20, "{report}");
@@ -55,9 +48,7 @@ async fn a_dag_is_not_created_while_a_node_is_missing() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_single_node_answers_status() -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     cluster.kill_all(&["n1".to_owned(), "n2".to_owned()])?;
     let status = ask::wait_for(&cluster, "answered by n3", Duration::from_secs(10), |status| {
         status["answered_by"] == "n3" && status["healthy"] == false

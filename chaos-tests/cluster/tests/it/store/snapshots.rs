@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
-use cluster::wait;
 use cluster::{ask, trial};
+use cluster::{setup, wait};
 use dag_client::v1::{DeleteFolderRequest, Folder, SystemFlag, UidSet};
 use dag_client::{Append, Client, Delivery, Expunge};
 use serde_json::Value;
@@ -162,17 +162,10 @@ pub async fn killed_restore(
     Ok(back)
 }
 
-async fn formed() -> anyhow::Result<ScratchCluster> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
-    Ok(cluster)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is_built_anew()
 -> anyhow::Result<()> {
-    let cluster = formed().await?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let filed = Filed::make(&cluster, 40).await?;
     let (id, taken) = create(&cluster, "--reason flip")?;
     let node = taken["node"].as_str().context("a node")?.to_owned();
@@ -219,7 +212,7 @@ fn wait_event(cluster: &ScratchCluster, what: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_outlive_their_node_and_their_copy_and_are_listed_without_a_quorum()
 -> anyhow::Result<()> {
-    let mut cluster = formed().await?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let filed = Filed::make(&cluster, 20).await?;
     let (id, taken) = create(&cluster, "--protect")?;
     let node = taken["node"].as_str().context("a node")?.to_owned();
@@ -316,7 +309,7 @@ fn export_whole(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_taken_by_schedule_kept_for_its_time_and_goes_for_space() -> anyhow::Result<()>
 {
-    let cluster = formed().await?;
+    let cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let _filed = Filed::make(&cluster, 10).await?;
     let (by_hand, _) = create(&cluster, "--protect")?;
     cluster.dagctl(["dag", "set", "--snapshot-every", "10", "--snapshots-kept", "1"])?;
@@ -350,7 +343,7 @@ async fn a_snapshot_is_taken_by_schedule_kept_for_its_time_and_goes_for_space() 
 #[tokio::test(flavor = "multi_thread")]
 async fn below_the_floor_of_free_space_the_unprotected_snapshot_goes_with_an_event()
 -> anyhow::Result<()> {
-    let mut cluster = formed().await?;
+    let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
     let _filed = Filed::make(&cluster, 10).await?;
     let (kept, taken) = create(&cluster, "--protect")?;
     let node = taken["node"].as_str().context("a node")?.to_owned();

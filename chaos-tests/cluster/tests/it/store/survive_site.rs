@@ -1,14 +1,13 @@
 //! Databases that survive a site: `docs/runbooks/site-outlasted.md`.
 
-use std::fs;
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::ask;
 use cluster::trial::{Trial, now};
 use cluster::work::Work;
+use cluster::{ask, setup};
 use serde_json::Value;
-use testkit::scratch::{Scratch, shapes};
+use testkit::scratch::Scratch;
 
 const CALM: Duration = Duration::from_secs(120);
 
@@ -56,15 +55,7 @@ async fn site_outlasted() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_one_server_in_each_site_it_is_the_default() -> anyhow::Result<()> {
-    let shape = tempfile::tempdir()?;
-    for file in ["dag.toml", "n1.toml", "n2.toml", "w.toml"] {
-        let text = fs::read_to_string(shapes().join("two-servers").join(file))?;
-        let text = text.replace("\"n2\"\nsite = \"main\"", "\"n2\"\nsite = \"far\"");
-        fs::write(
-            shape.path().join(file),
-            text.replace("name = \"main\"", "name = \"main\"\n[[sites]]\nname = \"far\""),
-        )?;
-    }
+    let shape = setup::one_server_in_each_site()?;
     let (trial, work) = Trial::under_load(
         &shape.path().to_string_lossy(),
         &["DB1"],

@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::mail::deliver_one;
 use cluster::trial::client;
+use cluster::{ask, setup};
 use local_cluster::mail::mixed;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -62,10 +62,7 @@ fn replica(status: &Value, node: &str) -> Option<u64> {
 }
 
 async fn with_mail() -> anyhow::Result<ScratchCluster> {
-    let cluster = Scratch::shape("three-node").formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, CALM)?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     deliver(&cluster, "before", 30).await?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     Ok(cluster)

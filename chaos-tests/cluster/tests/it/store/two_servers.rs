@@ -4,10 +4,10 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::ask;
 use cluster::damage::in_log;
 use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, client, now};
+use cluster::{ask, setup};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
@@ -31,12 +31,6 @@ fn wait_held_for(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Value> 
         let mut logs = status["witness_logs"].as_array().into_iter().flatten();
         logs.any(|log| log["database"] == "DB1" && log["held_for"][0] == node)
     })
-}
-
-async fn with_database(scratch: Scratch) -> anyhow::Result<ScratchCluster> {
-    let cluster = scratch.formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, CALM).map(|_| cluster)
 }
 
 async fn deliver(cluster: &ScratchCluster, id: &str, bytes: usize) -> anyhow::Result<()> {
@@ -72,8 +66,7 @@ async fn one_of_two_lost() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_machine_burns_and_is_replaced() -> anyhow::Result<()> {
-    let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster = setup::with_mailbox(Scratch::shape(SHAPE), ADDRESS).await?;
     for node in ["n1", "w", "n2"] {
         cluster.kill(node)?;
         wipe(&cluster, node)?;
@@ -107,7 +100,7 @@ async fn both_lost_in_turn() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_witness_passes_on_mail_of_which_its_disk_shows_no_word() -> anyhow::Result<()> {
     // Compression would hide the words from the search even if they were not encrypted.
-    let mut cluster = with_database(Scratch::shape(SHAPE).set("compression=false")).await?;
+    let mut cluster = setup::with_database(Scratch::shape(SHAPE).set("compression=false")).await?;
     cluster.kill("n1")?;
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     deliver(&cluster, "small", 100).await?;
@@ -137,9 +130,10 @@ async fn the_witness_passes_on_mail_of_which_its_disk_shows_no_word() -> anyhow:
 async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
     let hooks = tempfile::tempdir()?;
     let told = pager(hooks.path())?;
-    let mut cluster =
-        with_database(Scratch::shape(SHAPE).set(&format!("hooks=\"{}\"", hooks.path().display())))
-            .await?;
+    let mut cluster = setup::with_database(
+        Scratch::shape(SHAPE).set(&format!("hooks=\"{}\"", hooks.path().display())),
+    )
+    .await?;
     cluster.dagctl(["dag", "hook", "add", "health-error", "page-me"])?;
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     cluster.pause("w")?;
@@ -168,8 +162,7 @@ async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_witness_from_an_old_image_does_not_vote() -> anyhow::Result<()> {
-    let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
-    cluster.dagctl(["mailbox", "create", ADDRESS])?;
+    let mut cluster = setup::with_mailbox(Scratch::shape(SHAPE), ADDRESS).await?;
     let image = snapshot(&cluster, "w")?;
     cluster.kill("n2")?;
     deliver(&cluster, "held", 100).await?;
@@ -190,7 +183,7 @@ async fn a_witness_from_an_old_image_does_not_vote() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_witness_is_no_copy() -> anyhow::Result<()> {
-    let mut cluster = with_database(Scratch::shape(SHAPE)).await?;
+    let mut cluster = setup::with_database(Scratch::shape(SHAPE)).await?;
     for (command, check) in [
         ("copy add DB1@w", "data-node"),
         ("db move DB1 --to w", "copy-exists"),

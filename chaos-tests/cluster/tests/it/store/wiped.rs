@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::ask;
+use cluster::{ask, setup};
 use dag_admin::dag_file::Timeouts;
 use local_cluster::ready::get_node;
 use serde_json::Value;
@@ -12,9 +12,8 @@ use testkit::scratch::Scratch;
 #[tokio::test(flavor = "multi_thread")]
 async fn after_the_loss_of_most_disks_nothing_mounts_and_the_message_names_the_command()
 -> anyhow::Result<()> {
-    let mut cluster = Scratch::shape("two-site-witness").timeouts(Timeouts::Fast).formed().await?;
-    cluster.dagctl(["db", "create", "DB1"])?;
-    ask::wait_healthy(&cluster, Duration::from_secs(30))?;
+    let mut cluster =
+        setup::with_database(Scratch::shape("two-site-witness").timeouts(Timeouts::Fast)).await?;
     let names = cluster.names();
     cluster.kill_all(&names)?;
     let wiped = ["a1", "a2", "b1"];

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::front::{Front, Wire};
 use cluster::sites::{ALPHA, BETA, Site, expect_whole};
-use cluster::{ask, wait};
+use cluster::{ask, setup, wait};
 use serde_json::Value;
-use testkit::scratch::{Scratch, ScratchCluster, shapes};
+use testkit::scratch::{Scratch, ScratchCluster};
 
 const ANN: &str = "ann@example.org";
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -224,13 +224,7 @@ async fn an_activation_fails_if_a_database_does_not_serve_afterwards() -> anyhow
 #[tokio::test(flavor = "multi_thread")]
 async fn with_one_server_in_each_site_the_first_serves_after_the_second_is_lost()
 -> anyhow::Result<()> {
-    let shape = tempfile::tempdir()?;
-    for file in ["dag.toml", "n1.toml", "n2.toml", "w.toml"] {
-        let text = fs::read_to_string(shapes().join("two-servers").join(file))?;
-        let text = text.replace("\"n2\"\nsite = \"main\"", "\"n2\"\nsite = \"far\"");
-        let text = text.replace("name = \"main\"", "name = \"main\"\n[[sites]]\nname = \"far\"");
-        fs::write(shape.path().join(file), text)?;
-    }
+    let shape = setup::one_server_in_each_site()?;
     let mut front = front(&shape.path().to_string_lossy()).await?;
     let is_given_up = |status: &Value| status["warnings"].to_string().contains("SITE_GIVEN_UP");
     front.cluster.kill("n1")?;
