@@ -25,6 +25,15 @@ pub fn plan(cluster: &ScratchCluster, command: &str) -> anyhow::Result<Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
+/// The same plan as text, which must contain each of these parts.
+pub fn expect_plan(cluster: &ScratchCluster, command: &str, parts: &[&str]) -> anyhow::Result<()> {
+    let output = cluster.try_dagctl(command.split_whitespace().chain(["--plan"]))?;
+    let words = String::from_utf8_lossy(&output.stdout);
+    let has_all = parts.iter().all(|part| words.contains(part));
+    ensure!(output.status.code() == Some(10) && has_all, "{command}: {parts:?}: {output:?}");
+    Ok(())
+}
+
 /// What a refused command says.
 pub fn refused(cluster: &ScratchCluster, command: &str) -> anyhow::Result<String> {
     let output = cluster.try_dagctl(command.split_whitespace())?;
@@ -38,10 +47,35 @@ pub fn refused_by_check(
     command: &str,
     check: &str,
 ) -> anyhow::Result<()> {
+    exits_with(cluster, command, 4, check)
+}
+
+/// Runs a command that must exit with this code, and write this text to standard error.
+pub fn exits_with(
+    cluster: &ScratchCluster,
+    command: &str,
+    code: i32,
+    text: &str,
+) -> anyhow::Result<()> {
     let output = cluster.try_dagctl(command.split_whitespace())?;
-    let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.code() == Some(4) && words.contains(check), "{command}: {words}");
+    let words = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(code) && words.contains(text), "{command}: {output:?}");
     Ok(())
+}
+
+/// Runs a command that must fail, and write this text to standard error.
+pub fn refused_with(cluster: &ScratchCluster, command: &str, text: &str) -> anyhow::Result<()> {
+    let words = refused(cluster, command)?;
+    ensure!(words.contains(text), "{command}: {words}");
+    Ok(())
+}
+
+/// Runs a command with `-o json`, and returns its exit code and its answer even if it fails.
+pub fn outcome(cluster: &ScratchCluster, command: &str) -> anyhow::Result<(i32, Value)> {
+    let output = cluster.try_dagctl(command.split_whitespace().chain(["-o", "json"]))?;
+    let context = || format!("dagctl {command}: {output:?}");
+    let answer = serde_json::from_slice(&output.stdout).with_context(context)?;
+    Ok((output.status.code().with_context(context)?, answer))
 }
 
 /// Begins a command, and does not wait for it.
@@ -87,10 +121,12 @@ pub fn control_leader(cluster: &ScratchCluster) -> anyhow::Result<String> {
 
 /// The status, healthy or not.
 pub fn status(cluster: &ScratchCluster) -> anyhow::Result<Value> {
-    let output = cluster.try_dagctl(["status", "-o", "json"])?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    serde_json::from_str(&text).with_context(|| format!("dagctl status answered {text} {errors}"))
+    Ok(outcome(cluster, "status")?.1)
+}
+
+/// The status as one node reports it.
+pub fn status_at(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Value> {
+    Ok(outcome(cluster, &format!("status --nodes {}", cluster.node(node)?.admin))?.1)
 }
 
 /// Waits until a status is as wanted; shows the last one when it never is.
@@ -170,19 +206,67 @@ pub fn active_in(status: &Value, database: &str) -> Option<String> {
 pub fn passive(cluster: &ScratchCluster, database: &str) -> anyhow::Result<String> {
     let active = active(cluster, database)?;
     let status = status(cluster)?;
-    let copies = status["copies"].as_array().context("a status has copies")?;
-    let found = copies.iter().find(|copy| {
-        copy["database"] == database && copy["node"] != active.as_str() && copy["voter"] == true
-    });
+    let found = copies(&status, database)
+        .find(|copy| copy["node"] != active.as_str() && copy["voter"] == true);
     let node = found.and_then(|copy| copy["node"].as_str());
     Ok(node.context("the database has a passive voter")?.to_owned())
 }
 
+/// The items of a JSON array. Any other value has none.
+pub fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {
+    list.as_array().into_iter().flatten()
+}
+
+/// One field of every item of a JSON array.
+pub fn column(rows: &Value, name: &str) -> Value {
+    items(rows).map(|row| row[name].clone()).collect()
+}
+
+/// Whether a status has a warning with this code.
+pub fn has_warning(status: &Value, code: &str) -> bool {
+    items(&status["warnings"]).any(|warning| warning["code"] == code)
+}
+
+/// The copies of a database in a status.
+pub fn copies<'a>(status: &'a Value, database: &str) -> impl Iterator<Item = &'a Value> {
+    items(&status["copies"]).filter(move |copy| copy["database"] == database)
+}
+
+/// One copy in a status, or null if it is not listed.
+pub fn copy<'a>(status: &'a Value, database: &str, node: &str) -> &'a Value {
+    copies(status, database).find(|copy| copy["node"] == node).unwrap_or(&Value::Null)
+}
+
+/// The number of voting copies of a database in a status.
+pub fn voters(status: &Value, database: &str) -> usize {
+    copies(status, database).filter(|copy| copy["voter"] == true).count()
+}
+
 /// The state of one copy, in Exchange's words.
 pub fn copy_status(status: &Value, database: &str, node: &str) -> Option<String> {
-    let copies = status["copies"].as_array()?;
-    let found = copies.iter().find(|copy| copy["database"] == database && copy["node"] == node)?;
-    found["status"].as_str().map(str::to_owned)
+    copy(status, database, node)["status"].as_str().map(str::to_owned)
+}
+
+/// Waits until a node's copy of DB1 has failed.
+pub fn wait_failed(
+    cluster: &ScratchCluster,
+    node: &str,
+    within: Duration,
+) -> anyhow::Result<Value> {
+    wait_for(cluster, "the copy is Failed", within, |status| {
+        copy_status(status, "DB1", node).is_some_and(|status| status.starts_with("Failed"))
+    })
+}
+
+/// Waits until the DAG is healthy, and a node's copy of DB1 has a later replica ID than `before`.
+pub fn wait_rebuilt(
+    cluster: &ScratchCluster,
+    node: &str,
+    before: Option<u64>,
+) -> anyhow::Result<Value> {
+    wait_for(cluster, "the copy is rebuilt", Duration::from_secs(120), |status| {
+        status["healthy"] == true && copy(status, "DB1", node)["replica_id"].as_u64() > before
+    })
 }
 
 /// One copy's answer in a comparison.
@@ -198,11 +282,7 @@ pub struct Digest {
 
 /// Compares the copies of a database: the mark, and what each holds there.
 pub fn digests(cluster: &ScratchCluster, database: &str) -> anyhow::Result<(u64, Vec<Digest>)> {
-    let output = cluster.try_dagctl(["db", "verify", database, "--wait", "60", "-o", "json"])?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    let verdicts: Value = serde_json::from_str(&text)
-        .with_context(|| format!("dagctl db verify answered {text} {errors}"))?;
+    let (_, verdicts) = outcome(cluster, &format!("db verify {database} --wait 60"))?;
     let verdict = &verdicts[0];
     let copies = verdict["copies"].as_array().context("a verdict has copies")?;
     let digest = |copy: &Value| Digest {
@@ -217,15 +297,11 @@ pub fn digests(cluster: &ScratchCluster, database: &str) -> anyhow::Result<(u64,
 /// Waits until every copy of a database has indexed the mail so far, apart from the short tails that are not due.
 /// Afterwards no copy reads a message unless it is asked to.
 pub fn wait_indexed(cluster: &ScratchCluster, database: &str) -> anyhow::Result<()> {
-    let (mark, copies) = digests(cluster, database)?;
+    let (mark, digests) = digests(cluster, database)?;
     let is_indexed = |copy: &&Value| {
-        copy["database"] == database
-            && copy["applied_index"].as_u64() >= Some(mark)
-            && copy["index"]["backlog_messages"] == 0
+        copy["applied_index"].as_u64() >= Some(mark) && copy["index"]["backlog_messages"] == 0
     };
-    let all = |status: &Value| {
-        status["copies"].as_array().into_iter().flatten().filter(is_indexed).count() >= copies.len()
-    };
+    let all = |status: &Value| copies(status, database).filter(is_indexed).count() >= digests.len();
     wait_for(cluster, "every copy is indexed", Duration::from_secs(120), all).map(drop)
 }
 

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use cluster::ask::column;
 use cluster::backup_agent::Backup;
 use cluster::damage::files_below;
 use cluster::front::{Front, Wire};
@@ -28,10 +29,6 @@ fn answer(mut command: Command, code: i32) -> anyhow::Result<Value> {
     ensure!(output.status.code() == Some(code), "{command:?}: {output:?}");
     let text = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };
     serde_json::from_slice(text).with_context(|| format!("{command:?}: {output:?}"))
-}
-
-fn column(rows: &Value, name: &str) -> Value {
-    rows.as_array().into_iter().flatten().map(|row| row[name].clone()).collect()
 }
 
 fn text(value: &Value) -> anyhow::Result<&str> {

@@ -154,8 +154,7 @@ fn the_domain_is_reserved(front: &Front) -> anyhow::Result<()> {
         format!("mailbox move {address} --to DB2"),
         format!("mailbox delete {address}"),
     ] {
-        let said = ask::refused(&front.cluster, &command)?;
-        ensure!(said.contains("reserved for probe mailboxes"), "{command}: {said}");
+        ask::refused_with(&front.cluster, &command, "reserved for probe mailboxes")?;
     }
     let as_user = format!("LOGIN ann {PROBE_PASSWORD}");
     Wire::connect(front.host, IMAP)?.expect(&as_user, "NO [AUTHENTICATIONFAILED]")

@@ -26,17 +26,14 @@ const LAYOUT: [&str; 5] =
 
 /// The other findings that need attention, each as one line.
 fn findings(cluster: &ScratchCluster) -> anyhow::Result<Vec<String>> {
-    let allowing = LAYOUT.iter().flat_map(|code| ["--allow", code]);
-    let output = cluster.try_dagctl(["lint", "-o", "json"].into_iter().chain(allowing))?;
-    let shown: Value =
-        serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
-    let open =
-        shown["findings"].as_array().into_iter().flatten().filter(|it| it["allowed"] == false);
+    let (code, shown) =
+        ask::outcome(cluster, &format!("lint --allow {}", LAYOUT.join(" --allow ")))?;
+    let open = ask::items(&shown["findings"]).filter(|it| it["allowed"] == false);
     let lines: Vec<String> = open
         .map(|it| ["code", "subject", "found"].map(|key| it[key].as_str().unwrap_or_default()))
         .map(|[code, subject, found]| format!("{code} {subject}: {found}"))
         .collect();
-    ensure!(output.status.code() == Some(if lines.is_empty() { 0 } else { 3 }), "{output:?}");
+    ensure!(code == if lines.is_empty() { 0 } else { 3 }, "{code}: {shown:#}");
     Ok(lines)
 }
 

@@ -5,15 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::{ask, setup, wait};
-use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 /// The codes that lint finds with these options, and how it ends.
 fn codes(cluster: &ScratchCluster, options: &[&str]) -> anyhow::Result<(Vec<String>, Option<i32>)> {
-    let command = ["lint", "-o", "json"].into_iter().chain(options.iter().copied());
-    let output = cluster.try_dagctl(command)?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let answer: Value = serde_json::from_str(&text).with_context(|| format!("{output:?}"))?;
+    let (code, answer) = ask::outcome(cluster, &format!("lint {}", options.join(" ")))?;
     let found = answer["findings"].as_array().context("findings are a list")?;
     for finding in found {
         for field in ["subject", "found", "why", "advice"] {
@@ -21,7 +17,7 @@ fn codes(cluster: &ScratchCluster, options: &[&str]) -> anyhow::Result<(Vec<Stri
         }
     }
     let codes = found.iter().filter_map(|finding| finding["code"].as_str());
-    Ok((codes.map(str::to_owned).collect(), output.status.code()))
+    Ok((codes.map(str::to_owned).collect(), Some(code)))
 }
 
 fn expect(cluster: &ScratchCluster, options: &[&str], wanted: &[&str]) -> anyhow::Result<()> {
@@ -55,9 +51,7 @@ async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Re
     expect(&cluster, &[], &["SINGLE_SITE", "NO_MAXIMUM", "NO_BACKUP"])?;
     let allowing = ["--allow", "SINGLE_SITE", "--allow", "NO_MAXIMUM", "--allow", "NO_BACKUP"];
     expect(&cluster, &allowing, &["SINGLE_SITE", "NO_MAXIMUM", "NO_BACKUP"])?;
-    let unknown = cluster.try_dagctl(["lint", "--allow", "SINGLESITE"])?;
-    let words = String::from_utf8_lossy(&unknown.stderr).into_owned();
-    ensure!(unknown.status.code() == Some(2) && words.contains("perhaps SINGLE_SITE"), "{words}");
+    ask::exits_with(&cluster, "lint --allow SINGLESITE", 2, "perhaps SINGLE_SITE")?;
     ensure!(ask::json(&cluster, "events")? == before, "looking left a trace");
     let names = cluster.names();
     for name in &names {

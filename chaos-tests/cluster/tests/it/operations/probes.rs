@@ -22,14 +22,10 @@ fn now() -> anyhow::Result<u64> {
     Ok(SystemTime::UNIX_EPOCH.elapsed()?.as_secs())
 }
 
-fn list<'a>(document: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
-    document[key].as_array().into_iter().flatten()
-}
-
 /// Waits until the console shows a fault with this subject.
 fn wait_fault(probed: &Probed, code: &str, subject: &str) -> anyhow::Result<Value> {
     probed.wait_for(&format!("{code} for {subject}"), |service| {
-        list(service, "faults").any(|it| it["code"] == code && it["subject"] == subject)
+        ask::items(&service["faults"]).any(|it| it["code"] == code && it["subject"] == subject)
     })
 }
 
@@ -39,13 +35,13 @@ fn wait_warning(probed: &Probed, code: &str, words: &str) -> anyhow::Result<()> 
     ask::eventually(&format!("{code} with `{words}`"), CALM, || {
         let status = ask::status(&probed.cluster)?;
         let is_it = |text: String| [code, words].iter().all(|it| text.contains(it));
-        Ok(list(&status, "warnings").map(Value::to_string).any(is_it))
+        Ok(ask::items(&status["warnings"]).map(Value::to_string).any(is_it))
     })
 }
 
 /// The good and the failing mailbox-seconds of reading, for all databases.
 fn reading(service: &Value) -> (u64, u64) {
-    let row = list(service, "availability")
+    let row = ask::items(&service["availability"])
         .find(|it| it["group"].is_null() && it["component"] == "reading");
     let seconds = |key| row.and_then(|it| it["mailbox_seconds"][key].as_u64()).unwrap_or(0);
     (seconds("good"), seconds("failing"))
@@ -185,7 +181,10 @@ async fn an_outage_that_only_gateways_see_is_measured_and_the_consoles_own_are_n
     absent(now()?)?;
     probed.start()?;
     let service = probed.wait_for("the record is read again", |it| reading(it).1 > 0)?;
-    ensure!(list(&service, "interruptions").any(|it| it["databases"][0] == "DB1"), "{service:#}");
+    ensure!(
+        ask::items(&service["interruptions"]).any(|it| it["databases"][0] == "DB1"),
+        "{service:#}"
+    );
     probed.console.stop()?;
 
     let spans = saved(&probed, "DB1")?;

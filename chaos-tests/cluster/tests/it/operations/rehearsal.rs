@@ -79,23 +79,11 @@ async fn prepare(scratch: Scratch) -> anyhow::Result<Probed> {
     Probed::prepare(cluster, 2)
 }
 
-/// The exit code and the JSON of a command.
-fn run(cluster: &ScratchCluster, command: &str) -> anyhow::Result<(i32, Value)> {
-    let output = cluster.try_dagctl(command.split_whitespace().chain(["-o", "json"]))?;
-    let json = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
-    Ok((output.status.code().context("an exit code")?, json))
-}
-
 /// The command that executes a plan, as soon as one is accepted.
 fn approved(cluster: &ScratchCluster, options: &str) -> anyhow::Result<String> {
     let command = format!("site rehearse beta {options}");
-    let mut plan = Ok(Value::Null);
-    let waited = ask::eventually("the plan is accepted", CALM, || {
-        plan = ask::plan(cluster, &command);
-        Ok(plan.is_ok())
-    });
-    let token = plan?["token"].as_str().context("a token")?.to_owned();
-    waited.map(|()| format!("{command} --apply {token}"))
+    let plan = wait::for_success(CALM, || ask::plan(cluster, &command))?;
+    Ok(format!("{command} --apply {}", plan["token"].as_str().context("a token")?))
 }
 
 /// Starts a rehearsal, and returns its operation. A node that has just restarted can outdate a plan.
@@ -228,17 +216,20 @@ async fn all_three_levels_keep_a_report_and_leave_everything_as_it_was() -> anyh
     ask::json(cluster, &format!("db move DB1 --to {other}"))?;
 
     // Without a console the probes are unknown, which is no pass.
-    let (code, report) = run(cluster, "site rehearse beta")?;
+    let (code, report) = ask::outcome(cluster, "site rehearse beta")?;
     ensure!(code == 3 && report["result"] == "INCONCLUSIVE", "{code}: {report:#}");
     ensure!(state_of(&report, "probes") == "UNKNOWN" && state_of(&report, "moves") == "PASSED");
     ask::refused_by_check(cluster, "site rehearse beta --canary", "probes")?;
     ask::refused_by_check(cluster, "site rehearse alpha", "standby-site")?;
-    let (code, report) = run(cluster, &approved(cluster, "--canary --skip drift,probes")?)?;
+    let (code, report) =
+        ask::outcome(cluster, &approved(cluster, "--canary --skip drift,probes")?)?;
     ensure!(code == 3 && report["result"] == "INCONCLUSIVE", "{code}: {report:#}");
     ensure!(report["return_ms"].is_u64(), "{report:#}");
     probed.start()?;
     let cluster = &probed.cluster;
-    ask::eventually("the check passes", CALM, || Ok(run(cluster, "site rehearse beta")?.0 == 0))?;
+    ask::eventually("the check passes", CALM, || {
+        Ok(ask::outcome(cluster, "site rehearse beta")?.0 == 0)
+    })?;
 
     // The scheduled check finds a site that cannot take over, and warns until it can.
     ask::json(cluster, "dag set --rehearsal-check 10s")?;
@@ -260,7 +251,7 @@ async fn all_three_levels_keep_a_report_and_leave_everything_as_it_was() -> anyh
     let sender = Sender::start(probed.gateways[1].host);
     let command = approved(cluster, "--full --for 10s")?;
     let before = Places::of(cluster)?;
-    ensure!(run(cluster, "site rehearse beta --full --for 10s")?.0 == 10, "it only plans");
+    ensure!(ask::outcome(cluster, "site rehearse beta --full --for 10s")?.0 == 10, "it only plans");
     ask::refused_by_check(cluster, &command.replace("10s", "11s"), "plan-token")?;
     let full = ask::json(cluster, &command)?;
     eprintln!("{full}");

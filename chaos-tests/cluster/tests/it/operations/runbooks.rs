@@ -19,18 +19,7 @@ async fn planned_switchover() -> anyhow::Result<()> {
     let from = now();
     let (active, target) =
         (ask::active(&trial.cluster, "DB1")?, ask::passive(&trial.cluster, "DB1")?);
-    let planned = trial.cluster.try_dagctl([
-        "db",
-        "move",
-        "DB1",
-        "--to",
-        target.as_str(),
-        "--plan",
-        "-o",
-        "json",
-    ])?;
-    ensure!(planned.status.code() == Some(10), "{planned:?}");
-    let plan: serde_json::Value = serde_json::from_slice(&planned.stdout)?;
+    let plan = ask::plan(&trial.cluster, &format!("db move DB1 --to {target}"))?;
     let token = plan["token"].as_str().context("a plan has a token")?.to_owned();
     let moved = ask::json(&trial.cluster, &format!("db move DB1 --to {target} --apply {token}"))?;
     ensure!(moved["moved"] == true, "{moved}");
@@ -43,9 +32,7 @@ async fn planned_switchover() -> anyhow::Result<()> {
     )?;
     let there = ask::json(&trial.cluster, &format!("db move DB1 --to {target}"))?;
     ensure!(there["moved"] == false && there["to"] == target.as_str(), "{there}");
-    let unknown = trial.cluster.try_dagctl(["db", "move", "DB2", "--to", target.as_str()])?;
-    let words = String::from_utf8_lossy(&unknown.stderr).into_owned();
-    ensure!(!unknown.status.success() && words.contains("perhaps DB1"), "{words}");
+    ask::refused_with(&trial.cluster, &format!("db move DB2 --to {target}"), "perhaps DB1")?;
     let operations = ask::json(&trial.cluster, "ops list")?;
     ensure!(operations[0]["state"] == "Done", "{operations}");
     work.progress(50, Duration::from_secs(30)).await?;
@@ -105,10 +92,7 @@ async fn witness_lost() -> anyhow::Result<()> {
     let from = now();
     trial.cluster.kill("w")?;
     work.progress(50, Duration::from_secs(30)).await?;
-    let unheard = |status: &serde_json::Value| {
-        let nodes = status["nodes"].as_array();
-        nodes.is_some_and(|all| all.iter().any(|n| n["name"] == "w" && n["reachable"] == false))
-    };
+    let unheard = |status: &serde_json::Value| crate::store::members::misses(status, "w");
     ask::wait_for(&trial.cluster, "the witness is missed", Duration::from_secs(30), unheard)?;
     // Longer than a lease: gates stay open, because the four others are a majority.
     tokio::time::sleep(Duration::from_secs(9)).await;
@@ -282,11 +266,7 @@ async fn database_reformed() -> anyhow::Result<()> {
     // The copy that is left has everything: what the verdict may not promise, the test sees to.
     work.rest().await;
     let status = ask::status(&trial.cluster)?;
-    let voters = status["copies"]
-        .as_array()
-        .context("copies")?
-        .iter()
-        .filter(|copy| copy["database"] == "DB1" && copy["voter"] == true);
+    let voters = ask::copies(&status, "DB1").filter(|copy| copy["voter"] == true);
     let voters: Vec<String> =
         voters.filter_map(|copy| copy["node"].as_str().map(str::to_owned)).collect();
     let site = &ask::active(&trial.cluster, "DB1")?[..1];
@@ -296,13 +276,8 @@ async fn database_reformed() -> anyhow::Result<()> {
     ask::expect_equal(&trial.cluster, "DB1", 4)?;
     let from = now();
     trial.cluster.kill_all(&lost)?;
-    let plan = wait::until(Duration::from_secs(60), || {
-        let planned = trial.cluster.try_dagctl(["db", "reform", "DB1", "--plan", "-o", "json"])?;
-        if planned.status.code() == Some(10) {
-            return Ok(serde_json::from_slice::<serde_json::Value>(&planned.stdout)?);
-        }
-        wait::not_yet(format!("{planned:?}"))
-    })?;
+    let plan =
+        wait::for_success(Duration::from_secs(60), || ask::plan(&trial.cluster, "db reform DB1"))?;
     ensure!(plan["verdict"] == "UNKNOWN", "{plan:#}");
     ask::refused_by_check(&trial.cluster, "db reform DB1", "loss-acknowledged")?;
     let token = plan["token"].as_str().context("a plan has a token")?;

@@ -14,7 +14,7 @@ use dag_client::v1::{
     WatchLoginsRequest,
 };
 use dag_client::{Client, Delivery, ITEMS_MAX, Problem};
-use serde_json::{Value, json};
+use serde_json::json;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const CALM: Duration = Duration::from_secs(90);
@@ -81,8 +81,7 @@ pub async fn hash(client: &Client, user: &str) -> anyhow::Result<String> {
 /// The node with the directory's active copy.
 pub fn directory_node(cluster: &ScratchCluster) -> anyhow::Result<String> {
     let status = ask::wait_healthy(cluster, CALM)?;
-    let is_active = |it: &&Value| it["database"] == "directory" && it["status"] == "Mounted";
-    let copy = status["copies"].as_array().into_iter().flatten().find(is_active);
+    let copy = ask::copies(&status, "directory").find(|it| it["status"] == "Mounted");
     Ok(copy.and_then(|it| it["node"].as_str()).context("no active directory")?.to_owned())
 }
 

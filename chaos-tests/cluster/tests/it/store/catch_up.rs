@@ -78,9 +78,7 @@ impl Absentee {
         let status = ask::wait_for(cluster, "the node is missed", CALM, |status| {
             ask::copy_status(status, "DB1", &node).is_some_and(|it| it == "ServiceDown")
         })?;
-        let copies = status["copies"].as_array().into_iter().flatten();
-        let ends =
-            copies.filter(|it| it["database"] == "DB1").map(|it| it["last_log_index"].as_u64());
+        let ends = ask::copies(&status, "DB1").map(|it| it["last_log_index"].as_u64());
         let last_index = ends.max().flatten().context("a copy reports its log")?;
         Ok(Self { node, replica, had_bytes: sent.bytes(), last_index })
     }

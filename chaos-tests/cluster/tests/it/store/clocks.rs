@@ -99,10 +99,8 @@ fn eventually(what: &str, holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow
 /// Waits until every node names exactly these for their clocks.
 fn all_name(cluster: &ScratchCluster, odd: &[String]) -> anyhow::Result<()> {
     cluster.nodes().iter().try_for_each(|node| {
-        let address = node.admin.to_string();
         eventually(&format!("{} names {odd:?}", node.name), || {
-            let output = cluster.try_dagctl(["status", "-o", "json", "--nodes", &address])?;
-            let status: Value = serde_json::from_slice(&output.stdout)?;
+            let status = ask::status_at(cluster, &node.name)?;
             Ok(status["healthy"] == true && named(&status, "CLOCK_SKEW") == odd)
         })
     })

@@ -42,12 +42,6 @@ fn at(cluster: &ScratchCluster, names: &[String]) -> anyhow::Result<String> {
     ))
 }
 
-fn status_of(cluster: &ScratchCluster, name: &str) -> anyhow::Result<Value> {
-    let admin = cluster.node(name)?.admin.to_string();
-    let output = cluster.try_dagctl(["status", "--nodes", &admin, "-o", "json"])?;
-    Ok(serde_json::from_slice(&output.stdout)?)
-}
-
 /// Waits until a machine's status has the warning with the addresses of both processes, and its log has the code.
 fn expect_warning(cluster: &ScratchCluster, on: &str, original: &str) -> anyhow::Result<()> {
     let both = [cluster.node(original)?.peers, cluster.node(&format!("{original}-clone"))?.peers];
@@ -56,7 +50,7 @@ fn expect_warning(cluster: &ScratchCluster, on: &str, original: &str) -> anyhow:
         warning["code"] == CODE && both.iter().all(|address| message.contains(&address.to_string()))
     };
     ask::wait_for(cluster, &format!("{on} warns"), CALM, |_| {
-        let status = status_of(cluster, on).unwrap_or_default();
+        let status = ask::status_at(cluster, on).unwrap_or_default();
         status["warnings"].as_array().is_some_and(|warnings| warnings.iter().any(names_both))
     })?;
     ensure!(fs::read_to_string(&cluster.node(on)?.log)?.contains(CODE), "{on} logs nothing");
@@ -153,11 +147,11 @@ async fn a_cloned_cluster_leaves_production_alone_even_while_production_is_down(
     cluster.kill_all(&production)?;
     ask::json(cluster, &reconnect_lab)?;
     ask::wait_for(cluster, "the lab is healthy", CALM, |_| {
-        status_of(cluster, &lab[0]).is_ok_and(|status| status["healthy"] == true)
+        ask::status_at(cluster, &lab[0]).is_ok_and(|status| status["healthy"] == true)
     })?;
     cluster.restart(&production).await?;
     ask::wait_for(cluster, "production is healthy", CALM, |_| {
-        status_of(cluster, "n1").is_ok_and(|it| it["healthy"] == true && layout(&it) == before)
+        ask::status_at(cluster, "n1").is_ok_and(|it| it["healthy"] == true && layout(&it) == before)
     })?;
     mail.deliver(1)?;
     mail.expect_all()

@@ -7,11 +7,10 @@ use cluster::ask;
 use cluster::damage::{ZSTD_MAGIC, files_below, find, flip_bit};
 use cluster::front::Front;
 use dag_client::v1::FetchMessageRequest;
-use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::damage::files_of;
-use crate::store::seeding::{copy, replica};
+use crate::store::seeding::replica;
 use crate::store::sent::{
     ANN, CALM, KIB, MIB, Message, Sent, activate, insist, noise, restart_with, text,
 };
@@ -23,10 +22,8 @@ const CHUNK: usize = 4 * MIB;
 
 /// Runs `db compress`, and returns the number of messages that it compressed or, with `--plan`, would try to.
 pub fn compress(cluster: &ScratchCluster, options: &str) -> anyhow::Result<u64> {
-    let command = format!("db compress {options} --timeout 120 -o json");
-    let output = cluster.try_dagctl(command.split_whitespace())?;
-    ensure!(matches!(output.status.code(), Some(0 | 10)), "{command}: {output:?}");
-    let report: Value = serde_json::from_slice(&output.stdout)?;
+    let (code, report) = ask::outcome(cluster, &format!("db compress {options} --timeout 120"))?;
+    ensure!(matches!(code, 0 | 10), "db compress {options}: {code}: {report}");
     report["bodies"].as_u64().with_context(|| report.to_string())
 }
 
@@ -235,10 +232,7 @@ async fn expect_rebuilt(offset_in_frame: u64) -> anyhow::Result<()> {
 
     expect_ranges(&sent, &message).await?;
     sent.expect_all().await?;
-    ask::wait_for(&cluster, "the copy is rebuilt", CALM, |status| {
-        let now = copy(status, "DB1", &victim).and_then(|copy| copy["replica_id"].as_u64());
-        status["healthy"] == true && now > Some(before)
-    })?;
+    ask::wait_rebuilt(&cluster, &victim, Some(before))?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     sent.expect_all_on(&cluster, &victim).await
 }

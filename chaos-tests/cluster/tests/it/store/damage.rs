@@ -76,25 +76,13 @@ async fn expect_failed_copy(
     cluster.kill(&victim)?;
     damage(&cluster, &victim)?;
     cluster.restart(std::slice::from_ref(&victim)).await?;
-    let failed = |status: &serde_json::Value| {
-        ask::copy_status(status, "DB1", &victim).is_some_and(|status| status.starts_with("Failed"))
-    };
-    let status = ask::wait_for(&cluster, "the copy is Failed", Duration::from_secs(30), failed)?;
+    let status = ask::wait_failed(&cluster, &victim, Duration::from_secs(30))?;
     deliver(&cluster, 200..300).await?;
     expect_mails(&cluster, 300).await?;
     // Nobody has to do anything: a new copy is built from a sound one.
-    let before = replica(&status, &victim);
-    let new =
-        |status: &serde_json::Value| status["healthy"] == true && replica(status, &victim) > before;
-    ask::wait_for(&cluster, "a new copy by itself", Duration::from_secs(90), new)?;
+    let before = ask::copy(&status, "DB1", &victim)["replica_id"].as_u64();
+    ask::wait_rebuilt(&cluster, &victim, before)?;
     ask::expect_equal(&cluster, "DB1", 3)
-}
-
-/// The id of DB1's copy on a node.
-fn replica(status: &serde_json::Value, node: &str) -> Option<u64> {
-    let copies = status["copies"].as_array()?;
-    let found = copies.iter().find(|copy| copy["database"] == "DB1" && copy["node"] == node)?;
-    found["replica_id"].as_u64()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,7 +152,7 @@ async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_anot
     flip_bit(bodies, std::fs::metadata(bodies)?.len() / 2)?;
     cluster.restart(std::slice::from_ref(&victim)).await?;
     let status = ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-    let before = replica(&status, &victim);
+    let before = ask::copy(&status, "DB1", &victim)["replica_id"].as_u64();
     // Its gate opens a moment after its start, and what the others heard of it is older.
     wait::until(Duration::from_secs(30), || {
         let moved = cluster.try_dagctl(["db", "move", "DB1", "--to", victim.as_str()])?;
@@ -174,9 +162,7 @@ async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_anot
         wait::not_yet(String::from_utf8_lossy(&moved.stderr))
     })?;
     expect_mails(&cluster, 200).await?;
-    let new =
-        |status: &serde_json::Value| status["healthy"] == true && replica(status, &victim) > before;
-    ask::wait_for(&cluster, "a new copy by itself", Duration::from_secs(90), new)?;
+    ask::wait_rebuilt(&cluster, &victim, before)?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     expect_mails(&cluster, 200).await
 }
@@ -194,18 +180,15 @@ async fn what_rots_in_a_passive_copy_is_found_by_reading_it_through() -> anyhow:
     ensure!(cluster.stop(&victim)?, "{victim} had to be killed");
     cluster.restart(std::slice::from_ref(&victim)).await?;
     let status = ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-    let before = replica(&status, &victim);
+    let before = ask::copy(&status, "DB1", &victim)["replica_id"].as_u64();
     let read = |status: &serde_json::Value| {
-        let copies = status["copies"].as_array().into_iter().flatten();
-        let mut ours = copies.filter(|copy| copy["database"] == "DB1");
-        ours.clone().count() == 3 && ours.all(|copy| copy["scrub"]["sound_at_ms"].is_u64())
+        ask::copies(status, "DB1").count() == 3
+            && ask::copies(status, "DB1").all(|copy| copy["scrub"]["sound_at_ms"].is_u64())
     };
     ask::wait_for(&cluster, "every copy is read through", Duration::from_secs(30), read)?;
     let (file, at) = mail_in(&cluster, &victim, "state")?;
     flip_bit(&file, at)?;
-    let new =
-        |status: &serde_json::Value| status["healthy"] == true && replica(status, &victim) > before;
-    ask::wait_for(&cluster, "a new copy by itself", Duration::from_secs(90), new)?;
+    ask::wait_rebuilt(&cluster, &victim, before)?;
     let log = std::fs::read_to_string(&cluster.node(&victim)?.log)?;
     ensure!(log.contains("scrub: "), "{victim} does not say how it was found");
     ask::expect_equal(&cluster, "DB1", 3)?;
@@ -222,8 +205,7 @@ async fn a_node_that_restarts_often_is_still_scrubbed_and_remembers_it() -> anyh
     deliver(&cluster, 0..100).await?;
     let names = cluster.names();
     let verified = |status: &serde_json::Value| {
-        let mut copies = status["copies"].as_array().into_iter().flatten();
-        copies.find(|copy| copy["database"] == "DB1")?["scrub"]["sound_at_ms"].as_u64()
+        ask::copies(status, "DB1").next()?["scrub"]["sound_at_ms"].as_u64()
     };
     let mut first = None;
     for _ in 0..40 {
@@ -311,12 +293,9 @@ async fn a_row_that_is_lost_behind_a_copys_back_is_found_by_comparing_deeply() -
     let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     cluster.dagctl(["mailbox", "create", "other@example.org"])?;
     deliver(&cluster, 0..50).await?;
-    let deep = |cluster: &ScratchCluster| -> anyhow::Result<(bool, serde_json::Value)> {
-        let output =
-            cluster.try_dagctl(["db", "verify", "DB1", "--wait", "60", "--deep", "-o", "json"])?;
-        let said: serde_json::Value = serde_json::from_slice(&output.stdout)
-            .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
-        Ok((output.status.success(), said[0].clone()))
+    let deep = |cluster: &ScratchCluster| {
+        let (code, said) = ask::outcome(cluster, "db verify DB1 --wait 60 --deep")?;
+        anyhow::Ok((code == 0, said[0].clone()))
     };
     let (well, said) = deep(&cluster)?;
     ensure!(well && said["deep"]["compared"] == 2, "{said:#}");

@@ -62,11 +62,7 @@ async fn a_full_disk_fails_its_copies_and_they_come_back_when_there_is_room() ->
     let victim = ask::active(&trial.cluster, "DB1")?;
     let from = now();
     volumes.fill(&trial.cluster, &victim)?;
-    let within = Duration::from_secs(90);
-    ask::wait_for(&trial.cluster, "the copy without room is Failed", within, |status| {
-        let status = ask::copy_status(status, "DB1", &victim);
-        status.is_some_and(|status| status.starts_with("Failed"))
-    })?;
+    ask::wait_failed(&trial.cluster, &victim, Duration::from_secs(90))?;
     work.progress(200, Duration::from_secs(60)).await?;
     volumes.free(&trial.cluster, &victim)?;
     trial.cluster.kill(&victim)?;

@@ -276,8 +276,7 @@ async fn the_trash_of_a_removed_database_is_erased() -> anyhow::Result<()> {
 
 /// The node on which DB1's copy is being erased.
 fn erasing(status: &Value) -> Option<String> {
-    let mut copies = status["copies"].as_array()?.iter();
-    let copy = copies.find(|it| it["database"] == "DB1" && it["erasure"]["running"] == true)?;
+    let copy = ask::copies(status, "DB1").find(|it| it["erasure"]["running"] == true)?;
     copy["node"].as_str().map(str::to_owned)
 }
 

@@ -182,7 +182,7 @@ fn site(trial: &Trial, node: &str, own: bool) -> anyhow::Result<Vec<String>> {
     Ok(wanted.filter_map(|known| known["name"].as_str()).map(str::to_owned).collect())
 }
 
-fn site_of(status: &serde_json::Value, node: &str) -> anyhow::Result<String> {
+pub fn site_of(status: &serde_json::Value, node: &str) -> anyhow::Result<String> {
     let nodes = status["nodes"].as_array().context("a status has nodes")?;
     let found = nodes.iter().find(|known| known["name"] == node);
     let site = found.and_then(|known| known["site"].as_str());

@@ -201,16 +201,8 @@ impl World {
         let (file, at) = found.context("200 operations later the copy lacks the mail")?;
         flip_bit(&file, at + 5)?;
         self.trial.cluster.restart(std::slice::from_ref(&node)).await?;
-        self.await_failed(&node)?;
+        ask::wait_failed(&self.trial.cluster, &node, CALM)?;
         Ok(vec![node])
-    }
-
-    fn await_failed(&self, node: &str) -> anyhow::Result<()> {
-        ask::wait_for(&self.trial.cluster, "the copy is Failed", CALM, |status| {
-            let status = ask::copy_status(status, "DB1", node);
-            status.is_some_and(|status| status.starts_with("Failed"))
-        })?;
-        Ok(())
     }
 
     /// A log has room of its own for a while; large mails need more.

@@ -176,10 +176,7 @@ async fn a_witness_without_its_files_does_not_acknowledge() -> anyhow::Result<()
     let cluster = &mail.front.cluster;
     let damaged = directory(cluster, "DB1", "w")?;
     remove_one(&damaged, ".seg")?;
-    let is_named = |status: &Value| {
-        let mut warnings = status["warnings"].as_array().into_iter().flatten();
-        warnings.any(|warning| warning["code"] == "WITNESS_LOG_FAILED")
-    };
+    let is_named = |status: &Value| ask::has_warning(status, "WITNESS_LOG_FAILED");
     let log = &cluster.node("w")?.log;
     // The log may be replaced between two looks at the status.
     let is_logged = || fs::read_to_string(log).is_ok_and(|text| text.contains(LOSS));

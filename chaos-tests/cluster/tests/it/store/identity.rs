@@ -23,9 +23,7 @@ async fn a_definition_with_a_key_that_nobody_knows_is_refused_and_named() -> any
     let file = cluster.dag_file();
     let text = std::fs::read_to_string(&file)?;
     std::fs::write(&file, format!("colour = \"red\"\n{text}"))?;
-    let output = cluster.try_dagctl(["dag", "create"])?;
-    let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(!output.status.success() && words.contains("colour"), "{words}");
+    ask::refused_with(&cluster, "dag create", "colour")?;
     Ok(())
 }
 
@@ -58,9 +56,7 @@ async fn two_nodes_with_one_number_make_no_dag() -> anyhow::Result<()> {
     std::fs::create_dir(&folder)?;
     rewrite(&cluster, "n2", "node_id = 2", "node_id = 1")?;
     cluster.restart(&["n2".to_owned()]).await?;
-    let output = cluster.try_dagctl(["dag", "create"])?;
-    let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(!output.status.success() && words.contains("number 1"), "{words}");
+    ask::refused_with(&cluster, "dag create", "number 1")?;
     Ok(())
 }
 

@@ -40,10 +40,8 @@ async fn deliver(sent: &mut Sent, numbers: Range<u32>) -> anyhow::Result<()> {
     sent.deliver_all(numbers.map(message), 16).await
 }
 
-fn index<'a>(status: &'a Value, node: &str) -> &'a Value {
-    let mut copies = status["copies"].as_array().into_iter().flatten();
-    let copy = copies.find(|copy| copy["database"] == "DB1" && copy["node"] == node);
-    copy.map_or(&Value::Null, |copy| &copy["index"])
+pub fn index<'a>(status: &'a Value, node: &str) -> &'a Value {
+    &ask::copy(status, "DB1", node)["index"]
 }
 
 fn files(cluster: &ScratchCluster, node: &str, kind: &str) -> anyhow::Result<Vec<PathBuf>> {

@@ -72,14 +72,13 @@ fn whole(count: usize, voters: usize) -> impl Fn(&Value) -> bool {
 
 /// A machine that nobody counts any more: by its own word its gate never opens.
 async fn stays_out(cluster: &ScratchCluster, machine: &str, name: &str) -> anyhow::Result<()> {
-    let admin = cluster.node(machine)?.admin.to_string();
+    let admin = cluster.node(machine)?.admin;
     let end = Instant::now() + Duration::from_secs(5);
     loop {
-        let said =
-            cluster.try_dagctl(["gate", "explain", "--nodes", admin.as_str(), "-o", "json"])?;
-        let known: Value = serde_json::from_slice(&said.stdout).with_context(|| words(&said))?;
-        let gates = known["gates"].as_array().into_iter().flatten();
-        let mut own = gates.filter(|gate| gate["node"] == name).map(|gate| &gate["state"]);
+        let (_, known) = ask::outcome(cluster, &format!("gate explain --nodes {admin}"))?;
+        let mut own = ask::items(&known["gates"])
+            .filter(|gate| gate["node"] == name)
+            .map(|gate| &gate["state"]);
         ensure!(own.all(|state| state != "open"), "{machine} opened its gate: {known:#}");
         if Instant::now() >= end {
             return Ok(());
@@ -347,8 +346,7 @@ async fn witness_replaced() -> anyhow::Result<()> {
     let join = format!("node join w2 --address {at} --site third-place --witness");
     ask::refused_by_check(&cluster, &join, "one-witness")?;
     let replace = format!("witness replace --to w2/{at} --timeout 90");
-    let planned = cluster.try_dagctl(format!("{replace} --plan").split_whitespace())?;
-    ensure!(planned.status.code() == Some(10), "{}", words(&planned));
+    ask::expect_plan(&cluster, &replace, &[])?;
     let done = ask::json(&cluster, &replace)?;
     ensure!(done["member"] == true, "{done:#}");
     let follows = |name: &'static str, gone: &'static str| {

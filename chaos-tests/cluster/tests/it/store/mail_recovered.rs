@@ -1,15 +1,12 @@
 //! Mail that a user has expunged is traced, listed and recovered with `dagctl`.
 
 use anyhow::ensure;
+use cluster::ask::column;
 use cluster::front::{Front, Wire};
 use cluster::{ask, wait};
-use serde_json::{Value, json};
+use serde_json::json;
 
 const ANN: &str = "ann@example.org";
-
-fn column(rows: &Value, name: &str) -> Value {
-    rows.as_array().into_iter().flatten().map(|row| row[name].clone()).collect()
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mail_recovered() -> anyhow::Result<()> {
@@ -54,8 +51,7 @@ async fn mail_recovered() -> anyhow::Result<()> {
     let recover = format!("mail recover {ANN} --since 1h");
     run(&format!("mailbox set-quota {ANN} --messages 3"))?;
     for command in [format!("{recover} --plan"), recover.clone()] {
-        let refusal = ask::refused(&front.cluster, &command)?;
-        ensure!(refusal.contains("message-quota"), "{refusal}");
+        ask::refused_with(&front.cluster, &command, "message-quota")?;
     }
     run(&format!("mailbox set-quota {ANN} --messages 0"))?;
     let plan = ask::plan(&front.cluster, &recover)?;

@@ -147,8 +147,7 @@ async fn mailbox_deleted() -> anyhow::Result<()> {
         ask::refused(&cluster, &command)?;
     }
     cluster.dagctl(["mailbox", "set-quota", ANN, "--hold", "true"])?;
-    let held = ask::refused(&cluster, &format!("mailbox delete {ANN}"))?;
-    ensure!(held.contains("hold"), "{held}");
+    ask::refused_with(&cluster, &format!("mailbox delete {ANN}"), "hold")?;
     cluster.dagctl(["mailbox", "set-quota", ANN, "--hold", "false"])?;
     for _ in 0..2 {
         cluster.dagctl(["mailbox", "delete", "sales@example.org"])?;
@@ -164,8 +163,7 @@ async fn mailbox_deleted() -> anyhow::Result<()> {
     ensure!(deliver("d4", "sales@example.org").await? == 1);
     ask::expect_equal(&cluster, "DB1", 3)?;
 
-    let in_use = ask::refused(&cluster, "db remove DB1")?;
-    ensure!(in_use.contains("move them away"), "{in_use}");
+    ask::refused_with(&cluster, "db remove DB1", "move them away")?;
     cluster.dagctl(["db", "create", "DB2"])?;
     for address in ["sales@example.org", "ben@example.org"] {
         cluster.dagctl(["mailbox", "move", address, "--to", "DB2"])?;

@@ -50,23 +50,16 @@ async fn gone_for_good(cluster: &mut ScratchCluster, node: &str) -> anyhow::Resu
         voters && !nodes(status).iter().any(|name| name == node) && status["healthy"] == true
     };
     ask::wait_for(cluster, "healthy without it", Duration::from_secs(60), without)?;
-    let again = cluster.try_dagctl(["node", "remove", node])?;
-    let words = String::from_utf8_lossy(&again.stderr).into_owned();
-    ensure!(again.status.code() == Some(2) && words.contains("There is no node"), "{words}");
+    ask::exits_with(cluster, &format!("node remove {node}"), 2, "There is no node")?;
     // One that lives may never hear of its removal: then its last lease runs out.
     let mut last_lease =
         cluster.is_running(node)?.then(|| Instant::now() + Duration::from_secs(30));
     cluster.restart(&[node.to_owned()]).await?;
-    let admin = cluster.node(node)?.admin.to_string();
+    let admin = cluster.node(node)?.admin;
     let mut end = Instant::now() + Duration::from_secs(4);
     while Instant::now() < end {
-        let own =
-            cluster.try_dagctl(["gate", "explain", "--nodes", admin.as_str(), "-o", "json"])?;
-        let text = String::from_utf8_lossy(&own.stdout).into_owned();
-        let known: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
-        let own = known["gates"].as_array().into_iter().flatten();
-        let own = own.filter(|gate| gate["node"] == node).map(|gate| &gate["state"]);
-        if own.clone().any(|state| state == "open") {
+        let (_, known) = ask::outcome(cluster, &format!("gate explain --nodes {admin}"))?;
+        if ask::items(&known["gates"]).any(|gate| gate["node"] == node && gate["state"] == "open") {
             ensure!(last_lease > Some(Instant::now()), "{node} has an open gate: {known:#}");
             end = Instant::now() + Duration::from_secs(4);
         } else {
@@ -100,12 +93,8 @@ async fn a_node_is_removed_under_load_and_nothing_that_needs_it() -> anyhow::Res
     trial.cluster.dagctl(["copy", "remove", "DB2@b2"])?;
     let left = |status: &Value| ask::copy_status(status, "DB2", "b2").is_none();
     ask::wait_for(&trial.cluster, "the copy is gone", Duration::from_secs(30), left)?;
-    let planned = trial.cluster.try_dagctl(["node", "remove", "b2", "--plan"])?;
-    let words = String::from_utf8_lossy(&planned.stdout).into_owned();
-    ensure!(planned.status.code() == Some(10), "{planned:?}");
-    for part in ["from its site's member list", "voters of the control group", "site-list"] {
-        ensure!(words.contains(part), "{words}");
-    }
+    let parts = ["from its site's member list", "voters of the control group", "site-list"];
+    ask::expect_plan(&trial.cluster, "node remove b2", &parts)?;
     ensure!(removals(&trial.cluster)?.is_empty(), "a plan is no operation");
     let done = ask::json(&trial.cluster, "node remove b2 --reason sold")?;
     ensure!(done["removed"] == true, "{done:#}");
@@ -143,9 +132,8 @@ async fn a_dead_node_of_three_is_removed_and_of_two_it_is_refused() -> anyhow::R
     let last = nodes(&status).into_iter().find(|name| !votes(name)).context("one of two")?;
     cluster.kill(&last)?;
     ask::wait_for(&cluster, "it is missed too", Duration::from_secs(30), |s| misses(s, &last))?;
-    let planned = cluster.try_dagctl(["node", "remove", last.as_str(), "--plan", "-o", "json"])?;
-    ensure!(planned.status.code() == Some(4), "{planned:?}");
-    let plan: Value = serde_json::from_slice(&planned.stdout)?;
+    let (code, plan) = ask::outcome(&cluster, &format!("node remove {last} --plan"))?;
+    ensure!(code == 4, "{code}: {plan:#}");
     let mut checks = plan["checks"].as_array().context("checks")?.iter();
     let list = checks.find(|check| check["name"] == "site-list").context("that check")?;
     ensure!(list["passed"] == false, "{plan:#}");

@@ -127,9 +127,7 @@ async fn a_suspended_copy_rests_until_it_is_resumed() -> anyhow::Result<()> {
     cluster.kill(&rests)?;
     cluster.restart(std::slice::from_ref(&rests)).await?;
     let told = |status: &Value| {
-        let copies = status["copies"].as_array().into_iter().flatten();
-        let mut own = copies.filter(|copy| copy["database"] == "DB1" && copy["node"] == rests[..]);
-        let words = own.next().map(|copy| copy["message"].to_string()).unwrap_or_default();
+        let words = ask::copy(status, "DB1", &rests)["message"].to_string();
         is_suspended(status) && words.contains("a slow disk; it will catch up when it is resumed")
     };
     ask::wait_for(&cluster, "it rests still, and says why", Duration::from_secs(20), told)?;
@@ -214,11 +212,8 @@ async fn two_administrators_cannot_move_one_database_at_once_and_the_same_move_t
     // An operation that is over is not cancelled, and one that never was is not found.
     let last = newest(&cluster, "MoveDatabase")?.context("a move")?["operation"].to_string();
     cluster.dagctl(["ops", "wait", last.as_str()])?;
-    let late = cluster.try_dagctl(["ops", "cancel", last.as_str()])?;
-    let words = said(&late);
-    ensure!(late.status.code() == Some(4) && words.contains("operation-running"), "{words}");
-    let unknown = cluster.try_dagctl(["ops", "wait", "9999"])?;
-    ensure!(said(&unknown).contains("There is no operation 9999"), "{}", said(&unknown));
+    ask::refused_by_check(&cluster, &format!("ops cancel {last}"), "operation-running")?;
+    ask::refused_with(&cluster, "ops wait 9999", "There is no operation 9999")?;
     Ok(())
 }
 
@@ -233,11 +228,7 @@ async fn a_database_moves_to_another_site_with_its_voters_and_back() -> anyhow::
     )
     .await?;
     let (cluster, from) = (&trial.cluster, now());
-    let site_of = |status: &Value, node: &str| -> Option<String> {
-        let nodes = status["nodes"].as_array()?;
-        let found = nodes.iter().find(|known| known["name"] == node)?;
-        found["site"].as_str().map(str::to_owned)
-    };
+    let site_of = |status: &Value, node: &str| super::everything::site_of(status, node).ok();
     let status = ask::status(cluster)?;
     let before = ask::active(cluster, "DB1")?;
     let home = site_of(&status, &before).context("the active node has a site")?;
@@ -245,10 +236,7 @@ async fn a_database_moves_to_another_site_with_its_voters_and_back() -> anyhow::
     let away = nodes.iter().filter(|node| node["witness"] == false);
     let away = away.filter_map(|node| node["site"].as_str()).find(|site| *site != home);
     let away = away.context("there is another site")?.to_owned();
-    let planned =
-        cluster.try_dagctl(["db", "move", "DB1", "--to-site", away.as_str(), "--plan"])?;
-    let words = String::from_utf8_lossy(&planned.stdout).into_owned();
-    ensure!(planned.status.code() == Some(10) && words.contains("the voters"), "{words}");
+    ask::expect_plan(cluster, &format!("db move DB1 --to-site {away}"), &["the voters"])?;
     cluster.dagctl(["db", "move", "DB1", "--to-site", away.as_str()])?;
     let moved = |status: &Value| -> Option<bool> {
         let databases = status["databases"].as_array()?;
@@ -263,14 +251,11 @@ async fn a_database_moves_to_another_site_with_its_voters_and_back() -> anyhow::
     let there = |status: &Value| moved(status) == Some(true);
     ask::wait_for(cluster, "two voters and the leader away", Duration::from_secs(10), there)?;
     work.progress(50, Duration::from_secs(30)).await?;
-    let back = cluster.try_dagctl(["db", "move", "DB1", "--to-site", home.as_str()])?;
-    let words = said(&back);
-    ensure!(back.status.code() == Some(4) && words.contains("move-block-time"), "{words}");
+    ask::refused_by_check(cluster, &format!("db move DB1 --to-site {home}"), "move-block-time")?;
     let skipped = ["db", "move", "DB1", "--to-site", home.as_str(), "--skip", "move-block-time"];
     cluster.dagctl(skipped)?;
     ensure!(site_of(&status, &ask::active(cluster, "DB1")?).as_deref() == Some(home.as_str()));
-    let unknown = cluster.try_dagctl(["db", "move", "DB1", "--to-site", "nowhere"])?;
-    ensure!(said(&unknown).contains("there is no site nowhere"), "{}", said(&unknown));
+    ask::refused_with(cluster, "db move DB1 --to-site nowhere", "there is no site nowhere")?;
     trial.fault("moved to another site", &[before], from, Some(now()))?;
     trial.end(work).await
 }
@@ -293,12 +278,9 @@ async fn a_node_at_its_maximum_is_not_elected_and_databases_go_back_by_themselve
             cluster.dagctl(["db", "move", name, "--to", node.as_str()])?;
         }
     }
-    let unknown = cluster.try_dagctl(["node", "limit", "n9", "--maximum-active", "1"])?;
-    ensure!(said(&unknown).contains("There is no node `n9`"), "{}", said(&unknown));
+    ask::refused_with(&cluster, "node limit n9 --maximum-active 1", "There is no node `n9`")?;
     cluster.dagctl(["node", "limit", second.as_str(), "--maximum-active", "1"])?;
-    let full = cluster.try_dagctl(["db", "move", "DB1", "--to", second.as_str()])?;
-    let words = said(&full);
-    ensure!(full.status.code() == Some(4) && words.contains("maximum-active"), "{words}");
+    ask::refused_by_check(&cluster, &format!("db move DB1 --to {second}"), "maximum-active")?;
     cluster.kill(first)?;
     let elsewhere = |status: &Value| ask::active_in(status, "DB1").as_ref() == Some(third);
     ask::wait_for(&cluster, "the third copy serves", Duration::from_secs(30), elsewhere)?;
@@ -311,8 +293,7 @@ async fn a_node_at_its_maximum_is_not_elected_and_databases_go_back_by_themselve
     ask::wait_for(&cluster, "back on the preferred copy", Duration::from_secs(20), back)?;
     let known = newest(&cluster, "Rebalance")?.context("it is an operation")?;
     ensure!(known["who"].as_str().is_some_and(|who| who.starts_with("node ")), "{known:#}");
-    let wrong = cluster.try_dagctl(["dag", "set", "--nag-after", "1"])?;
-    ensure!(wrong.status.code() == Some(4) && said(&wrong).contains("nag_after_ms"));
+    ask::refused_by_check(&cluster, "dag set --nag-after 1", "nag_after_ms")?;
     Ok(())
 }
 
@@ -337,8 +318,7 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
         cluster.dagctl(["dag", "hook", "add", "database-moved", hook, "--limit", "2"])?;
     }
     cluster.dagctl(["dag", "hook", "add", "gate-closed", "tell"])?;
-    let wrong = cluster.try_dagctl(["dag", "hook", "add", "database-moves", "../tell"])?;
-    ensure!(wrong.status.code() == Some(4) && said(&wrong).contains("there is no event"));
+    ask::refused_by_check(&cluster, "dag hook add database-moves ../tell", "there is no event")?;
     let to = ask::passive(&cluster, "DB1")?;
     cluster.dagctl(["db", "move", "DB1", "--to", to.as_str()])?;
     let ended = |cluster: &ScratchCluster| -> anyhow::Result<Vec<Value>> {

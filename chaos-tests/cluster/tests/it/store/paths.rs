@@ -193,11 +193,9 @@ async fn folders_that_cannot_be_a_databases_are_refused_and_nothing_is_left_ther
         (root.join("other").display().to_string(), "this node's data directory"),
         ("/proc/db1".into(), "cannot create files"),
     ] {
-        let said = ask::refused(&cluster, &format!("db move-path DB1 --to {to} --node n1"))?;
-        ensure!(said.contains(words), "{to}: {said}");
+        ask::refused_with(&cluster, &format!("db move-path DB1 --to {to} --node n1"), words)?;
     }
-    let said = ask::refused(&cluster, "db move-path DB9 --to /db9")?;
-    ensure!(said.contains("perhaps DB1"), "{said}");
+    ask::refused_with(&cluster, "db move-path DB9 --to /db9", "perhaps DB1")?;
     // One folder for the copies of several nodes of one machine: the second node sees the owner.
     let shared = beside.join("shared");
     let passive = ask::passive(&cluster, "DB1")?;

@@ -16,12 +16,8 @@ fn names(nodes: &[&str]) -> Vec<String> {
     nodes.iter().map(|node| (*node).to_owned()).collect()
 }
 
-fn plan(cluster: &ScratchCluster, database: &str) -> anyhow::Result<(Option<i32>, Value)> {
-    let output = cluster.try_dagctl(["db", "reform", database, "--plan", "-o", "json"])?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    let plan = serde_json::from_str(&text).with_context(|| format!("{text} {errors}"))?;
-    Ok((output.status.code(), plan))
+fn plan(cluster: &ScratchCluster, database: &str) -> anyhow::Result<(i32, Value)> {
+    ask::outcome(cluster, &format!("db reform {database} --plan"))
 }
 
 fn check<'a>(plan: &'a Value, name: &str) -> anyhow::Result<&'a Value> {
@@ -34,7 +30,7 @@ fn check<'a>(plan: &'a Value, name: &str) -> anyhow::Result<&'a Value> {
 pub fn possible(cluster: &ScratchCluster, database: &str) -> anyhow::Result<Value> {
     wait::until(Duration::from_secs(40), || {
         let last = plan(cluster, database);
-        if let Ok((Some(10), plan)) = last {
+        if let Ok((10, plan)) = last {
             return Ok(plan);
         }
         wait::not_yet(format!("never possible: {last:#?}"))
@@ -42,9 +38,8 @@ pub fn possible(cluster: &ScratchCluster, database: &str) -> anyhow::Result<Valu
 }
 
 fn generation(status: &Value, database: &str) -> u64 {
-    let mut copies = status["copies"].as_array().into_iter().flatten();
-    let mounted = |copy: &&Value| copy["database"] == database && copy["status"] == "Mounted";
-    copies.find(mounted).and_then(|copy| copy["generation"].as_u64()).unwrap_or(0)
+    let mounted = ask::copies(status, database).find(|copy| copy["status"] == "Mounted");
+    mounted.and_then(|copy| copy["generation"].as_u64()).unwrap_or(0)
 }
 
 /// What the nodes keep of a database is gone from their disks.
@@ -60,16 +55,10 @@ fn wipe_copies(
     Ok(())
 }
 
-fn voters(status: &Value, database: &str) -> usize {
-    let copies = status["copies"].as_array().into_iter().flatten();
-    copies.filter(|copy| copy["database"] == database && copy["voter"] == true).count()
-}
-
 /// Copies of the second generation that count. Where the site in which it is active holds but one of
 /// them, that one alone votes.
 fn sound(status: &Value, database: &str) -> usize {
-    let copies = status["copies"].as_array().into_iter().flatten();
-    let ours = copies.filter(|copy| copy["database"] == database && copy["generation"] == 2);
+    let ours = ask::copies(status, database).filter(|copy| copy["generation"] == 2);
     ours.filter(|copy| copy["status"] == "Mounted" || copy["status"] == "Healthy").count()
 }
 
@@ -96,15 +85,12 @@ async fn after_a_power_cut_nothing_is_given_up_while_a_site_is_awaited() -> anyh
     let (from, all) = (now(), trial.cluster.names());
     trial.cluster.kill_all(&all)?;
     trial.cluster.restart(&names(&["b1", "b2", "w"])).await?;
-    let lost = |status: &Value| {
-        let warnings = status["warnings"].as_array().into_iter().flatten();
-        warnings.filter(|warning| warning["code"] == "DATABASE_MAJORITY_LOST").count() > 0
-    };
+    let lost = |status: &Value| ask::has_warning(status, "DATABASE_MAJORITY_LOST");
     ask::wait_for(&trial.cluster, "a lost majority", Duration::from_secs(60), lost)?;
     // Once nothing else forbids it, the closed gate alone does.
     wait::until(Duration::from_secs(60), || {
         let (code, refused) = plan(&trial.cluster, "DB1")?;
-        ensure!(code == Some(4), "{code:?} {refused:#}");
+        ensure!(code == 4, "{code:?} {refused:#}");
         let checks = refused["checks"].as_array().context("checks")?;
         let mut failing = checks.iter().filter(|check| check["passed"] == false);
         if failing.all(|check| check["name"] == "survivor-gate") {
@@ -140,7 +126,7 @@ async fn one_of_two_copies_goes_on_by_itself_under_load_and_nothing_is_lost() ->
     work.progress(100, Duration::from_secs(30)).await?;
     // What was left behind comes back with its old log, serves nothing, and is built anew.
     trial.cluster.restart(std::slice::from_ref(&lost)).await?;
-    let whole = |status: &Value| status["healthy"] == true && voters(status, "DB1") == 2;
+    let whole = |status: &Value| status["healthy"] == true && ask::voters(status, "DB1") == 2;
     ask::wait_for(&trial.cluster, "two voters again", Duration::from_secs(90), whole)?;
     trial.fault("majority lost", std::slice::from_ref(&lost), from, Some(now()))?;
     trial.cluster.dagctl(["db", "move", "DB1", "--to", lost.as_str()])?;
@@ -157,7 +143,7 @@ async fn a_lost_majority_is_given_up_by_a_plan_that_states_the_loss() -> anyhow:
     )
     .await?;
     let (code, healthy) = plan(&trial.cluster, "DB1")?;
-    ensure!(code == Some(4) && check(&healthy, "majority-lost")?["passed"] == false, "{healthy:#}");
+    ensure!(code == 4 && check(&healthy, "majority-lost")?["passed"] == false, "{healthy:#}");
     // The third copy has everything when the two others go; who knows that, and how, is not told.
     work.rest().await;
     ask::expect_equal(&trial.cluster, "DB1", 3)?;
@@ -174,19 +160,18 @@ async fn a_lost_majority_is_given_up_by_a_plan_that_states_the_loss() -> anyhow:
     ask::wait_for(&trial.cluster, "they are missed", Duration::from_secs(30), led)?;
     let (code, early) = plan(&trial.cluster, "DB1")?;
     let wait = check(&early, "takeover-wait")?;
-    ensure!(code == Some(4) && wait["passed"] == false, "{early:#}");
+    ensure!(code == 4 && wait["passed"] == false, "{early:#}");
     let words = wait["value"].as_str().context("words")?;
     ensure!(words.contains(" s left for a1, a2"), "{words}");
     let found = possible(&trial.cluster, "DB1")?;
     ensure!(found["verdict"] == "UNKNOWN" && found["node"] == "b1", "{found:#}");
     // Without the token of the plan that states the loss, nothing happens.
-    let unsaid = trial.cluster.try_dagctl(["db", "reform", "DB1"])?;
-    let words = String::from_utf8_lossy(&unsaid.stderr).into_owned();
-    ensure!(unsaid.status.code() == Some(4) && words.contains("loss-acknowledged"), "{words}");
-    let other =
-        trial.cluster.try_dagctl(["db", "reform", "DB1", "--apply", "r1-0000000000000000"])?;
-    let words = String::from_utf8_lossy(&other.stderr).into_owned();
-    ensure!(other.status.code() == Some(4) && words.contains("plan-token"), "{words}");
+    ask::refused_by_check(&trial.cluster, "db reform DB1", "loss-acknowledged")?;
+    ask::refused_by_check(
+        &trial.cluster,
+        "db reform DB1 --apply r1-0000000000000000",
+        "plan-token",
+    )?;
     ensure!(generation(&ask::status(&trial.cluster)?, "DB1") == 0, "it is mounted nowhere");
     let token = found["token"].as_str().context("a plan has a token")?;
     let command = format!("db reform DB1 --apply {token} --reason burnt --timeout 60");
@@ -222,13 +207,11 @@ async fn a_database_whose_voters_stand_in_the_lost_site_is_listed_and_goes_on() 
     cluster.restart(&names(&["a1"])).await?;
     cluster.dagctl(["node", "undrain", "a2"])?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
-    ensure!(voters(&ask::status(&cluster)?, "DB1") == 3, "its voters stay where they were");
+    ensure!(ask::voters(&ask::status(&cluster)?, "DB1") == 3, "its voters stay where they were");
     cluster.kill_all(&names(&["a1", "a2"]))?;
     let found = possible(&cluster, "DB1")?;
     ensure!(found["node"] == "b1", "{found:#}");
-    let output = cluster.try_dagctl(["db", "reform", "--all", "--plan"])?;
-    let words = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(output.status.code() == Some(10) && words.contains("DB1"), "{output:?}");
+    ask::expect_plan(&cluster, "db reform --all", &["DB1"])?;
     let token = found["token"].as_str().context("a plan has a token")?;
     let command = format!("db reform DB1 --apply {token} --reason burnt --timeout 60");
     ensure!(ask::json(&cluster, &command)?["formed"] == true);
@@ -246,9 +229,7 @@ async fn a_missing_node_that_answers_with_an_open_gate_is_not_given_up() -> anyh
     cluster.restart(&names(&["a1"])).await?;
     let mounted = |status: &Value| generation(status, "DB1") == 1;
     ask::wait_for(&cluster, "it serves again", Duration::from_secs(60), mounted)?;
-    let late = cluster.try_dagctl(["db", "reform", "DB1", "--apply", token.as_str()])?;
-    let words = String::from_utf8_lossy(&late.stderr).into_owned();
-    ensure!(late.status.code() == Some(4) && words.contains("not-mounted"), "{words}");
+    ask::refused_by_check(&cluster, &format!("db reform DB1 --apply {token}"), "not-mounted")?;
     Ok(())
 }
 
@@ -283,8 +264,7 @@ async fn killed_at(step: usize, leader: bool) -> anyhow::Result<()> {
     // On a busy machine every lease may expire before the control leader is back. The gates then stay closed until
     // a node of the other site returns, although the new generation is on record.
     let status = ask::status(&cluster)?;
-    let mut copies = status["copies"].as_array().into_iter().flatten();
-    let recorded = copies.any(|copy| copy["database"] == "DB1" && copy["generation"] == 2);
+    let recorded = ask::copies(&status, "DB1").any(|copy| copy["generation"] == 2);
     let mut nodes = status["nodes"].as_array().into_iter().flatten();
     let waits_for_alpha = recorded && nodes.all(|node| node["gate"] != "open");
     if formed.is_err() && !waits_for_alpha {

@@ -11,16 +11,11 @@ use testkit::http;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::damage::files_of;
+use crate::store::indexing::index;
 use crate::store::sent::{ANN, CALM, Sent, restart_with};
 
 /// Enough for several segments.
 const MESSAGES: u32 = 200;
-
-fn index<'a>(status: &'a Value, node: &str) -> &'a Value {
-    let mut copies = status["copies"].as_array().into_iter().flatten();
-    let copy = copies.find(|copy| copy["database"] == "DB1" && copy["node"] == node);
-    copy.map_or(&Value::Null, |copy| &copy["index"])
-}
 
 fn is_built(index: &Value) -> bool {
     let has = |kind: &str| index[kind].as_u64() > Some(0);

@@ -12,13 +12,10 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const WORK: Duration = Duration::from_secs(15);
 
 fn is_replaying_behind_an_open_gate(status: &Value, node: &str) -> bool {
-    let list = |name: &str| status[name].as_array().cloned().unwrap_or_default();
-    let replays = |copy: &Value| {
-        let message = copy["message"].as_str().unwrap_or_default();
-        copy["database"] == "DB1" && copy["node"] == node && message.contains("replaying")
-    };
-    list("copies").iter().any(replays)
-        && list("nodes").iter().any(|known| known["name"] == node && known["gate"] == "open")
+    let message = ask::copy(status, "DB1", node)["message"].as_str().unwrap_or_default();
+    message.contains("replaying")
+        && ask::items(&status["nodes"])
+            .any(|known| known["name"] == node && known["gate"] == "open")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,16 +14,10 @@ use testkit::scratch::{Scratch, ScratchCluster};
 
 const ADDRESS: &str = "reader@example.org";
 
-/// One copy's line in a status.
-pub(crate) fn copy<'a>(status: &'a Value, database: &str, node: &str) -> Option<&'a Value> {
-    let copies = status["copies"].as_array()?;
-    copies.iter().find(|copy| copy["database"] == database && copy["node"] == node)
-}
-
 pub(crate) fn replica(cluster: &ScratchCluster, database: &str, node: &str) -> anyhow::Result<u64> {
-    let status = ask::status(cluster)?;
-    let line = copy(&status, database, node).context("a line for the copy")?;
-    line["replica_id"].as_u64().context("a copy has an id")
+    ask::copy(&ask::status(cluster)?, database, node)["replica_id"]
+        .as_u64()
+        .context("a copy has an id")
 }
 
 /// The operation of a seed that is to begin now.
@@ -67,13 +61,7 @@ pub(crate) fn await_failure(cluster: &ScratchCluster, text: &str) -> anyhow::Res
 
 /// Three copies that vote, all healthy and equal, and the replaced one in the trash.
 fn expect_whole(cluster: &ScratchCluster, node: &str, before: u64) -> anyhow::Result<()> {
-    let whole = |status: &Value| {
-        let voters = |status: &Value| {
-            let copies = status["copies"].as_array().cloned().unwrap_or_default();
-            copies.iter().filter(|c| c["database"] == "DB1" && c["voter"] == true).count()
-        };
-        status["healthy"] == true && voters(status) == 3
-    };
+    let whole = |status: &Value| status["healthy"] == true && ask::voters(status, "DB1") == 3;
     ask::wait_for(cluster, "three healthy voters", Duration::from_secs(60), whole)?;
     ask::expect_equal(cluster, "DB1", 3)?;
     let after = replica(cluster, "DB1", node)?;
@@ -168,12 +156,12 @@ async fn expect_resumed(victim: Victim) -> anyhow::Result<()> {
     let before = replica(&cluster, "DB1", &target)?;
     let number = begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 3MB/s"))?;
     let halfway = |status: &Value| {
-        let seed = copy(status, "DB1", &target).map(|copy| copy["seed"].clone());
-        seed.is_some_and(|seed| seed["phase"] == "Copying" && seed["source"].is_string())
+        let seed = &ask::copy(status, "DB1", &target)["seed"];
+        seed["phase"] == "Copying" && seed["source"].is_string()
     };
     let status = ask::wait_for(&cluster, "it copies", Duration::from_secs(30), halfway)?;
     std::thread::sleep(Duration::from_secs(2));
-    let source = copy(&status, "DB1", &target).context("a line")?["seed"]["source"].clone();
+    let source = &ask::copy(&status, "DB1", &target)["seed"]["source"];
     let source = source.as_str().context("a source has a name")?.to_owned();
     let killed = match victim {
         Victim::Source => source,
@@ -283,10 +271,8 @@ async fn copies_are_added_and_removed_with_the_votes_that_their_number_asks_for(
     fill(&cluster, 5).await?;
     let voters = |wanted: usize, copies: usize| {
         move |status: &Value| {
-            let all = status["copies"].as_array().cloned().unwrap_or_default();
-            let here: Vec<_> = all.iter().filter(|copy| copy["database"] == "DB1").collect();
-            let voting = here.iter().filter(|copy| copy["voter"] == true).count();
-            status["healthy"] == true && voting == wanted && here.len() == copies
+            let found = (ask::voters(status, "DB1"), ask::copies(status, "DB1").count());
+            status["healthy"] == true && found == (wanted, copies)
         }
     };
     let within = Duration::from_secs(60);
@@ -300,8 +286,7 @@ async fn copies_are_added_and_removed_with_the_votes_that_their_number_asks_for(
     cluster.dagctl(["copy", "remove", "DB1@n1"])?;
     ask::wait_for(&cluster, "two voters again", within, voters(2, 2))?;
     ask::expect_equal(&cluster, "DB1", 2)?;
-    let words = ask::refused(&cluster, "copy remove DB1@n3")?;
-    ensure!(words.contains("not-active"), "{words}");
+    ask::refused_with(&cluster, "copy remove DB1@n3", "not-active")?;
     let again = ask::json(&cluster, "copy add DB1@n1 --follow")?;
     ensure!(again["state"] == "Done", "{again}");
     ask::wait_for(&cluster, "three voters again", within, voters(3, 3))?;
@@ -324,8 +309,7 @@ async fn seeds_that_make_no_sense_are_refused_by_check_value_and_limit() -> anyh
         (format!("copy reseed DB1@{passive} --limit 0MB/s"), "invalid rate"),
         ("copy reseed DB1".to_owned(), "DATABASE@NODE"),
     ] {
-        let words = ask::refused(&cluster, &command)?;
-        ensure!(words.contains(check), "{command}: {words}");
+        ask::refused_with(&cluster, &command, check)?;
     }
     let third = cluster.names().into_iter().find(|node| *node != active && *node != passive);
     let third = third.context("three nodes")?;
@@ -340,8 +324,7 @@ async fn seeds_that_make_no_sense_are_refused_by_check_value_and_limit() -> anyh
         (format!("copy reseed DB1@{third}"), "target-reachable"),
         (format!("copy reseed DB1@{passive} --from {third}"), "majority"),
     ] {
-        let words = ask::refused(&cluster, &command)?;
-        ensure!(words.contains(check), "{command}: {words}");
+        ask::refused_with(&cluster, &command, check)?;
     }
     ensure!(ask::json(&cluster, "ops list")? == before, "a refusal began an operation");
     Ok(())
@@ -408,11 +391,7 @@ async fn a_failed_copy_is_built_anew_of_itself_and_is_sent_only_what_it_lacks() 
     const MAILS: u64 = 120;
     const MORE: u64 = 10;
     let (cluster, victim, before) = with_failed_copy(MAILS, MORE).await?;
-    let new = |status: &Value| {
-        let id = copy(status, "DB1", &victim).and_then(|copy| copy["replica_id"].as_u64());
-        status["healthy"] == true && id > Some(before)
-    };
-    ask::wait_for(&cluster, "a new copy by itself", Duration::from_secs(90), new)?;
+    ask::wait_rebuilt(&cluster, &victim, Some(before))?;
     let operations = ask::json(&cluster, "ops list")?;
     let all = operations.as_array().context("operations")?;
     let seeds = all.iter().filter(|known| known["kind"] == "SeedCopy");
@@ -427,10 +406,7 @@ async fn a_failed_copy_is_built_anew_of_itself_and_is_sent_only_what_it_lacks() 
     ensure!(spared >= 20 * 1_000_000, "only {spared} bytes were spared");
     expect_whole(&cluster, &victim, before)?;
     // What was built is not read back before it joins: so it is the first that is read through.
-    let read = |status: &Value| {
-        let lines = |node: &str| copy(status, "DB1", node).map(|copy| copy["scrub"].clone());
-        lines(&victim).is_some_and(|scrub| scrub["sound_at_ms"].is_u64())
-    };
+    let read = |status: &Value| ask::copy(status, "DB1", &victim)["scrub"]["sound_at_ms"].is_u64();
     let status = ask::wait_for(&cluster, "it is read through", Duration::from_secs(60), read)?;
     let passed = status["copies"].as_array().into_iter().flatten();
     let passed = passed.filter(|copy| copy["scrub"]["sound_at_ms"].is_u64()).count();
@@ -459,22 +435,18 @@ async fn a_delta_goes_on_whichever_of_its_nodes_is_killed() -> anyhow::Result<()
     const MORE: u64 = 60;
     for kind in ["target", "source", "control leader"] {
         let (mut cluster, target, before) = with_failed_copy(MAILS, MORE).await?;
-        let failed = |status: &Value| {
-            let said = ask::copy_status(status, "DB1", &target);
-            said.is_some_and(|status| status.starts_with("Failed"))
-        };
-        ask::wait_for(&cluster, "the copy is Failed", Duration::from_secs(30), failed)?;
+        ask::wait_failed(&cluster, &target, Duration::from_secs(30))?;
         let number = begin(&cluster, &format!("copy seed DB1@{target} --limit 1500KB/s"))?;
         let copies = |status: &Value| {
-            let seed = copy(status, "DB1", &target).map(|copy| copy["seed"].clone());
-            seed.is_some_and(|seed| seed["phase"] == "Copying" && seed["way"] == "Delta")
+            let seed = &ask::copy(status, "DB1", &target)["seed"];
+            seed["phase"] == "Copying" && seed["way"] == "Delta"
         };
         ask::wait_for(&cluster, "a delta", Duration::from_secs(30), copies)?;
         std::thread::sleep(Duration::from_secs(3));
         let status = ask::status(&cluster)?;
         let word = match kind {
             "target" => Some(target.as_str()),
-            "source" => copy(&status, "DB1", &target).and_then(|it| it["seed"]["source"].as_str()),
+            "source" => ask::copy(&status, "DB1", &target)["seed"]["source"].as_str(),
             _ => status["control_leader"].as_str(),
         };
         let victim = word.with_context(|| format!("no {kind}: {status}"))?.to_owned();

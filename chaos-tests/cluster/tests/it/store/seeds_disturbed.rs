@@ -11,7 +11,7 @@ use local_cluster::mail::Dice;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::store::seeding::{begin, copy, ended, every_mail_is_there, fill, operation, replica};
+use crate::store::seeding::{begin, ended, every_mail_is_there, fill, operation, replica};
 
 /// Seeds of a run.
 const ROUNDS: u64 = 20;
@@ -80,7 +80,7 @@ async fn copies_are_built_whatever_node_dies_falls_silent_or_is_cut_off_at_whate
 
 /// From whom the copy on a node is built, once that is chosen.
 fn source_of<'a>(status: &'a Value, target: &str) -> Option<&'a str> {
-    copy(status, "DB1", target)?["seed"]["source"].as_str()
+    ask::copy(status, "DB1", target)["seed"]["source"].as_str()
 }
 
 /// How much the state of a copy has on disk.

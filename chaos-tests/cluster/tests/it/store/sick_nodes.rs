@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use cluster::ask::has_warning;
 use cluster::front::{Front, Wire};
 use cluster::sickness::{drop_large_packets, prepare_slow_disks, slow_disk};
 use cluster::volume::Volumes;
@@ -87,8 +88,8 @@ impl Service {
         };
         let before = mounts(self.cluster())?;
         std::thread::scope(|scope| {
-            let seen =
-                scope.spawn(|| ask::wait_for(self.cluster(), code, WITHIN, |it| has(it, code)));
+            let seen = scope
+                .spawn(|| ask::wait_for(self.cluster(), code, WITHIN, |it| has_warning(it, code)));
             for _ in 0..2 {
                 let sent = self.send();
                 ensure!(sent.as_ref().is_err_and(is_deferral), "{sent:?}");
@@ -111,10 +112,6 @@ fn is_deferral(codes: &anyhow::Error) -> bool {
     codes.to_string().contains("451")
 }
 
-fn has(status: &Value, code: &str) -> bool {
-    status["warnings"].as_array().is_some_and(|all| all.iter().any(|it| it["code"] == code))
-}
-
 /// The copies have a volume of their own here, so the data directory's volume has room throughout.
 #[tokio::test(flavor = "multi_thread")]
 async fn disk_full() -> anyhow::Result<()> {
@@ -123,7 +120,7 @@ async fn disk_full() -> anyhow::Result<()> {
     let mut service = Service::on(cluster)?;
     let first = ask::active(service.cluster(), "DB1")?;
     volumes.leave(service.cluster(), &first, 150 * MIB)?;
-    ask::wait_for(service.cluster(), "DISK_LOW", WITHIN, |status| has(status, "DISK_LOW"))?;
+    ask::wait_for(service.cluster(), "DISK_LOW", WITHIN, |status| has_warning(status, "DISK_LOW"))?;
     service.expect_failover(&first, "less free space than the reserve")?;
     ask::refused_by_check(service.cluster(), &format!("db move DB1 --to {first}"), "can-serve")?;
 
@@ -133,11 +130,9 @@ async fn disk_full() -> anyhow::Result<()> {
     }
     ask::wait_for(service.cluster(), "three low disks", WITHIN, |status| {
         let is_low = |node| {
-            status["warnings"].as_array().is_some_and(|all| {
-                all.iter().any(|it| {
-                    it["code"] == "DISK_LOW"
-                        && it["message"].as_str().is_some_and(|text| text.starts_with(node))
-                })
+            ask::items(&status["warnings"]).any(|it| {
+                it["code"] == "DISK_LOW"
+                    && it["message"].as_str().is_some_and(|text| text.starts_with(node))
             })
         };
         ["n1", "n2", "w"].into_iter().all(is_low)
@@ -176,11 +171,9 @@ async fn writes_stalled() -> anyhow::Result<()> {
     service.cluster().dagctl(["dag", "set", "--nag-after", "5h"])?;
     service.cluster().dagctl(["mailbox", "create", "bob@example.org"])?;
     ask::wait_for(service.cluster(), "other leaders", WITHIN, |status| {
-        let is_led = |copy: &Value| {
-            copy["database"] == "directory" && copy["status"] == "Mounted" && copy["node"] != sick
-        };
+        let is_led = |copy: &Value| copy["status"] == "Mounted" && copy["node"] != sick;
         status["control_leader"].as_str().is_some_and(|it| it != sick)
-            && status["copies"].as_array().is_some_and(|copies| copies.iter().any(is_led))
+            && ask::copies(status, "directory").any(is_led)
     })?;
     let others = ["w".to_owned(), ask::active(service.cluster(), "DB1")?];
     others.iter().try_for_each(|node| slow_disk(service.cluster(), node, true))?;

@@ -36,9 +36,7 @@ async fn creating_a_dag_twice_changes_nothing_and_says_so() -> anyhow::Result<()
 async fn a_dag_is_not_created_while_a_node_is_missing() -> anyhow::Result<()> {
     let mut cluster = Scratch::shape("three-node").up().await?;
     cluster.kill("n2")?;
-    let refused = cluster.try_dagctl(["dag", "create"])?;
-    let words = String::from_utf8_lossy(&refused.stderr).into_owned();
-    ensure!(!refused.status.success() && words.contains("node n2"), "{words}");
+    ask::refused_with(&cluster, "dag create", "node n2")?;
     let status = ask::status(&cluster)?;
     ensure!(status["state"] == "UNPROVISIONED", "{status:#}");
     cluster.restart(&["n2".to_owned()]).await?;

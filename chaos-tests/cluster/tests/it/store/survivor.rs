@@ -28,9 +28,7 @@ fn with_mail(cluster: ScratchCluster, options: &str) -> anyhow::Result<Front> {
     cluster.dagctl(["mailbox", "create", ANN])?;
     let front = Front::before(cluster, "")?;
     deliver(&front, "common")?;
-    let copies = status["copies"].as_array().context("a status has copies")?;
-    let copies = copies.iter().filter(|copy| copy["database"] == "DB1").count();
-    ask::expect_equal(&front.cluster, "DB1", copies)?;
+    ask::expect_equal(&front.cluster, "DB1", ask::copies(&status, "DB1").count())?;
     Ok(front)
 }
 

@@ -55,12 +55,6 @@ pub fn put_back(cluster: &ScratchCluster, node: &str, kept: &PathBuf) -> anyhow:
     Ok(())
 }
 
-fn replica(status: &Value, node: &str) -> Option<u64> {
-    let copies = status["copies"].as_array()?;
-    let found = copies.iter().find(|copy| copy["database"] == "DB1" && copy["node"] == node)?;
-    found["replica_id"].as_u64()
-}
-
 async fn with_mail() -> anyhow::Result<ScratchCluster> {
     let cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     deliver(&cluster, "before", 30).await?;
@@ -72,7 +66,7 @@ async fn with_mail() -> anyhow::Result<ScratchCluster> {
 async fn a_copy_on_a_disk_that_was_turned_back_is_built_anew() -> anyhow::Result<()> {
     let mut cluster = with_mail().await?;
     let victim = ask::passive(&cluster, "DB1")?;
-    let before = replica(&ask::status(&cluster)?, &victim);
+    let before = ask::copy(&ask::status(&cluster)?, "DB1", &victim)["replica_id"].as_u64();
     let kept = snapshot(&cluster, &victim)?;
     deliver(&cluster, "after", 30).await?;
     ask::expect_equal(&cluster, "DB1", 3)?;
@@ -87,8 +81,7 @@ async fn a_copy_on_a_disk_that_was_turned_back_is_built_anew() -> anyhow::Result
         here.any(|copy| copy["message"].as_str().is_some_and(|why| why.contains("rolled back")))
     };
     ask::wait_for(&cluster, "the status says why", Duration::from_secs(20), said)?;
-    let anew = |status: &Value| status["healthy"] == true && replica(status, &victim) > before;
-    ask::wait_for(&cluster, "a new copy", Duration::from_secs(90), anew)?;
+    ask::wait_rebuilt(&cluster, &victim, before)?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     let other = cluster.names().into_iter().find(|name| *name != victim).context("another node")?;
     cluster.kill(&other)?;
@@ -121,10 +114,8 @@ async fn disk_turned_back() -> anyhow::Result<()> {
     ensure!(mails(&cluster).await? == 30, "nobody here knows of the other");
     deliver(&cluster, "new", 5).await?;
     cluster.restart(std::slice::from_ref(&active)).await?;
-    let told = |status: &Value| {
-        let mut warnings = status["warnings"].as_array().into_iter().flatten();
-        status["healthy"] == true && warnings.any(|warning| warning["code"] == "MAIL_TO_RESTORE")
-    };
+    let told =
+        |status: &Value| status["healthy"] == true && ask::has_warning(status, "MAIL_TO_RESTORE");
     ask::wait_for(&cluster, "the mail is kept", Duration::from_secs(120), told)?;
     let log = std::fs::read_to_string(&cluster.node(&active)?.log)?;
     ensure!(log.contains("resetting this node's copy of it"), "the control group lost nothing");
@@ -140,8 +131,7 @@ async fn disk_turned_back() -> anyhow::Result<()> {
     ask::wait_healthy(&cluster, CALM)?;
     cluster.dagctl(["snapshot", "delete", id, "--skip", "snapshot-protected"])?;
     ask::wait_for(&cluster, "nothing is left to do", CALM, |status| {
-        let mut warnings = status["warnings"].as_array().into_iter().flatten();
-        !warnings.any(|warning| warning["code"] == "MAIL_TO_RESTORE")
+        !ask::has_warning(status, "MAIL_TO_RESTORE")
     })?;
     Ok(())
 }

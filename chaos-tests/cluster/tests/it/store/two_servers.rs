@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::ensure;
+use cluster::ask::has_warning;
 use cluster::damage::in_log;
 use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, client, now};
@@ -20,10 +21,6 @@ const SHAPE: &str = "two-servers";
 const CALM: Duration = Duration::from_secs(90);
 const ADDRESS: &str = "zebulon@quagga.example";
 const SECRET: &str = "marzipan";
-
-fn has_code(status: &Value, code: &str) -> bool {
-    status["warnings"].as_array().into_iter().flatten().any(|it| it["code"] == code)
-}
 
 /// Waits until the witness holds mail of DB1 for a node.
 fn wait_held_for(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Value> {
@@ -55,7 +52,7 @@ async fn one_of_two_lost() -> anyhow::Result<()> {
         trial.cluster.kill_all(&node)?;
         work.progress(300, CALM).await?;
         ask::wait_for(&trial.cluster, "a warning", CALM, |it| {
-            has_code(it, "DATABASE_ONE_FROM_STOPPING")
+            has_warning(it, "DATABASE_ONE_FROM_STOPPING")
         })?;
         trial.cluster.restart(&node).await?;
         ask::wait_healthy(&trial.cluster, CALM)?;
@@ -148,7 +145,7 @@ async fn a_frozen_or_full_witness_stops_no_mail() -> anyhow::Result<()> {
     cluster.kill("n2")?;
     let is_told = || fs::read_to_string(&told).is_ok_and(|it| it.contains("running on n1 alone"));
     ask::wait_for(&cluster, "status and hook", CALM, |it| {
-        has_code(it, "WITNESS_NOT_VOTING") && is_told()
+        has_warning(it, "WITNESS_NOT_VOTING") && is_told()
     })?;
     deliver(&cluster, "alone", 100).await?;
 
@@ -172,8 +169,9 @@ async fn a_witness_from_an_old_image_does_not_vote() -> anyhow::Result<()> {
     cluster.kill("w")?;
     put_back(&cluster, "w", &image)?;
     cluster.restart(&["w".into()]).await?;
-    let says_why =
-        |it: &Value| has_code(it, "WITNESS_LOG_FAILED") && it.to_string().contains("rolled back");
+    let says_why = |it: &Value| {
+        has_warning(it, "WITNESS_LOG_FAILED") && it.to_string().contains("rolled back")
+    };
     ask::wait_for(&cluster, "the status says why", CALM, says_why)?;
     cluster.restart(&["n2".into()]).await?;
     ask::wait_healthy(&cluster, CALM)?;

@@ -144,8 +144,7 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     move_to(&trial.cluster, "DB1", &nodes[0]).await?;
     work.progress(100, Duration::from_secs(60)).await?;
     if has_new_version {
-        let refused = ask::refused(&trial.cluster, "dag version --raise")?;
-        ensure!(refused.contains("an older program runs"), "{refused}");
+        ask::refused_with(&trial.cluster, "dag version --raise", "an older program runs")?;
     }
     exchange(&mut trial, &nodes[1], &new).await?;
     // Half way: a snapshot, and a copy that is built by one program from the other's.

@@ -32,8 +32,6 @@ async fn after_the_loss_of_most_disks_nothing_mounts_and_the_message_names_the_c
         let node = get_node(cluster.node(name)?.admin).await?;
         ensure!(node.message.contains("dagctl "), "{name} says: {}", node.message);
     }
-    let created = cluster.try_dagctl(["dag", "create"])?;
-    let words = String::from_utf8_lossy(&created.stderr).into_owned();
-    ensure!(!created.status.success() && words.contains("lost its disk"), "{words}");
+    ask::refused_with(&cluster, "dag create", "lost its disk")?;
     Ok(())
 }

@@ -213,9 +213,8 @@ async fn an_activation_fails_if_a_database_does_not_serve_afterwards() -> anyhow
 
     let (plan, apply) = BETA.plan(&front.cluster, "--lost alpha")?;
     ensure!(planned(&plan, "DB2")?["missing"] == "NO COPY", "{plan:#}");
-    let output = front.cluster.try_dagctl(apply.split_whitespace().chain(["-o", "json"]))?;
-    let result: Value = serde_json::from_slice(&output.stdout)?;
-    ensure!(output.status.code() == Some(4) && result["active"] == false, "{output:?}");
+    let (code, result) = ask::outcome(&front.cluster, &apply)?;
+    ensure!(code == 4 && result["active"] == false, "{code}: {result:#}");
     deliver(&front, "second")?;
     Inbox::expect(&front, &["first", "second"]).map(drop)
 }
