@@ -10,6 +10,7 @@
 //! | [`work`] | clients that append, change flags, read and expunge, and write down what they saw |
 //! | [`setup`] | a healthy cluster with a database and a mailbox |
 //! | [`ask`] | what `dagctl` says of the cluster |
+//! | [`ops`] | begins, lists and awaits long operations |
 //! | [`wait`] | waits for a condition, with a deadline |
 //! | [`mail`] | delivers a message through the API |
 //! | [`backup_agent`] | a backup repository, and the agent that fills it |
@@ -40,6 +41,7 @@ pub mod front;
 pub mod gateway;
 pub mod imap_proxy;
 pub mod mail;
+pub mod ops;
 pub mod prometheus;
 pub mod public;
 pub mod s3_server;

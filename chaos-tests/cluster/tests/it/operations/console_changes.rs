@@ -1,10 +1,10 @@
 //! Changes through the console: plan, confirm, apply and follow.
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::console::{Browser, Console, Page};
 use cluster::secured::{CALM, Secured};
 use cluster::sites::{self, ALPHA, BETA};
+use cluster::{ask, ops};
 use testkit::scratch::{Scratch, ScratchCluster};
 
 /// The hidden fields that a plan's form may have.
@@ -80,11 +80,6 @@ fn has_form(page: &Page) -> bool {
     page.body.contains(r#"id="apply""#)
 }
 
-fn operations(cluster: &ScratchCluster, kind: &str) -> anyhow::Result<usize> {
-    let all = ask::json(cluster, "ops list")?;
-    Ok(all.as_array().context("a list")?.iter().filter(|it| it["kind"] == kind).count())
-}
-
 /// The node where DB1 is active, and the two others.
 fn places(cluster: &ScratchCluster) -> anyhow::Result<[String; 3]> {
     let (active, mut names) = (ask::active(cluster, "DB1")?, cluster.names());
@@ -118,7 +113,7 @@ async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<(
     let directory = ann.open(&format!("/plan/reseed?database=directory&node={second}"))?;
     expect(&directory, 200, &["Reseed directory"])?;
 
-    let moves = operations(&cluster, "MoveDatabase")?;
+    let moves = ops::of_kind(&cluster, "MoveDatabase")?.len();
     ask::json(&cluster, &format!("db move DB1 --to {third}"))?;
     let stale = form.send(&ann, &[REASON])?;
     expect(&stale, 409, &["was not executed", &format!("Active copy {first} {third}")])?;
@@ -130,7 +125,7 @@ async fn a_switchover_acts_once_and_only_as_it_was_planned() -> anyhow::Result<(
     let page = ann.wait_for(&operation, "Done")?;
     expect(&page, 200, &["Switchover of DB1", "ann via console-alpha", REASON.1])?;
     ensure!(ask::active(&cluster, "DB1")? == second);
-    ensure!(operations(&cluster, "MoveDatabase")? == moves + 2);
+    ensure!(ops::of_kind(&cluster, "MoveDatabase")?.len() == moves + 2);
 
     let other = Console::personal_as(&cluster, "vera")?;
     let elsewhere = other.sign_in("vera")?;
@@ -180,7 +175,7 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
     expect(&ann.post(&cancel, &[])?, 400, &["Give a reason"])?;
     ensure!(target(&ann.post(&cancel, &[REASON])?)? == operation);
     ann.wait_for(&operation, "Cancelled")?;
-    ensure!(operations(&cluster, "SeedCopy")? == 1);
+    ensure!(ops::of_kind(&cluster, "SeedCopy")?.len() == 1);
     ask::wait_healthy(&cluster, CALM)?;
 
     let drain = format!("/plan/drain?node={first}");
@@ -198,7 +193,7 @@ async fn a_reseed_is_watched_and_cancelled_and_a_node_is_drained() -> anyhow::Re
     ann.wait_for(&operation, &format!("{first} stays in maintenance"))?;
     ensure!(target(&ann.post(&format!("{operation}/cancel"), &[REASON])?)? == operation);
     ann.wait_for(&drain, "is in maintenance, and no database is active there")?;
-    ensure!(operations(&cluster, "DrainNode")? == 1);
+    ensure!(ops::of_kind(&cluster, "DrainNode")?.len() == 1);
 
     // A plan does not keep its reader waiting for frozen nodes.
     let names = cluster.names();

@@ -6,8 +6,8 @@ use anyhow::{Context as _, ensure};
 use certificates::authority::Authority;
 use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::trial::{Trial, now};
-use cluster::wait;
 use cluster::{ask, work};
+use cluster::{ops, wait};
 use testkit::scratch::Scratch;
 
 use crate::store::snapshots::{self, ADDRESS, Filed};
@@ -213,8 +213,7 @@ async fn path_move() -> anyhow::Result<()> {
     ensure!(planned["moves"][0]["node"] == node.as_str(), "{planned}");
     ensure!(!to.exists(), "a plan makes nothing");
     let from = now();
-    let done = ask::json(&trial.cluster, &format!("{command} --follow"))?;
-    ensure!(done["state"] == "Done", "{done}");
+    let done = ops::follow(&trial.cluster, &format!("{command} --follow"))?;
     trial.fault("path moved", std::slice::from_ref(&node), from, Some(now()))?;
     ensure!(to.join("OWNER").exists(), "{} says whose it is", to.display());
     let shown = ask::json(&trial.cluster, &format!("ops show {}", done["operation"]))?;
@@ -248,8 +247,7 @@ async fn copy_failed() -> anyhow::Result<()> {
     ask::wait_for(&trial.cluster, "Failed", Duration::from_secs(30), is("Failed"))?;
     trial.fault("bit flip", std::slice::from_ref(&victim), from, Some(now()))?;
     let command = format!("copy seed DB1@{victim} --limit 100MB/s --follow");
-    let done = ask::json(&trial.cluster, &command)?;
-    ensure!(done["state"] == "Done", "{done}");
+    ops::follow(&trial.cluster, &command)?;
     ask::wait_for(&trial.cluster, "Healthy", Duration::from_secs(30), is("Healthy"))?;
     ask::refused_by_check(&trial.cluster, &format!("copy seed DB1@{victim}"), "copy-not-sound")?;
     let events = trial.cluster.dagctl(["events"])?;
@@ -375,8 +373,7 @@ async fn disk_replaced() -> anyhow::Result<()> {
     crate::store::seeding::await_failure(&trial.cluster, "OWNER file is missing")?;
     ensure!(!std::path::Path::new(&path).join("OWNER").exists(), "nothing was built there");
     let reseed = format!("copy reseed DB1@{node} --path {path} --follow");
-    let done = ask::json(&trial.cluster, &reseed)?;
-    ensure!(done["state"] == "Done", "{done}");
+    ops::follow(&trial.cluster, &reseed)?;
     ask::wait_healthy(&trial.cluster, within)?;
     ensure!(std::path::Path::new(&path).join("OWNER").exists(), "it lies on the new disk");
     for database in ["DB1", "DB2"] {

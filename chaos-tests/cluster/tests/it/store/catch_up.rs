@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::slow_link::SlowLink;
 use cluster::volume::Volumes;
-use cluster::{ask, cuts};
+use cluster::{ask, cuts, ops};
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::store::seeding::{begin, ended, operation, replica};
+use crate::store::seeding::replica;
 use crate::store::sent::{CALM, MIB, Sent, activate, noise};
 
 const LARGE: usize = 100_000;
@@ -192,16 +192,15 @@ async fn a_slow_seed_is_not_overtaken_by_the_log() -> anyhow::Result<()> {
     ask::expect_equal(&cluster, "DB1", 3)?;
     let target = ask::passive(&cluster, "DB1")?;
     let earlier = differences(&cluster, &target)?;
-    let seed = begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 800KB/s"))?;
+    let seed = ops::begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 800KB/s"))?;
     let mut next = 80;
-    while next < 400 && operation(&cluster, seed)?["state"] == "Running" {
+    while next < 400 && ops::show(&cluster, seed)?["state"] == "Running" {
         sent.deliver_all(noises(next..next + 10, LARGE), 1).await?;
         next += 10;
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     ensure!(next >= 130, "the copies were not flushed twice during the seed");
-    let done = ended(&cluster, seed, CALM)?;
-    ensure!(done["state"] == "Done", "{done}");
+    ops::wait_done(&cluster, seed, CALM)?;
     ask::wait_healthy(&cluster, CALM)?;
     let transfers = differences(&cluster, &target)?;
     ensure!(transfers == earlier, "the seed was overtaken: {transfers:?}");
@@ -263,9 +262,8 @@ async fn large_messages_and_a_seed_cross_a_slow_link_once() -> anyhow::Result<()
     sent.deliver_all(noises(2..42, 100), 1).await?;
     far.await_level(&cluster)?;
     expect_once("replication", sent.bytes())?;
-    let seed = begin(&cluster, &format!("copy reseed DB1@{} --whole", far.node))?;
-    let done = ended(&cluster, seed, CALM)?;
-    ensure!(done["state"] == "Done", "{done}");
+    let seed = ops::begin(&cluster, &format!("copy reseed DB1@{} --whole", far.node))?;
+    ops::wait_done(&cluster, seed, CALM)?;
     expect_once("the seed", sent.bytes())?;
     ask::expect_equal(&cluster, "DB1", 3)
 }

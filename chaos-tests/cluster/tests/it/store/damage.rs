@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::damage::{cut, files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
-use cluster::{ask, trial, work};
+use cluster::{ask, ops, trial, work};
 use cluster::{setup, wait};
 use dag_types::Write;
 use mailbox::records::DatabaseRecord;
@@ -281,8 +281,7 @@ async fn a_copy_that_differs_is_told_of_without_a_command() -> anyhow::Result<()
         warnings.any(|it| it["code"] == "CONTENT_DIFFERS" && it["node"] == victim.as_str())
     };
     ask::wait_for(&cluster, "it is told of", Duration::from_secs(60), told)?;
-    let done = ask::json(&cluster, &format!("copy reseed DB1@{victim} --follow"))?;
-    ensure!(done["state"] == "Done", "{done}");
+    ops::follow(&cluster, &format!("copy reseed DB1@{victim} --follow"))?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     expect_mails(&cluster, 20).await
 }
@@ -315,8 +314,7 @@ async fn a_row_that_is_lost_behind_a_copys_back_is_found_by_comparing_deeply() -
     let words = String::from_utf8_lossy(&words.stdout).into_owned();
     let command = format!("dagctl copy reseed DB1@{victim}");
     ensure!(words.contains(&command), "{words}");
-    let done = ask::json(&cluster, &format!("copy reseed DB1@{victim} --follow"))?;
-    ensure!(done["state"] == "Done", "{done}");
+    ops::follow(&cluster, &format!("copy reseed DB1@{victim} --follow"))?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     let (well, said) = deep(&cluster)?;
     ensure!(well && said["deep"]["differing_count"] == 0, "{said:#}");

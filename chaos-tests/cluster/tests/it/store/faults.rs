@@ -9,7 +9,7 @@ use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, now};
 use cluster::volume::Volumes;
 use cluster::work::{Load, Work, database_id};
-use cluster::{ask, cuts, wait};
+use cluster::{ask, cuts, ops, wait};
 use dag_client::Delivery;
 use history::event::Phase;
 use local_cluster::mail::{Template, mixed};
@@ -229,13 +229,11 @@ impl World {
     /// The next leader ends what the dead one had begun.
     async fn kill_in_an_operation(&mut self, target: &str) -> anyhow::Result<Vec<String>> {
         let leader = ask::control_leader(&self.trial.cluster)?;
-        let begun = ask::json(&self.trial.cluster, &format!("copy reseed DB1@{target}"))?;
-        let operation = begun["operation"].as_u64().context("a seed is an operation")?;
-        let running = super::seeding::operation(&self.trial.cluster, operation)?;
+        let operation = ops::begin(&self.trial.cluster, &format!("copy reseed DB1@{target}"))?;
+        let running = ops::show(&self.trial.cluster, operation)?;
         ensure!(running["ended"].is_null(), "it ended before its leader died: {running:#}");
         let nodes = self.kill(vec![leader]).await?;
-        let ended = super::seeding::ended(&self.trial.cluster, operation, CALM)?;
-        ensure!(ended["state"] == "Done", "{ended:#}");
+        ops::wait_done(&self.trial.cluster, operation, CALM)?;
         Ok(nodes)
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Trial, now};
-use cluster::{ask, setup, wait};
+use cluster::{ask, ops, setup};
 use history::event::Phase;
 use local_cluster::ready::get_node;
 use serde_json::Value;
@@ -33,33 +33,6 @@ async fn machine(
 fn words(output: &Output) -> String {
     let (out, err) = (&output.stdout, &output.stderr);
     format!("{}{}", String::from_utf8_lossy(out), String::from_utf8_lossy(err))
-}
-
-/// All operations of a kind.
-fn joins(cluster: &ScratchCluster, kind: &str) -> anyhow::Result<Vec<Value>> {
-    let known = ask::json(cluster, "ops list")?;
-    let known = known.as_array().context("operations are a list")?;
-    Ok(known.iter().filter(|known| known["kind"] == kind).cloned().collect())
-}
-
-/// The newest operation of a kind once it is as wanted.
-fn operation(
-    cluster: &ScratchCluster,
-    kind: &str,
-    what: &str,
-    wanted: impl Fn(&Value) -> bool,
-) -> anyhow::Result<Value> {
-    wait::closely(2 * SOON, || {
-        // While nobody leads, nobody is asked in vain: any node answers.
-        match joins(cluster, kind).ok().and_then(|known| known.last().cloned()) {
-            Some(known) if wanted(&known) => Ok(known),
-            last => wait::not_yet(format!("{what}: never so: {last:#?}")),
-        }
-    })
-}
-
-fn steps(known: &Value) -> usize {
-    known["steps"].as_array().map_or(0, Vec::len)
 }
 
 /// Healthy, with so many nodes and control voters.
@@ -108,12 +81,12 @@ async fn node_joined() -> anyhow::Result<()> {
     for part in ["on the member list of site alpha", "which DAG it belongs to", "site-list"] {
         ensure!(words(&planned).contains(part), "{}", words(&planned));
     }
-    ensure!(joins(&trial.cluster, "JoinNode")?.is_empty(), "a plan is no operation");
+    ensure!(ops::of_kind(&trial.cluster, "JoinNode")?.is_empty(), "a plan is no operation");
     let done = ask::json(&trial.cluster, &format!("{join} --reason growing --timeout 90"))?;
     ensure!(done["member"] == true && done["was_so"] == false, "{done:#}");
     let again = ask::json(&trial.cluster, &join)?;
     ensure!(again["was_so"] == true && again["operation"].is_null(), "{again:#}");
-    ensure!(joins(&trial.cluster, "JoinNode")?.len() == 1, "twice is once");
+    ensure!(ops::of_kind(&trial.cluster, "JoinNode")?.len() == 1, "twice is once");
     // An even number of nodes: three of them vote.
     let status = ask::wait_for(&trial.cluster, "four nodes", SOON, whole(4, 3))?;
     ensure!(ask::copy_status(&status, "directory", "n4").is_some(), "{status:#}");
@@ -122,8 +95,7 @@ async fn node_joined() -> anyhow::Result<()> {
         ensure!(events.contains(part), "{part}: {events}");
     }
     // It takes a copy, and serves.
-    let added = ask::json(&trial.cluster, "copy add DB1@n4 --follow --timeout 90")?;
-    ensure!(added["state"] == "Done", "{added:#}");
+    ops::follow(&trial.cluster, "copy add DB1@n4 --follow --timeout 90")?;
     let spare = ask::passive(&trial.cluster, "DB1")?;
     trial.cluster.dagctl(["copy", "remove", &format!("DB1@{spare}")])?;
     ask::wait_for(&trial.cluster, "healthy", SOON, whole(4, 3))?;
@@ -159,7 +131,10 @@ async fn a_node_of_another_dag_does_not_join_and_an_empty_one_does_not_replace_a
     ask::refused_by_check(&cluster, &replace, "node-name")?;
     ask::refused_by_check(&cluster, &format!("witness replace --to {at}"), "witness")?;
     let status = ask::wait_healthy(&cluster, SOON)?;
-    ensure!(nodes(&status).len() == 3 && joins(&cluster, "JoinNode")?.is_empty(), "{status:#}");
+    ensure!(
+        nodes(&status).len() == 3 && ops::of_kind(&cluster, "JoinNode")?.is_empty(),
+        "{status:#}"
+    );
     Ok(())
 }
 
@@ -223,15 +198,18 @@ impl Scene {
         let (cluster, kind) = (&mut self.cluster, self.kind);
         let leader = ask::control_leader(cluster)?;
         let begun = ask::begin(cluster, &format!("{} --timeout 90", self.command))?;
-        operation(cluster, kind, "the step is begun", |known| steps(known) >= step)?;
+        ops::wait_for_newest(cluster, kind, "the step is begun", |known| {
+            ops::steps(known) >= step
+        })?;
         cluster.kill(&leader)?;
-        let met = joins(cluster, kind)?.last().map_or(0, steps) == step;
+        let met = ops::of_kind(cluster, kind)?.last().map_or(0, ops::steps) == step;
         // With a site of two, neither its list nor a database may be whole without it.
         ask::wait_for(cluster, "another one leads", SOON, |status| {
             status["control_leader"].as_str().is_some_and(|known| known != leader)
         })?;
         cluster.restart(std::slice::from_ref(&leader)).await?;
-        let ended = operation(cluster, kind, "it ended", |known| known["ended"].is_string())?;
+        let ended =
+            ops::wait_for_newest(cluster, kind, "it ended", |known| known["ended"].is_string())?;
         ensure!(ended["state"] == "Done", "killed at step {step}: {ended:#}");
         drop(begun.wait_with_output()?);
         ask::wait_for(cluster, "it belongs to them", SOON, whole(self.count, self.voters))?;

@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
-use cluster::{ask, setup, wait};
+use cluster::{ask, ops, setup};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
+
+const REMOVAL: &str = "RemoveNode";
 
 pub(crate) fn nodes(status: &Value) -> Vec<String> {
     let nodes = status["nodes"].as_array().into_iter().flatten();
@@ -18,27 +20,6 @@ pub(crate) fn nodes(status: &Value) -> Vec<String> {
 pub(crate) fn misses(status: &Value, name: &str) -> bool {
     let mut nodes = status["nodes"].as_array().into_iter().flatten();
     nodes.any(|node| node["name"] == name && node["reachable"] == false)
-}
-
-fn removals(cluster: &ScratchCluster) -> anyhow::Result<Vec<Value>> {
-    let known = ask::json(cluster, "ops list")?;
-    let known = known.as_array().context("operations are a list")?;
-    Ok(known.iter().filter(|known| known["kind"] == "RemoveNode").cloned().collect())
-}
-
-/// The newest removal once it is as wanted.
-fn removal(
-    cluster: &ScratchCluster,
-    what: &str,
-    wanted: impl Fn(&Value) -> bool,
-) -> anyhow::Result<Value> {
-    wait::closely(Duration::from_secs(60), || {
-        // While nobody leads, nobody is asked in vain: any node answers.
-        match removals(cluster).ok().and_then(|known| known.last().cloned()) {
-            Some(known) if wanted(&known) => Ok(known),
-            last => wait::not_yet(format!("{what}: never so: {last:#?}")),
-        }
-    })
 }
 
 /// The DAG goes on without the node, and the node itself, alive or started again, serves nothing.
@@ -95,7 +76,7 @@ async fn a_node_is_removed_under_load_and_nothing_that_needs_it() -> anyhow::Res
     ask::wait_for(&trial.cluster, "the copy is gone", Duration::from_secs(30), left)?;
     let parts = ["from its site's member list", "voters of the control group", "site-list"];
     ask::expect_plan(&trial.cluster, "node remove b2", &parts)?;
-    ensure!(removals(&trial.cluster)?.is_empty(), "a plan is no operation");
+    ensure!(ops::of_kind(&trial.cluster, REMOVAL)?.is_empty(), "a plan is no operation");
     let done = ask::json(&trial.cluster, "node remove b2 --reason sold")?;
     ensure!(done["removed"] == true, "{done:#}");
     gone_for_good(&mut trial.cluster, "b2").await?;
@@ -147,14 +128,19 @@ async fn a_removal_whose_list_is_on_no_majority_is_taken_back_or_cancelled() -> 
     let leader = led_by_another(&mut cluster, "b2").await?;
     // Of a site's two nodes both must have the new list: one that stands still has not.
     let began = freeze_and_begin(&cluster, "b2", &leader)?;
-    removal(&cluster, "the first step", |known| known["steps"][0]["what"].is_string())?;
-    let number =
-        removal(&cluster, "it runs", |known| known["state"] == "Running")?["operation"].clone();
+    ops::wait_for_newest(&cluster, REMOVAL, "the first step", |known| {
+        known["steps"][0]["what"].is_string()
+    })?;
+    let number = ops::wait_for_newest(&cluster, REMOVAL, "it runs", |known| {
+        known["state"] == "Running"
+    })?["operation"]
+        .clone();
     let cancelled =
         cluster.try_dagctl(["ops", "cancel", number.to_string().as_str(), "--timeout", "60"])?;
     ensure!(cancelled.status.success(), "{}", String::from_utf8_lossy(&cancelled.stderr));
     cluster.resume("b2")?;
-    let ended = removal(&cluster, "it ended", |known| known["ended"].is_string())?;
+    let ended =
+        ops::wait_for_newest(&cluster, REMOVAL, "it ended", |known| known["ended"].is_string())?;
     ensure!(ended["state"] == "Failed" || ended["state"] == "Cancelled", "{ended:#}");
     let steps = ended["steps"].as_array().context("steps")?;
     let undone = |step: &Value| step["what"].as_str().is_some_and(|what| what.starts_with("undo:"));
@@ -200,12 +186,12 @@ async fn killed_at(step: usize) -> anyhow::Result<usize> {
         setup::with_databases(Scratch::shape("two-site-witness"), "DB1 --copies a1,a2,b1").await?;
     let leader = led_by_another(&mut cluster, "b2").await?;
     let removing = ask::begin(&cluster, "node remove b2 --timeout 90")?;
-    let begun = |known: &Value| known["steps"].as_array().is_some_and(|steps| steps.len() >= step);
-    removal(&cluster, "the step is begun", begun)?;
+    let begun = |known: &Value| ops::steps(known) >= step;
+    ops::wait_for_newest(&cluster, REMOVAL, "the step is begun", begun)?;
     cluster.kill(&leader)?;
-    let met =
-        removals(&cluster)?.last().map_or(0, |known| known["steps"].as_array().map_or(0, Vec::len));
-    let ended = removal(&cluster, "it ended", |known| known["ended"].is_string())?;
+    let met = ops::of_kind(&cluster, REMOVAL)?.last().map_or(0, ops::steps);
+    let ended =
+        ops::wait_for_newest(&cluster, REMOVAL, "it ended", |known| known["ended"].is_string())?;
     ensure!(ended["state"] == "Done", "killed at step {step}: {ended:#}");
     let steps = ended["steps"].as_array().context("steps")?;
     ensure!(steps.len() == 4 && steps.iter().all(|step| step["ended"].is_string()), "{ended:#}");

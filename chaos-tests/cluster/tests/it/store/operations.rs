@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use cluster::trial::{Promise, Trial, now};
-use cluster::{ask, setup, wait};
+use cluster::{ask, ops, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -16,20 +16,14 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// The newest operation of a kind, as any node knows it.
-fn newest(cluster: &ScratchCluster, kind: &str) -> anyhow::Result<Option<Value>> {
-    let known = ask::json(cluster, "ops list")?;
-    let known = known.as_array().context("operations are a list")?;
-    Ok(known.iter().rfind(|known| known["kind"] == kind).cloned())
-}
-
 /// Begins a drain and comes back while it is under way.
 fn drain_half_way(cluster: &ScratchCluster, node: &str) -> anyhow::Result<Child> {
     for _ in 0..10 {
         let mut draining = ask::begin(cluster, &format!("node drain {node} --timeout 90"))?;
-        let before = newest(cluster, "DrainNode")?.map(|known| known["operation"].clone());
+        let before =
+            ops::of_kind(cluster, "DrainNode")?.pop().map(|known| known["operation"].clone());
         while draining.try_wait()?.is_none() {
-            let known = newest(cluster, "DrainNode")?;
+            let known = ops::of_kind(cluster, "DrainNode")?.pop();
             let running = known.is_some_and(|known| {
                 known["state"] == "Running" && Some(&known["operation"]) != before.as_ref()
             });
@@ -76,7 +70,8 @@ async fn drained_without_its_leader(kill: bool) -> anyhow::Result<()> {
     // With one node drained and one gone a single node may serve, so nothing is refused for that
     // and what can move has moved; the operation reaches an end all the same.
     let ended = wait::until(Duration::from_secs(60), || {
-        let known = newest(&trial.cluster, "DrainNode")?.context("the drain is on record")?;
+        let known =
+            ops::of_kind(&trial.cluster, "DrainNode")?.pop().context("the drain is on record")?;
         if known["ended"].is_string() {
             return Ok(known);
         }
@@ -168,7 +163,7 @@ async fn a_database_that_has_left_a_node_meanwhile_is_not_moved_back_by_its_evac
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     let evacuation = ask::begin(&cluster, "db move --from-node n1")?;
     ask::eventually("the evacuation has begun", Duration::from_secs(30), || {
-        Ok(newest(&cluster, "DrainNode")?.is_some())
+        Ok(ops::of_kind(&cluster, "DrainNode")?.pop().is_some())
     })?;
     // This is refused if the evacuation is already moving the database.
     cluster.try_dagctl(["db", "move", &names[MANY - 1], "--to", "n3"])?;
@@ -210,7 +205,8 @@ async fn two_administrators_cannot_move_one_database_at_once_and_the_same_move_t
     ensure!(again.status.success(), "{}", said(&again));
     ensure!(ask::active(&cluster, "DB1")? == active, "it moved away");
     // An operation that is over is not cancelled, and one that never was is not found.
-    let last = newest(&cluster, "MoveDatabase")?.context("a move")?["operation"].to_string();
+    let last =
+        ops::of_kind(&cluster, "MoveDatabase")?.pop().context("a move")?["operation"].to_string();
     cluster.dagctl(["ops", "wait", last.as_str()])?;
     ask::refused_by_check(&cluster, &format!("ops cancel {last}"), "operation-running")?;
     ask::refused_with(&cluster, "ops wait 9999", "There is no operation 9999")?;
@@ -291,7 +287,7 @@ async fn a_node_at_its_maximum_is_not_elected_and_databases_go_back_by_themselve
     cluster.dagctl(["dag", "set", "--move-block", "2"])?;
     let back = |status: &Value| ask::active_in(status, "DB1").as_ref() == Some(first);
     ask::wait_for(&cluster, "back on the preferred copy", Duration::from_secs(20), back)?;
-    let known = newest(&cluster, "Rebalance")?.context("it is an operation")?;
+    let known = ops::of_kind(&cluster, "Rebalance")?.pop().context("it is an operation")?;
     ensure!(known["who"].as_str().is_some_and(|who| who.starts_with("node ")), "{known:#}");
     ask::refused_by_check(&cluster, "dag set --nag-after 1", "nag_after_ms")?;
     Ok(())
@@ -321,13 +317,9 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
     ask::refused_by_check(&cluster, "dag hook add database-moves ../tell", "there is no event")?;
     let to = ask::passive(&cluster, "DB1")?;
     cluster.dagctl(["db", "move", "DB1", "--to", to.as_str()])?;
-    let ended = |cluster: &ScratchCluster| -> anyhow::Result<Vec<Value>> {
-        let known = ask::json(cluster, "ops list")?;
-        let known = known.as_array().context("a list")?.iter();
-        Ok(known.filter(|op| op["kind"] == "Hook" && op["ended"].is_string()).cloned().collect())
-    };
     let over = wait::until(Duration::from_secs(30), || {
-        let over = ended(&cluster)?;
+        let mut over = ops::of_kind(&cluster, "Hook")?;
+        over.retain(|hook| hook["ended"].is_string());
         if over.len() >= 4 {
             return Ok(over);
         }
@@ -380,8 +372,7 @@ async fn the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off()
     cluster.dagctl(["db", "create", "DB1", "--copies", "n2,n3,n1"])?;
     ask::wait_healthy(&cluster, patience)?;
     let target = if ask::active(&cluster, "DB1")? == "n2" { "n3" } else { "n2" };
-    let begun = ask::json(&cluster, &format!("copy reseed DB1@{target} --whole --limit 1B/s"))?;
-    let number = begun["operation"].as_u64().with_context(|| format!("no operation: {begun}"))?;
+    let number = ops::begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 1B/s"))?;
     let (first, others) = (cluster.node("n1")?.admin, cluster.node("n2")?.admin);
     wait::until(patience, || {
         if ask::json(&cluster, &format!("ops show {number} --nodes {first}")).is_err() {

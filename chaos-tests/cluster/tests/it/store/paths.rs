@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::damage::files_below;
 use cluster::trial::{Trial, now};
-use cluster::{ask, work};
+use cluster::{ask, ops, work};
 use cluster::{setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -19,7 +19,7 @@ fn folder(cluster: &ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
 
 fn move_path(cluster: &ScratchCluster, node: &str, to: &Path) -> anyhow::Result<Value> {
     let to = to.display();
-    ask::json(cluster, &format!("db move-path DB1 --to {to} --node {node} --follow"))
+    ops::follow(cluster, &format!("db move-path DB1 --to {to} --node {node} --follow"))
 }
 
 /// The copy lies in the new folder, and what lay in the old one is in its trash.
@@ -57,10 +57,10 @@ async fn a_database_moves_to_another_folder_under_load_with_one_handing_over() -
     let from = now();
     for node in &nodes {
         let to = folder(&trial.cluster, node)?;
-        let moved = move_path(&trial.cluster, node, &to)?;
-        ensure!(moved["state"] == "Done", "{moved}");
+        move_path(&trial.cluster, node, &to)?;
         work.progress(20, Duration::from_secs(30)).await?;
-        let twice = move_path(&trial.cluster, node, &to)?;
+        let again = format!("db move-path DB1 --to {} --node {node} --follow", to.display());
+        let twice = ask::json(&trial.cluster, &again)?;
         ensure!(twice["moves"].as_array().is_some_and(Vec::is_empty), "{twice}");
     }
     trial.fault("path moved", &nodes, from, Some(now()))?;
@@ -86,8 +86,7 @@ async fn a_database_with_a_copy_in_each_site_moves_to_another_folder() -> anyhow
     ensure!(ask::json(&cluster, &import)?["stored"] == 20);
     for node in ["a1", "b1"] {
         ensure!(ask::active(&cluster, "DB1")? == node, "each is active when its folder moves");
-        let moved = move_path(&cluster, node, &folder(&cluster, node)?)?;
-        ensure!(moved["state"] == "Done", "{moved}");
+        move_path(&cluster, node, &folder(&cluster, node)?)?;
     }
     ensure!(ask::active(&cluster, "DB1")? == "a1", "and the first is active again");
     for node in ["a1", "b1"] {
@@ -101,27 +100,14 @@ async fn a_database_with_a_copy_in_each_site_moves_to_another_folder() -> anyhow
 /// that is over was not killed on the way, and the test would show nothing.
 fn until_step(cluster: &ScratchCluster, seed: u64, step: usize) -> anyhow::Result<()> {
     wait::closely(Duration::from_secs(30), || {
-        let shown = ask::json(cluster, &format!("ops show {seed}"));
+        let shown = ops::show(cluster, seed);
         if let Ok(shown) = &shown {
             ensure!(shown["ended"].is_null(), "it was over before step {step}: {shown}");
-            if shown["steps"].as_array().is_some_and(|steps| steps.len() == step) {
+            if ops::steps(shown) == step {
                 return Ok(());
             }
         }
         wait::not_yet(format!("it does not come to step {step}: {shown:?}"))
-    })
-}
-
-/// Waits until an operation is over; nodes may be down meanwhile.
-fn ended(cluster: &ScratchCluster, operation: u64) -> anyhow::Result<Value> {
-    wait::until(Duration::from_secs(90), || {
-        let shown = ask::json(cluster, &format!("ops show {operation}"));
-        if let Ok(shown) = &shown
-            && shown["ended"].is_string()
-        {
-            return Ok(shown.clone());
-        }
-        wait::not_yet(format!("operation {operation} runs on: {shown:#?}"))
     })
 }
 
@@ -149,15 +135,13 @@ async fn a_path_move_goes_on_after_kills() -> anyhow::Result<()> {
         let to = folder(&trial.cluster, &node)?.with_file_name(format!("db1-{round}"));
         let from = now();
         let command = format!("db move-path DB1 --to {} --node {node}", to.display());
-        let begun = ask::json(&trial.cluster, &command)?;
-        let operation = begun["operation"].as_u64().context("a move is an operation")?;
+        let operation = ops::begin(&trial.cluster, &command)?;
         until_step(&trial.cluster, operation + 1, step)?;
         trial.cluster.kill(&victim)?;
         std::thread::sleep(Duration::from_millis(300));
         trial.cluster.restart(std::slice::from_ref(&victim)).await?;
         trial.fault("killed while it moves", &[victim], from, Some(now()))?;
-        let over = ended(&trial.cluster, operation)?;
-        ensure!(over["state"] == "Done", "{over}");
+        ops::wait_done(&trial.cluster, operation, Duration::from_secs(90))?;
         ask::wait_healthy(&trial.cluster, Duration::from_secs(60))?;
         ensure!(to.join("OWNER").exists(), "{} says whose it is", to.display());
     }
@@ -203,8 +187,7 @@ async fn folders_that_cannot_be_a_databases_are_refused_and_nothing_is_left_ther
     let shown = ask::plan(&cluster, &planned)?;
     ensure!(shown["moves"][0]["linked"] == true, "{shown}");
     ensure!(!shared.exists(), "a plan makes nothing");
-    let moved = move_path(&cluster, &passive, &shared)?;
-    ensure!(moved["state"] == "Done", "{moved}");
+    move_path(&cluster, &passive, &shared)?;
     let other = cluster.names().into_iter().find(|node| *node != passive).context("a node")?;
     let said = ask::refused(
         &cluster,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
 use cluster::work::{Work, database_id};
-use cluster::{ask, setup, wait};
+use cluster::{ask, ops, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -247,10 +247,8 @@ async fn killed_at(step: usize, leader: bool) -> anyhow::Result<()> {
         .stderr(std::process::Stdio::null())
         .spawn()?;
     wait::closely(Duration::from_secs(30), || {
-        let known = ask::json(&cluster, "ops list").unwrap_or_default();
-        let mut all = known.as_array().into_iter().flatten();
-        let steps = all.find(|known| known["kind"] == "ReformDatabase");
-        let steps = steps.and_then(|known| known["steps"].as_array()).map_or(0, Vec::len);
+        let all = ops::of_kind(&cluster, "ReformDatabase").unwrap_or_default();
+        let steps = all.first().map_or(0, ops::steps);
         wait::expect(steps >= step, || format!("step {step} is never begun"))
     })?;
     let status = ask::status(&cluster)?;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
 use cluster::trial::{Trial, now};
-use cluster::{ask, trial, work};
+use cluster::{ask, ops, trial, work};
 use cluster::{setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -18,34 +18,6 @@ pub(crate) fn replica(cluster: &ScratchCluster, database: &str, node: &str) -> a
     ask::copy(&ask::status(cluster)?, database, node)["replica_id"]
         .as_u64()
         .context("a copy has an id")
-}
-
-/// The operation of a seed that is to begin now.
-pub(crate) fn begin(cluster: &ScratchCluster, command: &str) -> anyhow::Result<u64> {
-    let begun = ask::json(cluster, command)?;
-    begun["operation"].as_u64().context("a seed is an operation")
-}
-
-pub(crate) fn operation(cluster: &ScratchCluster, number: u64) -> anyhow::Result<Value> {
-    ask::json(cluster, &format!("ops show {number}"))
-}
-
-/// Waits until an operation is over; gives its last state.
-pub(crate) fn ended(
-    cluster: &ScratchCluster,
-    number: u64,
-    within: Duration,
-) -> anyhow::Result<Value> {
-    wait::until(within, || {
-        // Nodes may be down and the control group without a leader meanwhile.
-        let shown = operation(cluster, number);
-        if let Ok(shown) = &shown
-            && shown["ended"].is_string()
-        {
-            return Ok(shown.clone());
-        }
-        wait::not_yet(format!("operation {number} runs on: {shown:#?}"))
-    })
 }
 
 /// Waits until a seed has ended with this text. A seed that is still running shows its fault too, and blocks the next.
@@ -94,8 +66,7 @@ async fn a_sound_copy_is_reseeded_under_load_and_nothing_is_lost_or_doubled() ->
     let from = now();
     let target = ask::passive(&trial.cluster, "DB1")?;
     let before = replica(&trial.cluster, "DB1", &target)?;
-    let done = ask::json(&trial.cluster, &format!("copy reseed DB1@{target} --follow"))?;
-    ensure!(done["state"] == "Done", "{done}");
+    ops::follow(&trial.cluster, &format!("copy reseed DB1@{target} --follow"))?;
     work.progress(100, Duration::from_secs(30)).await?;
     trial.fault("reseeded", std::slice::from_ref(&target), from, Some(now()))?;
     expect_whole(&trial.cluster, &target, before)?;
@@ -154,7 +125,7 @@ async fn expect_resumed(victim: Victim) -> anyhow::Result<()> {
     fill(&cluster, MAILS).await?;
     let target = ask::passive(&cluster, "DB1")?;
     let before = replica(&cluster, "DB1", &target)?;
-    let number = begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 3MB/s"))?;
+    let number = ops::begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 3MB/s"))?;
     let halfway = |status: &Value| {
         let seed = &ask::copy(status, "DB1", &target)["seed"];
         seed["phase"] == "Copying" && seed["source"].is_string()
@@ -168,12 +139,12 @@ async fn expect_resumed(victim: Victim) -> anyhow::Result<()> {
         Victim::Target => target.clone(),
         Victim::ControlLeader => status["control_leader"].as_str().context("a leader")?.to_owned(),
     };
-    let shown = operation(&cluster, number)?;
+    let shown = ops::show(&cluster, number)?;
     ensure!(shown["state"] == "Running", "it was over before the kill: {shown}");
     cluster.kill(&killed)?;
     std::thread::sleep(Duration::from_secs(2));
     cluster.restart(std::slice::from_ref(&killed)).await?;
-    let done = ended(&cluster, number, Duration::from_secs(120))?;
+    let done = ops::wait_ended(&cluster, number, Duration::from_secs(120))?;
     ensure!(done["state"] == "Done", "{victim:?} killed: {done}");
     expect_whole(&cluster, &target, before)?;
     every_mail_is_there(&cluster, MAILS).await
@@ -204,8 +175,7 @@ async fn a_later_seed_takes_what_its_source_has_by_then() -> anyhow::Result<()> 
     cluster.dagctl(["mailbox", "create", ADDRESS])?;
     for mails in [0..10, 10..20] {
         deliver(&cluster, mails).await?;
-        let done = ask::json(&cluster, &reseed)?;
-        ensure!(done["state"] == "Done", "{done}");
+        ops::follow(&cluster, &reseed)?;
     }
     let written = std::fs::read_to_string(&cluster.node(&source)?.log)?;
     let taken = written.lines().filter(|line| line.contains("checkpoint taken")).count();
@@ -220,10 +190,10 @@ async fn a_cancelled_seed_leaves_the_old_copy_and_no_files() -> anyhow::Result<(
     fill(&cluster, 40).await?;
     let target = ask::passive(&cluster, "DB1")?;
     let before = replica(&cluster, "DB1", &target)?;
-    let number = begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 1MB/s"))?;
+    let number = ops::begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 1MB/s"))?;
     std::thread::sleep(Duration::from_secs(2));
     cluster.dagctl(["ops", "cancel", &number.to_string()])?;
-    let over = ended(&cluster, number, Duration::from_secs(20))?;
+    let over = ops::wait_ended(&cluster, number, Duration::from_secs(20))?;
     ensure!(over["state"] == "Cancelled", "{over}");
     ask::wait_healthy(&cluster, Duration::from_secs(30))?;
     ensure!(replica(&cluster, "DB1", &target)? == before);
@@ -277,8 +247,7 @@ async fn copies_are_added_and_removed_with_the_votes_that_their_number_asks_for(
     };
     let within = Duration::from_secs(60);
     ask::wait_for(&cluster, "two voters", within, voters(2, 2))?;
-    let added = ask::json(&cluster, "copy add DB1@n3 --follow")?;
-    ensure!(added["state"] == "Done", "{added}");
+    ops::follow(&cluster, "copy add DB1@n3 --follow")?;
     ask::wait_for(&cluster, "three voters", within, voters(3, 3))?;
     ask::expect_equal(&cluster, "DB1", 3)?;
     // The group itself has them too: one of three may be lost.
@@ -287,8 +256,7 @@ async fn copies_are_added_and_removed_with_the_votes_that_their_number_asks_for(
     ask::wait_for(&cluster, "two voters again", within, voters(2, 2))?;
     ask::expect_equal(&cluster, "DB1", 2)?;
     ask::refused_with(&cluster, "copy remove DB1@n3", "not-active")?;
-    let again = ask::json(&cluster, "copy add DB1@n1 --follow")?;
-    ensure!(again["state"] == "Done", "{again}");
+    ops::follow(&cluster, "copy add DB1@n1 --follow")?;
     ask::wait_for(&cluster, "three voters again", within, voters(3, 3))?;
     every_mail_is_there(&cluster, 5).await
 }
@@ -392,11 +360,9 @@ async fn a_failed_copy_is_built_anew_of_itself_and_is_sent_only_what_it_lacks() 
     const MORE: u64 = 10;
     let (cluster, victim, before) = with_failed_copy(MAILS, MORE).await?;
     ask::wait_rebuilt(&cluster, &victim, Some(before))?;
-    let operations = ask::json(&cluster, "ops list")?;
-    let all = operations.as_array().context("operations")?;
-    let seeds = all.iter().filter(|known| known["kind"] == "SeedCopy");
-    let number = seeds.filter_map(|known| known["operation"].as_u64()).max();
-    let shown = operation(&cluster, number.context("a seed is an operation")?)?;
+    let seeds = ops::of_kind(&cluster, "SeedCopy")?;
+    let number = seeds.iter().filter_map(|known| known["operation"].as_u64()).max();
+    let shown = ops::show(&cluster, number.context("a seed is an operation")?)?;
     let (sent, spared) = by_delta(&shown)?;
     // What was delivered last, and the mail that rotted.
     let changed = (MAILS..=MAILS + MORE).map(|number| noise(number).len() as u64).sum::<u64>();
@@ -415,9 +381,8 @@ async fn a_failed_copy_is_built_anew_of_itself_and_is_sent_only_what_it_lacks() 
     // A sound copy that goes on meanwhile gives what it has too, unless that is not wanted.
     let target = ask::passive(&cluster, "DB1")?;
     for (command, delta) in [("", true), (" --whole", false)] {
-        let number = begin(&cluster, &format!("copy reseed DB1@{target}{command}"))?;
-        let done = ended(&cluster, number, Duration::from_secs(60))?;
-        ensure!(done["state"] == "Done", "{done}");
+        let number = ops::begin(&cluster, &format!("copy reseed DB1@{target}{command}"))?;
+        let done = ops::wait_done(&cluster, number, Duration::from_secs(60))?;
         ensure!(by_delta(&done).is_ok() == delta, "{done}");
         if delta {
             let (sent, _) = by_delta(&done)?;
@@ -436,7 +401,7 @@ async fn a_delta_goes_on_whichever_of_its_nodes_is_killed() -> anyhow::Result<()
     for kind in ["target", "source", "control leader"] {
         let (mut cluster, target, before) = with_failed_copy(MAILS, MORE).await?;
         ask::wait_failed(&cluster, &target, Duration::from_secs(30))?;
-        let number = begin(&cluster, &format!("copy seed DB1@{target} --limit 1500KB/s"))?;
+        let number = ops::begin(&cluster, &format!("copy seed DB1@{target} --limit 1500KB/s"))?;
         let copies = |status: &Value| {
             let seed = &ask::copy(status, "DB1", &target)["seed"];
             seed["phase"] == "Copying" && seed["way"] == "Delta"
@@ -450,12 +415,12 @@ async fn a_delta_goes_on_whichever_of_its_nodes_is_killed() -> anyhow::Result<()
             _ => status["control_leader"].as_str(),
         };
         let victim = word.with_context(|| format!("no {kind}: {status}"))?.to_owned();
-        let shown = operation(&cluster, number)?;
+        let shown = ops::show(&cluster, number)?;
         ensure!(shown["state"] == "Running", "it was over before the kill: {shown}");
         cluster.kill(&victim)?;
         std::thread::sleep(Duration::from_secs(1));
         cluster.restart(std::slice::from_ref(&victim)).await?;
-        let done = ended(&cluster, number, Duration::from_secs(120))?;
+        let done = ops::wait_ended(&cluster, number, Duration::from_secs(120))?;
         ensure!(done["state"] == "Done", "{kind}: {done}");
         let (sent, spared) = by_delta(&done)?;
         eprintln!("{kind} {victim} killed: {sent} bytes were sent, {spared} spared");

@@ -5,13 +5,13 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
 use cluster::work::{Load, Work};
-use cluster::{ask, cuts, number, work};
+use cluster::{ask, cuts, number, ops, work};
 use history::event::Phase;
 use local_cluster::mail::Dice;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::store::seeding::{begin, ended, every_mail_is_there, fill, operation, replica};
+use crate::store::seeding::{every_mail_is_there, fill, replica};
 
 /// Seeds of a run.
 const ROUNDS: u64 = 20;
@@ -104,13 +104,13 @@ async fn disturbed(
     let limit = state_bytes(&trial.cluster, &target, before)? / SECONDS;
     let limit = limit.max(LIMIT_MIN);
     let command = format!("copy reseed DB1@{target} --whole --limit {limit}B/s");
-    let operation_number = begin(&trial.cluster, &command)?;
+    let operation_number = ops::begin(&trial.cluster, &command)?;
     tokio::time::sleep(after).await;
     let mut status = ask::status(&trial.cluster)?;
     // A cut keeps others from reaching a node, and not the node from reaching others: a leader stays
     // one until its lease is over.
     while kind == "source cut off" && source_of(&status, &target).is_none() {
-        ensure!(operation(&trial.cluster, operation_number)?["state"] == "Running", "it has ended");
+        ensure!(ops::show(&trial.cluster, operation_number)?["state"] == "Running", "it has ended");
         status = ask::status(&trial.cluster)?;
     }
     let source = source_of(&status, &target);
@@ -122,7 +122,7 @@ async fn disturbed(
         "target killed" | "target silent" | "target cut off" => target.clone(),
         _ => status["control_leader"].as_str().context("there is a leader")?.to_owned(),
     };
-    let running = operation(&trial.cluster, operation_number)?["state"] == "Running";
+    let running = ops::show(&trial.cluster, operation_number)?["state"] == "Running";
     let from = now();
     match kind {
         _ if kind.ends_with("silent") => trial.cluster.pause(&victim)?,
@@ -133,7 +133,7 @@ async fn disturbed(
         // From the moment in which the new copy is in its place until it is admitted its vote is
         // missing, and three voters have none to spare then.
         let waits = replica(&trial.cluster, "DB1", &target)? > before
-            && operation(&trial.cluster, operation_number)?["state"] == "Running";
+            && ops::show(&trial.cluster, operation_number)?["state"] == "Running";
         ensure!(waits, "nothing is acknowledged, and no new copy waits for its vote");
     }
     // Streams to whoever does not answer are given up meanwhile.
@@ -145,8 +145,7 @@ async fn disturbed(
     }
     work.progress(20, CALM).await?;
     trial.fault(kind, std::slice::from_ref(&victim), from, Some(now()))?;
-    let done = ended(&trial.cluster, operation_number, 2 * CALM)?;
-    ensure!(done["state"] == "Done", "{done}");
+    ops::wait_done(&trial.cluster, operation_number, 2 * CALM)?;
     ask::wait_healthy(&trial.cluster, CALM)?;
     ask::expect_equal(&trial.cluster, "DB1", 3)?;
     let now_there = replica(&trial.cluster, "DB1", &target)?;
