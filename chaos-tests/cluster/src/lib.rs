@@ -11,6 +11,7 @@
 //! | [`setup`] | a healthy cluster with a database and a mailbox |
 //! | [`ask`] | what `dagctl` says of the cluster |
 //! | [`ops`] | begins, lists and awaits long operations |
+//! | [`node`] | restarts, adds, empties and copies nodes |
 //! | [`wait`] | waits for a condition, with a deadline |
 //! | [`mail`] | delivers a message through the API |
 //! | [`backup_agent`] | a backup repository, and the agent that fills it |
@@ -41,6 +42,7 @@ pub mod front;
 pub mod gateway;
 pub mod imap_proxy;
 pub mod mail;
+pub mod node;
 pub mod ops;
 pub mod prometheus;
 pub mod public;

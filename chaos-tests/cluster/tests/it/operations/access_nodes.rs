@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::mail::deliver_one;
 use cluster::secured::{ANN, CALM, Secured, channel, expect_refusal};
+use cluster::{ask, node};
 use dag_api::Reason;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
@@ -30,9 +30,7 @@ async fn deliver(cluster: &Secured, id: &str) -> anyhow::Result<()> {
 }
 
 async fn join(cluster: &mut Secured, name: &str, id: u64) -> anyhow::Result<()> {
-    cluster.add("n1", name, id)?;
-    cluster.restart(&[name.into()]).await?;
-    let address = cluster.node(name)?.admin;
+    let address = node::start_new(cluster, "n1", name, id).await?;
     ask::json(cluster, &format!("node join {name} --address {address} --site alpha --timeout 90"))?;
     ask::wait_healthy(cluster, CALM).map(drop)
 }
@@ -140,9 +138,7 @@ async fn after_a_renumbering_the_operator_says_who_is_where() -> anyhow::Result<
     // A node that joins now was told nothing by the operator.
     cluster.events("set addresses", 3)?;
     join(&mut cluster, "n4", 4).await?;
-    let names = cluster.names();
-    cluster.kill_all(&names)?;
-    cluster.restart(&names).await?;
+    node::crash_all(&mut cluster).await?;
     ask::wait_healthy(&cluster, CALM)?;
     deliver(&cluster, "2").await
 }

@@ -15,7 +15,7 @@ use certificates::authority::Authority;
 use cluster::damage::{flip_bit, in_log};
 use cluster::prometheus::{self, Prometheus, RULES};
 use cluster::sites::{ALPHA, BETA};
-use cluster::{ask, trial};
+use cluster::{ask, node, trial};
 use cluster::{setup, wait};
 use dag_client::{Client, Delivery};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -74,8 +74,7 @@ fn free(folder: &Path) -> anyhow::Result<u64> {
 
 /// Damages the log of a copy whose node is down, where mail lies in it.
 fn damage(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
-    let database = cluster::work::database_id(&ask::status(cluster)?, "DB1")?;
-    let copies = cluster.node(node)?.folder.join("copies").join(database.to_string());
+    let copies = node::copies_of(cluster, node, "DB1")?;
     let (log, at) = in_log(&copies, b"From: ben")?.context("a log with mail in it")?;
     flip_bit(&log, at + 3)
 }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use certificates::authority::Authority;
 use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::trial::{Trial, now};
-use cluster::{ask, work};
+use cluster::{ask, node, work};
 use cluster::{ops, wait};
 use testkit::scratch::Scratch;
 
@@ -228,8 +228,7 @@ async fn copy_failed() -> anyhow::Result<()> {
     let victim = ask::passive(&trial.cluster, "DB1")?;
     let from = now();
     trial.cluster.kill(&victim)?;
-    let database = cluster::work::database_id(&ask::status(&trial.cluster)?, "DB1")?;
-    let copies = trial.cluster.node(&victim)?.folder.join("copies").join(database.to_string());
+    let copies = node::copies_of(&trial.cluster, &victim, "DB1")?;
     let files = files_below(&copies)?;
     let is_log =
         |path: &&std::path::PathBuf| path.parent().is_some_and(|folder| folder.ends_with("log"));

@@ -7,13 +7,13 @@ use std::process::Output;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::chromium::Chromium;
 use cluster::console::{Console, Probed};
 use cluster::cuts::{self, Partition, Party};
 use cluster::front::Wire;
 use cluster::secured::{ANN, CALM, Secured};
 use cluster::sites::ALPHA;
+use cluster::{ask, node};
 use serde_json::{Value, json};
 use testkit::scratch::Scratch;
 
@@ -327,9 +327,7 @@ impl Sites {
             let party = Party { number: node.id, host: node.peers.ip(), ports };
             parties[usize::from(node.site != ALPHA.name)].push(party);
         }
-        let names = cluster.names();
-        cluster.kill_all(&names)?;
-        cluster.restart(&names).await?;
+        node::crash_all(&mut cluster).await?;
         ask::wait_healthy(&cluster, CALM)?;
         let mut it = Probed::prepare(cluster, 2)?;
         let mut beta_console = it.another_console("console-2")?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, setup};
+use cluster::{ask, node, setup};
 use local_cluster::mail::mixed;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -50,9 +50,7 @@ async fn a_node_with_a_new_address_is_found_by_itself() -> anyhow::Result<()> {
     cluster.dagctl(["db", "move", "DB1", "--to", &moved])?;
     deliver(&cluster, MAILS).await?;
     // All of them start once more, and still know it.
-    let names = cluster.names();
-    cluster.kill_all(&names)?;
-    cluster.restart(&names).await?;
+    node::crash_all(&mut cluster).await?;
     ask::wait_healthy(&cluster, CALM)?;
     deliver(&cluster, 2 * MAILS).await
 }

@@ -1,13 +1,12 @@
 //! Copies of data directories are started at other addresses.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::ask;
 use cluster::correspondent::Correspondent;
 use cluster::secured::Secured;
+use cluster::{ask, node};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -26,11 +25,7 @@ fn clone_of(cluster: &mut ScratchCluster, original: &str) -> anyhow::Result<Stri
         &clone.settings,
         settings.replace(&format!("\"{name}\""), &format!("\"{original}\"")),
     )?;
-    cluster.pause(original)?;
-    let copied = Command::new("cp").arg("-a").args([&node.folder, &clone.folder]).status();
-    cluster.resume(original)?;
-    ensure!(copied?.success());
-    Ok(name)
+    node::copy_disk(cluster, original, &clone.folder).map(|()| name)
 }
 
 /// The option that points `dagctl` at these machines.

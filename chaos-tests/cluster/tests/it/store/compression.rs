@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::damage::{ZSTD_MAGIC, files_below, find, flip_bit};
 use cluster::front::Front;
+use cluster::{ask, node};
 use dag_client::v1::FetchMessageRequest;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -277,10 +277,7 @@ async fn the_largest_incompressible_message_fits_into_a_small_container() -> any
     ensure!(compress(&cluster, "")? == 0, "the message does not shrink");
     ask::expect_equal(&cluster, "DB1", 2)?;
     for node in cluster.nodes() {
-        let pid = node.process.as_ref().context("the node was started")?.pid;
-        let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-        let peak: u64 = peak.context("the kernel reports the peak")?.parse()?;
+        let peak = node::peak_memory(&cluster, &node.name)?;
         eprintln!("{} used at most {} MiB", node.name, peak >> 10);
         ensure!(peak < CONTAINER_KIB, "{} used {peak} KiB", node.name);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::damage::{cut, files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
-use cluster::{ask, ops, trial, work};
+use cluster::{ask, node, ops, trial};
 use cluster::{setup, wait};
 use dag_types::Write;
 use mailbox::records::DatabaseRecord;
@@ -47,8 +47,7 @@ async fn expect_mails(cluster: &ScratchCluster, count: u64) -> anyhow::Result<()
 
 /// The files of DB1's log or state on a node, the largest first.
 pub fn files_of(cluster: &ScratchCluster, node: &str, part: &str) -> anyhow::Result<Vec<PathBuf>> {
-    let database = work::database_id(&ask::status(cluster)?, "DB1")?;
-    let copies = cluster.node(node)?.folder.join("copies").join(database.to_string());
+    let copies = node::copies_of(cluster, node, "DB1")?;
     let files = files_below(&copies)?;
     let inside = |path: &&PathBuf| path.components().any(|name| name.as_os_str() == part);
     Ok(files.iter().filter(inside).cloned().collect())

@@ -7,7 +7,7 @@ use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, now};
 use cluster::volume::Volumes;
 use cluster::work::{Load, Work};
-use cluster::{ask, setup, trial};
+use cluster::{ask, node, setup, trial};
 use dag_client::{Client, Reason};
 use history::event::Phase;
 use testkit::scratch::Scratch;
@@ -24,14 +24,8 @@ async fn a_write_below_the_disk_reserve_is_refused_by_name_and_reads_go_on() -> 
     let mut cluster = setup::with_mailbox(Scratch::shape("three-node"), ADDRESS).await?;
     let client = trial::client(&cluster, Duration::from_secs(2))?;
     deliver(&client, 1, 4_096).await?;
-    let names = cluster.names();
-    for name in &names {
-        let file = cluster.node(name)?.settings.clone();
-        let text = std::fs::read_to_string(&file)?;
-        std::fs::write(&file, format!("{text}\n[budget]\ndisk_reserve = \"1024TiB\"\n"))?;
-    }
-    cluster.kill_all(&names)?;
-    cluster.restart(&names).await?;
+    cluster.set(&"budget.disk_reserve=1024TiB".parse()?)?;
+    node::crash_all(&mut cluster).await?;
     ask::active(&cluster, "DB1")?;
     let error = deliver(&client, 2, 4_096).await.expect_err("the disk is said to be full");
     ensure!(error.to_string().contains(Reason::DiskLow.as_str()), "{error}");

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::trial::{Trial, client, now};
+use cluster::{ask, node};
 use dag_client::v1::{MailboxSettings, UidSet, UpdateMailboxRequest};
 use dag_client::{Expunge, FieldMask};
 use serde_json::Value;
@@ -157,9 +157,7 @@ async fn purged_mail_leaves_logs_bodies_tables_and_trash_but_not_snapshots() -> 
     ask::json(&cluster, &format!("snapshot delete {snapshot} --skip snapshot-protected"))?;
     // The deleted snapshot is in the trash.
     ask::json(&cluster, ERASE)?;
-    let names = cluster.names();
-    cluster.kill_all(&names)?;
-    cluster.restart(&names).await?;
+    node::crash_all(&mut cluster).await?;
     ask::wait_healthy(&cluster, CALM)?;
     cluster.dagctl(["db", "verify", "DB1", "--deep", "--wait", "60"])?;
     sent.expect_all().await?;

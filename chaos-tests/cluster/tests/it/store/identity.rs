@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::{ask, setup};
+use cluster::{ask, node, setup};
 use local_cluster::LocalCluster;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -51,9 +51,7 @@ fn rewrite(cluster: &ScratchCluster, node: &str, from: &str, to: &str) -> anyhow
 async fn two_nodes_with_one_number_make_no_dag() -> anyhow::Result<()> {
     let mut cluster = Scratch::shape("three-node").up().await?;
     cluster.kill("n2")?;
-    let folder = cluster.node("n2")?.folder.clone();
-    std::fs::remove_dir_all(&folder)?;
-    std::fs::create_dir(&folder)?;
+    node::wipe(&cluster, "n2")?;
     rewrite(&cluster, "n2", "node_id = 2", "node_id = 1")?;
     cluster.restart(&["n2".to_owned()]).await?;
     ask::refused_with(&cluster, "dag create", "number 1")?;

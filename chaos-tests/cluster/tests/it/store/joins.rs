@@ -1,13 +1,12 @@
 //! Nodes that come to belong to the DAG: new ones, those with a new disk, and a witness that follows
 //! another; what is refused, and control leaders that die on the way.
 
-use std::net::SocketAddr;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Trial, now};
-use cluster::{ask, ops, setup};
+use cluster::{ask, node, ops, setup};
 use history::event::Phase;
 use local_cluster::ready::get_node;
 use serde_json::Value;
@@ -17,18 +16,6 @@ use crate::store::members::{led_by_another, misses, nodes};
 use crate::store::seeding::{every_mail_is_there, fill};
 
 const SOON: Duration = Duration::from_secs(60);
-
-/// Starts a machine more, with an empty store. Gives where it listens for operators.
-async fn machine(
-    cluster: &mut ScratchCluster,
-    like: &str,
-    name: &str,
-    id: u64,
-) -> anyhow::Result<SocketAddr> {
-    cluster.add(like, name, id)?;
-    cluster.restart(&[name.to_owned()]).await?;
-    Ok(cluster.node(name)?.admin)
-}
 
 fn words(output: &Output) -> String {
     let (out, err) = (&output.stdout, &output.stderr);
@@ -65,7 +52,7 @@ async fn node_joined() -> anyhow::Result<()> {
     let (mut trial, work) =
         Trial::under_load("three-node", &["DB1"], "node_joined", "node joined").await?;
     let from = now();
-    let at = machine(&mut trial.cluster, "n3", "n4", 4).await?;
+    let at = node::start_new(&mut trial.cluster, "n3", "n4", 4).await?;
     // What does not fit is refused, and says what was found.
     for (command, check) in [
         (format!("node join n5 --address {at} --site alpha"), "node-name"),
@@ -124,7 +111,7 @@ async fn a_node_of_another_dag_does_not_join_and_an_empty_one_does_not_replace_a
     let join = format!("node join n1 --address {foreign} --site alpha");
     ask::refused_by_check(&cluster, &join, "other-dag")?;
     // An empty machine with a live node's number is no replacement for it.
-    let at = machine(&mut cluster, "n2", "n2-new", 2).await?;
+    let at = node::start_new(&mut cluster, "n2", "n2-new", 2).await?;
     let join = format!("node join n2-new --address {at} --site alpha");
     ask::refused_by_check(&cluster, &join, "number-free")?;
     let replace = format!("node replace n2 --address {at}");
@@ -151,7 +138,7 @@ impl Scene {
     /// A machine more, which gets no vote.
     async fn joining() -> anyhow::Result<Self> {
         let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
-        let at = machine(&mut cluster, "n3", "x", 4).await?;
+        let at = node::start_new(&mut cluster, "n3", "x", 4).await?;
         let command = format!("node join x --address {at} --site alpha");
         Ok(Self { cluster, command, kind: "JoinNode", count: 4, voters: 3 })
     }
@@ -159,7 +146,7 @@ impl Scene {
     /// A witness where there was none, which gets a vote.
     async fn joining_as_witness() -> anyhow::Result<Self> {
         let mut cluster = setup::with_database(Scratch::shape("two-site")).await?;
-        let at = machine(&mut cluster, "b2", "x", 5).await?;
+        let at = node::start_new(&mut cluster, "b2", "x", 5).await?;
         let command = format!("node join x --address {at} --site third --witness");
         Ok(Self { cluster, command, kind: "JoinNode", count: 5, voters: 5 })
     }
@@ -187,7 +174,7 @@ impl Scene {
         led_by_another(&mut cluster, "w").await?;
         cluster.kill("w")?;
         ask::wait_for(&cluster, "it is missed", SOON, |status| misses(status, "w"))?;
-        let at = machine(&mut cluster, "w", "w2", 6).await?;
+        let at = node::start_new(&mut cluster, "w", "w2", 6).await?;
         let command = format!("witness replace --to w2/{at}");
         Ok(Self { cluster, command, kind: "ReplaceWitness", count: 5, voters: 5 })
     }
@@ -320,7 +307,7 @@ async fn witness_replaced() -> anyhow::Result<()> {
     led_by_another(&mut cluster, "w").await?;
     cluster.kill("w")?;
     ask::wait_for(&cluster, "it is missed", SOON, |status| misses(status, "w"))?;
-    let at = machine(&mut cluster, "w", "w2", 6).await?;
+    let at = node::start_new(&mut cluster, "w", "w2", 6).await?;
     let join = format!("node join w2 --address {at} --site third-place --witness");
     ask::refused_by_check(&cluster, &join, "one-witness")?;
     let replace = format!("witness replace --to w2/{at} --timeout 90");
@@ -346,7 +333,7 @@ async fn witness_replaced() -> anyhow::Result<()> {
     cluster.restart(&["b1".to_owned(), "b2".to_owned()]).await?;
     ask::wait_for(&cluster, "whole", SOON, follows("w2", "w"))?;
     // One that is alive is followed in the same way.
-    let at = machine(&mut cluster, "w", "w3", 7).await?;
+    let at = node::start_new(&mut cluster, "w", "w3", 7).await?;
     let done = ask::json(&cluster, &format!("witness replace --to {at} --timeout 90"))?;
     ensure!(done["member"] == true, "{done:#}");
     ask::wait_for(&cluster, "the third one votes", SOON, follows("w3", "w2"))?;

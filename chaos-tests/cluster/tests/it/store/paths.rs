@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::damage::files_below;
 use cluster::trial::{Trial, now};
-use cluster::{ask, ops, work};
+use cluster::{ask, node, ops, work};
 use cluster::{setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -30,8 +30,7 @@ fn expect_moved(cluster: &ScratchCluster, node: &str, to: &Path) -> anyhow::Resu
         let in_trash = |file: &PathBuf| file.components().any(|part| part.as_os_str() == "trash");
         Ok(metas.partition(|file| !in_trash(file)))
     };
-    let database = work::database_id(&ask::status(cluster)?, "DB1")?;
-    let old = cluster.node(node)?.folder.join("copies").join(database.to_string());
+    let old = node::copies_of(cluster, node, "DB1")?;
     wait::until(Duration::from_secs(20), || {
         let (there, before) = (metas(to)?.0.len(), metas(&old)?);
         if (there, before.0.len(), before.1.len()) == (1, 0, 1) {

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use cluster::ask;
 use cluster::front::{Front, Wire};
+use cluster::{ask, node};
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -37,9 +37,7 @@ async fn a_long_replay_keeps_no_gate_closed_and_delays_no_shutdown() -> anyhow::
         ann.ok(&store)?;
     }
 
-    let nodes = front.cluster.names();
-    front.cluster.kill_all(&nodes)?;
-    front.cluster.restart(&nodes).await?;
+    node::crash_all(&mut front.cluster).await?;
     let status = ask::wait_for(&front.cluster, "replays behind open gates", PATIENCE, |status| {
         ["n1", "n2"].iter().all(|node| is_replaying_behind_an_open_gate(status, node))
     })?;

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::front::{Front, Wire};
+use cluster::{ask, node};
 use dag_client::v1::query::Condition;
 use testkit::scratch::Scratch;
 
@@ -114,10 +114,7 @@ impl Inbox {
 
     /// The most memory that the only node has used so far, in MiB.
     fn peak_memory(&self) -> anyhow::Result<u64> {
-        let node = self.front.cluster.node("n1")?.process.as_ref().context("the node runs")?;
-        let status = fs::read_to_string(format!("/proc/{}/status", node.pid))?;
-        let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-        Ok(peak.context("the kernel reports the peak")?.parse::<u64>()? >> 10)
+        Ok(node::peak_memory(&self.front.cluster, "n1")? >> 10)
     }
 
     fn expect_healthy(&self) -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
 use cluster::trial::{Trial, now};
-use cluster::{ask, ops, trial, work};
+use cluster::{ask, node, ops, trial};
 use cluster::{setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -38,8 +38,7 @@ fn expect_whole(cluster: &ScratchCluster, node: &str, before: u64) -> anyhow::Re
     ask::expect_equal(cluster, "DB1", 3)?;
     let after = replica(cluster, "DB1", node)?;
     ensure!(after > before, "replica {after} on {node} has no new id after {before}");
-    let database = work::database_id(&ask::status(cluster)?, "DB1")?;
-    let folder = cluster.node(node)?.folder.join("copies").join(database.to_string());
+    let folder = node::copies_of(cluster, node, "DB1")?;
     let old = folder.join("trash").join(format!("gen-1-{before}"));
     wait::until(Duration::from_secs(20), || {
         if old.exists() {
@@ -302,8 +301,7 @@ async fn seeds_that_make_no_sense_are_refused_by_check_value_and_limit() -> anyh
 fn rot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
     /// In the header of the second batch.
     const RECORD: u64 = 4096 + 10;
-    let database = work::database_id(&ask::status(cluster)?, "DB1")?;
-    let copies = cluster.node(node)?.folder.join("copies").join(database.to_string());
+    let copies = node::copies_of(cluster, node, "DB1")?;
     let files = files_below(&copies)?;
     let segments = files.iter().filter(|file| file.extension().is_some_and(|it| it == "seg"));
     flip_bit(segments.min().context("the log has a segment")?, RECORD)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
 use cluster::work::{Load, Work};
-use cluster::{ask, cuts, number, ops, work};
+use cluster::{ask, cuts, node, number, ops};
 use history::event::Phase;
 use local_cluster::mail::Dice;
 use serde_json::Value;
@@ -85,8 +85,7 @@ fn source_of<'a>(status: &'a Value, target: &str) -> Option<&'a str> {
 
 /// How much the state of a copy has on disk.
 fn state_bytes(cluster: &ScratchCluster, node: &str, replica: u64) -> anyhow::Result<u64> {
-    let database = work::database_id(&ask::status(cluster)?, "DB1")?;
-    let copies = cluster.node(node)?.folder.join("copies").join(database.to_string());
+    let copies = node::copies_of(cluster, node, "DB1")?;
     let files = std::fs::read_dir(copies.join(format!("gen-1-{replica}")).join("state"))?;
     // Compaction takes files away.
     Ok(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.len()).sum())

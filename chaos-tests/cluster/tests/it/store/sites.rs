@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
-use cluster::{ask, wait};
+use cluster::{ask, node, wait};
 use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
 use dag_client::{Client, Expunge, FlagChange};
 use serde_json::Value;
@@ -25,12 +25,6 @@ async fn cluster(scratch: Scratch) -> anyhow::Result<ScratchCluster> {
     fill(&cluster)?;
     ALPHA.deliver(&cluster, &["first"]).await?;
     expect_whole(&cluster).map(|()| cluster)
-}
-
-pub fn wipe(cluster: &ScratchCluster, node: &str) -> anyhow::Result<()> {
-    let folder = &cluster.node(node)?.folder;
-    std::fs::remove_dir_all(folder)?;
-    Ok(std::fs::create_dir(folder)?)
 }
 
 async fn bring_alpha_back(cluster: &mut ScratchCluster) -> anyhow::Result<Value> {
@@ -148,7 +142,7 @@ async fn a_site_that_burnt_is_built_anew_on_empty_machines() -> anyhow::Result<(
     for shape in SHAPES {
         let mut cluster = cluster(Scratch::shape(shape)).await?;
         cluster.kill_all(&ALPHA.names())?;
-        ALPHA.nodes.iter().try_for_each(|node| wipe(&cluster, node))?;
+        ALPHA.nodes.iter().try_for_each(|node| node::wipe(&cluster, node))?;
         cluster.restart(&ALPHA.names()).await?;
         BETA.activate(&cluster, "--lost alpha")?;
         for node in ALPHA.nodes {
@@ -264,7 +258,7 @@ async fn disks_of_before_a_takeover_close_no_gate_and_are_replaced() -> anyhow::
     ensure!(shown.contains("turned back") || shown.contains("rolled back"), "{status:?}");
     cluster.kill_all(&ALPHA.names())?;
     BETA.activate(&cluster, "")?;
-    ALPHA.nodes.iter().try_for_each(|node| wipe(&cluster, node))?;
+    ALPHA.nodes.iter().try_for_each(|node| node::wipe(&cluster, node))?;
     cluster.restart(&ALPHA.names()).await?;
     for node in ALPHA.nodes {
         cluster.dagctl(["node", "replace", node, "--timeout", "120"])?;

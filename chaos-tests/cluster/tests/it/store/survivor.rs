@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use certificates::authority;
 use cluster::front::{Front, Wire};
 use cluster::secured::Secured;
-use cluster::{ask, wait};
+use cluster::{ask, node, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -82,10 +82,7 @@ fn recover(cluster: &ScratchCluster, lost: &str) -> anyhow::Result<Value> {
 }
 
 async fn restart_empty(cluster: &mut ScratchCluster, nodes: &str) -> anyhow::Result<()> {
-    for name in names(nodes) {
-        let folder = &cluster.node(&name)?.folder;
-        fs::remove_dir_all(folder).and_then(|()| fs::create_dir(folder))?;
-    }
+    names(nodes).iter().try_for_each(|name| node::wipe(cluster, name))?;
     cluster.restart(&names(nodes)).await
 }
 
@@ -99,9 +96,7 @@ fn replace(cluster: &ScratchCluster, nodes: &str) -> anyhow::Result<()> {
 
 async fn join(cluster: &mut ScratchCluster, id: u64) -> anyhow::Result<()> {
     let name = format!("n{id}");
-    cluster.add("n1", &name, id)?;
-    cluster.restart(std::slice::from_ref(&name)).await?;
-    let address = cluster.node(&name)?.admin;
+    let address = node::start_new(cluster, "n1", &name, id).await?;
     let command = format!("node join {name} --address {address} --site alpha --timeout 120");
     ask::json(cluster, &command).map(drop)
 }

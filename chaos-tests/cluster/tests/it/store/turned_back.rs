@@ -2,13 +2,12 @@
 //! virtual machine does it.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, setup};
+use cluster::{ask, node, setup};
 use local_cluster::mail::mixed;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -32,20 +31,10 @@ async fn mails(cluster: &ScratchCluster) -> anyhow::Result<usize> {
     Ok(client.list_all(ADDRESS, &inbox.folder_id).await?.len())
 }
 
-fn copy_folder(from: &PathBuf, to: &PathBuf) -> anyhow::Result<()> {
-    let copied = Command::new("cp").arg("-a").args([from, to]).status()?;
-    ensure!(copied.success(), "cp -a {} {}", from.display(), to.display());
-    Ok(())
-}
-
 /// What the disk of a running node holds at one moment.
 pub fn snapshot(cluster: &ScratchCluster, node: &str) -> anyhow::Result<PathBuf> {
-    let folder = cluster.node(node)?.folder.clone();
-    let kept = folder.with_extension("kept");
-    cluster.pause(node)?;
-    copy_folder(&folder, &kept)?;
-    cluster.resume(node)?;
-    Ok(kept)
+    let kept = cluster.node(node)?.folder.with_extension("kept");
+    node::copy_disk(cluster, node, &kept).map(|()| kept)
 }
 
 pub fn put_back(cluster: &ScratchCluster, node: &str, kept: &PathBuf) -> anyhow::Result<()> {

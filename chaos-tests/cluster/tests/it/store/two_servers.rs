@@ -8,13 +8,12 @@ use cluster::ask::has_warning;
 use cluster::damage::in_log;
 use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, client, now};
-use cluster::{ask, setup};
+use cluster::{ask, node, setup};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
 use crate::operations::monitoring::pager;
 use crate::store::accounts::{app_password, forward, hash, password, set};
-use crate::store::sites::wipe;
 use crate::store::turned_back::{put_back, snapshot};
 
 const SHAPE: &str = "two-servers";
@@ -66,7 +65,7 @@ async fn each_machine_burns_and_is_replaced() -> anyhow::Result<()> {
     let mut cluster = setup::with_mailbox(Scratch::shape(SHAPE), ADDRESS).await?;
     for node in ["n1", "w", "n2"] {
         cluster.kill(node)?;
-        wipe(&cluster, node)?;
+        node::wipe(&cluster, node)?;
         cluster.restart(&[node.into()]).await?;
         deliver(&cluster, node, 100_000).await?;
         let is_allowed = |_: &Value| ask::plan(&cluster, &format!("node replace {node}")).is_ok();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::{ask, setup};
+use cluster::{ask, node, setup};
 use dag_admin::dag_file::Timeouts;
 use local_cluster::ready::get_node;
 use serde_json::Value;
@@ -17,11 +17,7 @@ async fn after_the_loss_of_most_disks_nothing_mounts_and_the_message_names_the_c
     let names = cluster.names();
     cluster.kill_all(&names)?;
     let wiped = ["a1", "a2", "b1"];
-    for name in wiped {
-        let folder = cluster.node(name)?.folder.clone();
-        std::fs::remove_dir_all(&folder)?;
-        std::fs::create_dir(&folder)?;
-    }
+    wiped.iter().try_for_each(|name| node::wipe(&cluster, name))?;
     cluster.restart(&names).await?;
     // Twenty elections of the longest kind: what could mount would have mounted.
     let is_mounted = |database: &Value| !database["active"].is_null();

@@ -65,10 +65,8 @@ impl Trial {
         placeholder: &'static str,
         (like, name, id): (&str, &str, u64),
     ) -> anyhow::Result<()> {
-        let cluster = &mut self.stage.cluster;
-        cluster.add(like, name, id)?;
-        cluster.restart(&[name.into()]).await?;
-        self.values.push((placeholder, cluster.node(name)?.admin.to_string()));
+        let admin = cluster::node::start_new(&mut self.stage.cluster, like, name, id).await?;
+        self.values.push((placeholder, admin.to_string()));
         Ok(())
     }
 }
