@@ -87,6 +87,13 @@ impl Front {
         self.process.start()
     }
 
+    /// The value of a metric without labels.
+    pub fn metric(&self, name: &str) -> anyhow::Result<u64> {
+        let (_, page) = testkit::http::get((self.host, WEB).into(), "/metrics")?;
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.with_context(|| format!("the gateway does not export {name}"))?.parse()?)
+    }
+
     /// A session that has logged in.
     pub fn login(&self, user: &str) -> anyhow::Result<Wire> {
         self.process.login(user)

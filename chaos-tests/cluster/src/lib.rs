@@ -13,7 +13,7 @@
 //! | [`ops`] | begins, lists and awaits long operations |
 //! | [`node`] | restarts, adds, empties and copies nodes |
 //! | [`wait`] | waits for a condition, with a deadline |
-//! | [`mail`] | delivers a message through the API |
+//! | [`mail`] | delivers, lists and expunges messages through the API |
 //! | [`backup_agent`] | a backup repository, and the agent that fills it |
 //! | [`chromium`] | a real browser in front of the console |
 //! | [`console`] | `holdfast-console`, and a client that speaks HTTP to it |

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use dag_client::v1::MessageMeta;
-use dag_client::{Client, Delivery, Options};
+use dag_client::{Client, Options};
 use serde_json::Value;
 use testkit::scratch::ScratchCluster;
 
+use crate::mail::deliver_one;
 use crate::{ask, wait};
 
 /// The mailbox, in DB1.
@@ -108,12 +109,8 @@ impl Site {
     pub async fn deliver(self, cluster: &ScratchCluster, subjects: &[&str]) -> anyhow::Result<()> {
         let client = self.client(cluster)?;
         for subject in subjects {
-            let mail = Delivery::new(
-                subject.replace(' ', "-"),
-                [ANNA],
-                format!("Subject: {subject}\r\n\r\n"),
-            );
-            client.deliver(mail).await?.recipients.remove(0).result?;
+            let content = format!("Subject: {subject}\r\n\r\n");
+            deliver_one(&client, subject.replace(' ', "-"), ANNA, content).await?;
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::backup_agent::Backup;
+use cluster::mail::purge;
 use cluster::secured::{ANN, Secured};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
@@ -58,11 +59,6 @@ pub fn expect_saved(backup: &Backup, what: &str, subjects: &[&str]) -> anyhow::R
 pub fn latest(backup: &Backup) -> anyhow::Result<String> {
     let status = json(backup, "backup status")?;
     Ok(status["latest_point"]["time"].as_str().context("there is a point")?.to_owned())
-}
-
-pub fn purge(cluster: &ScratchCluster, address: &str) -> anyhow::Result<()> {
-    ask::json(cluster, &format!("mailbox delete {address}"))?;
-    ask::json(cluster, &format!("mailbox purge {address} --apply")).map(drop)
 }
 
 /// A program that runs in this directory and knows no cluster.

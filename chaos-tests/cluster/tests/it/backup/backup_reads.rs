@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use cluster::ask;
 use cluster::secured::Secured;
 use cluster::work::database_id;
+use cluster::{ask, mail};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::backup_service_client::BackupServiceClient;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
@@ -196,12 +196,6 @@ async fn with_mail(cluster: &ScratchCluster) -> anyhow::Result<(Sent, u64)> {
     Ok((sent, database_id(&ask::status(cluster)?, "DB1")?.0))
 }
 
-/// The sweeps of a purge remove rows without a new MODSEQ.
-fn purge_eve(cluster: &ScratchCluster) -> anyhow::Result<()> {
-    ask::json(cluster, &format!("mailbox delete {EVE} --timeout 120"))?;
-    ask::json(cluster, &format!("mailbox purge {EVE} --apply --timeout 120")).map(drop)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn every_copy_gives_all_changed_rows_and_whole_bodies_also_after_a_failover()
 -> anyhow::Result<()> {
@@ -224,7 +218,8 @@ async fn every_copy_gives_all_changed_rows_and_whole_bodies_also_after_a_failove
 
     sent.deliver_all((1..40).map(|number| text(number, 4 * KIB)), 8).await?;
     sent.deliver_all([text(40, 9 * MIB), noise(41, 5 * MIB)], 1).await?;
-    purge_eve(&cluster)?;
+    // The sweeps of a purge remove rows without a new MODSEQ.
+    mail::purge(&cluster, EVE)?;
     let lost = ask::active(&cluster, "DB1")?;
     View::open(&cluster, &lost, database).await?.expect_to_follow(&mail).await?;
     cluster.kill(&lost)?;
@@ -293,7 +288,7 @@ async fn a_view_delays_neither_an_erasure_nor_a_stop() -> anyhow::Result<()> {
         )
     };
     let mut view = View::open(&cluster, &node, database).await?;
-    purge_eve(&cluster)?;
+    mail::purge(&cluster, EVE)?;
     ensure!(view.bodies().await?.len() == 2 && is_stored()?, "the view keeps its bodies");
     // This is less than the time after which an unused view ends.
     ask::json(&cluster, "db erase DB1 --apply --timeout 45")?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::backup_agent::Backup;
-use cluster::mail::deliver_one;
+use cluster::mail::{deliver_one, expunge};
 use cluster::trial::client;
 use dag_client::v1::{GetChangesRequest, MailboxSettings, MessageMeta, UidSet};
 use dag_client::{Append, Client, Delivery, Expunge, Reason};
@@ -101,12 +101,6 @@ async fn fill(client: &Client, addresses: &[&str]) -> anyhow::Result<()> {
         };
         client.append(*address, append).await?;
     }
-    Ok(())
-}
-
-async fn expunge(client: &Client, address: &str, uids: UidSet) -> anyhow::Result<()> {
-    let folder_id = client.inbox(address).await?.folder_id;
-    client.expunge(address, Expunge { folder_id, uids, ..Expunge::default() }).await?;
     Ok(())
 }
 

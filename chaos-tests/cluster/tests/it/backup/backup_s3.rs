@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use backup_target::{ErrorKind, Settings, Target, Version, VersionId, find, oldest};
 use cluster::ask;
 use cluster::backup_agent::Backup;
+use cluster::mail::purge;
 use cluster::s3_server::{AGENT_ARN, BUCKET, S3Server, User};
 use cluster::secured::{ANN, Secured};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -13,9 +14,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::backup::backup_admin::{
-    PATIENCE, expect, expect_saved, json, latest, program, purge, store,
-};
+use crate::backup::backup_admin::{PATIENCE, expect, expect_saved, json, latest, program, store};
 
 const DAY: u64 = 86_400;
 

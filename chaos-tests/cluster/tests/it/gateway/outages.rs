@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use cluster::front::{Front, WEB, Wire};
 use cluster::prometheus::RULES;
 use cluster::{ask, wait};
@@ -48,19 +48,13 @@ async fn the_server_and_the_witness_log_a_lost_peer_and_its_return() -> anyhow::
     Ok(())
 }
 
-fn metric(front: &Front, name: &str) -> anyhow::Result<u64> {
-    let (_, page) = testkit::http::get((front.host, WEB).into(), "/metrics")?;
-    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    Ok(value.with_context(|| format!("the gateway does not export {name}"))?.parse()?)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn gateway_down() -> anyhow::Result<()> {
     const DEFERRALS: &str = "holdfast_front_deferrals_total";
     let mut front = Front::up("patience_seconds = 4").await?;
     let words = RULES.split(|c: char| !c.is_ascii_lowercase() && c != '_');
     for name in words.filter(|word| word.starts_with("holdfast_front_")) {
-        ensure!(metric(&front, name)? == 0, "{name}");
+        ensure!(front.metric(name)? == 0, "{name}");
     }
     let ready = |front: &Front| testkit::http::get((front.host, WEB).into(), "/readyz");
     front.login("ann")?;
@@ -69,13 +63,13 @@ async fn gateway_down() -> anyhow::Result<()> {
     ensure!(
         lmtp.codes("MAIL FROM:<>\r\nRCPT TO:<nobody@example.org>\r\nRSET", 3)? == "250 550 250"
     );
-    ensure!(metric(&front, DEFERRALS)? == 0);
+    ensure!(front.metric(DEFERRALS)? == 0);
 
     let nodes = front.cluster.names();
     front.cluster.kill_all(&nodes)?;
     ensure!(lmtp.codes("MAIL FROM:<>\r\nRCPT TO:<bob@example.org>\r\nRSET", 3)? == "250 451 250");
     ensure!(lmtp.deliver("2", "ann@example.org", "Subject: during").is_err());
-    ensure!(metric(&front, DEFERRALS)? == 2 && ready(&front)?.0 == 503);
+    ensure!(front.metric(DEFERRALS)? == 2 && ready(&front)?.0 == 503);
 
     front.cluster.restart(&nodes).await?;
     ask::wait_healthy(&front.cluster, PATIENCE)?;
@@ -84,7 +78,7 @@ async fn gateway_down() -> anyhow::Result<()> {
     Wire::lmtp(front.host)?.deliver("2", "ann@example.org", "Subject: during")?;
     front.login("ann")?.expect("SELECT INBOX", "* 2 EXISTS")?;
     for name in ["delivery", "command"] {
-        let count = metric(&front, &format!("holdfast_front_{name}_duration_seconds_count"))?;
+        let count = front.metric(&format!("holdfast_front_{name}_duration_seconds_count"))?;
         ensure!(count == 1, "{count} {name} durations since the restart");
     }
     Ok(())

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::dovecot::{Dovecot, MASTER, PASSWORD};
-use cluster::{ask, setup, trial};
-use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
-use dag_client::{Client, Delivery, Expunge, FlagChange};
+use cluster::{ask, mail, setup, trial};
+use dag_client::v1::{SystemFlag, UidSet};
+use dag_client::{Client, Delivery, Expunge};
 use testkit::scratch::Scratch;
 
 use crate::operations::imap_source::Destination;
+use crate::store::snapshots;
 
 const ANN: &str = "ann@example.org";
 const FOLDERS: u32 = 20;
@@ -62,12 +63,6 @@ async fn here(client: &Client) -> anyhow::Result<Account> {
     let folders = client.folders(ANN).await?;
     let mut account = Account::new();
     for folder in &folders {
-        let mut path = vec![folder.display_name.as_str()];
-        let mut above = folder.parent_id.as_str();
-        while let Some(parent) = folders.iter().find(|it| it.folder_id == above) {
-            path.insert(0, &parent.display_name);
-            above = &parent.parent_id;
-        }
         let messages = client.list_all(ANN, &folder.folder_id).await?;
         let line = |message: &dag_client::v1::MessageMeta| {
             let flags = [
@@ -85,7 +80,7 @@ async fn here(client: &Client) -> anyhow::Result<Account> {
             numbers.into_iter().chain(words).collect::<Vec<_>>().join(" ")
         };
         let mails = messages.iter().map(line).collect();
-        account.insert(path.join("/"), (folder.uid_validity, mails));
+        account.insert(snapshots::path(folder, &folders), (folder.uid_validity, mails));
     }
     Ok(account)
 }
@@ -151,16 +146,8 @@ async fn an_account_comes_in_and_is_followed_until_the_day_of_the_switch() -> an
     }
     let inbox = client.inbox(ANN).await?;
     client.deliver(Delivery::new("here", [ANN], mail("delivered here"))).await?;
-    let touch = FlagChange {
-        folder_id: inbox.folder_id.clone(),
-        uids: [9, 10].into_iter().collect(),
-        operation: FlagOperation::Add,
-        system_flags: SystemFlag::Flagged as u32,
-        keywords: Vec::new(),
-        unchanged_since: None,
-        expected_uid_validity: 0,
-        request_id: None,
-    };
+    let uids = [9, 10].into_iter().collect();
+    let touch = mail::adding_flags(inbox.folder_id.clone(), uids, SystemFlag::Flagged as u32);
     client.store_flags(ANN, touch).await?;
     let uids = UidSet::range(20, 20);
     let folder_id = inbox.folder_id.clone();

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context as _, ensure};
+use cluster::mail;
 use cluster::scripted_imap::{Account, ScriptedServer};
+use dag_client::FieldMask;
 use dag_client::v1::{
     CreateFolderRequest, Folder, MoveMessagesRequest, SpecialUse, UidSet, UpdateFolderRequest,
 };
-use dag_client::{Expunge, FieldMask};
 use serde_json::json;
 
 use crate::operations::imap_source::{Destination, contents_of};
@@ -167,10 +168,7 @@ async fn verification_finds_every_difference(to: &Destination) -> anyhow::Result
     to.import(port, ann, "--verify", Some(0))?;
     to.import(port, ann, "--verify --records none", Some(0))?;
 
-    let folder_id = to.client.inbox(ann).await?.folder_id;
-    to.client
-        .expunge(ann, Expunge { folder_id, uids: UidSet::range(1, 1), ..Expunge::default() })
-        .await?;
+    mail::expunge(&to.client, ann, UidSet::range(1, 1)).await?;
     {
         let account = &mut server.stage().account;
         account.add("INBOX", "6", "");

@@ -12,6 +12,8 @@ use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 use testkit::scratch::Scratch;
 
+use crate::store::snapshots;
+
 const MAILBOXES: usize = 12;
 
 #[derive(Debug, Clone)]
@@ -154,12 +156,7 @@ async fn all(client: &Client, address: &str) -> anyhow::Result<Vec<String>> {
     let folders = client.folders(address).await?;
     let mut lines = Vec::new();
     for folder in &folders {
-        let mut path = vec![folder.display_name.as_str()];
-        let mut above = &folder.parent_id;
-        while let Some(parent) = folders.iter().find(|it| it.folder_id == *above) {
-            path.insert(0, &parent.display_name);
-            above = &parent.parent_id;
-        }
+        let path = snapshots::path(folder, &folders);
         let Folder { uid_validity, uid_next, subscribed, special_use, .. } = folder;
         lines.push(format!("{path:?} {uid_validity} {uid_next} {subscribed} {special_use}"));
         for message in client.list_all(address, &folder.folder_id).await? {

@@ -12,9 +12,11 @@ use cluster::mail::deliver_one;
 use cluster::trial::client;
 use credentials::Password;
 use dag_client::Client;
-use dag_client::v1::{Account, ChangePasswordRequest, GetLoginsRequest};
+use dag_client::v1::ChangePasswordRequest;
 use serde_json::{Value, json};
 use testkit::scratch::{Scratch, ScratchCluster};
+
+use crate::store::accounts::login;
 
 const CALM: Duration = Duration::from_secs(120);
 const ANN: &str = "ann@example.org";
@@ -43,14 +45,9 @@ pub fn run(
     Ok(words)
 }
 
-async fn account(client: &Client, user: &str) -> anyhow::Result<Option<Account>> {
-    let request = GetLoginsRequest { users: vec![user.into()], stale: false };
-    Ok(client.get_logins(request).await?.logins.remove(0).account)
-}
-
 /// Whether a gateway would accept the password.
 pub async fn admits(client: &Client, user: &str, password: &str) -> anyhow::Result<bool> {
-    let Some(account) = account(client, user).await?.filter(|it| !it.disabled) else {
+    let Some(account) = login(client, user).await?.filter(|it| !it.disabled) else {
         return Ok(false);
     };
     let apps = account.app_passwords.iter().map(|it| &it.hash);
@@ -140,7 +137,7 @@ async fn a_sync_resumes_guards_against_bad_files_and_keeps_later_passwords() -> 
     fs::write(&path, &file)?;
     let sync = format!("user sync {}", path.display());
     ensure!(ask::plan(&cluster, &sync)?["created"] == USERS);
-    ensure!(account(&mail, ANN).await?.is_none());
+    ensure!(login(&mail, ANN).await?.is_none());
 
     // Both the command and a node are killed after the first request.
     let mut first = ask::begin(&cluster, &sync)?;
@@ -156,7 +153,7 @@ async fn a_sync_resumes_guards_against_bad_files_and_keeps_later_passwords() -> 
     ensure!(admits(&mail, "u2999@example.net", "pässword").await?);
     deliver_one(&mail, "1", ANN, "Subject: 1\r\n\r\n").await?;
 
-    let ann = account(&mail, ANN).await?.context("an account")?;
+    let ann = login(&mail, ANN).await?.context("an account")?;
     let request = ChangePasswordRequest {
         mailbox_id: ann.mailbox_id,
         old_password_hash: ann.password_hash,
@@ -189,7 +186,7 @@ async fn a_sync_resumes_guards_against_bad_files_and_keeps_later_passwords() -> 
     ensure!(admits(&mail, ANN, "from the panel").await?);
     let one = format!("u1@example.net|{HASH}|t\n");
     run("user sync - --missing remove --max-removals 2999", &one, 0, "2999 removed")?;
-    ensure!(account(&mail, ANN).await?.is_none() && mail.inbox(ANN).await?.exists == 1);
+    ensure!(login(&mail, ANN).await?.is_none() && mail.inbox(ANN).await?.exists == 1);
     ensure!(admits(&mail, "own@example.org", &own).await?);
     Ok(())
 }

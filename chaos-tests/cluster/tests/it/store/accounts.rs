@@ -67,7 +67,7 @@ async fn resolve(client: &Client, address: &str) -> anyhow::Result<ResolveAddres
     Ok(client.resolve_address(request).await?)
 }
 
-async fn login(client: &Client, user: &str) -> anyhow::Result<Option<Account>> {
+pub async fn login(client: &Client, user: &str) -> anyhow::Result<Option<Account>> {
     let request = GetLoginsRequest { users: vec![user.into()], stale: false };
     let login = client.get_logins(request).await?.logins.remove(0);
     ensure!(matches!(login.state(), LoginState::Found | LoginState::NotFound));

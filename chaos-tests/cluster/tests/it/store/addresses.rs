@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, node, setup};
+use cluster::{ask, mail, node, setup};
 use local_cluster::mail::mixed;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -25,8 +25,7 @@ async fn deliver(cluster: &ScratchCluster, from: u64) -> anyhow::Result<()> {
     for number in from..from + MAILS {
         deliver_one(&client, format!("mail-{number}"), ADDRESS, mixed(number)).await?;
     }
-    let inbox = client.inbox(ADDRESS).await?;
-    let listed = client.list_all(ADDRESS, &inbox.folder_id).await?.len() as u64;
+    let listed = mail::list_inbox(&client, ADDRESS).await?.len() as u64;
     ensure!(listed == from + MAILS, "{listed} mails");
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::damage::{cut, files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
-use cluster::{ask, node, ops, trial};
+use cluster::{ask, mail, node, ops, trial};
 use cluster::{setup, wait};
 use dag_types::Write;
 use mailbox::records::DatabaseRecord;
@@ -32,17 +32,7 @@ async fn deliver(cluster: &ScratchCluster, numbers: std::ops::Range<u64>) -> any
 /// Every mail of these numbers is there once, byte for byte, and no other.
 async fn expect_mails(cluster: &ScratchCluster, count: u64) -> anyhow::Result<()> {
     let client = trial::client(cluster, Duration::from_secs(20))?;
-    let inbox = client.inbox(ADDRESS).await?;
-    let listed = client.list_all(ADDRESS, &inbox.folder_id).await?;
-    ensure!(listed.len() as u64 == count, "{} mails instead of {count}", listed.len());
-    for (number, message) in (0..).zip(&listed) {
-        let fetched = client.fetch(ADDRESS, &inbox.folder_id, message.uid).await?;
-        ensure!(
-            fetched.content[..] == local_cluster::mail::mixed(number)[..],
-            "mail {number} differs"
-        );
-    }
-    Ok(())
+    mail::expect_inbox(&client, ADDRESS, count, local_cluster::mail::mixed).await
 }
 
 /// The files of DB1's log or state on a node, the largest first.

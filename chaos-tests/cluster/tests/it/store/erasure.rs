@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Trial, client, now};
-use cluster::{ask, node};
+use cluster::{ask, mail, node};
+use dag_client::FieldMask;
 use dag_client::v1::{MailboxSettings, UidSet, UpdateMailboxRequest};
-use dag_client::{Expunge, FieldMask};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
@@ -94,8 +94,7 @@ fn with_eve(cluster: &ScratchCluster) -> anyhow::Result<Sent> {
 
 fn purge_eve(cluster: &ScratchCluster, sent: &mut Sent) -> anyhow::Result<()> {
     sent.messages.retain(|message| message.address != EVE);
-    ask::json(cluster, &format!("mailbox delete {EVE} --timeout 120"))?;
-    ask::json(cluster, &format!("mailbox purge {EVE} --apply --timeout 120")).map(drop)
+    mail::purge(cluster, EVE)
 }
 
 /// Leaves the old copy of a passive node in its trash.
@@ -190,9 +189,7 @@ async fn expunged_mail_is_erased_after_its_retention_unless_it_is_held() -> anyh
             sent.deliver(address, secrets.message(address, size)).await?;
         }
         expired.expect_present(&cluster)?;
-        let folder_id = sent.client.inbox(address).await?.folder_id;
-        let all = Expunge { folder_id, uids: UidSet::range(1, 3), ..Expunge::default() };
-        sent.client.expunge(address, all).await?;
+        mail::expunge(&sent.client, address, UidSet::range(1, 3)).await?;
     }
     // The retention is the subject here, so its time has to pass.
     tokio::time::sleep(2 * SHORT).await;

@@ -9,7 +9,7 @@ use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, now};
 use cluster::volume::Volumes;
 use cluster::work::{Load, Work, database_id};
-use cluster::{ask, cuts, ops, wait};
+use cluster::{ask, cuts, mail, ops, wait};
 use dag_client::Delivery;
 use history::event::Phase;
 use local_cluster::mail::{Template, mixed};
@@ -259,8 +259,7 @@ impl World {
             ensure!(first == uid, "mail {number} has the UIDs {first} and {uid}");
         }
         let client = self.trial.client(CALM)?;
-        let inbox = client.inbox(ADDRESS).await?;
-        let listed = client.list_all(ADDRESS, &inbox.folder_id).await?;
+        let listed = mail::list_inbox(&client, ADDRESS).await?;
         ensure!(listed.len() as u64 == MAILS, "{} mails instead of {MAILS}", listed.len());
         self.restart(active).await
     }

@@ -6,11 +6,11 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::volume::Volumes;
+use cluster::{ask, mail};
+use dag_client::FieldMask;
 use dag_client::v1::query::Condition;
 use dag_client::v1::{MailboxSettings, UidSet, UpdateMailboxRequest};
-use dag_client::{Expunge, FieldMask};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -81,9 +81,7 @@ async fn expunge(sent: &mut Sent, last: u32) -> anyhow::Result<()> {
         ..Default::default()
     };
     sent.client.update_mailbox(ANN, no_retention).await?;
-    let folder_id = sent.client.inbox(ANN).await?.folder_id;
-    let uids = UidSet::range(1, last);
-    sent.client.expunge(ANN, Expunge { folder_id, uids, ..Expunge::default() }).await?;
+    mail::expunge(&sent.client, ANN, UidSet::range(1, last)).await?;
     sent.messages.retain(|message| message.address != ANN || message.uid > last);
     Ok(())
 }
@@ -121,8 +119,7 @@ async fn erasure_removes_words_and_header_fields_from_every_copy() -> anyhow::Re
 
     expunge(&mut sent, 1).await?;
     sent.messages.retain(|message| message.address != EVE);
-    ask::json(&cluster, &format!("mailbox delete {EVE} --timeout 120"))?;
-    ask::json(&cluster, &format!("mailbox purge {EVE} --apply --timeout 120"))?;
+    mail::purge(&cluster, EVE)?;
     search(&sent, &expunged.1[1]).await?;
     ask::json(&cluster, ERASE)?;
 

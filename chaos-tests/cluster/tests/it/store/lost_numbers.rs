@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, setup};
+use cluster::{ask, mail, setup};
 use dag_client::v1::GetChangesRequest;
 use dag_client::{Client, Reason};
 use local_cluster::mail::mixed;
@@ -55,8 +55,7 @@ async fn numbers_of_lost_mail_are_given_to_nothing_else() -> anyhow::Result<()> 
     let command = format!("db reform DB1 --apply {token} --reason burnt --timeout 60");
     ensure!(ask::json(&cluster, &command)?["formed"] == true);
 
-    let inbox = mail.inbox(ADDRESS).await?;
-    let listed = mail.list_all(ADDRESS, &inbox.folder_id).await?;
+    let listed = mail::list_inbox(&mail, ADDRESS).await?;
     let listed: BTreeSet<u32> = listed.iter().map(|message| message.uid).collect();
     ensure!(listed == kept, "{listed:?} instead of {kept:?}");
     let (same, new) = deliver(&mail, "new").await?;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, setup, wait};
-use dag_client::{Client, Delivery};
+use cluster::{ask, mail, setup, wait};
+use dag_client::Client;
 use local_cluster::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
 use tokio::task::JoinHandle;
@@ -133,8 +133,7 @@ async fn mailbox_deleted() -> anyhow::Result<()> {
     cluster.dagctl(["mailbox", "add-address", ANN, "sales@example.org"])?;
     let mail = client(&cluster, CALM)?;
     let deliver = async |id: &str, to: &str| -> anyhow::Result<u32> {
-        let sent = mail.deliver(Delivery::new(id, [to], mixed(1))).await?.recipients.remove(0);
-        Ok(sent.result?.result.uid)
+        Ok(deliver_one(&mail, id, to, mixed(1)).await?.result.uid)
     };
     ensure!(deliver("d1", "Sales@example.org").await? == 1);
     for command in [
@@ -208,8 +207,7 @@ async fn database_lost() -> anyhow::Result<()> {
     ensure!(code == 10 && words.contains("--apply"), "{code}: {words}");
     ask::json(&cluster, &format!("{restore} --apply --timeout 60"))?;
     let restored = async |new: &str| -> anyhow::Result<()> {
-        let inbox = mail.inbox(ANN).await?;
-        let listed = mail.list_all(ANN, &inbox.folder_id).await?;
+        let listed = mail::list_inbox(&mail, ANN).await?;
         let listed: Vec<u32> = listed.iter().map(|message| message.uid).collect();
         ensure!(listed == kept, "{listed:?} instead of {kept:?}");
         let new = deliver(new).await?;

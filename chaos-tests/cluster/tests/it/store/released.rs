@@ -12,7 +12,7 @@ use cluster::mail::deliver_one;
 use cluster::{ask, setup, trial};
 use dag_client::v1::query::Condition;
 use dag_client::v1::{FieldText, SystemFlag};
-use dag_client::{Append, Client, Delivery};
+use dag_client::{Append, Client};
 use dag_types::{DagVersion, ReadableVersions};
 use futures::future::try_join_all;
 use local_cluster::cluster::LocalCluster;
@@ -158,8 +158,7 @@ async fn as_it_was(archive: &Path) -> anyhow::Result<()> {
     let verified = ask::json(&cluster, &format!("snapshot verify {id}"))?;
     ensure!(verified["state"] == "Good", "{verified}");
     for (at, address) in addresses.iter().enumerate() {
-        let delivery = Delivery::new(format!("later-{at}"), [address.as_str()], mixed(at as u64));
-        client.deliver(delivery).await?.recipients.remove(0).result?;
+        deliver_one(&client, format!("later-{at}"), address, mixed(at as u64)).await?;
     }
     let databases = ask::json(&cluster, "db list")?;
     let copies = cluster.nodes().iter().filter(|node| !node.witness).count();

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::{files_below, find_mail, flip_bit};
 use cluster::mail::deliver_one;
 use cluster::trial::{Trial, now};
-use cluster::{ask, node, ops, trial};
+use cluster::{ask, mail, node, ops, trial};
 use cluster::{setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -98,14 +98,7 @@ pub(crate) async fn every_mail_is_there(
     mails: u64,
 ) -> anyhow::Result<()> {
     let client = trial::client(cluster, Duration::from_secs(20))?;
-    let inbox = client.inbox(ADDRESS).await?;
-    let listed = client.list_all(ADDRESS, &inbox.folder_id).await?;
-    ensure!(listed.len() as u64 == mails, "{} mails instead of {mails}", listed.len());
-    for (number, message) in (0..).zip(&listed) {
-        let fetched = client.fetch(ADDRESS, &inbox.folder_id, message.uid).await?;
-        ensure!(fetched.content[..] == noise(number)[..], "mail {number} differs");
-    }
-    Ok(())
+    mail::expect_inbox(&client, ADDRESS, mails, noise).await
 }
 
 /// Whom a kill in the middle of a seed hits.

@@ -9,9 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
-use cluster::{ask, node, wait};
-use dag_client::v1::{FlagOperation, SystemFlag, UidSet};
-use dag_client::{Client, Expunge, FlagChange};
+use cluster::{ask, mail, node, wait};
+use dag_client::Client;
+use dag_client::v1::{SystemFlag, UidSet};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
@@ -34,22 +34,9 @@ async fn bring_alpha_back(cluster: &mut ScratchCluster) -> anyhow::Result<Value>
 }
 
 async fn flag(client: &Client, uid: u32, flag: SystemFlag) -> anyhow::Result<()> {
-    let change = FlagChange {
-        folder_id: client.inbox(ANNA).await?.folder_id,
-        uids: UidSet::range(uid, uid),
-        operation: FlagOperation::Add,
-        system_flags: flag as u32,
-        keywords: Vec::new(),
-        unchanged_since: None,
-        expected_uid_validity: 0,
-        request_id: None,
-    };
+    let folder_id = client.inbox(ANNA).await?.folder_id;
+    let change = mail::adding_flags(folder_id, UidSet::range(uid, uid), flag as u32);
     Ok(client.store_flags(ANNA, change).await.map(drop)?)
-}
-
-async fn expunge(client: &Client, uid: u32) -> anyhow::Result<()> {
-    let (folder_id, uids) = (client.inbox(ANNA).await?.folder_id, UidSet::range(uid, uid));
-    Ok(client.expunge(ANNA, Expunge { folder_id, uids, ..Expunge::default() }).await.map(drop)?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,7 +50,7 @@ async fn without_a_witness_a_site_takes_over_and_what_it_lacked_comes_back() -> 
     let client = ALPHA.client(&cluster)?;
     flag(&client, 1, SystemFlag::Seen).await?;
     flag(&client, 2, SystemFlag::Seen).await?;
-    expunge(&client, 3).await?;
+    mail::expunge(&client, ANNA, UidSet::range(3, 3)).await?;
     cluster.dagctl(["mailbox", "create", BOB, "--db", "DB2"])?;
     deliver_one(&client, "bob", BOB, "\r\nx\r\n").await?;
     cluster.kill_all(&ALPHA.names())?;
@@ -91,7 +78,7 @@ async fn without_a_witness_a_site_takes_over_and_what_it_lacked_comes_back() -> 
     BETA.deliver(&cluster, &["sent again"]).await?;
     let client = BETA.client(&cluster)?;
     flag(&client, 2, SystemFlag::Flagged).await?;
-    expunge(&client, 4).await?;
+    mail::expunge(&client, ANNA, UidSet::range(4, 4)).await?;
     cluster.kill_all(&BETA.names())?;
     cluster.restart(&BETA.names()).await?;
     BETA.expect_inbox(&cluster, &["first", "changed twice", "deleted in alpha", "sent again"])

@@ -120,7 +120,7 @@ async fn contents(client: &Client) -> anyhow::Result<Vec<Known>> {
     Ok(found)
 }
 
-fn path(folder: &Folder, all: &[Folder]) -> String {
+pub fn path(folder: &Folder, all: &[Folder]) -> String {
     match all.iter().find(|above| above.folder_id == folder.parent_id) {
         Some(above) => format!("{}/{}", path(above, all), folder.display_name),
         None => folder.display_name.clone(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, node, setup};
+use cluster::{ask, mail, node, setup};
 use local_cluster::mail::mixed;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -26,9 +26,7 @@ async fn deliver(cluster: &ScratchCluster, name: &str, mails: u64) -> anyhow::Re
 }
 
 async fn mails(cluster: &ScratchCluster) -> anyhow::Result<usize> {
-    let client = client(cluster, CALM)?;
-    let inbox = client.inbox(ADDRESS).await?;
-    Ok(client.list_all(ADDRESS, &inbox.folder_id).await?.len())
+    Ok(mail::list_inbox(&client(cluster, CALM)?, ADDRESS).await?.len())
 }
 
 /// What the disk of a running node holds at one moment.

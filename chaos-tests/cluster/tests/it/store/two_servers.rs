@@ -8,7 +8,7 @@ use cluster::ask::has_warning;
 use cluster::damage::in_log;
 use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, client, now};
-use cluster::{ask, node, setup};
+use cluster::{ask, mail, node, setup};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
@@ -36,8 +36,7 @@ async fn deliver(cluster: &ScratchCluster, id: &str, bytes: usize) -> anyhow::Re
 }
 
 async fn expect_mails(cluster: &ScratchCluster, count: usize) -> anyhow::Result<()> {
-    let client = client(cluster, CALM)?;
-    let found = client.list_all(ADDRESS, &client.inbox(ADDRESS).await?.folder_id).await?.len();
+    let found = mail::list_inbox(&client(cluster, CALM)?, ADDRESS).await?.len();
     ensure!(found == count, "{found} mails instead of {count}");
     Ok(())
 }

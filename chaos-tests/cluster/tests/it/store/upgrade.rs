@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, client, now};
 use cluster::work::{Load, Work};
-use cluster::{ask, wait};
+use cluster::{ask, mail, wait};
 use dag_types::ReadableVersions;
 use history::event::Phase;
 use local_cluster::mail::mixed;
@@ -52,18 +52,6 @@ async fn deliver(
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     Ok((sent, longest))
-}
-
-/// Fails unless the messages of [`deliver`] are there, byte for byte.
-async fn expect_delivered(mail: &dag_client::Client, sent: u64) -> anyhow::Result<()> {
-    let inbox = mail.inbox(CATHY).await?.folder_id;
-    let listed = mail.list_all(CATHY, &inbox).await?;
-    ensure!(listed.len() as u64 == sent, "{} of {sent} messages", listed.len());
-    for (number, message) in (0..).zip(listed) {
-        let fetched = mail.fetch(CATHY, &inbox, message.uid).await?;
-        ensure!(fetched.content == mixed(number), "message {number} differs");
-    }
-    Ok(())
 }
 
 /// As the runbook has it: away with the databases, another program, and back.
@@ -184,7 +172,7 @@ async fn upgrade_from(release: &str) -> anyhow::Result<()> {
     }
     trial.fault("upgrade", &nodes, from, Some(now()))?;
 
-    expect_delivered(&client(&trial.cluster, CALM)?, sent).await?;
+    mail::expect_inbox(&client(&trial.cluster, CALM)?, CATHY, sent, mixed).await?;
     if has_new_version {
         raise(&mut trial, release, sent).await?;
     }
@@ -221,7 +209,7 @@ async fn raise(trial: &mut Trial, release: &str, sent: u64) -> anyhow::Result<()
     // The other mailboxes are read to their last byte at the end, and the copies are compared.
     let compressed = compression::compress(&trial.cluster, "")?;
     ensure!(release == LAST_RELEASE || compressed >= sent, "fewer than {sent} messages");
-    expect_delivered(&client(&trial.cluster, CALM)?, sent).await?;
+    mail::expect_inbox(&client(&trial.cluster, CALM)?, CATHY, sent, mixed).await?;
     trial.cluster.dagctl(["db", "verify", "DB1", "--deep", "--wait", "60"])?;
     trial.cluster.dagctl(["mailbox", "delete", CATHY])?;
 

@@ -4,8 +4,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime};
 
-use dag_client::FlagChange;
-use dag_client::v1::FlagOperation;
+use cluster::mail;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -46,8 +45,7 @@ async fn send(mail: &Client, address: &str, number: u64, log: &Log) -> anyhow::R
     let folders = mail.folders(address).await?;
     let folder_id = &folders.iter().find(|it| it.display_name == folder).context(folder)?.folder_id;
     let uid = if folder == "INBOX" {
-        let delivery = Delivery::new(format!("old-{number}"), [address], mixed(number));
-        mail.deliver(delivery).await?.recipients.remove(0).result?.result.uid
+        mail::deliver_one(mail, format!("old-{number}"), address, mixed(number)).await?.result.uid
     } else {
         let (folder_id, content) = (folder_id.clone(), mixed(number).into());
         mail.append(address, Append { folder_id, content, ..Append::default() }).await?.uid
@@ -61,18 +59,7 @@ async fn send(mail: &Client, address: &str, number: u64, log: &Log) -> anyhow::R
     let (folder_id, uids) = (folder_id.clone(), UidSet::range(uid, uid));
     if number.is_multiple_of(3) {
         change(log, at, |sent| sent.flagged = Some(None));
-        let (operation, system_flags) = (FlagOperation::Add, flags::FLAGGED);
-        let flag = FlagChange {
-            folder_id,
-            uids,
-            operation,
-            system_flags,
-            keywords: Vec::new(),
-            unchanged_since: None,
-            expected_uid_validity: 0,
-            request_id: None,
-        };
-        mail.store_flags(address, flag).await?;
+        mail.store_flags(address, mail::adding_flags(folder_id, uids, flags::FLAGGED)).await?;
         change(log, at, |sent| sent.flagged = Some(Some(SystemTime::now())));
     } else if number.is_multiple_of(5) {
         change(log, at, |sent| sent.expunged = Some(None));

@@ -5,18 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::ask;
-use cluster::front::{Front, WEB, Wire, with_literal};
+use cluster::front::{Front, Wire, with_literal};
 
 const BARRIERS: &str = "holdfast_front_read_barriers_total";
 const HITS: &str = "holdfast_front_read_ahead_hits_total";
 const HELD: &str = "holdfast_front_read_ahead_bytes";
 const PATIENCE: Duration = Duration::from_secs(60);
-
-fn metric(front: &Front, name: &str) -> anyhow::Result<u64> {
-    let (_, page) = testkit::http::get((front.host, WEB).into(), "/metrics")?;
-    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    Ok(value.with_context(|| format!("no {name}"))?.parse()?)
-}
 
 /// By how much a counter rises.
 fn rise(
@@ -24,9 +18,9 @@ fn rise(
     name: &str,
     work: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
-    let before = metric(front, name)?;
+    let before = front.metric(name)?;
     work()?;
-    Ok(metric(front, name)? - before)
+    Ok(front.metric(name)? - before)
 }
 
 /// A call that times out on a busy machine is retried with another barrier, so the least of some runs counts.
@@ -195,12 +189,12 @@ async fn a_sequential_reader_is_read_ahead() -> anyhow::Result<()> {
     let ascending: Vec<u32> = (1..50).chain(60..200).chain(201..=300).collect();
     for uids in [ascending.clone(), ascending.into_iter().rev().collect()] {
         ask::eventually("most messages are read ahead", PATIENCE, || {
-            let before = metric(&front, BARRIERS)?;
+            let before = front.metric(BARRIERS)?;
             let hits = rise(&front, HITS, || walk(&mut ann, uids.iter().copied()))?;
-            Ok(hits > 250 && metric(&front, BARRIERS)? - before < 40)
+            Ok(hits > 250 && front.metric(BARRIERS)? - before < 40)
         })?;
     }
-    ask::eventually("idle sessions hold nothing", PATIENCE, || Ok(metric(&front, HELD)? == 0))?;
+    ask::eventually("idle sessions hold nothing", PATIENCE, || Ok(front.metric(HELD)? == 0))?;
 
     // Flags are never read ahead, and what is marked as seen goes to the store.
     walk(&mut ann, 1..=5)?;
