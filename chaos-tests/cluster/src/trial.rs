@@ -104,16 +104,25 @@ impl Trial {
 
     /// Lets clients work; then faults may happen.
     pub async fn load(self) -> anyhow::Result<(Self, Work)> {
-        let work = Work::begin(&self, &Load { mailboxes: 3, ..Load::default() }).await?;
-        work.progress(100, Duration::from_secs(30)).await?;
-        self.phase(Phase::Faults)?;
-        Ok((self, work))
+        self.warm_up(100, Duration::from_secs(30)).await.map(|work| (self, work))
+    }
+
+    /// The same until this many operations are acknowledged.
+    pub async fn warm_up(&self, operations: u64, within: Duration) -> anyhow::Result<Work> {
+        let work = Work::begin(self, &Load { mailboxes: 3, ..Load::default() }).await?;
+        work.progress(operations, within).await?;
+        self.phase(Phase::Faults).map(|()| work)
     }
 
     /// Lets clients work on after the faults, and judges all of it.
     pub async fn end(self, work: Work) -> anyhow::Result<()> {
+        self.end_after(work, 100).await
+    }
+
+    /// The same after this many further operations.
+    pub async fn end_after(self, work: Work, operations: u64) -> anyhow::Result<()> {
         self.phase(Phase::After)?;
-        work.progress(100, Duration::from_secs(60)).await?;
+        work.progress(operations, Duration::from_secs(60)).await?;
         work.stop().await?;
         ask::wait_healthy(&self.cluster, Duration::from_secs(60))?;
         self.judge()

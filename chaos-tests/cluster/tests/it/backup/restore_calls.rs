@@ -230,12 +230,7 @@ fn await_recipient(front: &Front, address: &str, code: &str) -> anyhow::Result<(
 }
 
 fn is_ready(front: &Front) -> anyhow::Result<bool> {
-    use std::io::{Read as _, Write as _};
-    let mut stream = std::net::TcpStream::connect((front.host, WEB))?;
-    stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: front\r\nConnection: close\r\n\r\n")?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    Ok(response.starts_with("HTTP/1.1 200"))
+    Ok(testkit::http::get((front.host, WEB).into(), "/readyz")?.0 == 200)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -216,12 +216,11 @@ async fn every_node_reports_the_certificates_of_the_witness_and_of_a_gateway() -
             let count = |start: &str| {
                 screen.matches(&format!("WARNING TLS_CERTIFICATE_ENDS: {start}")).count()
             };
-            if [count("w: "), count("the certificate of the front end clients/gateway at ")]
-                == [1, 1]
-            {
-                return Ok(());
-            }
-            wait::not_yet(format!("{}: {screen}", node.name))
+            wait::expect(
+                [count("w: "), count("the certificate of the front end clients/gateway at ")]
+                    == [1, 1],
+                || format!("{}: {screen}", node.name),
+            )
         })?;
     }
     Ok(())

@@ -103,7 +103,7 @@ fn is_admitted(page: &Page) -> bool {
 }
 
 #[track_caller]
-fn expect(page: &Page, status: u16, code: &str) {
+pub fn expect(page: &Page, status: u16, code: &str) {
     assert_eq!((page.status, page.code()), (status, Some(code)), "{}", page.text());
 }
 

@@ -29,24 +29,16 @@ fn expect(cluster: &ScratchCluster, options: &[&str], wanted: &[&str]) -> anyhow
 }
 
 /// Waits until every node has told of itself.
-async fn all_heard(cluster: &ScratchCluster) -> anyhow::Result<()> {
-    for _ in 0..100 {
-        if !codes(cluster, &[])?
-            .0
-            .iter()
-            .any(|code| code == "NODE_NOT_HEARD" || code == "DRIFT_UNKNOWN")
-        {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    anyhow::bail!("nodes never told of themselves")
+fn all_heard(cluster: &ScratchCluster) -> anyhow::Result<()> {
+    let is_unheard = |code: &String| code == "NODE_NOT_HEARD" || code == "DRIFT_UNKNOWN";
+    let is_complete = || Ok(!codes(cluster, &[])?.0.iter().any(is_unheard));
+    ask::eventually("every node has reported", Duration::from_secs(60), is_complete)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Result<()> {
     let mut cluster = setup::with_database(Scratch::shape("three-node")).await?;
-    all_heard(&cluster).await?;
+    all_heard(&cluster)?;
     let before = ask::json(&cluster, "events")?;
     expect(&cluster, &[], &["SINGLE_SITE", "NO_MAXIMUM", "NO_BACKUP"])?;
     let allowing = ["--allow", "SINGLE_SITE", "--allow", "NO_MAXIMUM", "--allow", "NO_BACKUP"];
@@ -82,16 +74,11 @@ async fn lint_names_what_was_chosen_and_left_and_changes_nothing() -> anyhow::Re
     expect(&cluster, &[], &["SINGLE_SITE", "ONE_COPY", "MAXIMA_TOO_LOW", "NO_BACKUP"])?;
     // A single node is left: it answers without a quorum, and says whom it did not hear.
     cluster.kill_all(&names[1..])?;
-    let silent = || Ok::<_, anyhow::Error>(codes(&cluster, &[])?.0);
-    for _ in 0..100 {
-        if silent()?.iter().filter(|code| *code == "NODE_NOT_HEARD").count() == 2 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    let found = silent()?;
-    ensure!(found.iter().filter(|code| *code == "NODE_NOT_HEARD").count() == 2, "{found:?}");
-    Ok(())
+    wait::until(Duration::from_secs(60), || {
+        let (found, _) = codes(&cluster, &[])?;
+        let silent = found.iter().filter(|code| *code == "NODE_NOT_HEARD").count();
+        wait::expect(silent == 2, || format!("{found:?}"))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,7 +98,7 @@ async fn lint_judges_two_sites_with_and_without_a_witness() -> anyhow::Result<()
         ),
     ] {
         let cluster = setup::with_database(Scratch::shape(shape)).await?;
-        all_heard(&cluster).await?;
+        all_heard(&cluster)?;
         expect(&cluster, &[], &wanted)?;
     }
     Ok(())
@@ -124,9 +111,8 @@ async fn two_servers_and_a_witness_lack_only_a_backup_as_they_are_created() -> a
     // On a busy machine, the first calls to the witness are slow.
     wait::until(Duration::from_secs(60), || {
         let found = codes(&cluster, &["--allow", "NO_BACKUP"])?;
-        if found.0 == ["SINGLE_SITE", "NO_BACKUP"] && found.1 == Some(0) {
-            return Ok(());
-        }
-        wait::not_yet(format!("{found:?}"))
+        wait::expect(found.0 == ["SINGLE_SITE", "NO_BACKUP"] && found.1 == Some(0), || {
+            format!("{found:?}")
+        })
     })
 }

@@ -10,11 +10,13 @@ use std::time::SystemTime;
 use anyhow::{Context as _, ensure};
 use certificates::authority::Authority;
 use cluster::ask;
-use cluster::console::{Browser, Page};
+use cluster::console::Browser;
 use cluster::public::PublicServer;
 use cluster::secured::CALM;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use tempfile::TempDir;
+
+use crate::operations::console_web::expect;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const SERVED: &str = "directory = 'www'\n";
@@ -39,11 +41,6 @@ fn site() -> anyhow::Result<TempDir> {
         fs::write(path, content)?;
     }
     Ok(folder)
-}
-
-#[track_caller]
-fn expect(page: &Page, status: u16, code: &str) {
-    assert_eq!((page.status, page.code()), (status, Some(code)), "{}", page.text());
 }
 
 fn is_closed(stream: &mut TcpStream) -> bool {

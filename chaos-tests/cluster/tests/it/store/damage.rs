@@ -143,13 +143,8 @@ async fn a_bit_flip_in_a_mail_of_the_state_fails_the_copy_that_reads_it_and_anot
     let status = ask::wait_healthy(&cluster, Duration::from_secs(60))?;
     let before = ask::copy(&status, "DB1", &victim)["replica_id"].as_u64();
     // Its gate opens a moment after its start, and what the others heard of it is older.
-    wait::until(Duration::from_secs(30), || {
-        let moved = cluster.try_dagctl(["db", "move", "DB1", "--to", victim.as_str()])?;
-        if moved.status.success() {
-            return Ok(());
-        }
-        wait::not_yet(String::from_utf8_lossy(&moved.stderr))
-    })?;
+    let activate = || cluster.dagctl(["db", "move", "DB1", "--to", &victim]);
+    wait::for_success(Duration::from_secs(30), activate)?;
     expect_mails(&cluster, 200).await?;
     ask::wait_rebuilt(&cluster, &victim, before)?;
     ask::expect_equal(&cluster, "DB1", 3)?;

@@ -6,10 +6,8 @@ use anyhow::ensure;
 use cluster::mail::deliver_one;
 use cluster::trial::{Promise, Trial, now};
 use cluster::volume::Volumes;
-use cluster::work::{Load, Work};
 use cluster::{ask, node, setup, trial};
 use dag_client::{Client, Reason};
-use history::event::Phase;
 use testkit::scratch::Scratch;
 
 const ADDRESS: &str = "reader@example.org";
@@ -50,9 +48,7 @@ async fn a_full_disk_fails_its_copies_and_they_come_back_when_there_is_room() ->
         acknowledged_min: 100,
     };
     let mut trial = Trial::with(cluster, &["DB1"], promise)?;
-    let work = Work::begin(&trial, &Load { mailboxes: 3, ..Load::default() }).await?;
-    work.progress(200, Duration::from_secs(60)).await?;
-    trial.phase(Phase::Faults)?;
+    let work = trial.warm_up(200, Duration::from_secs(60)).await?;
     let victim = ask::active(&trial.cluster, "DB1")?;
     let from = now();
     volumes.fill(&trial.cluster, &victim)?;
@@ -63,9 +59,5 @@ async fn a_full_disk_fails_its_copies_and_they_come_back_when_there_is_room() ->
     trial.cluster.restart(std::slice::from_ref(&victim)).await?;
     trial.fault("disk full", std::slice::from_ref(&victim), from, Some(now()))?;
     ask::wait_healthy(&trial.cluster, Duration::from_secs(60))?;
-    trial.phase(Phase::After)?;
-    work.progress(200, Duration::from_secs(60)).await?;
-    work.stop().await?;
-    ask::wait_healthy(&trial.cluster, Duration::from_secs(60))?;
-    trial.judge()
+    trial.end_after(work, 200).await
 }

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
-use cluster::work::{Load, Work};
+use cluster::work::Work;
 use cluster::{ask, number};
-use history::event::Phase;
 use local_cluster::mail::Dice;
 use testkit::scratch::Scratch;
 
@@ -46,9 +45,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_whatever_happens_one_after_the_
     let mut trial = Trial::begin(scratch, &DATABASES, promise).await?;
     // Site moves and balancing follow one another here as they never do in a day.
     trial.cluster.dagctl(["dag", "set", "--move-block", "1", "--auto-balance", "false"])?;
-    let work = Work::begin(&trial, &Load { mailboxes: 3, ..Load::default() }).await?;
-    work.progress(200, Duration::from_secs(30)).await?;
-    trial.phase(Phase::Faults)?;
+    let work = trial.warm_up(200, Duration::from_secs(30)).await?;
     let seed = number("HOLDFAST_TRIAL_SEED", now());
     eprintln!("HOLDFAST_TRIAL_SEED={seed}");
     let mut dice = Dice::new(seed);
@@ -67,11 +64,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_whatever_happens_one_after_the_
         ask::wait_healthy(&trial.cluster, CALM).with_context(|| format!("after {kind}"))?;
         eprintln!("{round}: {kind}, {database}: {} acknowledged", work.acknowledged());
     }
-    trial.phase(Phase::After)?;
-    work.progress(200, CALM).await?;
-    work.stop().await?;
-    ask::wait_healthy(&trial.cluster, CALM)?;
-    trial.judge()
+    trial.end_after(work, 200).await
 }
 
 async fn happen(

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::ask;
 use cluster::trial::{Promise, Trial, now};
-use cluster::work::{Load, Work};
 use history::event::Phase;
 use serde_json::Value;
 use testkit::scratch::Scratch;
@@ -34,9 +33,7 @@ async fn failover_stays_in_the_site_and_is_told() -> anyhow::Result<()> {
         acknowledged_min: 100,
     };
     let mut trial = Trial::begin(Scratch::shape("two-site-witness"), &["DB1"], promise).await?;
-    let work = Work::begin(&trial, &Load { mailboxes: 3, ..Load::default() }).await?;
-    work.progress(150, WAIT).await?;
-    trial.phase(Phase::Faults)?;
+    let work = trial.warm_up(150, WAIT).await?;
     let mut expected = Vec::new();
     let mut lost = ask::active(&trial.cluster, "DB1")?;
     for _ in 0..KILLS {

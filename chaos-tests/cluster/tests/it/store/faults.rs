@@ -72,11 +72,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_by_any_kind_of_fault() -> anyho
         eprintln!("{kind}: {seconds:.1} s, {} acknowledged", world.work.acknowledged());
     }
     let World { trial, work, volumes } = world;
-    trial.phase(Phase::After)?;
-    work.progress(200, CALM).await?;
-    work.stop().await?;
-    ask::wait_healthy(&trial.cluster, CALM)?;
-    trial.judge()?;
+    trial.end_after(work, 200).await?;
     drop(volumes);
     Ok(())
 }

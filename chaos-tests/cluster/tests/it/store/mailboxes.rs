@@ -65,11 +65,9 @@ async fn move_under_fire(
 /// The rows of what moved away stay until a copy in each site has them elsewhere.
 async fn remove_when_empty(cluster: &ScratchCluster, database: &str) -> anyhow::Result<()> {
     wait::until(CALM, || {
-        if cluster.try_dagctl(["db", "remove", database])?.status.success() {
-            Ok(())
-        } else {
-            wait::not_yet(format!("{database} is never empty"))
-        }
+        wait::expect(cluster.try_dagctl(["db", "remove", database])?.status.success(), || {
+            format!("{database} is never empty")
+        })
     })?;
     Ok(())
 }

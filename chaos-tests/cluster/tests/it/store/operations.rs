@@ -344,11 +344,10 @@ async fn hooks_run_with_their_operation_and_a_failing_one_blocks_nothing() -> an
     let some = ["a1", "a2", "w"].map(str::to_owned);
     cluster.restart(&some).await?;
     wait::until(Duration::from_secs(30), || {
-        if std::fs::read_to_string(&told)?.contains("gate-closed") {
-            Ok(())
-        } else {
-            wait::not_yet("a gate that is closed is told")
-        }
+        wait::expect(
+            std::fs::read_to_string(&told)?.contains("gate-closed"),
+            || "a gate that is closed is told",
+        )
     })?;
     cluster.restart(&["b1", "b2"].map(str::to_owned)).await?;
     ask::wait_healthy(&cluster, Duration::from_secs(60))?;
@@ -375,11 +374,8 @@ async fn the_end_of_an_operation_is_seen_although_the_followed_node_is_cut_off()
     let number = ops::begin(&cluster, &format!("copy reseed DB1@{target} --whole --limit 1B/s"))?;
     let (first, others) = (cluster.node("n1")?.admin, cluster.node("n2")?.admin);
     wait::until(patience, || {
-        if ask::json(&cluster, &format!("ops show {number} --nodes {first}")).is_err() {
-            wait::not_yet("n1 never lists the operation")
-        } else {
-            Ok(())
-        }
+        let shown = ask::json(&cluster, &format!("ops show {number} --nodes {first}"));
+        wait::expect(shown.is_ok(), || "n1 never lists the operation")
     })?;
     cuts::cut_between(&cluster, &["n1"], &["n2", "n3"])?;
     cuts::cut_between(&cluster, &["n2", "n3"], &["n1"])?;

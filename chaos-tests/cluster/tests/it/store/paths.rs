@@ -33,10 +33,9 @@ fn expect_moved(cluster: &ScratchCluster, node: &str, to: &Path) -> anyhow::Resu
     let old = node::copies_of(cluster, node, "DB1")?;
     wait::until(Duration::from_secs(20), || {
         let (there, before) = (metas(to)?.0.len(), metas(&old)?);
-        if (there, before.0.len(), before.1.len()) == (1, 0, 1) {
-            return Ok(());
-        }
-        wait::not_yet(format!("{node}: {there} copies in {}, {before:?}", to.display()))
+        wait::expect((there, before.0.len(), before.1.len()) == (1, 0, 1), || {
+            format!("{node}: {there} copies in {}, {before:?}", to.display())
+        })
     })
 }
 

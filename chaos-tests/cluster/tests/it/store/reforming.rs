@@ -28,13 +28,8 @@ fn check<'a>(plan: &'a Value, name: &str) -> anyhow::Result<&'a Value> {
 
 /// Waits until a plan may be carried out.
 pub fn possible(cluster: &ScratchCluster, database: &str) -> anyhow::Result<Value> {
-    wait::until(Duration::from_secs(40), || {
-        let last = plan(cluster, database);
-        if let Ok((10, plan)) = last {
-            return Ok(plan);
-        }
-        wait::not_yet(format!("never possible: {last:#?}"))
-    })
+    let command = format!("db reform {database}");
+    wait::for_success(Duration::from_secs(40), || ask::plan(cluster, &command))
 }
 
 fn generation(status: &Value, database: &str) -> u64 {
@@ -93,10 +88,9 @@ async fn after_a_power_cut_nothing_is_given_up_while_a_site_is_awaited() -> anyh
         ensure!(code == 4, "{code:?} {refused:#}");
         let checks = refused["checks"].as_array().context("checks")?;
         let mut failing = checks.iter().filter(|check| check["passed"] == false);
-        if failing.all(|check| check["name"] == "survivor-gate") {
-            return Ok(());
-        }
-        wait::not_yet(format!("something else forbids it: {refused:#}"))
+        wait::expect(failing.all(|check| check["name"] == "survivor-gate"), || {
+            format!("something else forbids it: {refused:#}")
+        })
     })?;
     let output = trial.cluster.try_dagctl(["db", "reform", "--all", "--plan"])?;
     let words = String::from_utf8_lossy(&output.stderr);

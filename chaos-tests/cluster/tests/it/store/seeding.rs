@@ -41,11 +41,7 @@ fn expect_whole(cluster: &ScratchCluster, node: &str, before: u64) -> anyhow::Re
     let folder = node::copies_of(cluster, node, "DB1")?;
     let old = folder.join("trash").join(format!("gen-1-{before}"));
     wait::until(Duration::from_secs(20), || {
-        if old.exists() {
-            Ok(())
-        } else {
-            wait::not_yet(format!("{} is not in the trash", old.display()))
-        }
+        wait::expect(old.exists(), || format!("{} is not in the trash", old.display()))
     })?;
     let staged = folder.join(format!("seed-{after}"));
     ensure!(!staged.exists(), "{} is left", staged.display());
@@ -193,13 +189,8 @@ async fn a_cancelled_seed_leaves_the_old_copy_and_no_files() -> anyhow::Result<(
     let folder = cluster.node(&target)?.folder.join("copies");
     let staged = |path: &PathBuf| path.to_string_lossy().contains("/seed-");
     wait::until(Duration::from_secs(20), || {
-        if files_below(&folder)?.iter().any(staged) {
-            wait::not_yet("files of the seed are left")
-        } else {
-            Ok(())
-        }
-    })?;
-    Ok(())
+        wait::expect(!files_below(&folder)?.iter().any(staged), || "files of the seed are left")
+    })
 }
 
 /// What is followed goes on by itself: giving up early says so, and silent nodes are asked again.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Promise, Trial, now};
-use cluster::work::{Load, Work};
+use cluster::work::Work;
 use cluster::{ask, cuts, node, number, ops};
 use history::event::Phase;
 use local_cluster::mail::Dice;
@@ -50,9 +50,7 @@ async fn copies_are_built_whatever_node_dies_falls_silent_or_is_cut_off_at_whate
     };
     let mut trial = Trial::begin(Scratch::shape("three-node"), &["DB1"], promise).await?;
     fill(&trial.cluster, MAILS).await?;
-    let work = Work::begin(&trial, &Load { mailboxes: 3, ..Load::default() }).await?;
-    work.progress(100, Duration::from_secs(30)).await?;
-    trial.phase(Phase::Faults)?;
+    let work = trial.warm_up(100, Duration::from_secs(30)).await?;
     let seed = number("HOLDFAST_TRIAL_SEED", now());
     eprintln!("HOLDFAST_TRIAL_SEED={seed}");
     let mut dice = Dice::new(seed);

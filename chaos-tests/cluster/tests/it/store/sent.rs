@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use cluster::mail::deliver_one;
-use cluster::{ask, trial};
+use cluster::{ask, trial, wait};
 use dag_client::Client;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use local_cluster::mail::Template;
@@ -113,12 +113,7 @@ async fn deliver(client: &Client, address: &str, content: Bytes) -> anyhow::Resu
 
 /// Repeats a command that is refused for a moment after a restart or an election.
 pub fn insist(cluster: &ScratchCluster, command: &str) -> anyhow::Result<()> {
-    let mut last = Ok(Default::default());
-    let done = ask::eventually(command, CALM, || {
-        last = ask::json(cluster, command);
-        Ok(last.is_ok())
-    });
-    last.and(done)
+    wait::for_success(CALM, || ask::json(cluster, command).map(drop)).context(command.to_owned())
 }
 
 /// Moves DB1 to a node.

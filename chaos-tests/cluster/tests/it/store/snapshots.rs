@@ -202,10 +202,7 @@ async fn a_flipped_bit_in_a_snapshot_is_found_and_the_copy_with_the_same_file_is
 fn wait_event(cluster: &ScratchCluster, what: &str) -> anyhow::Result<()> {
     wait::until(Duration::from_secs(60), || {
         let events = cluster.dagctl(["events"])?;
-        if events.contains(what) {
-            return Ok(());
-        }
-        wait::not_yet(format!("no event {what}: {events}"))
+        wait::expect(events.contains(what), || format!("no event {what}: {events}"))
     })
 }
 

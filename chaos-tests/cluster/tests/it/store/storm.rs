@@ -38,11 +38,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_when_all_nodes_die_again_and_ag
         work.progress(150, Duration::from_secs(60)).await?;
         eprintln!("storm {round} of {rounds}: {} acknowledged", work.acknowledged());
     }
-    trial.phase(Phase::After)?;
-    work.progress(300, Duration::from_secs(60)).await?;
-    work.stop().await?;
-    ask::wait_healthy(&trial.cluster, Duration::from_secs(60))?;
-    trial.judge()
+    trial.end_after(work, 300).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,9 +52,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_when_the_active_node_dies_or_fr
     };
     let scratch = Scratch::shape("two-site-witness");
     let mut trial = Trial::begin(scratch, &["DB1"], promise).await?;
-    let work = Work::begin(&trial, &Load { mailboxes: 3, ..Load::default() }).await?;
-    work.progress(200, Duration::from_secs(30)).await?;
-    trial.phase(Phase::Faults)?;
+    let work = trial.warm_up(200, Duration::from_secs(30)).await?;
     for round in 1..=rounds {
         let victim = ask::active(&trial.cluster, "DB1")?;
         let from = now();
@@ -77,9 +71,5 @@ async fn nothing_acknowledged_is_lost_or_doubled_when_the_active_node_dies_or_fr
         trial.fault(kind, std::slice::from_ref(&victim), from, Some(now()))?;
         ask::wait_healthy(&trial.cluster, Duration::from_secs(60))?;
     }
-    trial.phase(Phase::After)?;
-    work.progress(200, Duration::from_secs(60)).await?;
-    work.stop().await?;
-    ask::wait_healthy(&trial.cluster, Duration::from_secs(60))?;
-    trial.judge()
+    trial.end_after(work, 200).await
 }

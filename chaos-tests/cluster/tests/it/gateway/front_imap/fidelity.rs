@@ -42,11 +42,10 @@ fn the_mail_of_a_deleted_folder_is_soon_recoverable(front: &Front) -> anyhow::Re
     let mut ann = front.login("ann")?;
     ann.ok("APPEND a/b/c (ProjectY) {13+}\r\nSubject: Lost").and(ann.ok("DELETE a/b/c"))?;
     wait::until(Duration::from_secs(30), || {
-        if front.cluster.dagctl(["mail", "recoverable", "ann@example.org"])?.contains("Lost") {
-            Ok(())
-        } else {
-            wait::not_yet("the folder was not swept")
-        }
+        wait::expect(
+            front.cluster.dagctl(["mail", "recoverable", "ann@example.org"])?.contains("Lost"),
+            || "the folder was not swept",
+        )
     })?;
     front.cluster.dagctl(["mail", "recover", "ann@example.org", "--all"])?;
     let listed =

@@ -102,10 +102,7 @@ fn wait_for_sites(
 ) -> anyhow::Result<()> {
     wait::until(PATIENCE, || {
         let sites = ask::json(cluster, &site.command(cluster, "site status")?)?;
-        if wanted(&sites) {
-            return Ok(());
-        }
-        wait::not_yet(format!("{sites:#}"))
+        wait::expect(wanted(&sites), || format!("{sites:#}"))
     })
 }
 
