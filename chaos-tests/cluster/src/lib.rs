@@ -59,6 +59,13 @@ pub mod volume;
 pub mod wait;
 pub mod work;
 
+/// The mailbox of most tests. Its user, like bob and cat, can log in at a test's gateway.
+pub const ANN: &str = "ann@example.org";
+/// A second mailbox.
+pub const BOB: &str = "bob@example.org";
+/// A third mailbox.
+pub const CAT: &str = "cat@example.org";
+
 /// A number from the environment, for runs that are longer than those of every day.
 pub fn number(variable: &str, default: u64) -> u64 {
     match std::env::var(variable) {

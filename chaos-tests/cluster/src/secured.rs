@@ -15,12 +15,10 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use tonic::Status;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
-use crate::{ask, setup, wait};
+use crate::{ANN, ask, setup, wait};
 
 /// How long anything may take.
 pub const CALM: Duration = Duration::from_secs(90);
-/// The mailbox that is there from the start.
-pub const ANN: &str = "ann@example.org";
 
 /// A DAG with DB1 and one mailbox, and no grant yet.
 pub struct Secured(pub ScratchCluster);
@@ -68,6 +66,13 @@ impl Secured {
     /// Grants, with the cluster's own operator among the names.
     pub fn grant(&self, grants: &str) -> anyhow::Result<()> {
         ask::json(self, &format!("access grant operator=operator {grants}")).map(drop)
+    }
+
+    /// Makes one certificate, and grants its name these roles.
+    pub fn admit(&self, kind: &str, name: &str, roles: &str) -> anyhow::Result<()> {
+        self.certify(kind, &[name])?;
+        let prefix = if kind == "front-end" { "clients/" } else { "" };
+        self.grant(&format!("{prefix}{name}={roles}"))
     }
 
     /// The files of a certificate.

@@ -7,9 +7,9 @@ use anyhow::Context as _;
 use serde_json::Value;
 use testkit::scratch::Scratch;
 
-use crate::ask;
-use crate::secured::{ANN, CALM, Secured};
+use crate::secured::{CALM, Secured};
 use crate::sites::ALPHA;
+use crate::{ANN, ask};
 
 /// The node that is frozen in [`State::NodeFrozen`]. `dagctl` knows it as the first of all nodes.
 pub const FROZEN: &str = "a1";

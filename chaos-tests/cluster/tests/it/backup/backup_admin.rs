@@ -7,10 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::backup_agent::Backup;
 use cluster::mail::purge;
-use cluster::secured::{ANN, Secured};
+use cluster::secured::Secured;
+use cluster::{ANN, BOB, CAT, ask};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster, bins};
 
@@ -74,8 +74,7 @@ pub fn program(folder: &Path, line: &str) -> anyhow::Result<Command> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_backup_takes_three_commands() -> anyhow::Result<()> {
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
-    cluster.certify("backup", &["vault"])?;
-    cluster.grant("vault=backup")?;
+    cluster.admit("backup", "vault", "backup")?;
     store(&cluster, ANN, "first")?;
     let home = tempfile::tempdir()?;
     let (home, tls) = (home.path(), cluster.files("vault"));
@@ -182,8 +181,6 @@ fn init_rejects_mistakes_overwrites_nothing_and_resumes() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hold_outlasts_expiry_and_an_erasure_hides_a_purged_mailbox() -> anyhow::Result<()> {
-    const BOB: &str = "bob@example.org";
-    const CAT: &str = "cat@example.org";
     let cluster = Secured::up(Scratch::shape("single-node")).await?;
     for (address, subject) in [(ANN, "evidence"), (BOB, "private"), (CAT, "other")] {
         store(&cluster, address, subject)?;

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::backup_agent::Backup;
+use cluster::{ANN, ask};
 use serde_json::Value;
 use tempfile::TempDir;
 use testkit::scratch::Scratch;
 
-use crate::store::sent::{ANN, CALM, KIB, MIB, Sent, noise, text};
+use crate::store::sent::{CALM, KIB, MIB, Sent, noise, text};
 
 const MANUAL: &str = include_str!("../../../../../docs/reference/backup-format.md");
 const FROM_A_BASE: usize = 0;

@@ -13,14 +13,12 @@ use cluster::damage::files_below;
 use cluster::front::{Front, Wire};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, setup};
+use cluster::{ANN, BOB, ask, setup};
 use dag_client::Delivery;
 use local_cluster::mail::{dense_lines, mixed};
 use serde_json::{Value, json};
 use testkit::scratch::Scratch;
 
-const ANN: &str = "ann@example.org";
-const BOB: &str = "bob@example.org";
 const CALM: Duration = Duration::from_secs(120);
 
 /// Runs a command with `-o json`, which must exit with `code`. Returns its result, or else its error.

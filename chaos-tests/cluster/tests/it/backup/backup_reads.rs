@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use cluster::secured::Secured;
 use cluster::work::database_id;
-use cluster::{ask, mail};
+use cluster::{ANN, ask, mail};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::backup_service_client::BackupServiceClient;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
@@ -19,7 +19,7 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::store::sent::{ANN, CALM, KIB, MIB, Sent, noise, text};
+use crate::store::sent::{CALM, KIB, MIB, Sent, noise, text};
 
 type Client = BackupServiceClient<Channel>;
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -312,8 +312,7 @@ fn lint_codes(cluster: &ScratchCluster) -> anyhow::Result<Vec<String>> {
 async fn reports_reach_every_node_and_survive_a_restart_without_filling_the_log()
 -> anyhow::Result<()> {
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
-    cluster.certify("backup", &["vault"])?;
-    cluster.grant("vault=backup")?;
+    cluster.admit("backup", "vault", "backup")?;
     ensure!(lint_codes(&cluster)? == ["NO_BACKUP"]);
     let (names, leader) = (cluster.names(), ask::control_leader(&cluster)?);
     let follower = names.iter().find(|name| **name != leader).context("a follower")?;
@@ -378,8 +377,7 @@ async fn reports_reach_every_node_and_survive_a_restart_without_filling_the_log(
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_who_reads_like_an_agent_is_audited() -> anyhow::Result<()> {
     let cluster = Secured::single("").await?;
-    cluster.certify("backup", &["vault"])?;
-    cluster.grant("vault=backup")?;
+    cluster.admit("backup", "vault", "backup")?;
     let database = database_id(&ask::status(&cluster)?, "DB1")?.0;
     for name in ["vault", "operator"] {
         let mut client = Client::new(cluster.channel_as(name, cluster.nodes()[0].admin)?);

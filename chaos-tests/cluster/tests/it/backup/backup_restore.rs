@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::backup_agent::Backup;
 use cluster::mail::{deliver_one, expunge};
 use cluster::trial::client;
+use cluster::{ANN, BOB, CAT, ask};
 use dag_client::v1::{GetChangesRequest, MailboxSettings, MessageMeta, UidSet};
 use dag_client::{Append, Client, Delivery, Expunge, Reason};
 use dag_types::MailboxId;
@@ -27,9 +27,6 @@ use testkit::scratch::{Scratch, ScratchCluster};
 /// The commands that these tests plan and then execute.
 pub const ACCEPTED: [&str; 2] = ["dag restore", "mailbox restore"];
 
-const ANN: &str = "ann@example.org";
-const BOB: &str = "bob@example.org";
-const CAT: &str = "cat@example.org";
 const CALM: Duration = Duration::from_secs(120);
 
 /// Everything about a mailbox that a restore must keep.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use backup_target::{ErrorKind, Settings, Target, Version, VersionId, find, oldest};
-use cluster::ask;
 use cluster::backup_agent::Backup;
 use cluster::mail::purge;
 use cluster::s3_server::{AGENT_ARN, BUCKET, S3Server, User};
-use cluster::secured::{ANN, Secured};
+use cluster::secured::Secured;
+use cluster::{ANN, ask};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rustix::process::Signal;
 use serde_json::Value;

@@ -9,10 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use cluster::front::{Front, READING_ROOM, WEB, Wire};
-use cluster::{ask, wait};
+use cluster::{ANN, ask, wait};
 use testkit::scratch::Scratch;
-
-const ANN: &str = "ann@example.org";
 
 /// As a mail server does it: each mail until it is accepted. Gives how many.
 fn send(host: IpAddr, sender: usize, accepted: &AtomicU64, stopped: &AtomicBool) -> usize {

@@ -1,9 +1,8 @@
 //! Deliveries through `holdfast-front`.
 
 use anyhow::ensure;
+use cluster::ANN;
 use cluster::front::{Front, IMAP, Wire};
-
-const ANN: &str = "ann@example.org";
 
 /// The example of RFC 2033 4.2 is in it: stored, unknown, and over quota, where we bounce and it defers.
 #[tokio::test(flavor = "multi_thread")]

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::front::{Front, IMAP, WEB, Wire};
 use cluster::gateway::GatewayProcess;
+use cluster::{ANN, ask};
 use testkit::scratch::{Scratch, ScratchCluster};
 
-use crate::store::sent::{ANN, CALM, Sent, activate};
+use crate::store::sent::{CALM, Sent, activate};
 use crate::store::summaries::{COMMANDS, MESSAGES, await_bodies_read, message};
 use crate::store::upgrade::{LAST_RELEASE, SECOND_RELEASE, released};
 

@@ -4,12 +4,9 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use cluster::ask;
 use cluster::front::{Front, Wire};
 use cluster::gateway::GatewayProcess;
-
-const ANN: &str = "ann@example.org";
-const BOB: &str = "bob@example.org";
+use cluster::{ANN, BOB, ask};
 
 /// The same configuration on another address.
 fn second_gateway(front: &Front) -> anyhow::Result<GatewayProcess> {

@@ -5,8 +5,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
-use cluster::secured::{ANN, CALM, Secured, expect_refusal, reason_in};
+use cluster::secured::{CALM, Secured, expect_refusal, reason_in};
+use cluster::{ANN, ask};
 use dag_api::Reason;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::{GetStatusRequest, ListEventsRequest};
@@ -94,8 +94,7 @@ async fn outlasts(stream: &mut Streaming<WatchMailboxesResponse>, heartbeats: us
 }
 
 async fn blocked_stream(cluster: &Secured) -> anyhow::Result<()> {
-    cluster.certify("front-end", &["stolen"])?;
-    cluster.grant("clients/stolen=mail")?;
+    cluster.admit("front-end", "stolen", "mail")?;
     let mut stream = watch(cluster, "stolen").await?;
     cluster.dagctl(["access", "block", "clients/stolen"])?;
     ensure!(!outlasts(&mut stream, HEARTBEATS).await, "a stream outlives its block");

@@ -1,9 +1,9 @@
 //! Who did what to a mailbox, in `dagctl events`.
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::damage::in_log;
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
+use cluster::{ANN, ask};
 use dag_client::v1::{
     ListRecoverableItemsRequest, PurgeRecoverableItemsRequest, RecoverableItem, UidSet,
 };
@@ -98,8 +98,7 @@ async fn a_hold_its_end_and_a_purge_are_told_with_names() -> anyhow::Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn looks_into_mail_are_told_also_when_no_majority_saw_them() -> anyhow::Result<()> {
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
-    cluster.certify("operator", &["sam"])?;
-    cluster.grant("sam=support")?;
+    cluster.admit("operator", "sam", "support")?;
     cluster.client_as("operator")?.deliver(Delivery::new("1", [ANN], "Subject: x\r\n\r\n")).await?;
     for _ in 0..2 {
         ask::json(&cluster, &format!("mail list {ANN} --reason ticket-7"))?;

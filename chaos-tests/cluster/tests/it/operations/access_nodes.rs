@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
-use cluster::secured::{ANN, CALM, Secured, channel, expect_refusal};
-use cluster::{ask, node};
+use cluster::secured::{CALM, Secured, channel, expect_refusal};
+use cluster::{ANN, ask, node};
 use dag_api::Reason;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
@@ -20,8 +20,7 @@ use tokio_stream::StreamExt as _;
 
 async fn enforced() -> anyhow::Result<Secured> {
     let cluster = Secured::up(Scratch::shape("three-node")).await?;
-    cluster.certify("front-end", &["mx"])?;
-    cluster.grant("clients/mx=mail,creator").map(|()| cluster)
+    cluster.admit("front-end", "mx", "mail,creator").map(|()| cluster)
 }
 
 async fn deliver(cluster: &Secured, id: &str) -> anyhow::Result<()> {

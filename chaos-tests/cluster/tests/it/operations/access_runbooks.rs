@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::front::{Front, Wire};
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
+use cluster::{ANN, ask};
 use dag_api::Reason;
 use dag_api::mailbox::v1::UpdateMailboxRequest;
 use dag_client::{Client, Delivery};
@@ -147,8 +147,7 @@ async fn all_operator_keys_are_lost() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateway_files_mail_with_the_role_delivery() -> anyhow::Result<()> {
     let cluster = Secured::up(Scratch::shape("two-servers")).await?;
-    cluster.certify("front-end", &["gateway"])?;
-    cluster.grant("clients/gateway=delivery")?;
+    cluster.admit("front-end", "gateway", "delivery")?;
     let operator = cluster.client_as("operator")?;
     operator.create_folder(ANN, "", "Lists").await?;
     let settings = "lmtp.create_mailboxes_in = ['example.org']\n\

@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
 use certificates::authority::{Authority, CLIENTS_AUTHORITY};
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
 use cluster::states::{ASKED, FROZEN, Stage, State};
-use cluster::{ask, wait};
+use cluster::{ANN, ask, wait};
 use serde_json::Value;
 use testkit::scratch::Scratch;
 

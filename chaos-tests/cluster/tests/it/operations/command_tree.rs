@@ -4,8 +4,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use cluster::ANN;
 use cluster::ask::{self, Ending};
-use cluster::secured::ANN;
 use cluster::states::{Stage, State};
 
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::chromium::Chromium;
 use cluster::console::Console;
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
 use cluster::sites::ALPHA;
-use cluster::{ask, trial};
+use cluster::{ANN, BOB, ask, trial};
 use dag_client::{Client, Delivery};
 use jiff::Timestamp;
 use local_cluster::mail::dense_lines;
@@ -18,7 +18,6 @@ use serde_json::{Value, json};
 use testkit::scratch::{Scratch, ScratchCluster};
 use tokio::task::JoinHandle;
 
-const BOB: &str = "bob@example.org";
 /// The kinds of page that every DAG with a database has.
 const PAGES: [&str; 11] = [
     "overview",
@@ -152,8 +151,7 @@ async fn two_sites(databases: u64) -> anyhow::Result<(Secured, Console)> {
         cluster.dagctl(["mailbox", "create", &address, "--db", &database])?;
     }
     ask::wait_healthy(&cluster, CALM)?;
-    cluster.certify("operator", &["on-call"])?;
-    cluster.grant("on-call=operator")?;
+    cluster.admit("operator", "on-call", "operator")?;
     let console = Console::service(&cluster, "console-beta", "")?;
     Ok((cluster, console))
 }

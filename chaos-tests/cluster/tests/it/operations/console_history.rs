@@ -8,9 +8,9 @@ use anyhow::{Context as _, ensure};
 use cluster::console::{Browser, Console, Page};
 use cluster::front::{Front, WEB, Wire};
 use cluster::mail::deliver_one;
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
 use cluster::sites::{ALPHA, BETA};
-use cluster::{ask, wait};
+use cluster::{ANN, ask, wait};
 use testkit::scratch::Scratch;
 
 /// The row of a source in the legend of one graph: its name, its value now, and its extreme.

@@ -4,9 +4,9 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::console::{Browser, Console};
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
+use cluster::{ANN, ask};
 use dag_client::v1::{MoveMessagesRequest, UidSet};
 use dag_client::{Delivery, Expunge};
 use serde_json::Value;
@@ -28,8 +28,7 @@ fn search(browser: &Browser, term: &str, wanted: &[&str]) -> anyhow::Result<Stri
 async fn support_finds_mail_also_without_a_majority_and_each_look_is_audited() -> anyhow::Result<()>
 {
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
-    cluster.certify("operator", &["sam"])?;
-    cluster.grant("sam=support")?;
+    cluster.admit("operator", "sam", "support")?;
     let console = Console::service(&cluster, "console-beta", "")?;
     let client = cluster.client_as("operator")?;
     let mail = |queue_id: &str, id: &str| Delivery {

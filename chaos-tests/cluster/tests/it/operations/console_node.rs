@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
-use cluster::secured::{ANN, CALM, Secured, expect_refusal};
+use cluster::secured::{CALM, Secured, expect_refusal};
+use cluster::{ANN, ask};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::mailbox::v1 as mail;

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::console::{Gateway, Probed};
 use cluster::front::Wire;
 use cluster::prometheus::RULES;
-use cluster::secured::{ANN, CALM, Secured, expect_refusal};
+use cluster::secured::{CALM, Secured, expect_refusal};
+use cluster::{ANN, BOB, ask};
 use dag_api::Reason;
 use dag_api::admin::v1::console_service_client::ConsoleServiceClient;
 use dag_api::admin::v1::{ReportServiceRequest, ServiceFinding, ServiceReport};
@@ -19,7 +19,6 @@ use testkit::scratch::Scratch;
 
 use crate::operations::monitoring::pager;
 
-const BOB: &str = "bob@example.org";
 /// In each of two mailboxes, so that only both together exceed the limit of 1,000.
 const MESSAGES: usize = 550;
 /// Longer than the minute for which a code must be absent before hooks are told.
@@ -135,8 +134,7 @@ async fn failing_probes_wake_somebody_once_and_a_silent_console_gives_no_all_cle
 
 /// Reports to a single node, from which the others learn it, and then removes that console.
 async fn only_a_delegate_reports_and_its_text_stays_text(cluster: &Secured) -> anyhow::Result<()> {
-    cluster.certify("console", &["exposed"])?;
-    cluster.grant("exposed=delegate,viewer")?;
+    cluster.admit("console", "exposed", "delegate,viewer")?;
     let finding = |code: &str| ServiceFinding {
         code: code.into(),
         message: format!("first\nsecond\u{1b}[2J{}", "x".repeat(5_000)),

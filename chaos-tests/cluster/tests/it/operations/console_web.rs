@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
 use certificates::authority::{Authority, TlsFiles};
-use cluster::ask;
 use cluster::console::{Browser, Console, Page};
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
+use cluster::{ANN, ask};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use testkit::scratch::Scratch;
 

@@ -5,13 +5,13 @@ use std::fs;
 use std::net::IpAddr;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::chromium::Chromium;
 use cluster::console::{Browser, Probed};
 use cluster::front::Wire;
 use cluster::public::PublicServer;
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
 use cluster::sites::{self, ALPHA, BETA};
+use cluster::{ANN, BOB, CAT, ask};
 use dag_api::admin::v1::ListMailboxesRequest;
 use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use serde_json::{Value, json};
@@ -21,10 +21,6 @@ const PUBLISHING: &str = "[status_page]\nname = 'Mail'\nurl = 'https://status.ex
     directory = 'public'\nopen_after = '2s'\nresolve_after = '2s'\n\
     [lookup]\ndirectory = 'lookup'\nrefresh = '1s'\n";
 const SERVING: &str = "directory = 'public'\n[lookup]\ndirectory = 'lookup'\nper_client = 6000\n";
-/// Starts in DB2, and moves to DB1 after the outage of DB2.
-const BOB: &str = "bob@example.org";
-/// In DB2, with room for one message.
-const CAT: &str = "cat@example.org";
 /// Other customers, in DB1 and in DB2.
 const DAN: &str = "dan@other.example";
 const EVE: &str = "eve@xn--bcher-kva.example";

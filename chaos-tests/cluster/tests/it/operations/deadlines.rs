@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::ask::{self, Ending};
-use cluster::secured::{ANN, CALM, Secured};
-use cluster::setup;
+use cluster::secured::{CALM, Secured};
 use cluster::states::{Stage, State};
+use cluster::{ANN, setup};
 use dag_client::{Client, Options, Tls};
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -110,8 +110,7 @@ async fn a_slow_name_is_waited_for_until_the_deadline_and_no_longer() -> anyhow:
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nodes_certificate_is_told_to_use_an_operators() -> anyhow::Result<()> {
     let cluster = Secured::single("").await?;
-    cluster.certify("operator", &["vera"])?;
-    cluster.grant("vera=viewer")?;
+    cluster.admit("operator", "vera", "viewer")?;
     for command in ["events", "mailbox list", "snapshot list", "node drain n1"] {
         let parts = ["a node's certificate", "Next: use an operator's", "HOLDFAST_TLS_CERTIFICATE"];
         expect(cluster.command_as("n1", command), 1, &parts)?;

@@ -171,8 +171,7 @@ fn acceptance(cluster: &Secured) -> anyhow::Result<()> {
             "accepted-until",
         )?;
     }
-    cluster.certify("operator", &["vera"])?;
-    cluster.grant("vera=viewer")?;
+    cluster.admit("operator", "vera", "viewer")?;
     cluster.refused_as("vera", &accept, Reason::RoleMissing)?;
     ask::plan(cluster, &accept)?;
     ensure!(findings(cluster)?.len() == 1, "a plan has accepted it");

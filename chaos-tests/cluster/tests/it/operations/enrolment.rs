@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use certificates::authority::Authority;
 use certificates::pem;
 use cluster::front::Wire;
-use cluster::wait;
+use cluster::{ANN, wait};
 use local_cluster::process::{Lifetime, ProcessName, start};
 use local_cluster::subnet::{self, Subnet};
 use rustix::process::Signal;
@@ -29,7 +29,6 @@ const OFFSET: u16 = 10_000;
 const PATIENCE: Duration = Duration::from_secs(180);
 /// A machine's address follows from its place in this list.
 const MACHINES: [&str; 9] = ["n1", "n2", "n3", "n4", "w", "new-n1", "new-w", "laptop", "typo"];
-const ANN: &str = "ann@example.org";
 const PASSWORD: &str = "correct-horse";
 const MAIL_AUTHORITY: &str = "etc/holdfast/front-tls/mail-authority.pem";
 

@@ -1,8 +1,8 @@
 //! What strangers write never reaches the operator's terminal as control characters.
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
+use cluster::{ANN, ask};
 
 /// Sets the window's title, clears the screen in two ways, and reverses the text.
 const STEERING: &str = "\x1b]0;x\x07\x1b[2J\u{9b}2J\u{202e}";

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::dovecot::{Dovecot, MASTER, PASSWORD};
-use cluster::{ask, mail, setup, trial};
+use cluster::{ANN, ask, mail, setup, trial};
 use dag_client::v1::{SystemFlag, UidSet};
 use dag_client::{Client, Delivery, Expunge};
 use testkit::scratch::Scratch;
@@ -16,7 +16,6 @@ use testkit::scratch::Scratch;
 use crate::operations::imap_source::Destination;
 use crate::store::snapshots;
 
-const ANN: &str = "ann@example.org";
 const FOLDERS: u32 = 20;
 const MAILS: u32 = 50;
 

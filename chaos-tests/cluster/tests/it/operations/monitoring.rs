@@ -15,14 +15,13 @@ use certificates::authority::Authority;
 use cluster::damage::{flip_bit, in_log};
 use cluster::prometheus::{self, Prometheus, RULES};
 use cluster::sites::{ALPHA, BETA};
-use cluster::{ask, node, trial};
+use cluster::{ANN, ask, node, trial};
 use cluster::{setup, wait};
 use dag_client::{Client, Delivery};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-const ANN: &str = "ann@example.org";
 const DASHBOARD: &str = include_str!("../../../../../crates/dag-server/monitoring/dashboard.json");
 const GIB: u64 = 1 << 30;
 const DAY: Duration = Duration::from_secs(24 * 3600);

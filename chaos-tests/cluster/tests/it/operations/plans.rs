@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
-use cluster::secured::{ANN, CALM, reason_in};
+use cluster::secured::{CALM, reason_in};
 use cluster::states::{Stage, State};
+use cluster::{ANN, ask};
 use serde_json::Value;
 use testkit::scratch::{Scratch, bins};
 

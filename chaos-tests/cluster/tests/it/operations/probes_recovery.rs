@@ -3,12 +3,12 @@
 use std::fs;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::backup_agent::Backup;
 use cluster::console::Probed;
 use cluster::front::Wire;
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
 use cluster::sites::{ALPHA, BETA};
+use cluster::{ANN, ask};
 use dag_types::{DatabaseId, probe};
 use serde_json::{Value, json};
 use testkit::scratch::Scratch;

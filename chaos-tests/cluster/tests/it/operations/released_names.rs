@@ -84,8 +84,7 @@ async fn no_released_command_flag_key_or_metric_is_gone() -> anyhow::Result<()> 
     let mut probed = Probed::prepare(Secured::single("").await?, 1)?;
     probed.start()?;
     let cluster = &probed.cluster;
-    cluster.certify("backup", &["vault"])?;
-    cluster.grant("vault=backup")?;
+    cluster.admit("backup", "vault", "backup")?;
     let mut backup = Backup::init(cluster)?;
     backup.present(&cluster.files("vault"))?;
     backup.start()?;

@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::dovecot::Dovecot;
-use cluster::{ask, setup, trial};
+use cluster::{ANN, ask, setup, trial};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
-
-const ANN: &str = "ann@example.org";
 
 fn write(root: &Path, name: &str, text: &str) -> anyhow::Result<()> {
     let path = root.join(name);

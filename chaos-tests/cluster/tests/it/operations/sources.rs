@@ -5,12 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::{ask, setup, trial};
+use cluster::{ANN, ask, setup, trial};
 use dag_client::Expunge;
 use dag_client::v1::UidSet;
 use testkit::scratch::{Scratch, ScratchCluster};
-
-const ANN: &str = "ann@example.org";
 
 fn mail(subject: &str) -> String {
     let date = "Date: Tue, 12 Mar 2024 09:14:02 +0000";

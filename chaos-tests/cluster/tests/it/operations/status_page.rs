@@ -11,9 +11,9 @@ use cluster::chromium::Chromium;
 use cluster::console::{Console, Probed};
 use cluster::cuts::{self, Partition, Party};
 use cluster::front::Wire;
-use cluster::secured::{ANN, CALM, Secured};
+use cluster::secured::{CALM, Secured};
 use cluster::sites::ALPHA;
-use cluster::{ask, node};
+use cluster::{ANN, ask, node};
 use serde_json::{Value, json};
 use testkit::scratch::Scratch;
 
@@ -103,8 +103,7 @@ async fn in_a_browser_an_outage_appears_is_explained_without_nodes_and_resolves(
 -> anyhow::Result<()> {
     let mut browser = Chromium::start()?;
     let mut it = Probed::up("two-site-witness", &["DB1", "DB2"], PUBLISHING).await?;
-    it.cluster.certify("operator", &["helpdesk"])?;
-    it.cluster.grant("helpdesk=support")?;
+    it.cluster.admit("operator", "helpdesk", "support")?;
     let public = it.console.folder().join("public");
     let pictures = testkit::scratch::bins()?.join("../screenshots");
     fs::create_dir_all(&pictures)?;

@@ -7,9 +7,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::mail::deliver_one;
 use cluster::trial::client;
+use cluster::{ANN, ask};
 use credentials::Password;
 use dag_client::Client;
 use dag_client::v1::ChangePasswordRequest;
@@ -19,7 +19,6 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use crate::store::accounts::login;
 
 const CALM: Duration = Duration::from_secs(120);
-const ANN: &str = "ann@example.org";
 /// Of the password `pässword`.
 const HASH: &str = "{SSHA}NCLGUDUW112Jf+RjM/HZcK7htGul4aYZ";
 

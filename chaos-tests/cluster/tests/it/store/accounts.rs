@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use cluster::damage::in_log;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
 use cluster::trial::client;
-use cluster::{ask, setup, wait};
+use cluster::{BOB, CAT, ask, setup, wait};
 use dag_client::v1::{
     Account, AccountChange, AppPassword, ChangePasswordRequest, DomainChange, Effect,
     ForwardChange, GetLoginsRequest, ListAccountsRequest, LoginState, ResolveAddressRequest,
@@ -18,8 +18,6 @@ use serde_json::json;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 const CALM: Duration = Duration::from_secs(90);
-const BOB: &str = "bob@example.org";
-const CAT: &str = "cat@example.org";
 const DAN: &str = "dan@example.org";
 
 fn of(user: &str) -> AccountChange {

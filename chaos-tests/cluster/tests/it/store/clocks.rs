@@ -6,14 +6,13 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use cluster::ask;
 use cluster::front::{Front, Wire};
 use cluster::trial::client;
+use cluster::{ANN, ask};
 use dag_api::mailbox::v1::ListRecoverableItemsRequest;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-const ANN: &str = "ann@example.org";
 const OLD: &str = "old@example.org";
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Longer than the time from a node's start to its first sweep.

@@ -91,8 +91,7 @@ async fn node_cloned() -> anyhow::Result<()> {
 async fn a_clone_with_its_own_certificate_is_reported_and_cannot_be_reconnected()
 -> anyhow::Result<()> {
     let mut cluster = Secured::up(Scratch::shape("three-node")).await?;
-    cluster.certify("front-end", &["mx"])?;
-    cluster.grant("clients/mx=mail")?;
+    cluster.admit("front-end", "mx", "mail")?;
     let before = layout(&ask::status(&cluster)?);
     let clone = [clone_of(&mut cluster, "n3")?];
     cluster.restart(&clone).await?;

@@ -5,14 +5,14 @@ use std::fs;
 use anyhow::{Context as _, ensure};
 use cluster::damage::{ZSTD_MAGIC, files_below, find, flip_bit};
 use cluster::front::Front;
-use cluster::{ask, node};
+use cluster::{ANN, ask, node};
 use dag_client::v1::FetchMessageRequest;
 use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::damage::files_of;
 use crate::store::seeding::replica;
 use crate::store::sent::{
-    ANN, CALM, KIB, MIB, Message, Sent, activate, insist, noise, restart_with, text,
+    CALM, KIB, MIB, Message, Sent, activate, insist, noise, restart_with, text,
 };
 use crate::store::snapshots;
 

@@ -6,10 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::front::{Front, Wire};
 use cluster::sites::{ALPHA, BETA, Site, expect_whole};
-use cluster::{ask, cuts, wait};
+use cluster::{ANN, ask, cuts, wait};
 use testkit::scratch::Scratch;
 
-const ANN: &str = "ann@example.org";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A gateway that uses alpha, and an INBOX with the messages 1 to 3 on every copy. None: the test has run in another

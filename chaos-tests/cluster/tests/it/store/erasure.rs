@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Trial, client, now};
-use cluster::{ask, mail, node};
+use cluster::{ANN, ask, mail, node};
 use dag_client::FieldMask;
 use dag_client::v1::{MailboxSettings, UidSet, UpdateMailboxRequest};
 use serde_json::Value;
@@ -14,7 +14,7 @@ use testkit::scratch::{Scratch, ScratchCluster, bins};
 
 use crate::store::catch_up::differences;
 use crate::store::scanner::{Encoding, Finding, scan, word};
-use crate::store::sent::{ANN, CALM, MIB, Sent, insist, restart_with, text};
+use crate::store::sent::{CALM, MIB, Sent, insist, restart_with, text};
 use crate::store::snapshots;
 use crate::store::upgrade::{FIRST_RELEASE, SECOND_RELEASE, released};
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use cluster::{ask, trial};
+use cluster::{ANN, BOB, ask, trial};
 use dag_client::v1::query::Condition;
 use dag_client::v1::{Queries, Query, QueryMessagesRequest};
 use dag_client::{Client, Delivery};
@@ -11,9 +11,7 @@ use testkit::scratch::{Scratch, ScratchCluster};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::store::sent::{ANN, CALM, KIB, MIB, Sent, text};
-
-const BOB: &str = "bob@example.org";
+use crate::store::sent::{CALM, KIB, MIB, Sent, text};
 
 async fn node_with(settings: &[&str]) -> anyhow::Result<(ScratchCluster, Sent)> {
     let scratch = settings.iter().fold(Scratch::shape("single-node"), |all, it| all.set(it));

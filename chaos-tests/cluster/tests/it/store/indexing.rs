@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use cluster::volume::Volumes;
-use cluster::{ask, mail};
+use cluster::{ANN, ask, mail};
 use dag_client::FieldMask;
 use dag_client::v1::query::Condition;
 use dag_client::v1::{MailboxSettings, UidSet, UpdateMailboxRequest};
@@ -18,7 +18,7 @@ use crate::store::catch_up::differences;
 use crate::store::damage::files_of;
 use crate::store::scanner::{scan, word};
 use crate::store::searched::{self, TAIL};
-use crate::store::sent::{ANN, CALM, Sent, restart_with, text};
+use crate::store::sent::{CALM, Sent, restart_with, text};
 
 const EVE: &str = "eve@example.org";
 const ERASE: &str = "db erase --apply --timeout 120";

@@ -3,10 +3,8 @@
 use anyhow::ensure;
 use cluster::ask::column;
 use cluster::front::{Front, Wire};
-use cluster::{ask, wait};
+use cluster::{ANN, ask, wait};
 use serde_json::json;
-
-const ANN: &str = "ann@example.org";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mail_recovered() -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::trial::client;
-use cluster::{ask, mail, setup, wait};
+use cluster::{ANN, ask, mail, setup, wait};
 use dag_client::Client;
 use local_cluster::mail::mixed;
 use testkit::scratch::{Scratch, ScratchCluster};
@@ -17,7 +17,6 @@ use tokio::task::JoinHandle;
 
 use crate::store::snapshots;
 
-const ANN: &str = "ann@example.org";
 const CALM: Duration = Duration::from_secs(60);
 const SENDERS: u64 = 3;
 

@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use anyhow::{Context as _, ensure};
-use cluster::{ask, wait};
+use cluster::{ANN, ask, wait};
 use dag_client::v1::query::Condition;
 use dag_client::v1::{Query, QueryMessagesRequest};
 use serde_json::Value;
@@ -12,7 +12,7 @@ use testkit::scratch::{Scratch, ScratchCluster};
 
 use crate::store::damage::files_of;
 use crate::store::indexing::index;
-use crate::store::sent::{ANN, CALM, Sent, restart_with};
+use crate::store::sent::{CALM, Sent, restart_with};
 
 /// Enough for several segments.
 const MESSAGES: u32 = 200;

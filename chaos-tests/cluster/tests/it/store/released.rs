@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
-use cluster::{ask, setup, trial};
+use cluster::{ANN, ask, setup, trial};
 use dag_client::v1::query::Condition;
 use dag_client::v1::{FieldText, SystemFlag};
 use dag_client::{Append, Client};
@@ -28,7 +28,6 @@ use crate::store::{compression, snapshots};
 const CALM: Duration = Duration::from_secs(60);
 /// Stands for the folder in settings and records of a sample.
 const HOME: &str = "@HOME@";
-const ANN: &str = "ann@example.org";
 const BEN: &str = "ben@example.org";
 /// A sample's file that names a node which is started only after the mail was compared.
 const LATE: &str = "late";

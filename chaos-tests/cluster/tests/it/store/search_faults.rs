@@ -5,13 +5,13 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use cluster::front::{Front, Wire};
-use cluster::{ask, node};
+use cluster::{ANN, ask, node};
 use dag_client::v1::query::Condition;
 use testkit::scratch::Scratch;
 
 use crate::store::damage::files_of;
 use crate::store::searched::{self, TAIL};
-use crate::store::sent::{ANN, CALM, Sent};
+use crate::store::sent::{CALM, Sent};
 
 /// Enough for several segments.
 const MESSAGES: usize = 200;

@@ -1,13 +1,14 @@
 //! What IMAP searches match, with the word index and without it.
 
 use anyhow::ensure;
+use cluster::ANN;
 use cluster::front::{Front, Wire};
 use dag_client::v1::FieldText;
 use dag_client::v1::query::Condition;
 use testkit::scratch::Scratch;
 
 use crate::store::searched::{self, TAIL};
-use crate::store::sent::{ANN, Sent, restart_with};
+use crate::store::sent::{Sent, restart_with};
 
 /// Enough for several segments, and for a rare word to be looked up instead of walking the folder.
 const NUMBERED: u32 = 640;

@@ -5,9 +5,9 @@ use dag_client::Client;
 use dag_client::v1::query::Condition;
 use dag_client::v1::{Query, QueryMessagesRequest};
 
-use crate::store::sent::{ANN, CALM};
+use crate::store::sent::CALM;
 
-use cluster::wait;
+use cluster::{ANN, wait};
 
 /// Fewer messages than this may be left without index files.
 pub const TAIL: u32 = 64;

@@ -5,13 +5,12 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use cluster::mail::deliver_one;
-use cluster::{ask, trial, wait};
+use cluster::{ANN, ask, trial, wait};
 use dag_client::Client;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use local_cluster::mail::Template;
 use testkit::scratch::ScratchCluster;
 
-pub const ANN: &str = "ann@example.org";
 pub const CALM: Duration = Duration::from_secs(120);
 pub const KIB: usize = 1 << 10;
 pub const MIB: usize = 1 << 20;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::mail::deliver_one;
 use cluster::sites::{ALPHA, ANNA, BETA, expect_whole, fill};
-use cluster::{ask, mail, node, wait};
+use cluster::{BOB, ask, mail, node, wait};
 use dag_client::Client;
 use dag_client::v1::{SystemFlag, UidSet};
 use serde_json::Value;
@@ -41,7 +41,6 @@ async fn flag(client: &Client, uid: u32, flag: SystemFlag) -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_witness_a_site_takes_over_and_what_it_lacked_comes_back() -> anyhow::Result<()> {
-    const BOB: &str = "bob@example.org";
     let mut cluster = cluster(Scratch::shape("two-site")).await?;
     ALPHA.deliver(&cluster, &["changed twice", "deleted in alpha", "deleted in beta"]).await?;
     expect_whole(&cluster)?;

@@ -4,12 +4,12 @@ use std::fs;
 
 use anyhow::{Context as _, ensure};
 use cluster::front::{Front, Wire};
-use cluster::{ask, wait};
+use cluster::{ANN, ask, wait};
 use dag_client::v1::{self as api, SortKey, ThreadAlgorithm};
 use testkit::scratch::Scratch;
 
 use crate::store::damage::files_of;
-use crate::store::sent::{ANN, CALM, Sent};
+use crate::store::sent::{CALM, Sent};
 
 /// The messages that are examined. More follow, so that these are not among the newest, which may have no summary.
 pub const MESSAGES: u32 = 300;

@@ -8,11 +8,10 @@ use anyhow::{Context as _, ensure};
 use certificates::authority;
 use cluster::front::{Front, Wire};
 use cluster::secured::Secured;
-use cluster::{ask, node, wait};
+use cluster::{ANN, ask, node, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-const ANN: &str = "ann@example.org";
 const CALM: Duration = Duration::from_secs(120);
 /// The least by which UIDs jump over those that lost mail may have had.
 const JUMP: u32 = 1 << 20;
@@ -246,8 +245,7 @@ async fn a_survivor_that_votes_nowhere_is_enough() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn data_directory_recovered() -> anyhow::Result<()> {
     let secured = Secured::up(Scratch::shape("three-node")).await?;
-    secured.certify("front-end", &["gateway"])?;
-    secured.grant("clients/gateway=mail")?;
+    secured.admit("front-end", "gateway", "mail")?;
     let tls = secured.certificates();
     let settings = "nodes_tls = { authority = 'tls/authority.pem', certificate = \
                     'tls/gateway.pem', key = 'tls/gateway.key' }";

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::slow_link::SlowLink;
-use cluster::{ask, cuts, trial};
+use cluster::{ANN, ask, cuts, trial};
 use dag_client::{Append, Delivery};
 use testkit::scratch::{Scratch, ScratchCluster};
 use tokio::time::{sleep, timeout};
 
-use crate::store::sent::{ANN, CALM, KIB, MIB, Sent, insist, noise};
+use crate::store::sent::{CALM, KIB, MIB, Sent, insist, noise};
 
 /// One mailbox in Ann's database, and one in another.
 const NEIGHBOURS: [&str; 2] = ["bob@example.org", "cy@example.org"];

@@ -1,9 +1,9 @@
 //! Commands that are accepted only after a failure, or with a new node or deleted mail to work on.
 
 use anyhow::{Context as _, ensure};
-use cluster::secured::{ANN, CALM};
+use cluster::secured::CALM;
 use cluster::states::{ASKED, State};
-use cluster::{ask, wait};
+use cluster::{ANN, ask, wait};
 use dag_client::Expunge;
 use dag_client::v1::UidSet;
 use serde_json::Value;

@@ -6,11 +6,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use cluster::front::{Front, Wire};
 use cluster::sites::{ALPHA, BETA, Site, expect_whole};
-use cluster::{ask, setup, wait};
+use cluster::{ANN, ask, setup, wait};
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
-const ANN: &str = "ann@example.org";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// What an IMAP client sees of Ann's inbox.
