@@ -22,6 +22,7 @@ use units::HostPort;
 use crate::deadline::Deadline;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::member::Stub;
 use crate::round::Round;
 use crate::target::{Known, Target};
 use crate::way::{CONNECT, Way, was_lost};
@@ -29,10 +30,15 @@ use crate::way::{CONNECT, Way, was_lost};
 /// The generated client.
 pub type Client = DagAdminServiceClient<PersonChannel>;
 
+impl Stub for Client {
+    fn on(channel: PersonChannel) -> Self {
+        Self::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4)
+    }
+}
+
 /// A client on an open connection. Its calls name the person of `way`, if that has one.
 pub fn client(way: &Way, channel: Channel) -> Client {
-    let channel = PersonChannel::new(channel, way.tls().as_ref());
-    DagAdminServiceClient::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4)
+    Client::on(PersonChannel::new(channel, way.tls().as_ref()))
 }
 
 /// How long a node may take to answer what needs nobody else.
@@ -519,7 +525,8 @@ pub fn in_words(status: &Status) -> String {
 
 /// What one node says of itself.
 pub async fn get_node(way: &Way, admin: &HostPort) -> Result<GetNodeResponse, Status> {
-    attempt(way, admin, ATTEMPT, &GetNodeRequest {}, Client::get_node).await
+    let mut client = client(way, way.connect(admin, CONNECT).await?);
+    way.answer(ATTEMPT, client.get_node(GetNodeRequest {})).await
 }
 
 /// One call to one node, with a deadline.
@@ -530,7 +537,7 @@ pub async fn attempt<Q: Clone, T>(
     request: &Q,
     call: impl AsyncFn(&mut Client, Q) -> Result<Response<T>, Status>,
 ) -> Result<T, Status> {
-    let channel = way.connect(admin, CONNECT.min(deadline), |to| to).await?;
+    let channel = way.connect(admin, CONNECT.min(deadline)).await?;
     send(way, channel, deadline, request, call).await
 }
 

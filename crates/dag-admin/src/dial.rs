@@ -56,6 +56,8 @@ impl Resolver {
 pub(crate) struct Socket {
     stream: TcpStream,
     heard: Option<oneshot::Sender<()>>,
+    /// A weak reference to it shows whether the connection is still open.
+    pub(crate) life: Arc<()>,
 }
 
 impl Socket {
@@ -65,7 +67,7 @@ impl Socket {
         let (stream, _) = select_ok(attempts).await?;
         stream.set_nodelay(true)?;
         let (sender, heard) = oneshot::channel();
-        Ok((Self { stream, heard: Some(sender) }, heard))
+        Ok((Self { stream, heard: Some(sender), life: Arc::default() }, heard))
     }
 }
 

@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | [`target`], [`way`] | which nodes are asked, and whether with TLS |
 //! | [`admin`] | calls of the admin service, to any node or to the one that leads |
-//! | [`member`] | calls to one particular node, and their retries |
+//! | [`member`], [`active`] | calls to one particular node, or to the one on which a database is active |
 //! | [`dag_file`] | `dag.toml`, from which a DAG is created |
 //! | [`deadline`] | how long a command may take |
 //! | [`identity`] | who the caller is to the nodes |
@@ -31,6 +31,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod accounts;
+pub mod active;
 pub mod admin;
 pub mod change;
 pub mod check;

@@ -47,7 +47,7 @@ impl Round {
             };
             let way = self.way.clone();
             self.connecting.spawn(async move {
-                let connected = way.connect(&node.admin, CONNECT, |to| to).await;
+                let connected = way.connect(&node.admin, CONNECT).await;
                 (node, connected)
             });
             // With a short timeout, the last nodes must still get their turn.

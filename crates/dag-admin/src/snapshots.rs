@@ -3,25 +3,29 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use dag_api::Reason;
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::snapshot_service_client::SnapshotServiceClient;
 use dag_api::limits::{MESSAGE_BYTES_MAX, PAGE_MAX, WIRE_BYTES_MAX};
 use dag_api::mailbox::v1::{Folder, Mailbox, MessageMeta};
-use dag_api::{Problem, Reason};
-use dag_client::Fetched;
+use dag_client::{Fetched, PersonChannel};
 use futures::future::join_all;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::member::{Member, retry};
+use crate::member::{Member, Stub, is_retryable, retry};
 use crate::names::suggestion;
-use crate::way::{CONNECT, Way, lost};
 
 /// The generated client.
-pub type Client = SnapshotServiceClient<Channel>;
+pub type Client = SnapshotServiceClient<PersonChannel>;
+
+impl Stub for Client {
+    fn on(channel: PersonChannel) -> Self {
+        Self::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4)
+    }
+}
 
 /// How long a node may take to connect if the other nodes cannot reach it either.
 const CONNECT_IF_LOST: Duration = Duration::from_millis(400);
@@ -30,98 +34,48 @@ pub const CALL: Duration = Duration::from_secs(20);
 /// The fewest letters that an id may be named by.
 const PREFIX_MIN: usize = 4;
 
-/// A node that may have snapshots.
-#[derive(Debug, Clone)]
-pub struct Holder {
-    /// The node.
-    pub node: Member,
-}
-
-impl Holder {
-    /// One call, with a time limit.
-    pub async fn call<Q: Clone, T>(
-        &self,
-        limit: Duration,
-        request: &Q,
-        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
-    ) -> Result<T, Status> {
-        let connect = if self.node.is_reachable { CONNECT } else { CONNECT_IF_LOST };
-        self.attempt(self.node.admin.way(), (connect, limit), request, call).await
-    }
-
-    /// `limits` are those of the connection and of the call.
-    async fn attempt<Q: Clone, T>(
-        &self,
-        way: &Way,
-        limits: (Duration, Duration),
-        request: &Q,
-        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
-    ) -> Result<T, Status> {
-        let shape = |to: tonic::transport::Endpoint| to.timeout(way.deadline.allows(limits.1));
-        let channel = way.connect(self.node.address()?, limits.0, shape).await?;
-        let mut client = Client::new(channel).max_decoding_message_size(WIRE_BYTES_MAX * 4);
-        Ok(call(&mut client, way.request(request.clone())).await.map_err(lost)?.into_inner())
-    }
-
-    /// The next message of a stream in which the node reports its progress.
-    pub async fn next_word<T>(&self, words: &mut Streaming<T>) -> Result<Option<T>, Status> {
-        let word = async { words.message().await.map(Response::new) };
-        self.node.admin.way().answer(self.node.admin.patience(), word).await
-    }
-
-    /// A call that is tried again while the node is away or busy.
-    pub async fn insist<Q: Clone, T>(
-        &self,
-        what: &str,
-        patience: Duration,
-        request: &Q,
-        call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
-    ) -> Result<T> {
-        let (way, patience) =
-            (self.node.admin.way().step(), patience.min(self.node.admin.patience()));
-        // A node that the others cannot reach is given its full time here: nobody else has the snapshot.
-        let attempt = || self.attempt(&way, (CONNECT, CALL), request, &call);
-        retry(patience, may_pass, attempt).await.map_err(|status| Failure::of_status(what, &status))
-    }
-}
-
-fn may_pass(status: &Status) -> bool {
-    match Problem::from_status(status) {
-        Some(problem) => problem.is_retryable(),
-        None => {
-            matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
-        }
-    }
+/// A call that is tried again while the node is away or busy. No other node has the snapshot.
+pub async fn insist<Q: Clone, T>(
+    holder: &Member,
+    what: &str,
+    request: &Q,
+    call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
+) -> Result<T> {
+    let attempt = || holder.call(CALL, request, &call);
+    let answer = retry(holder.way.deadline.left(), is_retryable, attempt).await;
+    answer.map_err(|status| Failure::of_status(what, &status))
 }
 
 /// What the nodes say.
 #[derive(Debug, Default)]
 pub struct Listed {
     /// With the node that has it, and that node's clock in milliseconds since 1970.
-    pub snapshots: Vec<(Holder, api::Snapshot, u64)>,
+    pub snapshots: Vec<(Member, api::Snapshot, u64)>,
     /// Nodes that did not answer, and why. They may have more.
     pub missing: Vec<(String, String)>,
 }
 
 /// The nodes that may have snapshots, as any of them knows.
-pub async fn holders(admin: &Admin) -> Result<Vec<Holder>> {
+pub async fn holders(admin: &Admin) -> Result<Vec<Member>> {
     let status = admin.get_status().await?;
     let members = status.nodes.iter().filter(|node| !node.witness).map(|it| Member::new(admin, it));
-    Ok(members.filter(|node| node.address().is_ok()).map(|node| Holder { node }).collect())
+    Ok(members.filter(|node| node.address.is_some()).collect())
 }
 
 /// Asks every node for its snapshots of a database, or of all (empty). Fails if none lists them.
 pub async fn list(admin: &Admin, database: &str) -> Result<Listed> {
-    let holders = holders(admin).await?;
-    let ask = |holder: &Holder| {
-        let (holder, request) =
-            (holder.clone(), api::ListSnapshotsRequest { database_name: database.to_owned() });
-        async move {
-            let answer = holder.call(CALL, &request, Client::list_snapshots).await;
-            (holder, answer)
-        }
+    let request = &api::ListSnapshotsRequest { database_name: database.to_owned() };
+    let ask = |holder: Member| async move {
+        let answer = async {
+            if !holder.is_reachable {
+                holder.client::<Client>(CONNECT_IF_LOST).await?;
+            }
+            holder.call(CALL, request, Client::list_snapshots).await
+        };
+        let answer = answer.await;
+        (holder, answer)
     };
-    let answers = join_all(holders.iter().map(ask)).await;
+    let answers = join_all(holders(admin).await?.into_iter().map(ask)).await;
     let errors: Vec<&Status> = answers.iter().filter_map(|(_, it)| it.as_ref().err()).collect();
     if let Some(status) = errors.first().filter(|_| errors.len() == answers.len()) {
         return Err(Failure::of_status("No node has listed its snapshots.", status));
@@ -134,15 +88,11 @@ pub async fn list(admin: &Admin, database: &str) -> Result<Listed> {
                 let found = answer.snapshots.into_iter();
                 listed.snapshots.extend(found.map(|found| (holder.clone(), found, now)));
             }
-            Err(status) => listed.missing.push((holder.node.name, status.message().to_owned())),
+            Err(status) => listed.missing.push((holder.name, status.message().to_owned())),
         }
     }
-    listed.snapshots.sort_by(|(a, one, _), (b, next, _)| {
-        let key = |holder: &Holder, snapshot: &api::Snapshot| {
-            let taken = snapshot.take_time.as_ref().map_or(0, millis);
-            (snapshot.database_name.clone(), taken, holder.node.id)
-        };
-        key(a, one).cmp(&key(b, next))
+    listed.snapshots.sort_by_cached_key(|(holder, snapshot, _)| {
+        (snapshot.database_name.clone(), snapshot.take_time.as_ref().map_or(0, millis), holder.id)
     });
     Ok(listed)
 }
@@ -154,7 +104,7 @@ pub fn millis(at: &dag_client::Timestamp) -> u64 {
 }
 
 /// The one snapshot of this id, or whose id begins so.
-pub async fn find(admin: &Admin, text: &str) -> Result<(Holder, api::Snapshot)> {
+pub async fn find(admin: &Admin, text: &str) -> Result<(Member, api::Snapshot)> {
     let Listed { snapshots, missing } = list(admin, "").await?;
     let ids: Vec<&str> = snapshots.iter().map(|(_, one, _)| one.snapshot_id.as_str()).collect();
     match chosen(&ids, text).as_slice() {
@@ -197,10 +147,9 @@ fn chosen(ids: &[&str], text: &str) -> Vec<usize> {
 
 /// Reads out of one snapshot.
 pub struct Reader {
-    holder: Holder,
+    holder: Member,
     /// Which one.
     pub snapshot: api::Snapshot,
-    patience: Duration,
 }
 
 impl Reader {
@@ -214,7 +163,7 @@ impl Reader {
             failure.why.extend(snapshot.findings.iter().cloned());
             return Err(failure.next("dagctl snapshot list"));
         }
-        Ok(Self { holder, snapshot, patience: admin.patience() })
+        Ok(Self { holder, snapshot })
     }
 
     fn id(&self) -> String {
@@ -222,7 +171,7 @@ impl Reader {
     }
 
     fn what(&self) -> String {
-        format!("Cannot read snapshot {} on {}.", self.snapshot.snapshot_id, self.holder.node.name)
+        format!("Cannot read snapshot {} on {}.", self.snapshot.snapshot_id, self.holder.name)
     }
 
     async fn ask<Q: Clone, T>(
@@ -230,7 +179,7 @@ impl Reader {
         request: &Q,
         call: impl AsyncFn(&mut Client, Request<Q>) -> Result<Response<T>, Status>,
     ) -> Result<T> {
-        self.holder.insist(&self.what(), self.patience, request, call).await
+        insist(&self.holder, &self.what(), request, call).await
     }
 
     /// All mailboxes.
@@ -287,26 +236,28 @@ impl Reader {
             folder_id: folder_id.to_owned(),
             uid,
         };
-        self.ask(&request, async |client, request| {
-            let frames = client.fetch_snapshot_message(request).await?.into_inner();
-            Ok(Response::new(assemble(frames).await?))
-        })
-        .await
+        let attempt = || async {
+            let frames = self.holder.call(CALL, &request, Client::fetch_snapshot_message).await?;
+            assemble(&self.holder, frames).await
+        };
+        let fetched = retry(self.holder.way.deadline.left(), is_retryable, attempt).await;
+        fetched.map_err(|status| Failure::of_status(self.what(), &status))
     }
 }
 
 /// A message out of its frames.
 async fn assemble(
+    holder: &Member,
     mut frames: Streaming<api::FetchSnapshotMessageResponse>,
 ) -> Result<Fetched, Status> {
     let wrong = || Status::data_loss("the message received does not match what was stored");
-    let first = frames.message().await.map_err(lost)?.ok_or_else(wrong)?;
+    let first = holder.next(&mut frames).await?.ok_or_else(wrong)?;
     let message = first.message.ok_or_else(wrong)?;
     if message.size > MESSAGE_BYTES_MAX {
         return Err(wrong());
     }
     let mut content = BytesMut::with_capacity(message.size as usize);
-    while let Some(frame) = frames.message().await.map_err(lost)? {
+    while let Some(frame) = holder.next(&mut frames).await? {
         let chunk = frame.chunk.ok_or_else(wrong)?;
         if chunk.offset != content.len() as u64 || content.len() as u64 > message.size {
             return Err(wrong());

@@ -4,6 +4,7 @@ use std::future::ready;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dag_api::{Problem, REASON_HEADER, Reason};
@@ -41,6 +42,16 @@ pub struct Way {
     /// It limits every connection and every call.
     pub deadline: Deadline,
     resolver: Resolver,
+    service: Option<Service>,
+}
+
+/// What a service needs differently from a command.
+#[derive(Debug, Clone, Copy)]
+pub struct Service {
+    /// Adjusts the windows and pings of its connections.
+    pub shape: fn(Endpoint) -> Endpoint,
+    /// What to do about a problem with TLS, in place of the options of `dagctl`.
+    pub tls_advice: &'static str,
 }
 
 impl Way {
@@ -50,6 +61,11 @@ impl Way {
             .map_err(|error| Failure::new(Exit::Usage, "Cannot read the TLS files.").why(error))?;
         let key = identity.map(|(_, key)| key.to_owned());
         Ok(Self { tls: Some(tls.user_agent("dagctl")), key, ..Self::default() })
+    }
+
+    /// The way of a service.
+    pub fn of_service(service: Service, tls: Option<Tls>) -> Self {
+        Self { tls, service: Some(service), ..Self::default() }
     }
 
     /// The same way, for a delegate that calls for this person. Without TLS, nodes know no names.
@@ -83,21 +99,34 @@ impl Way {
         self.clone().within(self.deadline.step())
     }
 
-    /// Connects to a node that shows within `limit` that it runs. The error says how far the connection got, and
-    /// what people can do about it.
-    pub async fn connect(
-        &self,
-        address: &HostPort,
-        limit: Duration,
-        shape: impl FnOnce(Endpoint) -> Endpoint,
-    ) -> Result<Channel, Status> {
+    /// The endpoint of a node. Fails if the TLS files are not valid.
+    pub fn endpoint(&self, address: &HostPort) -> Result<Endpoint, Status> {
         let endpoint = Endpoint::from_shared(self.url(address))
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let endpoint = match &self.tls {
             None => endpoint,
             Some(tls) => tls.secure(endpoint).map_err(Status::invalid_argument)?,
         };
-        let endpoint = shape(endpoint.http2_keep_alive_interval(PING.0).keep_alive_timeout(PING.1));
+        let endpoint = endpoint.http2_keep_alive_interval(PING.0).keep_alive_timeout(PING.1);
+        Ok(match self.service {
+            Some(service) => (service.shape)(endpoint),
+            None => endpoint,
+        })
+    }
+
+    /// Connects to a node that shows within `limit` that it runs. The error says how far the connection got, and
+    /// what people can do about it.
+    pub async fn connect(&self, address: &HostPort, limit: Duration) -> Result<Channel, Status> {
+        Ok(self.open(address, limit).await?.0)
+    }
+
+    /// The same, with a reference that lives as long as the connection. A channel cannot connect a second time.
+    pub(crate) async fn open(
+        &self,
+        address: &HostPort,
+        limit: Duration,
+    ) -> Result<(Channel, Weak<()>), Status> {
+        let endpoint = self.endpoint(address)?;
         let unresolved = |why: &str| {
             Status::unavailable(format!("{why}; check the name, or use the node's IP address"))
         };
@@ -110,15 +139,18 @@ impl Way {
             .await
             .map_err(|_| silent("the machine is down, or a firewall drops the connection"))?
             .map_err(|error| silent(&error.kind().to_string()))?;
+        let life = Arc::downgrade(&socket.life);
         let mut socket = Some(TokioIo::new(socket));
         let connector = tower::service_fn(move |_| {
             ready(socket.take().ok_or(io::Error::from(io::ErrorKind::NotConnected)))
         });
         let mute = || silent("it accepts connections but sends nothing, as a frozen process does");
         match timeout_at(end, endpoint.connect_with_connector(connector)).await {
-            Ok(Ok(channel)) => timeout_at(end, heard).await.map(|_| channel).map_err(|_| mute()),
+            Ok(Ok(channel)) => {
+                timeout_at(end, heard).await.map(|_| (channel, life)).map_err(|_| mute())
+            }
             Ok(Err(error)) => Err(match Trouble::of(&error) {
-                Some(trouble) => Status::unavailable(advice(trouble)),
+                Some(trouble) => self.troubled(trouble),
                 None => silent("the handshake failed"),
             }),
             Err(_) if heard.try_recv().is_ok() => {
@@ -145,9 +177,28 @@ impl Way {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
         match timeout(self.deadline.allows(limit), call).await {
-            Ok(answer) => Ok(answer.map_err(lost)?.into_inner()),
+            Ok(answer) => Ok(answer.map_err(|status| self.lost(status))?.into_inner()),
             Err(_) => Err(Status::cancelled("did not respond in time")),
         }
+    }
+
+    /// What a call's failure says about the way to the node, in words. What the node itself says stays
+    /// as it is.
+    fn lost(&self, status: Status) -> Status {
+        if Problem::from_status(&status).is_some() {
+            return status;
+        }
+        match (Trouble::of(&status), status.code()) {
+            (Some(trouble), _) => self.troubled(trouble),
+            (None, Code::Unavailable) => Status::unavailable(LOST),
+            (None, _) => status,
+        }
+    }
+
+    /// What is wrong, and what helps.
+    fn troubled(&self, trouble: Trouble) -> Status {
+        let advice = self.service.map_or(advice(trouble), |service| service.tls_advice);
+        Status::unavailable(format!("{trouble}; {advice}"))
     }
 }
 
@@ -170,28 +221,15 @@ pub fn check_private(key: &Path) -> Result {
     Err(Failure::of_problem("The key is not private.", &problem))
 }
 
-/// What a call's failure says about the way to the node, in words. What the node itself says stays
-/// as it is.
-pub fn lost(status: Status) -> Status {
-    if Problem::from_status(&status).is_some() {
-        return status;
-    }
-    match (Trouble::of(&status), status.code()) {
-        (Some(trouble), _) => Status::unavailable(advice(trouble)),
-        (None, Code::Unavailable) => Status::unavailable(LOST),
-        (None, _) => status,
-    }
-}
-
-/// Whether a failure that [`lost`] has put in words came after the node may have read the call, unlike a
+/// Whether a failure that [`Way::answer`] has put in words came after the node may have read the call, unlike a
 /// rejected certificate.
 pub(crate) fn was_lost(status: &Status) -> bool {
     status.code() != Code::Unavailable || status.message() == LOST
 }
 
-/// What is wrong, and which option helps.
-fn advice(trouble: Trouble) -> String {
-    let option = match trouble {
+/// The option that helps.
+fn advice(trouble: Trouble) -> &'static str {
+    match trouble {
         Trouble::NodeSpeaksTls => "specify the CA certificate with --tls-authority",
         Trouble::NodeSpeaksPlainly => {
             "omit --tls-authority and unset HOLDFAST_TLS_AUTHORITY, or check the port"
@@ -204,6 +242,5 @@ fn advice(trouble: Trouble) -> String {
         }
         Trouble::NodeOfAnotherName => "use an address listed in the certificate, or reissue it",
         Trouble::NodeExpired => "reissue it (docs/tls.md)",
-    };
-    format!("{trouble}; {option}")
+    }
 }

@@ -164,7 +164,7 @@ pub fn of(cluster: &LocalCluster) -> Result<Target> {
         clients: node.clients.into(),
     });
     let folder = Some(cluster.folder().to_path_buf());
-    Ok(Target { nodes: known.collect(), folder, way: way::of(cluster)? })
+    Ok(Target { nodes: known.collect(), folder, way: cluster.way()? })
 }
 
 fn nothing_known(folder: &Path) -> Failure {

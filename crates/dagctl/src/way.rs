@@ -53,15 +53,9 @@ pub fn find(args: &TlsArgs, folder: Option<&Path>) -> Result<Way> {
         return Ok(way);
     }
     match folder.filter(|folder| folder.join(FILE).exists()) {
-        Some(folder) => of(&LocalCluster::open(folder)?),
+        Some(folder) => LocalCluster::open(folder)?.way(),
         None => Ok(Way::default()),
     }
-}
-
-/// To the nodes of a local cluster.
-pub fn of(cluster: &LocalCluster) -> Result<Way> {
-    let Some(files) = cluster.operator() else { return Ok(Way::default()) };
-    Way::with_tls(&files.authority, Some((&files.certificate, &files.key)))
 }
 
 #[cfg(test)]

@@ -22,6 +22,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use certificates::authority::{self, TlsFiles};
+use dag_admin::admin::get_node;
+use dag_admin::way::Way;
 use rustix::process::Signal;
 use units::HostPort;
 
@@ -29,7 +31,7 @@ use crate::figures::Figures;
 use crate::process::{Lifetime, ProcessName, start};
 use crate::record::{FILE, NodeRecord, Record};
 use crate::shape::{Setting, Shape, move_addresses, settings_file};
-use crate::{ready, subnet};
+use crate::subnet;
 
 /// How long a node may take to answer after its start.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -237,6 +239,12 @@ impl LocalCluster {
         self.record.tls.then(|| TlsFiles::of(&self.folder, authority::OPERATOR))
     }
 
+    /// The way to its nodes, as its operator.
+    pub fn way(&self) -> dag_admin::failure::Result<Way> {
+        let Some(files) = self.operator() else { return Ok(Way::default()) };
+        Way::with_tls(&files.authority, Some((&files.certificate, &files.key)))
+    }
+
     /// The definition for `dagctl dag create`.
     pub fn dag_file(&self) -> PathBuf {
         self.folder.join("dag.toml")
@@ -314,10 +322,10 @@ impl LocalCluster {
     /// end of its log.
     pub async fn wait_ready(&self, names: &[String]) -> anyhow::Result<()> {
         let end = Instant::now() + self.ready_within;
-        let tls = self.operator().map(|files| files.client()).transpose()?;
+        let way = self.way()?;
         for name in names {
             let node = self.node(name)?;
-            while !ready::answers(node.admin, tls.as_ref()).await {
+            while get_node(&way, &node.admin.into()).await.is_err() {
                 if !self.is_running(name)? {
                     bail!(
                         "node {name} exited during startup; its output:\n{}",

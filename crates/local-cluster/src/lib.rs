@@ -15,7 +15,6 @@ pub mod cluster;
 pub mod figures;
 pub mod mail;
 pub mod process;
-pub mod ready;
 pub mod record;
 pub mod shape;
 pub mod shipped;

@@ -113,7 +113,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "dag-admin",
         &["active-manager", "dag-api", "dag-client", "dag-types", "directory", "files", "units"],
     ),
-    ("local-cluster", &["certificates", "dag-admin", "dag-api", "files", "units"]),
+    ("local-cluster", &["certificates", "dag-admin", "files", "units"]),
     (
         "dag-console",
         &[
@@ -229,6 +229,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "backup-target",
             "compression",
             "daemon",
+            "dag-admin",
             "dag-api",
             "dag-client",
             "dag-types",

@@ -1,4 +1,4 @@
-//! Connections to the nodes, and the choice of a node for each call.
+//! The choice of a node for each call.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,9 +8,10 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use backup_rules::Kind;
 use bytes::Bytes;
+use dag_admin::admin;
+use dag_admin::member::{BackupClient as Client, Member, Stub, retry};
+use dag_admin::way::{Service, Way};
 use dag_api::Problem;
-use dag_api::admin::v1::backup_service_client::BackupServiceClient;
-use dag_api::admin::v1::dag_admin_service_client::DagAdminServiceClient;
 use dag_api::admin::v1::{
     BackupCursor, BackupToken, BackupView, CloseViewRequest, CopyStatus, DescribeDagRequest,
     DescribeDagResponse, GetStatusRequest, GetStatusResponse, GetTokenRequest, ListDigestsRequest,
@@ -18,15 +19,13 @@ use dag_api::admin::v1::{
     ReadChangesRequest, ReadChangesResponse, ReadRowsRequest, ReadRowsResponse,
     ReportBackupRequest, ReportBackupResponse,
 };
-use dag_api::limits::BACKUP_RESPONSE_BYTES_MAX;
-use dag_client::tls::{Tls, Trouble};
+use dag_client::tls::Tls;
 use dag_types::{DagId, DagVersion, DatabaseId, NodeId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use prost::Message as _;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Response, Status};
+use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Response, Status};
 use units::HostPort;
 
 use super::{Overview, Reply, Source, View};
@@ -40,13 +39,20 @@ const READING: Duration = Duration::from_secs(120);
 const MOMENT: Duration = Duration::from_millis(300);
 /// How long a token is requested again, which covers an ordinary failover.
 const FAILOVER: Duration = Duration::from_secs(6);
-const RETRY: Duration = Duration::from_millis(250);
 /// A node that falls silent during a call is pinged after the first span, and given up after the second.
 const PING: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(8));
 /// A whole page fits, so that a distant agent does not wait for acknowledgements.
 const WINDOW_BYTES: u32 = 8 << 20;
 
-type Client = BackupServiceClient<Channel>;
+const AGENT: Service = Service {
+    shape: |endpoint| {
+        let endpoint = endpoint.http2_keep_alive_interval(PING.0).keep_alive_timeout(PING.1);
+        endpoint
+            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(2 * WINDOW_BYTES)
+    },
+    tls_advice: "check the section [tls]",
+};
 
 /// The nodes of a DAG.
 #[derive(Clone)]
@@ -54,9 +60,10 @@ pub struct Nodes(Arc<Shared>);
 
 struct Shared {
     configured: Vec<String>,
-    /// The files are read for each new connection, so they can be renewed while the agent runs.
+    /// The files are read again after a connection has failed, so they can be renewed while the agent runs.
     tls: Option<backup::Tls>,
-    channels: Mutex<BTreeMap<String, Channel>>,
+    /// By their addresses.
+    members: Mutex<BTreeMap<String, Member>>,
     status: Mutex<Arc<GetStatusResponse>>,
 }
 
@@ -67,64 +74,51 @@ impl Nodes {
             !addresses.is_empty(),
             "`nodes` is empty; list the `listen.admin` address of at least one node"
         );
-        for address in &addresses {
-            address.parse::<HostPort>().map_err(|why| anyhow!("`nodes` is invalid: {why}"))?;
-        }
-        let (channels, status) = (Mutex::default(), Mutex::default());
-        let nodes = Self(Arc::new(Shared { configured: addresses, tls, channels, status }));
-        nodes.0.configured.iter().try_for_each(|address| nodes.endpoint(address).map(drop))?;
+        let (members, status) = (Mutex::default(), Mutex::default());
+        let nodes = Self(Arc::new(Shared { configured: addresses, tls, members, status }));
+        nodes.0.configured.iter().try_for_each(|address| nodes.member(address).map(drop))?;
         Ok(nodes)
     }
 
-    fn endpoint(&self, address: &str) -> anyhow::Result<Endpoint> {
-        let scheme = if self.0.tls.is_some() { "https" } else { "http" };
-        let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
-            .with_context(|| format!("{address:?} is not the address of a node"))?
-            .connect_timeout(BRIEF)
-            .http2_keep_alive_interval(PING.0)
-            .keep_alive_timeout(PING.1)
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(2 * WINDOW_BYTES);
-        let Some(files) = &self.0.tls else { return Ok(endpoint) };
-        let identity = Some((&*files.certificate, &*files.key));
-        let tls = Tls::read(&files.authority, identity)?.user_agent("holdfast-backup");
-        tls.secure(endpoint).map_err(|error| anyhow!(error))
-    }
-
-    fn channel(&self, address: &str) -> anyhow::Result<Channel> {
-        if let Some(channel) = lock(&self.0.channels).get(address) {
-            return Ok(channel.clone());
+    fn member(&self, address: &str) -> anyhow::Result<Member> {
+        if let Some(member) = lock(&self.0.members).get(address) {
+            return Ok(member.clone());
         }
-        let channel = self.endpoint(address)?.connect_lazy();
-        lock(&self.0.channels).insert(address.to_owned(), channel.clone());
-        Ok(channel)
+        let parsed =
+            address.parse::<HostPort>().map_err(|why| anyhow!("`nodes` is invalid: {why}"))?;
+        let read = |it: &backup::Tls| Tls::read(&it.authority, Some((&*it.certificate, &*it.key)));
+        let tls =
+            self.0.tls.as_ref().map(read).transpose()?.map(|it| it.user_agent("holdfast-backup"));
+        let way = Way::of_service(AGENT, tls);
+        // This rejects files that are not valid before any node is contacted.
+        way.endpoint(&parsed).map_err(|status| anyhow!("{}", status.message()))?;
+        Ok(lock(&self.0.members)
+            .entry(address.to_owned())
+            .or_insert(Member::at(&way, &parsed))
+            .clone())
     }
 
-    fn client(&self, address: &str) -> anyhow::Result<Client> {
-        Ok(Client::new(self.channel(address)?).max_decoding_message_size(BACKUP_RESPONSE_BYTES_MAX))
-    }
-
-    /// Waits for a response. A rejection by the node remains available as a [`Problem`].
-    async fn response<T>(
+    /// Makes one call. A rejection by the node remains available as a [`Problem`].
+    async fn call<C: Stub, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         address: &str,
         limit: Duration,
-        call: impl Future<Output = Result<Response<T>, Status>>,
+        call: impl FnOnce(C) -> F,
     ) -> anyhow::Result<T> {
-        let why = match timeout(limit, call).await {
-            Ok(Ok(response)) => return Ok(response.into_inner()),
-            Ok(Err(status)) => match (Problem::from_status(&status), Trouble::of(&status)) {
-                (Some(problem), _) => return Err(problem).context(address.to_owned()),
-                (None, Some(trouble)) => format!("{trouble}; check the section [tls]"),
-                (None, None) if status.code() == tonic::Code::Unimplemented => {
-                    "it is too old for backups, or this is not its `listen.admin` port".to_owned()
-                }
-                (None, None) => format!("it is not responding ({})", status.message()),
-            },
-            Err(_) => "it did not respond in time".to_owned(),
+        let node = self.member(address)?;
+        let status = match async { node.answer(limit, call(node.client(BRIEF).await?)).await }.await
+        {
+            Ok(response) => return Ok(response),
+            Err(status) => status,
         };
-        lock(&self.0.channels).remove(address);
-        bail!("{address}: {why}")
+        if let Some(problem) = Problem::from_status(&status) {
+            return Err(problem).context(address.to_owned());
+        }
+        lock(&self.0.members).remove(address);
+        if status.code() == Code::Unimplemented {
+            bail!("{address}: it is too old for backups, or this is not its `listen.admin` port");
+        }
+        bail!("{address}: {}", admin::in_words(&status))
     }
 
     fn status(&self) -> Arc<GetStatusResponse> {
@@ -139,9 +133,8 @@ impl Nodes {
     }
 
     async fn status_of(&self, address: &str) -> anyhow::Result<GetStatusResponse> {
-        let mut client = DagAdminServiceClient::new(self.channel(address)?)
-            .max_decoding_message_size(BACKUP_RESPONSE_BYTES_MAX);
-        let status = self.response(address, BRIEF, client.get_status(GetStatusRequest {})).await?;
+        let call = |mut it: admin::Client| async move { it.get_status(GetStatusRequest {}).await };
+        let status = self.call(address, BRIEF, call).await?;
         ensure!(status.state() == NodeState::Member, "{address}: it is not a member of a DAG");
         ensure!(!status.is_starting(), "{address}: it is still starting");
         let is_configured = self.0.configured.iter().any(|it| it == address);
@@ -185,11 +178,9 @@ impl Nodes {
     }
 
     async fn token_of(&self, node: NodeId, database: DatabaseId) -> anyhow::Result<BackupToken> {
-        let address = self.address(node)?;
-        let (mut client, request) =
-            (self.client(&address)?, GetTokenRequest { database_id: database.0 });
-        let response = self.response(&address, BRIEF, client.get_token(request)).await?;
-        response.token.context("the node sent no token")
+        let request = GetTokenRequest { database_id: database.0 };
+        let call = move |mut it: Client| async move { it.get_token(request).await };
+        self.call(&self.address(node)?, BRIEF, call).await?.token.context("the node sent no token")
     }
 
     /// Asks every copy concurrently. Only the active one can give a token, so a frozen one delays nothing.
@@ -245,16 +236,7 @@ impl Source for Nodes {
     }
 
     fn token(&self, database: DatabaseId) -> Reply<'_, BackupToken> {
-        async move {
-            let end = Instant::now() + FAILOVER;
-            loop {
-                match self.token_of_any(database).await {
-                    Err(_) if Instant::now() < end => sleep(RETRY).await,
-                    result => return result,
-                }
-            }
-        }
-        .boxed()
+        retry(FAILOVER, |_| true, move || self.token_of_any(database)).boxed()
     }
 
     fn copies(&self, database: DatabaseId) -> Vec<NodeId> {
@@ -285,40 +267,31 @@ impl Source for Nodes {
     fn open(&self, node: NodeId, token: BackupToken) -> Reply<'_, Arc<dyn View>> {
         async move {
             let address = self.address(node)?;
-            let mut client = self.client(&address)?;
-            let call = client.open_view(OpenViewRequest { token: Some(token) });
-            let opened = self.response(&address, BRIEF, call).await?;
+            let request = OpenViewRequest { token: Some(token) };
+            let call = |mut it: Client| async move { it.open_view(request).await };
+            let opened = self.call(&address, BRIEF, call).await?;
             let (view, cursor) = opened.view.zip(opened.cursor).context("the node sent no view")?;
             let cursor = cursor.encode_to_vec().into();
-            Ok(Arc::new(NodeView { nodes: self.clone(), address, client, view, cursor }) as _)
+            Ok(Arc::new(NodeView { nodes: self.clone(), address, view, cursor }) as _)
         }
         .boxed()
     }
 
     fn describe(&self) -> Reply<'_, DescribeDagResponse> {
-        async {
-            let address = self.best_address()?;
-            let mut client = self.client(&address)?;
-            let call = client.describe_dag(DescribeDagRequest { with_audit: true });
-            self.response(&address, 4 * BRIEF, call).await
-        }
-        .boxed()
+        let request = DescribeDagRequest { with_audit: true };
+        let call = move |mut it: Client| async move { it.describe_dag(request).await };
+        async move { self.call(&self.best_address()?, 4 * BRIEF, call).await }.boxed()
     }
 
     fn report(&self, report: ReportBackupRequest) -> Reply<'_, ReportBackupResponse> {
-        async {
-            let address = self.best_address()?;
-            let mut client = self.client(&address)?;
-            self.response(&address, 4 * BRIEF, client.report_backup(report)).await
-        }
-        .boxed()
+        let call = |mut it: Client| async move { it.report_backup(report).await };
+        async move { self.call(&self.best_address()?, 4 * BRIEF, call).await }.boxed()
     }
 }
 
 struct NodeView {
     nodes: Nodes,
     address: String,
-    client: Client,
     view: BackupView,
     cursor: Bytes,
 }
@@ -330,9 +303,10 @@ impl View for NodeView {
 
     fn changes(&self, since: Bytes, page_token: Bytes) -> Reply<'_, ReadChangesResponse> {
         async move {
-            let (mut client, since) = (self.client.clone(), Some(BackupCursor::decode(since)?));
+            let since = Some(BackupCursor::decode(since)?);
             let request = ReadChangesRequest { view: Some(self.view), since, page_token };
-            self.nodes.response(&self.address, READING, client.read_changes(request)).await
+            let call = |mut it: Client| async move { it.read_changes(request).await };
+            self.nodes.call(&self.address, READING, call).await
         }
         .boxed()
     }
@@ -342,40 +316,32 @@ impl View for NodeView {
         mailbox_ids: Vec<Bytes>,
         page_token: Bytes,
     ) -> Reply<'_, ListDigestsResponse> {
-        async move {
-            let mut client = self.client.clone();
-            let request = ListDigestsRequest { view: Some(self.view), mailbox_ids, page_token };
-            self.nodes.response(&self.address, READING, client.list_digests(request)).await
-        }
-        .boxed()
+        let request = ListDigestsRequest { view: Some(self.view), mailbox_ids, page_token };
+        let call = |mut it: Client| async move { it.list_digests(request).await };
+        self.nodes.call(&self.address, READING, call).boxed()
     }
 
     fn rows(&self, mailbox_ids: Vec<Bytes>, page_token: Bytes) -> Reply<'_, ReadRowsResponse> {
-        async move {
-            let mut client = self.client.clone();
-            let request = ReadRowsRequest { view: Some(self.view), mailbox_ids, page_token };
-            self.nodes.response(&self.address, READING, client.read_rows(request)).await
-        }
-        .boxed()
+        let request = ReadRowsRequest { view: Some(self.view), mailbox_ids, page_token };
+        let call = |mut it: Client| async move { it.read_rows(request).await };
+        self.nodes.call(&self.address, READING, call).boxed()
     }
 
     fn bodies(&self, hashes: Vec<Bytes>, offset: u64) -> Reply<'_, ReadBodiesResponse> {
-        async move {
-            let mut client = self.client.clone();
-            let request = ReadBodiesRequest { view: Some(self.view), hashes, offset };
-            self.nodes.response(&self.address, READING, client.read_bodies(request)).await
-        }
-        .boxed()
+        let request = ReadBodiesRequest { view: Some(self.view), hashes, offset };
+        let call = |mut it: Client| async move { it.read_bodies(request).await };
+        self.nodes.call(&self.address, READING, call).boxed()
     }
 }
 
 /// A view that cannot be closed expires after a minute.
 impl Drop for NodeView {
     fn drop(&mut self) {
-        let (mut client, request) =
-            (self.client.clone(), CloseViewRequest { view: Some(self.view) });
+        let (nodes, address) = (self.nodes.clone(), self.address.clone());
+        let request = CloseViewRequest { view: Some(self.view) };
+        let call = move |mut it: Client| async move { it.close_view(request).await };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { drop(timeout(BRIEF, client.close_view(request)).await) });
+            runtime.spawn(async move { drop(nodes.call(&address, BRIEF, call).await) });
         }
     }
 }

@@ -148,7 +148,7 @@ impl<'a> Search<'a> {
         let connect = async || {
             let address = node.status.api_address.parse();
             let address = address.map_err(|_| Status::unavailable("has no client address"))?;
-            self.way.connect(&address, CONNECT.min(self.patience), |to| to).await
+            self.way.connect(&address, CONNECT.min(self.patience)).await
         };
         let channel = node.channel.get_or_init(connect).await.clone()?;
         let channel = PersonChannel::new(channel, self.way.tls().as_ref());

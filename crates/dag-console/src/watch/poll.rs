@@ -80,7 +80,7 @@ fn leader_age_ms(status: &GetStatusResponse) -> u64 {
 pub(super) async fn status(watch: Watch, address: HostPort) {
     loop {
         let way = (watch.0.way)();
-        let failure = match way.connect(&address, LIMIT, |to| to).await {
+        let failure = match way.connect(&address, LIMIT).await {
             Ok(channel) => follow(&watch, &address, &way, channel).await,
             Err(failure) => failure,
         };

@@ -18,7 +18,6 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, state_name, table};
 use crate::target::TargetArgs;
-use crate::way;
 
 const CONSOLE: &str = "To watch the cluster in a browser, run `dagctl console`.";
 
@@ -281,7 +280,7 @@ fn done(form: Form, verb: &str, names: &[String]) -> Result {
 }
 
 async fn status(cluster: &LocalCluster, form: Form) -> Result {
-    let way = way::of(cluster)?;
+    let way = cluster.way()?;
     let mut nodes = Vec::new();
     for node in cluster.nodes() {
         let process = match &node.process {

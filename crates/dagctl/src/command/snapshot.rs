@@ -3,9 +3,10 @@
 use std::time::Instant;
 
 use dag_admin::folders::path;
+use dag_admin::member::Member;
 use dag_admin::plan::explain_unsupported;
 use dag_admin::reader::named;
-use dag_admin::snapshots::{CALL, Client, Holder, Listed, Reader, find, holders, list, millis};
+use dag_admin::snapshots::{CALL, Client, Listed, Reader, find, holders, insist, list, millis};
 use dag_api::admin::v1 as api;
 use dag_api::admin::v1::plan_snapshot_change_request::Request;
 use dag_api::mailbox::v1::{Mailbox, MessageMeta};
@@ -179,12 +180,12 @@ fn text(at: Option<&dag_client::Timestamp>) -> Option<String> {
     jiff::Timestamp::new(at.seconds, at.nanos).ok().map(|at| at.to_string())
 }
 
-fn line(holder: &Holder, snapshot: &api::Snapshot, now: u64) -> Line {
+fn line(holder: &Member, snapshot: &api::Snapshot, now: u64) -> Line {
     let taken = snapshot.take_time.as_ref();
     Line {
         snapshot_id: snapshot.snapshot_id.clone(),
         database: snapshot.database_name.clone(),
-        node: holder.node.name.clone(),
+        node: holder.name.clone(),
         taken: text(taken),
         age_ms: taken.map_or(0, |taken| now.saturating_sub(millis(taken))),
         log_index: snapshot.index,
@@ -277,22 +278,21 @@ async fn create(
         Some(node) => Some(Names::of(&status).number(node)?),
         None => choose(&status, &request.database_name),
     };
-    let holder = holders(admin).await?.into_iter().find(|holder| Some(holder.node.id) == chosen);
+    let holder = holders(admin).await?.into_iter().find(|holder| Some(holder.id) == chosen);
     let holder = holder.ok_or_else(|| {
         Failure::new(Exit::Failed, &what)
             .why("none of its copies is known to be healthy")
             .next(format!("dagctl copies {}", request.database_name))
     })?;
     if plan {
-        let verb = format!("be saved as a snapshot on {}", holder.node.name);
+        let verb = format!("be saved as a snapshot on {}", holder.name);
         let plan = Plan::new(&request.database_name, verb, Vec::new());
-        let dry_run = dry_run(&holder, Request::Create(request), admin).await;
+        let dry_run = dry_run(&holder, Request::Create(request)).await;
         return show_plan(&plan.judged(dry_run)?, form);
     }
-    form.say(format!("{} on {} ...", request.database_name, holder.node.name));
+    form.say(format!("{} on {} ...", request.database_name, holder.name));
     loop {
-        let answer =
-            holder.insist(&what, admin.patience(), &request, Client::create_snapshot).await?;
+        let answer = insist(&holder, &what, &request, Client::create_snapshot).await?;
         let Some(snapshot) = answer.snapshot else { continue };
         let now = snapshot.take_time.as_ref().map_or(0, millis);
         return form.print(&line(&holder, &snapshot, now), |line| show(std::slice::from_ref(line)));
@@ -317,7 +317,7 @@ async fn delete(
         let value = if found.protected { "protected" } else { "not protected" };
         let check = CheckLine::new("snapshot-protected", value, "not protected", passed);
         let plan = Plan::new(format!("Snapshot {}", found.snapshot_id), "be deleted", vec![check]);
-        let dry_run = dry_run(&holder, Request::Delete(request), admin).await;
+        let dry_run = dry_run(&holder, Request::Delete(request)).await;
         return show_plan(&plan.judged(dry_run)?, form);
     }
     let what = format!("Cannot delete snapshot {}.", found.snapshot_id);
@@ -328,19 +328,19 @@ async fn delete(
     form.print(&line(&holder, &gone, now), |_| {
         format!(
             "Snapshot {} was moved to the trash on {}, where it is kept for up to seven days.",
-            gone.snapshot_id, holder.node.name
+            gone.snapshot_id, holder.name
         )
     })
 }
 
 /// Has the snapshot's node run the checks of a change. No such change is ever in effect already.
-async fn dry_run(holder: &Holder, request: Request, admin: &Admin) -> Result<bool> {
+async fn dry_run(holder: &Member, request: Request) -> Result<bool> {
     let request = api::PlanSnapshotChangeRequest { request: Some(request) };
     let call = async |client: &mut Client,
                       request: tonic::Request<api::PlanSnapshotChangeRequest>| {
         client.plan_snapshot_change(request).await.map_err(explain_unsupported)
     };
-    holder.insist("Cannot make a plan.", admin.patience(), &request, call).await.map(|_| false)
+    insist(holder, "Cannot make a plan.", &request, call).await.map(|_| false)
 }
 
 async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {
@@ -354,7 +354,7 @@ async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {
         .map_err(|status| failed(&status))?;
     let progress = Progress::new(found.size_bytes, form.is_lively());
     let began = Instant::now();
-    while let Some(word) = holder.next_word(&mut words).await.map_err(|status| failed(&status))? {
+    while let Some(word) = holder.next(&mut words).await.map_err(|status| failed(&status))? {
         progress.reach(word.read_bytes);
         let Some(verified) = word.verified else { continue };
         progress.end();

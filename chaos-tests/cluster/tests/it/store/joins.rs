@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use cluster::trial::{Trial, now};
 use cluster::{ask, node, ops, setup};
+use dag_admin::admin::get_node;
 use history::event::Phase;
-use local_cluster::ready::get_node;
 use serde_json::Value;
 use testkit::scratch::{Scratch, ScratchCluster};
 
@@ -287,7 +287,7 @@ async fn node_replaced() -> anyhow::Result<()> {
     cluster.add(&lost, "returns", number)?;
     cluster.restart(&["returns".to_owned()]).await?;
     stays_out(&cluster, "returns", &lost).await?;
-    let said = get_node(cluster.node("returns")?.admin).await?.message;
+    let said = get_node(&cluster.way()?, &cluster.node("returns")?.admin.into()).await?.message;
     ensure!(said.contains("is not the registered one"), "it says why: {said}");
     ask::wait_for(&cluster, "still whole", SOON, whole(3, 3))?;
     cluster.kill("returns")?;

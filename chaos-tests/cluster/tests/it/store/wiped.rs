@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::{ask, node, setup};
+use dag_admin::admin::get_node;
 use dag_admin::dag_file::Timeouts;
-use local_cluster::ready::get_node;
 use serde_json::Value;
 use testkit::scratch::Scratch;
 
@@ -25,7 +25,7 @@ async fn after_the_loss_of_most_disks_nothing_mounts_and_the_message_names_the_c
         status["databases"].as_array().is_some_and(|all| all.iter().any(is_mounted))
     })?;
     for name in wiped {
-        let node = get_node(cluster.node(name)?.admin).await?;
+        let node = get_node(&cluster.way()?, &cluster.node(name)?.admin.into()).await?;
         ensure!(node.message.contains("dagctl "), "{name} says: {}", node.message);
     }
     ask::refused_with(&cluster, "dag create", "lost its disk")?;

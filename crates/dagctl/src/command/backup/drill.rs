@@ -12,9 +12,8 @@ use backup_restore::source::{Saved, Source};
 use dag_admin::connect::connect;
 use dag_admin::databases::{await_mounted, create_one};
 use dag_admin::deadline::Deadline;
-use dag_admin::way::CONNECT;
+use dag_admin::member::{BackupClient, Member};
 use dag_admin::words;
-use dag_api::admin::v1::backup_service_client::BackupServiceClient;
 use dag_api::admin::v1::{BackupDrill, ReportDrillRequest};
 use local_cluster::{Lifetime, LocalCluster, UpOptions, shipped};
 use mailbox::backup::jump_distance;
@@ -253,13 +252,10 @@ async fn report(
         forwarded: false,
     };
     for node in admin.nodes() {
-        let way = admin.way().step();
-        let call = async {
-            let channel = way.connect(&node.admin, CONNECT, |to| to).await?;
-            way.answer(REPORT, BackupServiceClient::new(channel).report_drill(request.clone()))
-                .await
-        };
-        match call.await {
+        match Member::at(admin.way(), &node.admin)
+            .call(REPORT, &request, BackupClient::report_drill)
+            .await
+        {
             Ok(_) => return Ok(true),
             Err(status) => failure = failure.why(format!("{node}: {}", status.message())),
         }

@@ -76,7 +76,6 @@ struct Report {
 /// A copy whose index is to be rebuilt.
 struct ChosenCopy<'a> {
     copy: &'a DatabaseCopy,
-    node: String,
     member: Member,
     admin: &'a Admin,
 }
@@ -122,7 +121,7 @@ fn choose<'a>(
             && wanted.is_none_or(|wanted| wanted == id)
         {
             let member = Member::new(admin, member);
-            chosen.push(ChosenCopy { copy, node: names.name(id), member, admin });
+            chosen.push(ChosenCopy { copy, member, admin });
         }
     }
     if chosen.is_empty() {
@@ -134,12 +133,12 @@ fn choose<'a>(
 }
 
 fn plan(database: &str, copies: &[ChosenCopy<'_>], checks: Vec<CheckLine>) -> Plan {
-    let nodes: Vec<&str> = copies.iter().map(|copy| copy.node.as_str()).collect();
+    let nodes: Vec<&str> = copies.iter().map(|copy| copy.member.name.as_str()).collect();
     let would = format!("be rebuilt on {}", nodes.join(", "));
     let mut plan = Plan::new(format!("The index of {database}"), would, checks);
     let active = copies.iter().find(|chosen| chosen.copy.status() == CopyStatus::Mounted);
-    plan.warnings.extend(active.map(|ChosenCopy { node, .. }| {
-        format!("searching, sorting and listing are slower until the copy on {node} has finished")
+    plan.warnings.extend(active.map(|ChosenCopy { member: Member { name, .. }, .. }| {
+        format!("searching, sorting and listing are slower until the copy on {name} has finished")
     }));
     plan
 }
@@ -152,8 +151,8 @@ async fn rebuild_all(copies: &[ChosenCopy<'_>], reason: &str, form: Form) -> Vec
             let mut backlogs = backlogs.borrow_mut();
             backlogs[at] = backlog;
             let counts = copies.iter().zip(backlogs.iter()).map(|(copy, backlog)| match backlog {
-                Some(count) => format!("{} {count}", copy.node),
-                None => format!("{} ?", copy.node),
+                Some(count) => format!("{} {count}", copy.member.name),
+                None => format!("{} ?", copy.member.name),
             });
             let counts = counts.collect::<Vec<_>>().join(", ");
             progress.show(&format!("Indexing; messages left: {counts}"));
@@ -166,7 +165,7 @@ impl ChosenCopy<'_> {
     /// Whether the copy can rebuild its index. Fails if the node rejects the caller.
     async fn check(&self) -> Result<CheckLine> {
         use CopyStatus::{Failed, FailedAndSuspended, Seeding, ServiceDown, Suspended};
-        let (node, status) = (&self.node, self.copy.status());
+        let (node, status) = (&self.member.name, self.copy.status());
         if matches!(status, Failed | FailedAndSuspended | Seeding | ServiceDown | Suspended) {
             return Ok(not_running(format!("that the copy on {node} is {}", status_name(status))));
         }
@@ -184,7 +183,7 @@ impl ChosenCopy<'_> {
     /// Starts the rebuild, and follows it for as long as it makes progress. `tell` gets each backlog.
     async fn rebuild(&self, reason: &str, tell: impl Fn(Option<u64>)) -> CopyOutcome {
         let outcome = |state, problem, index: Option<&IndexStatus>| CopyOutcome {
-            node: self.node.clone(),
+            node: self.member.name.clone(),
             state,
             problem,
             index: index.map(IndexLine::of),

@@ -1,7 +1,8 @@
 //! `dagctl db restore`: a database that no copy is left of goes on from a snapshot, or its mailboxes come into
 //! another one.
 
-use dag_admin::snapshots::{CALL, Client, Holder, find, millis};
+use dag_admin::member::Member;
+use dag_admin::snapshots::{Client, find, insist, millis};
 use dag_api::admin::v1::{
     ReformDatabaseRequest, RestoreDatabaseRequest, RestoreDatabaseResponse, Snapshot, SnapshotState,
 };
@@ -75,18 +76,21 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
         return in_place(&args, (&holder, &snapshot), admin, form).await;
     };
     let id = snapshot.snapshot_id.clone();
-    let request = |only_look| RestoreDatabaseRequest {
-        snapshot_id: id.clone(),
-        to_database_name: to.clone(),
-        only_look,
+    let what = format!("Cannot restore {}.", args.database);
+    let ask = async |only_look| {
+        let request = RestoreDatabaseRequest {
+            snapshot_id: id.clone(),
+            to_database_name: to.clone(),
+            only_look,
+        };
+        insist(&holder, &what, &request, Client::restore_database).await
     };
-    let state = ask(&holder, request(!args.apply), &args.database).await?;
+    let state = ask(!args.apply).await?;
     let left = |state: &RestoreDatabaseResponse| {
         let words = format!("{} mailboxes remain to be restored; {}", state.waiting, state.trouble);
         (args.apply && state.waiting > 0).then(|| words.trim_end_matches("; ").to_owned())
     };
-    let look = async || ask(&holder, request(false), &args.database).await;
-    let state = wait_until_over(state, left, look, admin, form).await?;
+    let state = wait_until_over(state, left, async || ask(false).await, admin, form).await?;
     let restored = Restored {
         taken: taken(&snapshot),
         database: args.database,
@@ -111,7 +115,7 @@ fn taken(snapshot: &Snapshot) -> Option<String> {
 /// The database goes on from the snapshot's own files, in a new generation.
 async fn in_place(
     args: &RestoreArgs,
-    (holder, snapshot): (&Holder, &Snapshot),
+    (holder, snapshot): (&Member, &Snapshot),
     admin: &Admin,
     form: Form,
 ) -> Result {
@@ -126,7 +130,7 @@ async fn in_place(
         plan_only: true,
         reason: args.how.reason.clone(),
         snapshot_id: id.clone(),
-        snapshot_node_id: holder.node.id,
+        snapshot_node_id: holder.id,
         ..ReformDatabaseRequest::default()
     };
     let plan = reform::ask(request.clone(), admin).await?;
@@ -155,14 +159,4 @@ fn page(restored: &Restored) -> String {
              to {to} as they were at {taken}; all later messages and changes would be lost"
         ),
     }
-}
-
-async fn ask(
-    holder: &Holder,
-    request: RestoreDatabaseRequest,
-    database: &str,
-) -> Result<RestoreDatabaseResponse> {
-    holder
-        .insist(&format!("Cannot restore {database}."), CALL, &request, Client::restore_database)
-        .await
 }
