@@ -7,7 +7,7 @@
 //! | [`target`], [`way`] | which nodes are asked, and whether with TLS |
 //! | [`admin`] | calls of the admin service, to any node or to the one that leads |
 //! | [`member`], [`active`] | calls to one particular node, or to the one on which a database is active |
-//! | [`dag_file`] | `dag.toml`, from which a DAG is created |
+//! | [`dag_file`], [`definition`], [`creation`] | `dag.toml`, what the nodes are given of it, and the creation of a DAG |
 //! | [`deadline`] | how long a command may take |
 //! | [`identity`] | who the caller is to the nodes |
 //! | [`plan`], [`check`] | dry runs, and what they found |
@@ -37,10 +37,12 @@ pub mod change;
 pub mod check;
 pub mod connect;
 pub mod console;
+pub mod creation;
 pub mod customer;
 pub mod dag_file;
 pub mod databases;
 pub mod deadline;
+pub mod definition;
 mod dial;
 pub mod evidence;
 pub mod exit;

@@ -1,5 +1,7 @@
 //! Amounts and states as they are shown.
 
+use dag_api::admin::v1::NodeState;
+
 /// A state as programs read it: as the API names it, without the name of its kind.
 pub fn state_name(state: &'static str, kind: &str) -> &'static str {
     match state.strip_prefix(kind) {
@@ -30,6 +32,11 @@ pub fn quoted(word: &str) -> String {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),
     }
+}
+
+/// A node's state in the words of the API.
+pub fn node_state(state: NodeState) -> &'static str {
+    state_name(state.as_str_name(), "NODE_STATE_")
 }
 
 #[cfg(test)]

@@ -28,7 +28,6 @@ mod change;
 mod checks;
 mod cli;
 mod command;
-mod definition;
 mod demo;
 #[cfg(test)]
 mod docs_test;

@@ -10,7 +10,7 @@ use std::io::{ErrorKind, IsTerminal as _, Write as _};
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
 use dag_admin::text;
-pub use dag_admin::words::{hex, state_name};
+pub use dag_admin::words::hex;
 use serde::Serialize;
 pub use units::show::{bytes, span};
 

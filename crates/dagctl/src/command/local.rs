@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use certificates::authority::FOLDER as TLS_FOLDER;
 use dag_admin::dag_file::Timeouts;
-use dag_api::admin::v1::NodeState;
+use dag_admin::words::node_state;
 use local_cluster::cluster::STOPPED;
 use local_cluster::record::FILE;
 use local_cluster::shape::{Setting, Shape};
@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::admin::get_node;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::output::{Form, state_name, table};
+use crate::output::{Form, table};
 use crate::target::TargetArgs;
 
 const CONSOLE: &str = "To watch the cluster in a browser, run `dagctl console`.";
@@ -313,11 +313,6 @@ async fn status(cluster: &LocalCluster, form: Form) -> Result {
     }
     let shape = cluster.record().shape.clone();
     form.print(&Shown { folder: cluster.folder().to_path_buf(), shape, nodes }, show)
-}
-
-/// A node's state in the words of the API.
-pub fn node_state(state: NodeState) -> &'static str {
-    state_name(state.as_str_name(), "NODE_STATE_")
 }
 
 fn show(shown: &Shown) -> String {

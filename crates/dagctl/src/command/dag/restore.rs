@@ -21,9 +21,11 @@ use backup_restore::record::Record;
 use backup_restore::report::{Note, Report};
 use backup_restore::service::{Directory, PATIENCE, Phase, Service};
 use backup_restore::source::Saved;
+use dag_admin::creation::{Creation, problems, readable_by_all};
 use dag_admin::dag_file::{DagFile, NodeEntry};
 use dag_admin::databases::await_mounted;
 use dag_admin::deadline::Deadline;
+use dag_admin::definition::definition;
 use dag_admin::view::status::knows_databases;
 use dag_admin::words;
 use dag_api::admin::v1::{
@@ -32,11 +34,9 @@ use dag_api::admin::v1::{
 use dag_types::{DagId, DagVersion};
 use futures::future::join_all;
 
-use super::{Creation, problems, readable_by_all};
 use crate::admin::{Admin, get_node};
-use crate::change::ChangeArgs;
+use crate::change::{ChangeArgs, typed_command};
 use crate::checks::CheckLine;
-use crate::definition::definition;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::invocation::Invocation;
@@ -89,7 +89,7 @@ pub async fn run(
     let nodes = Target { nodes: members.iter().map(|it| known(it)).collect(), folder: None, way };
     let admin = Invocation::current().admin(nodes, deadline);
     let admin = admin.because(args.how.reason.clone());
-    let creation = Creation { file: &file, way: admin.way(), members, restoring: true };
+    let creation = Creation { again: &typed_command(), way: admin.way(), members, restoring: true };
     let found = Found::on(&creation, &dag, &admin).await?;
     deadline.raise_default(PATIENCE);
     let record = args.point.record(repository, found.id, Scope::Dag).await?;

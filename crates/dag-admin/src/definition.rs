@@ -1,9 +1,10 @@
 //! From `dag.toml` to the definition that every node is given.
 
 use active_manager::placement::{self, Dag, Node};
-use dag_admin::dag_file::{DagFile, NodeEntry, Timeouts};
 use dag_api::admin::v1::{DagDefinition, NodeDefinition, SiteDefinition, TimeoutShape};
 use dag_types::NodeId;
+
+use crate::dag_file::{DagFile, NodeEntry, Timeouts};
 
 /// The definition with everything filled in that the file may leave out, so that its digest covers
 /// all of it.
@@ -80,8 +81,7 @@ mod tests {
         file.nodes.truncate(2);
         assert_eq!(control_voters(&file), [1]);
         let last = file.nodes[0].clone();
-        file.nodes =
-            (1..=6).map(|id| dag_admin::dag_file::NodeEntry { id, ..last.clone() }).collect();
+        file.nodes = (1..=6).map(|id| NodeEntry { id, ..last.clone() }).collect();
         assert_eq!(control_voters(&file), [1, 2, 3, 4, 5]);
     }
 
