@@ -26,7 +26,7 @@ const POLL: Duration = Duration::from_millis(250);
 
 /// One mailbox to restore.
 #[derive(Debug, Clone, Copy)]
-pub struct Task<'a> {
+pub(crate) struct Task<'a> {
     /// The mailbox as the restore point has it.
     pub mailbox: &'a Saved,
     /// The database that receives it.
@@ -48,10 +48,14 @@ pub struct Options {
     pub empty_if_damaged: bool,
 }
 
-/// The progress of a job.
+/// The progress of a restore.
 #[derive(Debug, Clone, Copy)]
 pub enum Event<'a> {
-    /// The transfers start. This is the first event.
+    /// This plan has passed its checks, and is executed now.
+    Approved(&'a Report),
+    /// After this many milliseconds, every live mailbox receives mail.
+    Receiving(u64),
+    /// The transfers start.
     Started {
         /// The number of mailboxes.
         mailboxes: usize,
@@ -64,10 +68,12 @@ pub enum Event<'a> {
     Restored,
     /// This mailbox was not restored, for this reason.
     Failed(&'a Saved, &'a str),
+    /// The transfers of a drill have ended, and its messages are compared.
+    Comparing,
 }
 
 /// What the mailboxes of one restore have in common.
-pub struct Job<'a> {
+pub(crate) struct Job<'a> {
     /// The DAG that receives the mailboxes.
     pub service: &'a Service,
     /// The repository that is read.

@@ -6,17 +6,19 @@
 //!
 //! | Module | Responsibility |
 //! | --- | --- |
-//! | [`record`] | the marks of a restore, and the distance of its jump |
+//! | [`dag`], [`database`], [`mailboxes`] | the plan and the steps of each kind of restore |
+//! | [`drill`], `comparison` | a restore into a temporary DAG; whether a restored mailbox equals the saved one |
+//! | [`request`] | what the operator asks for, and the steps that all kinds share |
+//! | `record` | the marks of a restore, and the distance of its jump |
 //! | [`source`] | what a restore point has of each mailbox |
-//! | [`service`] | calls to the node that can handle them |
-//! | [`running`] | a DAG that is in service during the restore |
-//! | [`configuration`] | databases, settings and grants |
+//! | `service` | the calls of the `RestoreService` |
+//! | `running` | a DAG that is in service during the restore |
+//! | `configuration` | databases, settings and grants |
 //! | [`accounts`] | accounts, domains and forwards |
-//! | [`holding`] | the database that receives mail in the meantime |
+//! | `holding` | the database that receives mail in the meantime |
 //! | [`job`] | many mailboxes in parallel, in the order of `queue` |
 //! | `transfer` | one mailbox, in the requests that `batches` forms |
 //! | [`report`] | the plan and the result |
-//! | [`comparison`] | whether a restored mailbox equals the saved one |
 //!
 //! Single messages are appended to a live mailbox instead:
 //!
@@ -24,23 +26,32 @@
 //! | --- | --- |
 //! | [`saved`] | mail as a repository has it, and its history |
 //! | [`restore`] | messages from a backup or a snapshot |
+//! | [`deletions`] | every message that has disappeared since some time |
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod accounts;
 mod batches;
-pub mod comparison;
-pub mod configuration;
-pub mod holding;
+mod comparison;
+mod configuration;
+pub mod dag;
+pub mod database;
+pub mod deletions;
+pub mod drill;
+mod holding;
 pub mod job;
+pub mod mailboxes;
 mod queue;
-pub mod record;
+mod record;
 pub mod report;
 pub mod repository;
+pub mod request;
 pub mod restore;
-pub mod running;
+mod running;
 pub mod saved;
-pub mod service;
+mod service;
 pub mod source;
 mod transfer;
+
+pub use service::PATIENCE;

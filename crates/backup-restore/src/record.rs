@@ -10,6 +10,7 @@ use mailbox::backup::jump_distance;
 
 use super::source::Source;
 use crate::repository::cannot_use;
+use crate::request::Request;
 
 /// How long after the end of a restore a point must be complete to be sure to have its counters, whatever the clocks
 /// of the two machines showed.
@@ -35,20 +36,20 @@ pub struct Record {
 
 impl Record {
     /// Continues the unfinished restore of `scope` to this DAG, or chooses the point and jump of a new one. It writes
-    /// nothing. `given` is the time until which `repository` is trusted, and `reopen` opens it with another such time.
+    /// nothing. `repository` is trusted as far as the request says.
     pub async fn open(
+        request: &Request<'_>,
         mut repository: Repository,
-        (at, given): (Option<Timestamp>, Option<Timestamp>),
-        reopen: impl AsyncFnOnce(Option<Timestamp>) -> Result<Repository>,
         dag: DagId,
         scope: Scope,
     ) -> Result<Self> {
+        let (at, given) = (request.at, request.trust_until);
         let mut marks = repository.marks().await.map_err(cannot_use("read the restore marks"))?;
         let earlier = last(&marks, dag, &scope).cloned();
         let resumed = earlier.clone().filter(|mark| !mark.is_finished);
         let trust_until = resumed.iter().flat_map(|mark| mark.trust_until).chain(given).min();
         if trust_until != given {
-            repository = reopen(trust_until).await?;
+            repository = request.open(trust_until).await?;
             marks = repository.marks().await.map_err(cannot_use("read the restore marks"))?;
         }
         let point = match (&resumed, at) {
@@ -57,6 +58,7 @@ impl Record {
         };
         let mut checks: Vec<_> = resumed.iter().map(|mark| same_point(mark.point, point)).collect();
         let mut source = Source::read(&repository, &marks, point).await?;
+        source.expect_all(&request.options.first)?;
         let unreadable =
             marks.unreadable.iter().map(|error| format!("a mark is unreadable: {error}"));
         source.warnings.extend(unreadable);

@@ -50,6 +50,9 @@ pub struct Report {
     /// A mailbox has failed because its backup is damaged.
     #[serde(skip)]
     pub found_damage: bool,
+    /// An earlier run had restored the whole DAG.
+    #[serde(skip)]
+    pub was_complete: bool,
 }
 
 /// The mailboxes that go into one database.
@@ -93,11 +96,12 @@ pub fn exact(time: Timestamp) -> String {
 
 impl Report {
     /// The plan to restore each of these mailboxes into the named database.
-    pub fn new<'a>(
+    pub(crate) fn new<'a>(
         object: String,
-        Record { repository, source, checks, .. }: &Record,
+        record: &Record,
         mailboxes: impl Iterator<Item = (&'a Saved, &'a str)>,
     ) -> Self {
+        let Record { repository, source, checks, .. } = record;
         let mut databases: BTreeMap<&str, (DatabaseLine, Option<Timestamp>)> = BTreeMap::new();
         let (mut empty, mut warnings) = (Vec::new(), source.warnings.clone());
         for (mailbox, database) in mailboxes {
@@ -132,6 +136,7 @@ impl Report {
             empty,
             warnings,
             checks: checks.clone(),
+            resumed: record.is_resumed(),
             ..Self::default()
         }
     }

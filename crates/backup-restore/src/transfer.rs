@@ -32,7 +32,7 @@ pub const UNKNOWN_HOLD: &str =
 const REQUESTS: usize = 4;
 
 /// What all transfers of a job share.
-pub struct Context<'a> {
+pub(crate) struct Context<'a> {
     pub job: &'a Job<'a>,
     pub highest: Highest,
     /// The repository's latest point, unless it is the restored one.

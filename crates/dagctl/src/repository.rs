@@ -2,10 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use backup::{Point, Repository, Scope, Settings};
-use backup_restore::record::Record;
+use backup::{Point, Repository, Settings};
 use backup_restore::repository::cannot_use;
-use dag_types::DagId;
 use jiff::Timestamp;
 
 use crate::failure::Result;
@@ -93,13 +91,5 @@ impl PointArgs {
         let repository = self.repository.open().await?;
         let point = repository.point_at(self.at).await;
         Ok((repository, point.map_err(cannot_use("read the restore point"))?))
-    }
-
-    /// Resumes or plans the restore of `scope` from this point.
-    pub async fn record(&self, repository: Repository, dag: DagId, scope: Scope) -> Result<Record> {
-        let reopen = async |trust_until| {
-            RepositoryArgs { trust_until, ..self.repository.clone() }.open().await
-        };
-        Record::open(repository, (self.at, self.repository.trust_until), reopen, dag, scope).await
     }
 }

@@ -9,7 +9,6 @@ mod paths;
 mod reform;
 mod reform_all;
 mod reindex;
-mod restore_backup;
 mod restore_db;
 mod survive;
 pub mod verify;

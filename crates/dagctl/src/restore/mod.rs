@@ -3,9 +3,12 @@
 pub mod outcome;
 pub mod progress;
 
-use backup_restore::job::Options;
+use backup_restore::job::{Event, Options};
+use backup_restore::request::Request;
 
 use crate::change::typed_command;
+use crate::failure::Result;
+use crate::repository::PointArgs;
 
 /// The options of every restore of whole mailboxes.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -24,10 +27,22 @@ pub struct JobArgs {
 }
 
 impl JobArgs {
-    /// The same choices for a job.
-    pub fn options(&self) -> Options {
+    /// The request for a restore of this point with these choices.
+    pub fn request<'a>(
+        &self,
+        point: &PointArgs,
+        apply: bool,
+        progress: &'a dyn Fn(Event<'_>),
+    ) -> Result<Request<'a>> {
         let Self { first, parallel, empty_if_damaged } = self.clone();
-        Options { first, parallel, empty_if_damaged }
+        Ok(Request {
+            settings: point.repository.file.read()?,
+            at: point.at,
+            trust_until: point.repository.trust_until,
+            options: Options { first, parallel, empty_if_damaged },
+            apply,
+            progress,
+        })
     }
 }
 

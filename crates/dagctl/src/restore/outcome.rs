@@ -1,7 +1,6 @@
 //! Shows the plan and the result of a restore, and chooses the exit code.
 
 use backup_restore::report::{DatabaseLine, Note, Report};
-use dag_admin::check::refused;
 use dag_admin::text;
 use dag_admin::words;
 
@@ -15,11 +14,11 @@ use crate::output::{Form, bytes, span, table};
 /// The mailboxes of one list that the text shows. JSON has all of them.
 const LISTED: usize = 20;
 
-/// Returns only if the restore is to be performed. Otherwise it shows the plan, and fails with the plan's exit
-/// code.
-pub fn approve(report: &mut Report, apply: bool, form: Form) -> Result {
-    if !apply {
-        form.print(&*report, plan)?;
+/// Shows the plan or the result. `outcome` is what ended the restore; it has also failed if any mailbox has.
+pub fn conclude(report: &Report, outcome: Result, form: Form) -> Result {
+    if !report.applied {
+        outcome?;
+        form.print(report, plan)?;
         return Err(plan_result(
             &report.checks,
             &report.object,
@@ -27,24 +26,6 @@ pub fn approve(report: &mut Report, apply: bool, form: Form) -> Result {
             &applying_command(),
         ));
     }
-    if let Some(failure) = refused(&report.checks, refusal(report)) {
-        return Err(failure);
-    }
-    report.applied = true;
-    let verb = if report.resumed { "Resuming the restore of" } else { "Restoring" };
-    form.say(format!(
-        "{verb} {} from the restore point of {}. If this command is interrupted, run it again.",
-        report.object, report.point_time
-    ));
-    Ok(())
-}
-
-fn refusal(report: &Report) -> String {
-    format!("Cannot restore {}; nothing was changed.", report.object)
-}
-
-/// Shows the result. `outcome` is what ended the restore; it has also failed if any mailbox has.
-pub fn conclude(report: &Report, outcome: Result, form: Form) -> Result {
     let is_complete = outcome.is_ok() && report.failed.is_empty();
     form.print(report, |report| result(report, is_complete))?;
     if let Err(failure) = outcome {
@@ -166,9 +147,10 @@ mod tests {
     #[test]
     fn a_restore_with_a_failed_mailbox_has_not_succeeded() {
         let note = Note { address: None, mailbox_id: "01".into(), why: "corrupt".into() };
-        let report = Report { failed: vec![note], ..Report::default() };
+        let applied = || Report { applied: true, ..Report::default() };
+        let report = Report { failed: vec![note], ..applied() };
         let failure = conclude(&report, Ok(()), Form::Quiet).expect_err("one has failed");
         assert_eq!((failure.exit, failure.why[0].as_str()), (Exit::Failed, "01: corrupt"));
-        assert!(conclude(&Report::default(), Ok(()), Form::Quiet).is_ok());
+        assert!(conclude(&applied(), Ok(()), Form::Quiet).is_ok());
     }
 }

@@ -7,14 +7,25 @@ use backup_restore::job::Event;
 use dag_admin::text;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::output::{Form, bytes};
+use crate::output::{Form, bytes, span};
 
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Shows the events of one job. The bar disappears when the function is dropped.
+/// Shows the events of one restore. The bar disappears when the function is dropped.
 pub fn shown(form: Form) -> impl Fn(Event<'_>) {
     let progress = OnceCell::<Progress>::new();
     move |event| match (event, progress.get()) {
+        (Event::Approved(report), _) => {
+            let verb = if report.resumed { "Resuming the restore of" } else { "Restoring" };
+            form.say(format!("{verb} {} from the restore point of {}. If this command is interrupted, run it again.", report.object, report.point_time));
+        }
+        (Event::Receiving(after_ms), _) => {
+            form.say(format!("All mailboxes receive mail now, after {}.", span(after_ms)))
+        }
+        (Event::Comparing, Some(progress)) => {
+            progress.bar.finish_and_clear();
+            form.say("Comparing every message.");
+        }
         (Event::Started { mailboxes, size_bytes }, _) => {
             progress.get_or_init(|| Progress::new(mailboxes, size_bytes, form));
         }

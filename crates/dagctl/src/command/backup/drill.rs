@@ -1,23 +1,18 @@
 //! `dagctl backup drill`: restores mailboxes into a temporary DAG, and compares every message with the backup.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use backup::Repository;
-use backup_restore::comparison::compare;
-use backup_restore::job::{Job, Options, Task};
-use backup_restore::report::{Note, Report, exact};
-use backup_restore::service::{PATIENCE, Service};
-use backup_restore::source::{Saved, Source};
-use dag_admin::connect::connect;
-use dag_admin::databases::{await_mounted, create_one};
+use backup_restore::PATIENCE;
+use backup_restore::drill::{self, Drilled, choose};
+use backup_restore::report::exact;
+use backup_restore::source::Source;
 use dag_admin::deadline::Deadline;
 use dag_admin::member::{BackupClient, Member};
 use dag_admin::words;
 use dag_api::admin::v1::{BackupDrill, ReportDrillRequest};
 use local_cluster::{Lifetime, LocalCluster, UpOptions, shipped};
-use mailbox::backup::jump_distance;
-use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::admin::Admin;
@@ -61,21 +56,6 @@ pub struct DrillArgs {
     no_report: bool,
 }
 
-#[derive(Debug, Default, Serialize)]
-struct Drilled {
-    passed: bool,
-    point: u64,
-    point_time: String,
-    /// The mailboxes that are equal to their backups, and their messages.
-    mailboxes: u64,
-    messages: u64,
-    size_bytes: u64,
-    restore_ms: u64,
-    failed: Vec<Note>,
-    /// Whether `dagctl status` shows this drill.
-    reported: bool,
-}
-
 /// Runs a drill, and reports its result to the DAG. `admin` is an error if the command line names no cluster.
 pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result {
     let repository = args.point.repository.open().await?;
@@ -89,16 +69,16 @@ pub async fn run(args: &DrillArgs, admin: &Result<Admin>, form: Form) -> Result 
             return Err(with_report(failure, report(args, admin, &repository, drill).await));
         }
     };
-    let mailboxes = choose(args, &source)?;
-    let (point, point_time) = (source.number, exact(source.header.time));
+    let sample = if args.all { usize::MAX } else { args.sample as usize };
+    let mailboxes = choose(&source, &args.addresses, sample)?;
+    let point_time = exact(source.header.time);
     let size = bytes(mailboxes.iter().map(|mailbox| mailbox.size_bytes()).sum());
     let what = words::mailboxes(mailboxes.len() as u64);
     form.say(format!("Restoring {what} ({size}) from the restore point of {point_time}."));
-    let mut drilled = Drilled { point, point_time, ..Drilled::default() };
-    let drill = Drill { repository: &repository, source: &source, mailboxes, form };
-    drill.in_temporary_dag(args, &mut drilled).await?;
-
-    drilled.passed = drilled.failed.is_empty();
+    let work = async |admin: &Admin| {
+        drill::run(&repository, &source, &mailboxes, admin, &progress::shown(form)).await
+    };
+    let mut drilled = in_temporary_dag(args, work).await?;
     let result = BackupDrill {
         passed: drilled.passed,
         mailboxes: drilled.mailboxes,
@@ -126,97 +106,34 @@ fn with_report(failure: Failure, reported: Result<bool>) -> Failure {
     }
 }
 
-fn choose<'a>(args: &DrillArgs, source: &'a Source) -> Result<Vec<&'a Saved>> {
-    let is_fit = |mailbox: &&Saved| !mailbox.is_deleted && mailbox.state.is_some();
-    let mut chosen: Vec<&Saved> = source.restorable().filter(is_fit).collect();
-    if !args.addresses.is_empty() {
-        chosen = args.addresses.iter().map(|it| source.find(it)).collect::<Result<_>>()?;
-        chosen.sort_by_key(|mailbox| mailbox.id);
-        chosen.dedup_by_key(|mailbox| mailbox.id);
-    } else if !args.all {
-        chosen.sort_by_cached_key(|_| uuid::Uuid::new_v4());
-        chosen.truncate(args.sample as usize);
-    }
-    let why = match chosen.iter().find(|mailbox| !is_fit(mailbox)) {
-        Some(mailbox) => format!("{} was deleted or not saved yet at this point", mailbox.name()),
-        None if chosen.is_empty() => "the restore point has no live mailbox".to_owned(),
-        None => return Ok(chosen),
+/// The restored mail is removed however the drill ends, except by SIGKILL.
+async fn in_temporary_dag(
+    args: &DrillArgs,
+    work: impl AsyncFnOnce(&Admin) -> Result<Drilled>,
+) -> Result<Drilled> {
+    let signals = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+    let mut signals = signals.map(signal).into_iter().collect::<Result<Vec<_>, _>>()?;
+    let interrupted = futures::future::select_all(signals.iter_mut().map(|it| Box::pin(it.recv())));
+    let scratch = private_directory(&args.folder.clone().unwrap_or_else(std::env::temp_dir))?;
+    let options = UpOptions {
+        shape: shipped::shape("single-node")?.expect("this shape is part of the program"),
+        folder: scratch.path().to_path_buf(),
+        bins: args.bins.clone().map_or_else(local::own_folder, Ok)?,
+        lifetime: Lifetime::WithParent,
+        settings: Vec::new(),
+        timeouts: None,
+        // Without it, every user of this machine could read the mail.
+        tls: true,
     };
-    Err(Failure::new(Exit::Failed, "There is nothing to drill.")
-        .why(why)
-        .next("dagctl backup status"))
-}
-
-struct Drill<'a> {
-    repository: &'a Repository,
-    source: &'a Source,
-    mailboxes: Vec<&'a Saved>,
-    form: Form,
-}
-
-impl Drill<'_> {
-    /// The restored mail is removed however the drill ends, except by SIGKILL.
-    async fn in_temporary_dag(&self, args: &DrillArgs, drilled: &mut Drilled) -> Result {
-        let signals = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-        let mut signals = signals.map(signal).into_iter().collect::<Result<Vec<_>, _>>()?;
-        let interrupted =
-            futures::future::select_all(signals.iter_mut().map(|it| Box::pin(it.recv())));
-        let scratch = private_directory(&args.folder.clone().unwrap_or_else(std::env::temp_dir))?;
-        let options = UpOptions {
-            shape: shipped::shape("single-node")?.expect("this shape is part of the program"),
-            folder: scratch.path().to_path_buf(),
-            bins: args.bins.clone().map_or_else(local::own_folder, Ok)?,
-            lifetime: Lifetime::WithParent,
-            settings: Vec::new(),
-            timeouts: None,
-            // Without it, every user of this machine could read the mail.
-            tls: true,
-        };
-        let work = async {
-            let cluster = LocalCluster::up(options).await?;
-            self.restore_and_compare(&cluster, drilled).await
-        };
-        tokio::select! {
-            done = work => done,
-            _ = interrupted => Err(Failure::new(Exit::Failed, "The drill was interrupted.")),
-        }
-    }
-
-    async fn restore_and_compare(&self, cluster: &LocalCluster, drilled: &mut Drilled) -> Result {
-        let admin = Admin::new(target::of(cluster)?, None).at_least(PATIENCE);
+    let work = async {
+        let cluster = LocalCluster::up(options).await?;
+        let admin = Admin::new(target::of(&cluster)?, None).at_least(PATIENCE);
         dag::create(&cluster.dag_file(), admin.way(), false, PATIENCE, Form::Quiet).await?;
-        let to = create_one("drill", &[], None, &admin).await?.database_id;
-        await_mounted(&["drill"], &admin).await?;
-
-        let service = Service::new(&admin, &admin.get_status().await?)?;
-        let Self { repository, source, form, .. } = *self;
-        let (jump, options) = (jump_distance(0, 0), Options::default());
-        let task = |mailbox| Task { mailbox, to, holding: None, lost: 0 };
-        let tasks: Vec<Task> = self.mailboxes.iter().copied().map(task).collect();
-        let (mut report, started) = (Report::default(), Instant::now());
-        Job { service: &service, repository, source, jump, options }
-            .run(&tasks, &mut report, &progress::shown(form))
-            .await?;
-        drilled.restore_ms = started.elapsed().as_millis() as u64;
-        drilled.failed = report.failed;
-
-        form.say("Comparing every message.");
-        let client = connect(&admin).await?;
-        for mailbox in &self.mailboxes {
-            if drilled.failed.iter().any(|note| note.mailbox_id == mailbox.id.to_string()) {
-                continue;
-            }
-            match compare(mailbox, repository, &client).await {
-                Ok(compared) => {
-                    drilled.mailboxes += 1;
-                    drilled.messages += compared.messages;
-                    drilled.size_bytes += compared.size_bytes;
-                }
-                Err(why) => drilled.failed.push(Note::new(mailbox, why)),
-            }
-        }
-        Ok(())
-    }
+        work(&admin).await
+    };
+    tokio::select! {
+    done = work => done,
+    _ = interrupted => Err(Failure::new(Exit::Failed, "The drill was interrupted.")), }
 }
 
 fn private_directory(parent: &Path) -> Result<tempfile::TempDir> {

@@ -1,6 +1,8 @@
 //! `dagctl db restore`: a database that no copy is left of goes on from a snapshot, or its mailboxes come into
 //! another one.
 
+use backup_restore::database::restore;
+use backup_restore::report::Report;
 use dag_admin::member::Member;
 use dag_admin::snapshots::{Client, find, insist, millis};
 use dag_api::admin::v1::{
@@ -11,13 +13,13 @@ use serde::Serialize;
 use crate::admin::Admin;
 use crate::change::{ChangeArgs, plan_result};
 use crate::command::db::reform;
-use crate::command::db::restore_backup::Request;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
 use crate::output::Form;
 use crate::repository::FromBackupArgs;
-use crate::restore::JobArgs;
+use crate::restore::outcome::conclude;
+use crate::restore::{JobArgs, progress};
 use crate::time::time;
 use crate::waiting::wait_until_over;
 
@@ -60,9 +62,7 @@ struct Restored {
 pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
     let admin = &admin.clone().because(args.how.reason.clone());
     let Some(wanted) = &args.from_snapshot else {
-        let to = args.to.as_deref().expect("--from-backup requires it");
-        let (point, job, apply) = (&args.backup.point, &args.job, args.apply);
-        return Request { database: &args.database, to, point, job, apply }.run(admin, form).await;
+        return from_backup(&args, admin, form).await;
     };
     let (holder, snapshot) = find(admin, wanted).await?;
     if !snapshot.database_name.eq_ignore_ascii_case(&args.database) {
@@ -106,6 +106,19 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
     let Restored { database, to, .. } = restored;
     let command = format!("dagctl db restore {database} --from-snapshot {id} --to {to} --apply");
     Err(plan_result(&[], &database, "be restored", &command))
+}
+
+async fn from_backup(args: &RestoreArgs, admin: &Admin, form: Form) -> Result {
+    let to = args.to.as_deref().expect("--from-backup requires it");
+    let (mut report, progress) = (Report::default(), progress::shown(form));
+    let request = args.job.request(&args.backup.point, args.apply, &progress)?;
+    let lost = restore(&request, &args.database, to, admin, &mut report).await;
+    drop(progress);
+    conclude(&report, lost.clone().map(drop), form)?;
+    if let Ok(Some(lost)) = lost {
+        form.say(format!("\nNext: dagctl db remove {lost}"));
+    }
+    Ok(())
 }
 
 fn taken(snapshot: &Snapshot) -> Option<String> {
