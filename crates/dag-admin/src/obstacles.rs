@@ -71,27 +71,13 @@ fn counted(up: &[u64], voters: &[u64], names: &Names) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dag_api::admin::v1::{ControlGroupStatus, GateStatus, NodeIdentity, NodeStatus};
+    use dag_api::admin::v1::GateStatus;
 
     fn status(up: [bool; 3]) -> GetStatusResponse {
-        let node = |(at, reachable): (usize, bool)| NodeStatus {
-            node: Some(NodeIdentity {
-                node_id: at as u64 + 1,
-                name: ["a1", "a2", "b1"][at].into(),
-                ..NodeIdentity::default()
-            }),
-            reachable,
-            ..NodeStatus::default()
-        };
-        let database =
-            Database { name: "DB1".into(), voters: vec![1, 2, 3], ..Database::default() };
-        GetStatusResponse {
-            state: NodeState::Member.into(),
-            nodes: up.into_iter().enumerate().map(node).collect(),
-            databases: vec![database],
-            control: Some(ControlGroupStatus { leader_node: 3, ..ControlGroupStatus::default() }),
-            ..GetStatusResponse::default()
-        }
+        let mut status = testkit::status::healthy(3, 1);
+        status.nodes.iter_mut().zip(up).for_each(|(node, is_up)| node.reachable = is_up);
+        (status.databases[0].voters, status.databases[0].active_node) = (vec![1, 2, 3], 0);
+        status
     }
 
     #[test]

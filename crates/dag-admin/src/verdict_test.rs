@@ -1,81 +1,16 @@
 //! Every row of the verdict, on two sites with a witness. DB1 and the directory vote on a1, a2 and b1.
 
-use dag_api::admin::v1::{
-    ControlGroupStatus, Database, DatabaseCopy, GateStatus, Interruption, NodeIdentity, NodeStatus,
-    ProbeOutage, Severity, SiteStatus, Warning, WholeUntil,
-};
+use dag_api::admin::v1::{Interruption, ProbeOutage, Severity, Warning};
 use dag_api::mailbox::v1::Lineage;
+use testkit::status::{healthy, identity};
 
 use super::*;
 
-const NODES: [(u64, &str, &str); 5] = [
-    (1, "a1", "alpha"),
-    (2, "a2", "alpha"),
-    (3, "b1", "beta"),
-    (4, "b2", "beta"),
-    (5, "w", "third"),
-];
 const DB1: u64 = 16;
 const ACTIVATE: &str = "dagctl site activate beta --plan";
 
 /// The responses of the nodes, the best first.
 struct World(Vec<GetStatusResponse>);
-
-fn identity(node: u64) -> Option<NodeIdentity> {
-    let (node_id, name, site) = NODES[node as usize - 1];
-    Some(NodeIdentity { node_id, name: name.into(), site: site.into(), ..Default::default() })
-}
-
-fn healthy(answered_by: u64) -> GetStatusResponse {
-    let node = |id| NodeStatus {
-        node: identity(id),
-        witness: id == 5,
-        reachable: true,
-        ..Default::default()
-    };
-    let gate = |node_id| GateStatus {
-        node_id,
-        state: if node_id == 5 { GateState::None } else { GateState::Open }.into(),
-        left_ms: 8_000,
-        ..Default::default()
-    };
-    let groups = [(0, "control", 5), (DatabaseId::DIRECTORY.0, "directory", 4), (DB1, "DB1", 4)];
-    let copies = groups.into_iter().flat_map(|(database_id, name, nodes)| {
-        (1..=nodes).map(move |node_id| DatabaseCopy {
-            database_id,
-            database_name: name.into(),
-            node_id,
-            voter: node_id < 4 || database_id == 0,
-            status: if node_id == 1 { CopyStatus::Mounted } else { CopyStatus::Healthy }.into(),
-            whole_until: Some(WholeUntil { time_ms: 1_766_400_000_900, ago_ms: 300, entry: None }),
-            ..Default::default()
-        })
-    });
-    let site = |name: &str| SiteStatus {
-        name: name.into(),
-        started: true,
-        primary: name == "alpha",
-        holds_control_majority: false,
-        takeover_ms: 10_900,
-    };
-    GetStatusResponse {
-        answered_by: identity(answered_by),
-        state: NodeState::Member.into(),
-        dag_id: vec![7; 16].into(),
-        control: Some(ControlGroupStatus { leader_node: 3, ..Default::default() }),
-        nodes: (1..=5).map(node).collect(),
-        gates: (1..=5).map(gate).collect(),
-        copies: copies.collect(),
-        databases: vec![Database {
-            database_id: DB1,
-            name: "DB1".into(),
-            active_node: 1,
-            ..Default::default()
-        }],
-        sites: vec![site("alpha"), site("beta")],
-        ..Default::default()
-    }
-}
 
 fn empty(node: u64) -> GetStatusResponse {
     let state = NodeState::Unprovisioned.into();
@@ -84,7 +19,7 @@ fn empty(node: u64) -> GetStatusResponse {
 
 impl World {
     fn new() -> Self {
-        Self(vec![healthy(3)])
+        Self(vec![healthy(3, 1)])
     }
 
     fn best(&mut self) -> &mut GetStatusResponse {
@@ -155,7 +90,7 @@ impl World {
 type Change = fn(&mut World) -> &mut World;
 
 fn verdict(change: Change) -> Verdict {
-    Verdict::of(&Survey { responses: change(&mut World::new()).0.clone(), unanswered: Vec::new() })
+    verdict_of(change(&mut World::new()))
 }
 
 #[test]
@@ -189,7 +124,7 @@ fn each_situation_has_its_headline_and_the_action_that_helps() {
             "dagctl node replace a2",
         ),
         (
-            |it| it.lose(&[2], "").also(healthy(2)),
+            |it| it.lose(&[2], "").also(healthy(2, 1)),
             "AT RISK: DB1 is served, but a2 is running and b1 cannot reach it",
             "",
         ),
@@ -249,7 +184,9 @@ fn each_situation_has_its_headline_and_the_action_that_helps() {
         ),
         // The failover does not take place while the witness hears the site.
         (
-            |it| it.lose_alpha().with(|best| best.site_failover_in_ms = Some(0)).also(healthy(5)),
+            |it| {
+                it.lose_alpha().with(|best| best.site_failover_in_ms = Some(0)).also(healthy(5, 1))
+            },
             "OUTAGE: no service from DB1 for 9.2 s: site alpha (a1, a2) is unreachable",
             ACTIVATE,
         ),
@@ -278,7 +215,7 @@ fn each_situation_has_its_headline_and_the_action_that_helps() {
         ),
         (
             |it| {
-                it.lose(&[1, 2], "").also(healthy(1)).with(|best| {
+                it.lose(&[1, 2], "").also(healthy(1, 1)).with(|best| {
                     best.databases[0].active_node = 3;
                     best.lineage = Some(Lineage { epoch: 2, ..Default::default() });
                 })
@@ -350,7 +287,7 @@ fn a_voter_that_was_just_admitted_is_no_outage_but_a_failed_one_is() {
                 }
             }
         });
-        let verdict = Verdict::of(&Survey { responses: world.0, unanswered: Vec::new() });
+        let verdict = verdict_of(&world);
         assert_eq!(verdict.state, state, "{status:?}: {verdict:#?}");
     }
 }
@@ -377,7 +314,10 @@ fn the_four_questions_are_answered_with_no_more_than_is_known() {
     let rows: [(Change, [&str; 4]); 8] = [
         (|it| it, ["no", "recent mail", "about 11 s", "not proven"]),
         (World::lose_alpha, ["yes", "recent mail", "about 11 s", "not proven"]),
-        (|it| it.lose_alpha().also(healthy(5)), ["no", "recent mail", "about 11 s", "not proven"]),
+        (
+            |it| it.lose_alpha().also(healthy(5, 1)),
+            ["no", "recent mail", "about 11 s", "not proven"],
+        ),
         (
             |it| it.lose_alpha().lose(&[5], "").find("CONTROL_MAJORITY_LOST", (0, 0), ""),
             ["not proven", "recent mail", "about 11 s", "not proven"],
@@ -420,7 +360,7 @@ fn the_four_questions_are_answered_with_no_more_than_is_known() {
         );
     }
     let missing = verdict(World::lose_alpha).outlook.unwrap().missing.why;
-    assert!(missing.contains("after 2025-12-22T10:40:00.9Z"), "{missing}");
+    assert!(missing.contains("after 2025-12-02T09:41:05.9Z"), "{missing}");
 }
 
 #[test]
