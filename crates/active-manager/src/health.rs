@@ -21,6 +21,7 @@ use crate::dag_clock::TOLERANCE;
 use crate::report::{CopyReport, GateReport, NodeReport, Reports};
 use crate::tolerance;
 use crate::{maintenance, witness};
+pub use backups::backup_age_limit_ms;
 
 /// A copy that is so far behind the active one does not follow it any more.
 const STANDS_STILL_MS: u64 = 15_000;

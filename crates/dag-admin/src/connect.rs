@@ -40,26 +40,30 @@ pub fn cannot(what: impl Into<String>) -> impl FnOnce(dag_client::Error) -> Fail
     move |error| failure(format!("Cannot {}.", what.into()), &error)
 }
 
-/// For the error of a dry run, which a node of an earlier release does not know.
+/// For the error of a dry run, which executes nothing, and which a node of an earlier release does not know.
 pub fn rejected_plan(mailbox: &str) -> impl FnOnce(dag_client::Error) -> Failure {
     let what = format!("Mailbox {mailbox} would not be changed.");
     move |error| match error {
         dag_client::Error::Foreign { status, .. } => {
             Failure::of_status(what, &explain_unsupported(*status))
         }
-        error => failure(what, &error),
+        error => describe(what, &error, true),
     }
 }
 
 /// What the client library says, in the words of `dagctl`.
 pub fn failure(what: impl Into<String>, error: &dag_client::Error) -> Failure {
+    describe(what.into(), error, CHANGES_NOTHING.load(Ordering::Relaxed))
+}
+
+fn describe(what: String, error: &dag_client::Error, changes_nothing: bool) -> Failure {
     match error {
         dag_client::Error::Failed(problem) => Failure::of_problem(what, problem),
         dag_client::Error::Foreign { status, .. } => Failure::of_status(what, status).why(error),
         dag_client::Error::TimedOut { patience, outcome, last } => {
             let (exit, but) = match outcome {
                 dag_client::Outcome::NotCarriedOut => (Exit::Failed, ""),
-                _ if CHANGES_NOTHING.load(Ordering::Relaxed) => (Exit::Unknown, ""),
+                _ if changes_nothing => (Exit::Unknown, ""),
                 _ => (Exit::Unknown, "; the request may have been executed"),
             };
             let gave_up = format!("gave up after {:.0} s{but}", patience.as_secs_f64());

@@ -26,6 +26,7 @@
 //! | [`names`] | the names of nodes and databases, and suggestions for mistyped ones |
 //! | [`failure`], [`exit`] | what went wrong, why, and what to do next |
 //! | [`text`] | foreign text, made harmless for a terminal |
+//! | [`recorded`] | what the stored texts of events and operations say |
 //! | [`wording`], [`words`], [`time`] | recorded text, amounts and moments as they are shown |
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -55,6 +56,7 @@ pub mod obstacles;
 pub mod operation;
 pub mod plan;
 pub mod reader;
+pub mod recorded;
 mod round;
 pub mod snapshots;
 pub mod target;

@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::admin::{Admin, Client};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::recorded;
 use crate::time::time;
 
 /// How long one attempt to begin or end an operation may take.
@@ -104,7 +105,7 @@ impl OperationLine {
         }
         let what = format!("Operation {} on {}: {}.", self.operation, self.object, self.state);
         let mut failure = Failure::new(Exit::Refused, what);
-        let reasons: Vec<&str> = self.outcome.split("; ").collect();
+        let reasons = recorded::reasons(&self.outcome);
         for why in reasons.iter().take(REASONS) {
             failure = failure.why_recorded(why);
         }

@@ -24,11 +24,11 @@ use crate::names::Names;
 const ATTEMPT: Duration = Duration::from_secs(10);
 
 /// The plan of a change.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Plan {
     /// What is changed, such as `DB1`.
     pub object: String,
-    /// What would happen to it, such as `be removed`. Details follow after `, with`.
+    /// What would happen to it, such as `be removed`, and any details.
     pub would: String,
     /// The client's own checks, and the one that a node rejected or could not make.
     pub checks: Vec<CheckLine>,
@@ -43,6 +43,9 @@ pub struct Plan {
     /// The error that the real call would get.
     #[serde(skip)]
     rejection: Option<Failure>,
+    /// `would` without its details, which do not apply to a change that is rejected.
+    #[serde(skip)]
+    verb: String,
 }
 
 impl Plan {
@@ -52,9 +55,13 @@ impl Plan {
         would: impl Into<String>,
         checks: Vec<CheckLine>,
     ) -> Self {
-        let (object, would) = (object.into(), would.into());
-        let (warnings, steps) = (Vec::new(), Vec::new());
-        Self { object, would, checks, was_so: false, warnings, steps, token: None, rejection: None }
+        let verb = would.into();
+        Self { object: object.into(), would: verb.clone(), verb, checks, ..Self::default() }
+    }
+
+    /// Adds details to what would happen, such as `all its mail`.
+    pub fn with(self, details: &str) -> Self {
+        Self { would: format!("{}, with {details}", self.verb), ..self }
     }
 
     /// Adds the result of a dry run: whether the requested state is already in effect, or the error. The nodes
@@ -71,7 +78,7 @@ impl Plan {
             }
             Err(failure) if is_unanswered(&failure) => {
                 let what = format!("Cannot check whether {} would {}.", self.object, self.would);
-                return Err(unanswered(what, failure));
+                return Err(Failure { what, gave_up: true, ..failure });
             }
             Err(mut failure) => {
                 if self.checks.iter().any(CheckLine::fails) {
@@ -97,8 +104,7 @@ impl Plan {
     /// [`Exit::WouldChange`] even if its state is already in effect, because scripts take that code as the approval.
     pub fn outcome(&self, apply: &str) -> Result {
         if let Some(rejection) = &self.rejection {
-            let verb = self.would.split_once(", with ").map_or(&*self.would, |(verb, _)| verb);
-            let what = format!("{} would not {verb}.", self.object);
+            let what = format!("{} would not {}.", self.object, self.verb);
             return Err(Failure { what, ..rejection.clone() });
         }
         if self.was_so {
@@ -122,7 +128,9 @@ pub async fn dry_run(requests: Vec<Request>, admin: &Admin) -> Result<Vec<Planne
 /// Fails as `what` if the control group cannot execute any change. Nodes of an earlier release cannot tell.
 pub async fn expect_leader(what: &str, admin: &Admin) -> Result {
     match dry_run(Vec::new(), admin).await {
-        Err(failure) if is_unanswered(&failure) => Err(unanswered(what.into(), failure)),
+        Err(failure) if is_unanswered(&failure) => {
+            Err(Failure { what: what.into(), gave_up: true, ..failure })
+        }
         Err(failure) if !is_unsupported(&failure) => Err(Failure { what: what.into(), ..failure }),
         _ => Ok(()),
     }
@@ -144,12 +152,6 @@ pub fn is_unsupported(failure: &Failure) -> bool {
 
 fn is_unanswered(failure: &Failure) -> bool {
     failure.gave_up || matches!(failure.exit, Exit::Unknown | Exit::Unreachable)
-}
-
-/// A dry run executes nothing, so its message leaves no doubt about that.
-fn unanswered(what: String, failure: Failure) -> Failure {
-    let why = failure.why.iter().map(|why| why.replace("; the request may have been executed", ""));
-    Failure { what, why: why.collect(), gave_up: true, ..failure }
 }
 
 /// The exit code of a plan: a check fails, or something would change.

@@ -94,6 +94,29 @@ impl Action {
     }
 }
 
+/// How a verdict speaks of the program that asked the nodes.
+#[derive(Debug)]
+pub struct Asker {
+    /// Such as `this command`.
+    pub name: &'static str,
+    /// What lists the nodes that it asks.
+    pub nodes: &'static str,
+    /// How it is given other nodes, after `name them`.
+    pub naming: &'static str,
+    /// What may be cut off if no node responds.
+    pub place: &'static str,
+    /// The advice for that case.
+    pub elsewhere: &'static str,
+}
+
+const COMMAND: Asker = Asker {
+    name: "this command",
+    nodes: "--nodes",
+    naming: "with --nodes",
+    place: "this machine",
+    elsewhere: "run the command on a node, or from another network",
+};
+
 /// The conclusion about a DAG.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
@@ -111,14 +134,19 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// The verdict on what the nodes have answered.
-    pub fn of(Survey { responses, unanswered }: &Survey) -> Self {
+    /// The verdict on what the nodes have answered to a command.
+    pub fn of(survey: &Survey) -> Self {
+        Self::for_asker(survey, &COMMAND)
+    }
+
+    /// The verdict on what the nodes have answered to `asker`.
+    pub fn for_asker(Survey { responses, unanswered }: &Survey, asker: &Asker) -> Self {
         let Some(best) = responses.first().filter(|best| status::knows_databases(best)) else {
-            return Self::unknown(responses);
+            return Self::unknown(responses, asker);
         };
         let causes = causes::of(best, responses);
         let (state, summary, action) = match judge(best, responses, &causes) {
-            (State::Well, ..) if !unanswered.is_empty() => unconfirmed(unanswered),
+            (State::Well, ..) if !unanswered.is_empty() => unconfirmed(unanswered, asker),
             judged => judged,
         };
         Self { state, summary, action, causes, outlook: Outlook::of(best, responses) }
@@ -129,12 +157,12 @@ impl Verdict {
         format!("{}: {}", self.state.label(), self.summary)
     }
 
-    fn unknown(responses: &[GetStatusResponse]) -> Self {
+    fn unknown(responses: &[GetStatusResponse], asker: &Asker) -> Self {
         let (summary, action) = match responses.first() {
-            Some(best) => without_knowledge(best),
+            Some(best) => without_knowledge(best, asker),
             None => (
-                "no node responds; this machine may be the one that is cut off".to_owned(),
-                Action::words("run the command on a node, or from another network"),
+                format!("no node responds; {} may be the one that is cut off", asker.place),
+                Action::words(asker.elsewhere),
             ),
         };
         // What a starting node finds wrong is only what it has not heard yet.
@@ -145,18 +173,18 @@ impl Verdict {
 }
 
 /// The caller notices a failure before the nodes do.
-fn unconfirmed(unanswered: &[Unanswered]) -> (State, String, Action) {
+fn unconfirmed(unanswered: &[Unanswered], asker: &Asker) -> (State, String, Action) {
+    let Asker { name, nodes: addresses, .. } = asker;
     let nodes = listed(&unanswered.iter().map(|it| &it.node).collect::<Vec<_>>());
-    let summary =
-        format!("{nodes} did not respond to this command, but no node reports a failure yet");
+    let summary = format!("{nodes} did not respond to {name}, but no node reports a failure yet");
     let why = format!(
-        "a failure shows within five seconds; if none does, check --nodes and the network from \
+        "a failure shows within five seconds; if none does, check {addresses} and the network from \
          this machine to {nodes}"
     );
     (State::AtRisk, summary, Action::wait(&why))
 }
 
-fn without_knowledge(best: &GetStatusResponse) -> (String, Action) {
+fn without_knowledge(best: &GetStatusResponse, Asker { naming, .. }: &Asker) -> (String, Action) {
     let node = responder(best);
     match best.state() {
         NodeState::Member if best.is_starting() => (
@@ -165,7 +193,7 @@ fn without_knowledge(best: &GetStatusResponse) -> (String, Action) {
         ),
         NodeState::Member => (
             format!("{node} cannot read its copy of the control log"),
-            Action::words("ask the other nodes, by naming them with --nodes"),
+            Action::words(format!("ask the other nodes, by naming them {naming}")),
         ),
         NodeState::Prepared => (
             format!("the creation of a DAG with {node} was not finished"),
@@ -174,7 +202,7 @@ fn without_knowledge(best: &GetStatusResponse) -> (String, Action) {
         NodeState::Unprovisioned | NodeState::Unspecified => (
             format!("{node} has an empty data directory, and no member of a DAG responded"),
             Action::words(format!(
-                "if a DAG exists, name its other nodes with --nodes: their status says how to \
+                "if a DAG exists, name its other nodes {naming}: their status says how to \
                  restore {node}; otherwise run `dagctl dag create --from dag.toml`"
             )),
         ),

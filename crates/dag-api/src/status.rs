@@ -3,6 +3,9 @@
 use crate::admin::v1::{GetStatusResponse, NodeState};
 
 impl GetStatusResponse {
+    /// The `message` of a member that has nothing to report about itself.
+    pub const NO_NEWS: &str = "Member.";
+
     /// Whether the responding node is a member that cannot tell yet what exists and who is reachable. A node of an
     /// older release does not say so, but lists no copies until it has read its control log.
     pub fn is_starting(&self) -> bool {

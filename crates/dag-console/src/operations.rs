@@ -20,7 +20,6 @@ use crate::reason::{REASON_BYTES_MAX, reason_fault};
 use crate::watch::Snapshot;
 use crate::web::{Outcome, Refusal, Reply, Visit, link};
 pub use ledger::{Ledger, start, started_by};
-pub use line::named;
 use line::{Line, Step};
 
 /// How long the nodes may take to accept a cancellation.

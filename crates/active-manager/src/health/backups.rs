@@ -40,8 +40,13 @@ pub(super) fn findings(state: &ControlState, reports: &Reports) -> Vec<Finding> 
     found
 }
 
+/// The age beyond which a backup with this interval is behind.
+pub fn backup_age_limit_ms(interval_ms: u64) -> u64 {
+    BEHIND_MS.max(interval_ms.saturating_mul(3))
+}
+
 fn behind(progress: &Progress, now_ms: u64) -> Option<String> {
-    let limit_ms = BEHIND_MS.max(progress.interval_ms.saturating_mul(3));
+    let limit_ms = backup_age_limit_ms(progress.interval_ms);
     let too_old = |time_ms| Some(now_ms.saturating_sub(time_ms)).filter(|age| *age > limit_ms);
     let silence = too_old(progress.reported_ms);
     let what = match progress.complete_until_ms {

@@ -4,6 +4,7 @@ use askama::Template;
 use dag_admin::change::new_request_id;
 use dag_admin::check::CheckLine;
 use dag_admin::names::Names;
+use dag_admin::recorded::named;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 
 use super::confirmation::{Confirmation, Faults};
@@ -13,7 +14,6 @@ use super::wish::{Wish, copies};
 use crate::layout::words::{listed, prose};
 use crate::layout::{Frame, Icon, Mark};
 use crate::links;
-use crate::operations::named;
 use crate::reason::REASON_BYTES_MAX;
 use crate::web::{Markup, Outcome, Reply, UserText, Visit, link, printable};
 
@@ -216,10 +216,10 @@ impl Options {
     }
 }
 
-/// The nodes' advice to use `--skip` does not apply here.
+/// For a check that can be skipped, the nodes advise `--skip`, which does not apply here.
 fn advice(check: &CheckLine) -> Option<String> {
     let advice = match &*check.name {
-        _ if !check.advice.starts_with("use `--skip") => &check.advice,
+        _ if !check.skippable => &check.advice,
         "node-policy" => "lift the restriction with `dagctl node allow` or `dagctl node undrain`",
         "activation-suspended" => "lift the suspension with `dagctl copy resume`",
         "database-policy" | "site-policy" => "choose another copy, or change the activation policy",

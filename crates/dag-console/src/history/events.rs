@@ -2,6 +2,7 @@
 //!
 //! It holds no address of a mailbox: a mailbox appears by its ID, and addresses are removed from free text.
 
+use dag_admin::recorded;
 use dag_admin::verdict::{State, Verdict};
 use dag_admin::view::events;
 use dag_admin::wording::readable;
@@ -72,21 +73,6 @@ fn bounded(text: &str) -> String {
     text.chars().take(FIELD_MAX).collect()
 }
 
-/// Nodes put the address in the place of a mailbox's ID when they name it. This keeps the ID, and takes only the
-/// name of its database.
-fn object_named(event: &DagEvent) -> String {
-    if !(event.object.starts_with("mailbox ") && event.object_named.contains('@')) {
-        return event.object_named.clone();
-    }
-    let name = event.object_named.rsplit_once(" in ").map(|(_, name)| name);
-    match (event.object.rsplit_once(" in database "), name.filter(|it| !it.contains('@'))) {
-        (Some((mailbox, id)), Some(name)) if id.parse::<u64>().is_ok() => {
-            format!("{mailbox} in {name}")
-        }
-        _ => event.object.clone(),
-    }
-}
-
 impl Event {
     /// An event of a node's audit log.
     pub fn recorded(event: &DagEvent, lineage: &str) -> Self {
@@ -100,7 +86,7 @@ impl Event {
             role: bounded(&event.role),
             from: bounded(&event.from),
             action: bounded(&event.action),
-            object: named(&object_named(event), &event.object),
+            object: named(&recorded::object_without_address(event), &event.object),
             change: bounded(&without_addresses(&event.change)),
             reason: bounded(&without_addresses(&event.reason)),
             outcome: events::line(event).outcome().to_lowercase(),
@@ -177,18 +163,12 @@ impl Event {
         let kind = match action {
             _ if TAKEOVERS.contains(&action) => Kind::Takeover,
             _ if ROUTINE.contains(&action) && tone != Tone::Bad => Kind::Routine,
-            _ if self.object.starts_with("mailbox ") || action.contains("mail") => Kind::Mailbox,
+            _ if recorded::concerns_mail(action, &self.object) => Kind::Mailbox,
             _ => Kind::Change,
         };
         let mut what = match action {
             "failover" => format!("Failover of {}", self.object),
-            _ => {
-                // "activate site" has the object "site beta".
-                let noun = action.rsplit(' ').next().unwrap_or_default();
-                let object = self.object.strip_prefix(&format!("{noun} ")).unwrap_or(&self.object);
-                let joint = if noun == "mail" { " in " } else { " " };
-                format!("{}{joint}{object}", readable(action))
-            }
+            _ => recorded::phrase(action, &self.object),
         };
         if !self.change.is_empty() {
             what = format!("{what}: {}", readable(&self.change).replace(" -> ", " → "));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use dag_admin::recorded::is_an_end;
 use dag_admin::verdict::{State, Verdict};
 use dag_admin::words::hex;
 use dag_api::admin::v1::{ListEventsRequest, ListEventsResponse};
@@ -74,7 +75,7 @@ impl Cursor {
         let mut events = Vec::new();
         for recorded in &response.events {
             let event = Event::recorded(recorded, &self.lineage);
-            let is_news = asked == self.after && recorded.action.starts_with("end ");
+            let is_news = asked == self.after && is_an_end(&recorded.action);
             self.is_revisit_due |= is_news && self.running.is_some();
             if event.is_running() {
                 self.running.get_or_insert((recorded.index, Instant::now()));

@@ -3,9 +3,9 @@
 use dag_admin::change::drain::maintenance;
 use dag_admin::names::Names;
 use dag_admin::operation::is_failed_attempt;
+use dag_admin::recorded::{self, named};
 use dag_admin::wording::readable;
 use dag_api::admin::v1::{GetStatusResponse, Operation, OperationStep, SeedPhase, SeedProgress};
-use dag_types::DatabaseId;
 use units::show::{bytes, span};
 
 use crate::layout::words::{moment, prose};
@@ -126,7 +126,7 @@ impl Progress {
 }
 
 fn drained(known: &Operation, status: &GetStatusResponse) -> Option<String> {
-    let node = known.object.strip_prefix("node ")?.parse().ok()?;
+    let node = recorded::node(&known.object)?;
     let is_drained = known.kind == "DrainNode" && maintenance(status, node) == "drained";
     is_drained.then(|| Names::of(status).name(node))
 }
@@ -134,7 +134,7 @@ fn drained(known: &Operation, status: &GetStatusResponse) -> Option<String> {
 fn title(known: &Operation, status: &GetStatusResponse) -> String {
     let object = named(&known.object, status);
     match known.kind.as_str() {
-        "MoveSite" if known.object.starts_with("site ") => {
+        "MoveSite" if recorded::is_site(&known.object) => {
             format!("Move of all databases to {object}")
         }
         "MoveDatabase" | "MoveSite" => format!("Switchover of {object}"),
@@ -153,66 +153,10 @@ fn title(known: &Operation, status: &GetStatusResponse) -> String {
     }
 }
 
-/// Recorded text in today's wording, with the names of the nodes and databases that it has numbers for.
-pub fn named(recorded: &str, status: &GetStatusResponse) -> String {
-    let (names, text) = (Names::of(status), readable(recorded));
-    let (mut shown, mut noun) = (Vec::<String>::new(), "");
-    for word in text.split(' ') {
-        let digits = word.trim_end_matches([',', ':', ';', '.', ')']);
-        let name = digits.parse().ok().and_then(|number| match noun {
-            "node" | "nodes" => Some(names.name(number)).filter(|name| names.has_name(name)),
-            "database" if number == DatabaseId::DIRECTORY.0 => Some("the directory".to_owned()),
-            "database" => status
-                .databases
-                .iter()
-                .find(|it| it.database_id == number)
-                .map(|it| it.name.clone()),
-            _ => None,
-        });
-        let Some(name) = name else {
-            shown.push(word.to_owned());
-            noun = word;
-            continue;
-        };
-        if noun != "nodes" {
-            shown.pop();
-        }
-        shown.push(name + &word[digits.len()..]);
-        if noun != "nodes" || !word.ends_with(',') {
-            noun = "";
-        }
-    }
-    shown.join(" ")
-}
-
 #[cfg(test)]
 mod tests {
-    use dag_api::admin::v1::{Database, NodeIdentity, NodeStatus};
 
     use super::*;
-
-    #[test]
-    fn numbers_become_names_only_where_they_stand_for_known_ones() {
-        let node = |node_id| NodeStatus {
-            node: Some(NodeIdentity { node_id, name: format!("a{node_id}"), ..Default::default() }),
-            ..NodeStatus::default()
-        };
-        let database = Database { database_id: 16, name: "DB1".into(), ..Database::default() };
-        let status = GetStatusResponse {
-            nodes: vec![node(1), node(2)],
-            databases: vec![database],
-            ..Default::default()
-        };
-        for (recorded, shown) in [
-            ("database 16 on node 2", "DB1 on a2"),
-            ("from node 1 to node 2, 1 left", "from a1 to a2, 1 left"),
-            ("make nodes 1, 2 the voters of 2", "make nodes a1, a2 the voters of 2"),
-            ("node 9, node 0, database 7", "node 9, node 0, database 7"),
-            ("database 1", "the directory"),
-        ] {
-            assert_eq!(named(recorded, &status), shown);
-        }
-    }
 
     #[test]
     fn a_seed_of_unknown_size_has_no_percentage() {

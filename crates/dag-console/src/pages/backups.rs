@@ -1,5 +1,6 @@
 //! The age and the drills of each backup repository.
 
+use active_manager::health::backup_age_limit_ms;
 use dag_api::admin::v1::BackupStatus;
 
 use super::dag::Dag;
@@ -22,19 +23,16 @@ fn backup(dag: &Dag, backup: &BackupStatus) -> Backup {
     let progress = backup.progress.clone().unwrap_or_default();
     let name =
         if progress.location.is_empty() { &backup.repository_id } else { &progress.location };
-    // The nodes decide what is too old, and name the repository in their finding.
-    let start = format!("the backup in {name} ");
-    let is_found = |code: &str| {
-        dag.status.warnings.iter().any(|it| it.code == code && it.message.starts_with(&start))
-    };
+    let is_behind = backup.age_ms > Some(backup_age_limit_ms(progress.interval_ms));
+    // Only the nodes know whether mailboxes have been unprotected for too long.
+    let is_incomplete = progress.unprotected_mailboxes > 0
+        && dag.status.warnings.iter().any(|it| it.code == "BACKUP_INCOMPLETE");
     let age = backup.age_ms.map(|age| words::span(age.saturating_add(dag.snapshot.lag_ms())));
     let state = match age {
         None => Icon::WARN.with("No restore point"),
         Some(age) if progress.damaged_objects > 0 => Icon::STOP.with(format!("Corrupt, {age} old")),
-        Some(age) if is_found("BACKUP_BEHIND") => Icon::WARN.with(format!("Behind, {age} old")),
-        Some(age) if is_found("BACKUP_INCOMPLETE") => {
-            Icon::WARN.with(format!("Incomplete, {age} old"))
-        }
+        Some(age) if is_behind => Icon::WARN.with(format!("Behind, {age} old")),
+        Some(age) if is_incomplete => Icon::WARN.with(format!("Incomplete, {age} old")),
         Some(age) => Icon::OK.with(format!("{age} old")),
     };
     let drill = match &backup.drill {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use dag_admin::admin::{Survey, Unanswered, standing};
-use dag_admin::verdict::{State, Verdict};
+use dag_admin::verdict::{Asker, State, Verdict};
 use dag_admin::view::status::knows_databases;
 use dag_api::admin::v1::{CopyStatus, Database, GetStatusResponse};
 use units::HostPort;
@@ -253,21 +253,14 @@ fn evidence(responses: &[Arc<GetStatusResponse>]) -> Vec<GetStatusResponse> {
 
 /// The verdict of `dagctl status`, in which the console takes the place of the command.
 fn judge(responses: Vec<GetStatusResponse>, unanswered: Vec<Unanswered>) -> Arc<Verdict> {
-    let is_alone = responses.is_empty();
-    let mut verdict = Verdict::of(&Survey { responses, unanswered });
-    verdict.summary = verdict.summary.replace("this command", "this console");
-    verdict.action.advice = verdict
-        .action
-        .advice
-        .replace("check --nodes", "check the addresses")
-        .replace("with --nodes", "when you start the console");
-    if verdict.state == State::Unknown && is_alone {
-        "no node responds; this console may be the one that is cut off"
-            .clone_into(&mut verdict.summary);
-        "open the console of another site, or run `dagctl status` on a node"
-            .clone_into(&mut verdict.action.advice);
-    }
-    Arc::new(verdict)
+    let console = Asker {
+        name: "this console",
+        nodes: "the addresses",
+        naming: "when you start the console",
+        place: "this console",
+        elsewhere: "open the console of another site, or run `dagctl status` on a node",
+    };
+    Arc::new(Verdict::for_asker(&Survey { responses, unanswered }, &console))
 }
 
 #[cfg(test)]

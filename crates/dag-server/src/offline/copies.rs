@@ -168,6 +168,7 @@ impl Copies {
         let is_own = |it: &Candidate| own.is_some_and(|own| own.id() == it.incarnation.1);
         let best = candidates.iter().max_by_key(|it| (it.is_named, is_own(it), it.incarnation));
         let Some(best) = best else { return };
+        let earlier_problems = inventory.problems.len();
         // What move-path left behind is older than the copy that should be there.
         if let Some(record) = record
             && own.is_some_and(|own| !own.left_behind && own.id() > best.incarnation.1)
@@ -186,7 +187,8 @@ impl Copies {
             Err(fault) => inventory.problems.push(format!("{name}: {fault}")),
             Ok((database, None)) => {
                 let only_copy = record.is_some_and(|it| it.members().count() == 1) && is_own(best);
-                inventory.databases.push(OfflineDatabase { name, only_copy, ..database });
+                let intact = inventory.problems.len() == earlier_problems;
+                inventory.databases.push(OfflineDatabase { name, only_copy, intact, ..database });
             }
             Ok((database, Some(fault))) => {
                 inventory.problems.push(format!(

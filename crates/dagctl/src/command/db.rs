@@ -204,9 +204,9 @@ async fn create(
             Ok([only]) => &only.copy_nodes,
             _ => &nodes,
         };
-        let mut verb = match Names::of(&status).list(nodes).join(", ").as_str() {
-            "" => "be created, with copies placed automatically".to_owned(),
-            nodes => format!("be created, with copies on {nodes}"),
+        let mut details = match Names::of(&status).list(nodes).join(", ").as_str() {
+            "" => "copies placed automatically".to_owned(),
+            nodes => format!("copies on {nodes}"),
         };
         let check = |name: &String| {
             let is_free = names::database(&status, name).is_err();
@@ -216,9 +216,9 @@ async fn create(
         if survive == Some(Survive::Site) && planned.as_ref().err().is_none_or(is_unsupported) {
             let (more, cost) = survive::plan_new(admin).await?;
             checks.extend(more);
-            verb.push_str(&format!("; a request would wait {cost} for the other site"));
+            details.push_str(&format!("; a request would wait {cost} for the other site"));
         }
-        let mut plan = Plan::new(names.join(", "), verb, checks);
+        let mut plan = Plan::new(names.join(", "), "be created", checks).with(&details);
         let hosts: Vec<u64> =
             planned.iter().flatten().flat_map(|it| it.copy_nodes.clone()).collect();
         plan.warnings.extend(unreachable_warning(&status, |node| hosts.contains(&node.node_id)));

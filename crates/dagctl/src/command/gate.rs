@@ -98,7 +98,8 @@ fn paragraph(line: &GateLine) -> String {
 }
 
 fn confirmed(known: &ConfirmationLine) -> String {
-    let mut text = format!("  leads the control group and may grant: {}\n", known.message);
+    let may = if known.holds { "may" } else { "may not" };
+    let mut text = format!("  leads the control group and {may} grant: {}\n", known.message);
     if let Some(holder) = &known.holder {
         text.push_str(&format!("    {holder} holds a grant of this lineage\n"));
     }
@@ -111,10 +112,7 @@ fn confirmed(known: &ConfirmationLine) -> String {
         let heard = if site.heard.is_empty() { "none".into() } else { site.heard.join(", ") };
         text.push_str(&format!("    site {}: reachable: {heard}{silent}\n", site.site));
     }
-    if known.holds {
-        return text;
-    }
-    text.replace("may grant:", "may not grant:")
+    text
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dag_admin::verdict::causes::Cause;
 use dag_admin::verdict::{State, Verdict};
 use dag_admin::view::status::{NodeLine, Shown, shown};
+use dag_api::admin::v1::GetStatusResponse;
 
 use crate::admin::{Admin, Survey};
 use crate::command::{copies, db, witness_logs};
@@ -129,7 +130,7 @@ fn unhealthy(shown: &Shown) -> Failure {
 
 /// Whether the node's own message says more than the tables: that it is no member, or that the others refuse it.
 fn has_news(shown: &Shown) -> bool {
-    !matches!(shown.message.as_str(), "" | "Member.")
+    !matches!(shown.message.as_str(), "" | GetStatusResponse::NO_NEWS)
 }
 
 fn reasons(shown: &Shown) -> Failure {

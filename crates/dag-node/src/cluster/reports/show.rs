@@ -140,7 +140,7 @@ impl Node {
             Stage::Member(_) if self.is_starting() => {
                 "This node has just started and is waiting for the other nodes to respond.".into()
             }
-            Stage::Member(_) => "Member.".into(),
+            Stage::Member(_) => api::GetStatusResponse::NO_NEWS.into(),
         }
     }
 

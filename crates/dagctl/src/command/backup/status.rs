@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use active_manager::health::backup_age_limit_ms;
 use backup::{Error, Kind, MarkKind, Point, PointInfo, Problem, Repository, Settings};
 use backup_restore::repository::cannot_use;
 use futures::{StreamExt as _, stream};
@@ -14,8 +15,6 @@ use crate::failure::{Failure, Result};
 use crate::output::{Form, bytes, span};
 use crate::repository::RepositoryArgs;
 
-/// A backup is behind when it is older than this and than three intervals, as in `dagctl status`.
-const BEHIND: Duration = Duration::from_secs(600);
 /// How much shorter than at `backup init` the lock of a new object may look.
 const LOCK_TOLERANCE: Duration = Duration::from_secs(3_600);
 /// How many findings of a kind a person is shown.
@@ -183,7 +182,8 @@ impl Status {
         let age = complete.map(|it| Duration::try_from(now.duration_since(it)).unwrap_or_default());
         self.complete_until = complete.map(|time| format!("{time:.0}"));
         self.age_ms = age.map(|age| age.as_millis() as u64);
-        let limit = BEHIND.max(settings.interval * 3);
+        let limit =
+            Duration::from_millis(backup_age_limit_ms(settings.interval.as_millis() as u64));
         // With --trust-until, an old point is what was asked for.
         if repository.trust_until().is_none() && age.is_some_and(|age| age > limit) {
             let behind = units::show::span_in_hours(self.age_ms.unwrap_or_default());

@@ -66,9 +66,9 @@ pub fn by_cause<'a>(problems: impl IntoIterator<Item = (&'a str, String)>) -> Ve
     causes.iter().map(|(cause, names)| format!("{}: {cause}", listed(names))).collect()
 }
 
-/// The reasons of a failure on one line. These commands can be repeated, so a doubt about one call does not matter.
+/// The reasons of a failure on one line.  
 pub fn cause(failure: &Failure) -> String {
-    failure.why.join("; ").replace("; the request may have been executed", "")
+    failure.why.join("; ")
 }
 
 /// Whether every other database would fail in the same way.

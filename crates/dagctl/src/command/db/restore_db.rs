@@ -87,8 +87,10 @@ pub async fn run(args: RestoreArgs, admin: &Admin, form: Form) -> Result {
     };
     let state = ask(!args.apply).await?;
     let left = |state: &RestoreDatabaseResponse| {
-        let words = format!("{} mailboxes remain to be restored; {}", state.waiting, state.trouble);
-        (args.apply && state.waiting > 0).then(|| words.trim_end_matches("; ").to_owned())
+        let joint = if state.trouble.is_empty() { "" } else { "; " };
+        let words =
+            format!("{} mailboxes remain to be restored{joint}{}", state.waiting, state.trouble);
+        (args.apply && state.waiting > 0).then_some(words)
     };
     let state = wait_until_over(state, left, async || ask(false).await, admin, form).await?;
     let restored = Restored {

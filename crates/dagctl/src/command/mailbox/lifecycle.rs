@@ -116,8 +116,8 @@ pub async fn purge(mailbox: String, apply: bool, admin: &Admin, form: Form) -> R
         Some(_) => failure.next(format!("dagctl mailbox delete {mailbox}")),
     };
     if !apply {
-        let verb = "be permanently deleted, with all its mail";
-        let plan = plan::judge(vec![(&mailbox, Request::Purge(request))], verb, admin).await?;
+        let purge = vec![(&*mailbox, Request::Purge(request))];
+        let plan = plan::judge(purge, "be permanently deleted", admin).await?.with("all its mail");
         return show_plan_for(&plan, &format!("{} --apply", typed_command()), form)
             .map_err(advised);
     }

@@ -95,9 +95,7 @@ pub async fn run(args: RecoverArgs, admin: &Admin, form: Form) -> Result {
         return Change::new(recovery, Vec::new(), &[]).done(form);
     }
     if answer.operation != 0 {
-        answer.steps.iter().filter(|step| step.contains("`dagctl ")).for_each(|step| {
-            form.say(format!("The recovery will {step}."));
-        });
+        answer.steps.iter().for_each(|step| form.say(format!("The recovery will {step}.")));
     }
     let mut change = Change::new(recovery, answer.steps, &answer.checks);
     change.apply = format!("{} --apply {}", typed_command(), answer.token);

@@ -96,11 +96,9 @@ pub async fn run(args: &ExportArgs, root: &Path, form: Form) -> Result {
     let (mut notes, mut problems) = (inventory.notes.clone(), node.problems());
     let databases: Vec<DatabaseLine> =
         inventory.databases.iter().filter(is_read).map(line).collect();
-    let is_elsewhere = |problem: &mut String| {
-        let is_about = |line: &DatabaseLine| problem.starts_with(&format!("{}: ", line.database));
-        !is_all && inventory.problems.contains(problem) && !databases.iter().any(is_about)
-    };
-    notes.extend(problems.extract_if(.., is_elsewhere));
+    if !is_all && inventory.databases.iter().filter(is_read).all(|it| it.intact) {
+        notes.extend(problems.extract_if(.., |problem| inventory.problems.contains(problem)));
+    }
     let exported = Exported {
         messages: all.messages,
         bytes: all.bytes,
