@@ -9,12 +9,11 @@ use dag_client::Client;
 use dag_client::v1::{Folder, MessageMeta};
 use dag_types::MailboxId;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use mailbox::Fault;
 use mailbox::backup::held_messages;
-use mailbox::map_view::MapView;
-use mailbox::query::{self, MessageFilter};
-use mailbox::{Fault, limits};
 
-use super::source::Saved;
+use crate::saved::rows::{self, Rows};
+use crate::source::Saved;
 
 /// The messages that are fetched concurrently.
 const FETCHES: usize = 16;
@@ -28,6 +27,17 @@ struct Message {
     /// In lower case, and sorted.
     keywords: Vec<String>,
     internal_date_ms: u64,
+}
+
+impl Message {
+    fn of(listed: &MessageMeta) -> Self {
+        let mut keywords: Vec<_> =
+            listed.keywords.iter().map(|it| it.to_ascii_lowercase()).collect();
+        keywords.sort_unstable();
+        let internal_date_ms = listed.internal_date.as_ref().map_or(0, millis);
+        let (hash, size, flags) = (listed.blake3.to_vec(), listed.size, listed.system_flags);
+        Self { hash, size, flags, keywords, internal_date_ms }
+    }
 }
 
 /// What must be equal about a folder.
@@ -69,7 +79,8 @@ pub async fn compare(
                     .map(|it| it.email.blake3.to_vec()),
             );
         } else {
-            saved = saved_folders(&view, mailbox.id).map_err(|fault| fault.to_string())?;
+            saved = saved_folders(Rows { view: &view, id: mailbox.id })
+                .map_err(|fault| fault.to_string())?;
         }
     }
     let unreadable =
@@ -99,13 +110,8 @@ async fn read_folder(
 ) -> Result<Contents, dag_client::Error> {
     let fetch = |listed: MessageMeta| async move {
         let content = client.fetch(id, &folder.folder_id, listed.uid).await?.content;
-        let message = Message {
-            hash: blake3::hash(&content).as_bytes().to_vec(),
-            size: content.len() as u64,
-            flags: listed.system_flags,
-            keywords: normalised(&listed.keywords),
-            internal_date_ms: listed.internal_date.as_ref().map_or(0, millis),
-        };
+        let hash = blake3::hash(&content).as_bytes().to_vec();
+        let message = Message { hash, size: content.len() as u64, ..Message::of(&listed) };
         Ok::<_, dag_client::Error>((listed.uid, message))
     };
     let listed = client.list_all(id, &folder.folder_id).await?;
@@ -113,63 +119,15 @@ async fn read_folder(
     Ok(Contents { uid_validity: folder.uid_validity, uid_next: folder.uid_next, messages })
 }
 
-fn saved_folders(view: &MapView, id: MailboxId) -> Result<Folders, Fault> {
-    let most = limits::FOLDERS_PER_MAILBOX.max as usize;
-    let (mut folders, mut after) = (Vec::new(), None);
-    loop {
-        let page = query::list_folders(view, id, after, most)?;
-        folders.extend(page.items);
-        after = page.next;
-        if after.is_none() {
-            break;
-        }
-    }
-    let named = |folder: &query::Folder| Folder {
-        folder_id: folder.id.to_string(),
-        parent_id: folder.parent.to_string(),
-        display_name: folder.name.clone(),
-        ..Folder::default()
-    };
-    let names: Vec<Folder> = folders.iter().map(named).collect();
-    let mut saved = Folders::new();
-    for (folder, name) in folders.iter().zip(&names) {
-        let query::Folder { uid_validity, uid_next, .. } = *folder;
-        let messages = saved_messages(view, id, folder.id)?;
-        saved.insert(path(name, &names), Contents { uid_validity, uid_next, messages });
+fn saved_folders(rows: Rows<'_>) -> Result<Folders, Fault> {
+    let (folders, mut saved) = (rows.folders()?, Folders::new());
+    for folder in &folders {
+        let listed = rows.messages(rows::number(folder))?;
+        let messages = listed.iter().map(|it| (it.uid, Message::of(it))).collect();
+        let Folder { uid_validity, uid_next, .. } = *folder;
+        saved.insert(path(folder, &folders), Contents { uid_validity, uid_next, messages });
     }
     Ok(saved)
-}
-
-fn saved_messages(
-    view: &MapView,
-    id: MailboxId,
-    folder: u32,
-) -> Result<BTreeMap<u32, Message>, Fault> {
-    let (mut messages, mut after) = (BTreeMap::new(), None);
-    loop {
-        let page = query::list_messages(view, id, folder, &MessageFilter::default(), after, 1_000)?;
-        for listed in page.items {
-            let email = query::get_email(view, id, listed.email_id)?;
-            let message = Message {
-                hash: email.as_ref().map(|email| email.digest.to_vec()).unwrap_or_default(),
-                size: listed.size,
-                flags: listed.system_flags,
-                keywords: normalised(&listed.keywords),
-                internal_date_ms: email.map_or(0, |email| email.internal_date.0),
-            };
-            messages.insert(listed.uid, message);
-        }
-        after = page.next;
-        if after.is_none() {
-            return Ok(messages);
-        }
-    }
-}
-
-fn normalised(keywords: &[String]) -> Vec<String> {
-    let mut keywords: Vec<String> = keywords.iter().map(|it| it.to_ascii_lowercase()).collect();
-    keywords.sort_unstable();
-    keywords
 }
 
 /// `held` are the hashes of held messages, which the restore adds under new UIDs unless the mailbox has had them.

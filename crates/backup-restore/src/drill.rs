@@ -13,7 +13,8 @@ use serde::Serialize;
 
 use crate::comparison::compare;
 use crate::job::{Event, Job, Options, Task};
-use crate::report::{Note, Report, exact};
+use crate::report::{Note, Report};
+use crate::saved::exact;
 use crate::service::Service;
 use crate::source::{Saved, Source};
 

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::record::Record;
 use super::source::{Saved, State};
+use crate::saved::exact;
 
 /// The plan of a restore, to which its result is added.
 #[derive(Debug, Default, Serialize)]
@@ -87,11 +88,6 @@ impl Note {
         let address = mailbox.addresses.first().filter(|_| !mailbox.is_erased).cloned();
         Self { address, mailbox_id: mailbox.id.to_string(), why: why.into() }
     }
-}
-
-/// A time as `--at` accepts it. Rounding it would promise too much, or select an earlier point.
-pub fn exact(time: Timestamp) -> String {
-    format!("{time:.3}")
 }
 
 impl Report {

@@ -1,7 +1,7 @@
 //! Mail as a backup repository has it. Nothing here needs a DAG.
 
 pub mod replay;
-mod rows;
+pub(crate) mod rows;
 pub mod selection;
 pub mod timeline;
 
@@ -79,7 +79,8 @@ pub fn warnings(repository: &Repository) -> Vec<String> {
     repository.problems(0).iter().map(ToString::to_string).collect()
 }
 
-/// A time with all the digits that `--at` needs to select its restore point.
+/// A time with all the digits that `--at` needs to select its restore point. Rounding it would promise too much, or
+/// select an earlier point.
 pub fn exact(time: jiff::Timestamp) -> String {
     format!("{time:.3}")
 }

@@ -21,7 +21,7 @@ use prost::Message as _;
 
 use super::accounts::SavedAccounts;
 use super::holding;
-use super::report::exact;
+use super::saved::exact;
 use crate::repository::cannot_use;
 
 /// Why a mailbox cannot be entered in the directory.

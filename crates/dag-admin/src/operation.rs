@@ -140,25 +140,24 @@ async fn ended_elsewhere(wanted: &BTreeSet<u64>, admin: &Admin) -> Option<Vec<Op
 }
 
 /// Begins an operation on many databases and follows it to its end; it goes on by itself from there. Gives
-/// whether what it asks for was so before, and the operation with its parts: none where nothing had to be done.
+/// the operation with its parts: none where nothing had to be done.
 pub async fn run_on_many(
     what: What,
     reason: &str,
     doing: &str,
     admin: &Admin,
     observer: &mut impl Observer,
-) -> Result<(bool, Vec<OperationLine>)> {
+) -> Result<Vec<OperationLine>> {
     let request = StartOperationRequest {
         request_id: uuid::Uuid::new_v4().to_string(),
         reason: reason.to_owned(),
         what: Some(what),
     };
     let begun = admin.change(doing, ATTEMPT, &request, Client::start_operation).await?;
-    let lines = match begun.operation {
-        0 => Vec::new(),
-        operation => follow(operation, Some(admin.patience()), admin, observer).await?,
-    };
-    Ok((begun.was_so, lines))
+    match begun.operation {
+        0 => Ok(Vec::new()),
+        operation => follow(operation, Some(admin.patience()), admin, observer).await,
+    }
 }
 
 /// Waits for the end of an operation. Gives it and its parts.

@@ -132,9 +132,7 @@ pub async fn measurements(visit: Visit) -> Outcome {
     if question.from >= question.until {
         return Err(Refusal::invalid("The period is empty."));
     }
-    let json =
-        serde_json::to_vec(&measure(&visit.console, &question)).map_err(Refusal::internal)?;
-    Ok(Reply::bytes("application/json", json))
+    Ok(Reply::json(&measure(&visit.console, &question)))
 }
 
 fn measure(console: &Console, question: &Question) -> Measurements {

@@ -22,8 +22,8 @@ use crate::command::{dag, db, local, status};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::deliver::{Mail, Report, deliver};
-use crate::mail::progress::Progress;
 use crate::output::{Form, bytes};
+use crate::progress::{BYTES, Progress};
 use crate::suggestion::quoted;
 use crate::target;
 use crate::way::Way;
@@ -202,7 +202,7 @@ impl Story<'_> {
         ));
         let killing_at = mails.len() as u64 / 3;
         let mut killed = None;
-        let progress = Progress::new(size, self.form.is_lively());
+        let progress = Progress::new(BYTES, size, self.form);
         let acknowledged = |size, count| {
             progress.add(size);
             progress.tell(count);

@@ -8,12 +8,12 @@
 //! | [`suggestion`] | suggested commands, completed with the options that were typed |
 //! | [`way`] | plainly or with TLS |
 //! | [`change`] | the one way of every command that changes something: plan, begin, follow, show |
-//! | [`operation`] | the progress of long operations |
+//! | [`operation`], [`progress`] | the progress of long operations, and of work on much mail |
 //! | [`command`] | one file per noun: local, dag, db, status, copies, mailbox, mail |
 //! | [`items`] | the results of changes to accounts, domains and forwards |
 //! | [`repository`] | which backup repository and restore point a command reads |
 //! | [`restore`] | the options and the output of a restore of whole mailboxes |
-//! | [`mail`] | exports, progress bars and the demo's deliveries |
+//! | [`mail`] | exports and the demo's deliveries |
 //! | [`demo`] | the whole story in a minute |
 //! | [`waiting`] | what a command waits for, said while it waits |
 //! | [`usage`] | the right form of a command that was mistyped |
@@ -40,6 +40,7 @@ mod mail;
 mod moment;
 mod operation;
 mod output;
+mod progress;
 mod reference;
 mod repository;
 mod restore;

@@ -5,27 +5,15 @@ use std::time::Duration;
 
 use dag_admin::operation::{self, Observer, is_failed_attempt};
 pub use dag_admin::operation::{ATTEMPT, OperationLine, list};
-use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{Operation, SeedPhase, SeedProgress, SeedWay};
 
 use crate::admin::Admin;
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::output::{Form, bytes, redraw_line, span};
 use crate::wording::readable;
 
 /// Columns of the bar.
 const BAR: usize = 30;
-
-/// [`operation::run_on_many`], showing the progress.
-pub async fn run_on_many(
-    what: What,
-    reason: &str,
-    doing: &str,
-    admin: &Admin,
-    form: Form,
-) -> Result<(bool, Vec<OperationLine>)> {
-    operation::run_on_many(what, reason, doing, admin, &mut Progress::new(form)).await
-}
 
 /// [`operation::follow`], showing the progress.
 pub async fn follow(
@@ -37,18 +25,8 @@ pub async fn follow(
     operation::follow(operation, within, admin, &mut Progress::new(form)).await
 }
 
-/// [`operation::follow_all`], showing the progress.
-pub async fn follow_all(
-    wanted: &BTreeSet<u64>,
-    within: Option<Duration>,
-    admin: &Admin,
-    form: Form,
-) -> (Vec<OperationLine>, Option<Failure>) {
-    operation::follow_all(wanted, within, admin, &mut Progress::new(form)).await
-}
-
 /// What a person was told of an operation while it runs.
-struct Progress {
+pub struct Progress {
     form: Form,
     told: BTreeSet<String>,
     /// Of copies that are being built, by their operations.
@@ -93,7 +71,7 @@ impl Observer for Progress {
 }
 
 impl Progress {
-    fn new(form: Form) -> Self {
+    pub fn new(form: Form) -> Self {
         Self { form, told: BTreeSet::new(), phases: BTreeMap::new() }
     }
 

@@ -108,7 +108,7 @@ pub async fn serve(call: Call) -> Outcome {
     let cursor: Cursor = serde_json::from_slice(&call.body)
         .map_err(|error| Refusal::invalid("The request for notes is not valid.").why(error))?;
     let batch = lock(&call.console.history.notes).after(&cursor);
-    Ok(Reply::bytes("application/json", serde_json::to_vec(&batch).map_err(Refusal::internal)?))
+    Ok(Reply::json(&batch))
 }
 
 /// Keeps fetching the notes of one other console.

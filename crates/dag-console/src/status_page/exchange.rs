@@ -35,7 +35,7 @@ pub async fn serve(call: Call) -> Outcome {
     if request.is_public && page.published.is_none() {
         page.confirm(fetched);
     }
-    Ok(Reply::bytes("application/json", serde_json::to_vec(&batch).map_err(Refusal::internal)?))
+    Ok(Reply::json(&batch))
 }
 
 /// Keeps fetching the notes of one other console.

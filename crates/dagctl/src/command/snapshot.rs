@@ -19,9 +19,9 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::mail::export::{flag_names, internal_date};
 use crate::mail::headline;
-use crate::mail::progress::Progress;
 use crate::names::{self, Names};
 use crate::output::{Form, bytes, hex, print_message, span, table};
+use crate::progress::{BYTES, Progress};
 
 /// What can be done with snapshots.
 #[derive(Debug, clap::Subcommand)]
@@ -352,7 +352,7 @@ async fn verify(snapshot: &str, admin: &Admin, form: Form) -> Result {
         .call(CALL, &request, Client::verify_snapshot)
         .await
         .map_err(|status| failed(&status))?;
-    let progress = Progress::new(found.size_bytes, form.is_lively());
+    let progress = Progress::new(BYTES, found.size_bytes, form);
     let began = Instant::now();
     while let Some(word) = holder.next(&mut words).await.map_err(|status| failed(&status))? {
         progress.reach(word.read_bytes);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use backup::Repository;
 use backup_restore::PATIENCE;
 use backup_restore::drill::{self, Drilled, choose};
-use backup_restore::report::exact;
+use backup_restore::saved::exact;
 use backup_restore::source::Source;
 use dag_admin::deadline::Deadline;
 use dag_admin::member::{BackupClient, Member};

@@ -1,6 +1,7 @@
 //! `dagctl db move` and `db rebalance`: where databases are active, and how that is changed.
 
 use dag_admin::change::switchover::{MoveLine, already_there, move_when_ready, plan_all};
+use dag_admin::operation::run_on_many;
 use dag_admin::plan::expect_leader;
 use dag_api::admin::v1::start_operation_request::What;
 use dag_api::admin::v1::{
@@ -14,7 +15,7 @@ use crate::checks::show_checks;
 use crate::command::ops::show_all;
 use crate::failure::Result;
 use crate::names::Names;
-use crate::operation::run_on_many;
+use crate::operation::Progress;
 use crate::output::{Form, span, table};
 
 /// A database that is to be moved, and how.
@@ -126,7 +127,7 @@ async fn all(
 
 /// Begins an operation on many databases, and follows it to its end.
 async fn many((what, reason, doing): (What, &str, &str), admin: &Admin, form: Form) -> Result {
-    let (_, lines) = run_on_many(what, reason, doing, admin, form).await?;
+    let lines = run_on_many(what, reason, doing, admin, &mut Progress::new(form)).await?;
     form.print(&lines, |lines| match lines.as_slice() {
         [] => "nothing to move".into(),
         lines => show_all(lines),

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use dag_admin::operation::follow_all;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse, NodeStatus, ReformDatabaseRequest};
 use dag_types::DatabaseId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -20,7 +21,7 @@ use crate::command::db::reform::{Forming, ReformArgs, ask, change};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::names::Names;
-use crate::operation::follow_all;
+use crate::operation::Progress;
 use crate::output::{Form, table};
 
 /// Databases that are asked about at the same time.
@@ -68,7 +69,7 @@ pub async fn run(args: &ReformArgs, admin: &Admin, form: Form) -> Result {
     let begun = begin(&mut all, &args.how.reason, admin).await;
     let left = end.saturating_duration_since(Instant::now());
     let operations = begun.keys().copied().collect();
-    let (known, _) = follow_all(&operations, Some(left), admin, form).await;
+    let (known, _) = follow_all(&operations, Some(left), admin, &mut Progress::new(form)).await;
     for over in known.into_iter().filter(|known| known.ended.is_some()) {
         let line = &mut all.databases[begun[&over.operation]];
         line.change.object.formed = over.judge().is_ok();

@@ -19,9 +19,9 @@ use crate::admin::Admin;
 use crate::change::{plan_result, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::progress::Progress;
 use crate::moment::moment;
 use crate::output::{Form, bytes, table, warn};
+use crate::progress::{BYTES, Progress};
 use crate::repository::FromBackupArgs;
 
 /// The least time that a restore waits for a node to take over.
@@ -143,7 +143,7 @@ async fn restore(
         form.print(&plan.folders, |folders| show_plan(folders, head))?;
         return planned(plan.changes(), &format!("Mailbox {into}"));
     }
-    let progress = Progress::new(plan.bytes(), form.is_lively());
+    let progress = Progress::new(BYTES, plan.bytes(), form);
     let told = |bytes| progress.add(bytes);
     let done = Restore { source, client, address: into, told: &told }.run(&plan).await?;
     progress.end();

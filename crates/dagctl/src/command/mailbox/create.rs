@@ -23,6 +23,7 @@ use crate::admin::Admin;
 use crate::change::{show_plan, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
+use crate::items::first_few;
 use crate::names;
 use crate::output::Form;
 
@@ -35,8 +36,6 @@ const SLOW: Duration = Duration::from_millis(800);
 const GROUP_MAX: usize = 32;
 /// Outlasts the reservations that an interrupted run has left, unless `--timeout` is given.
 const PATIENCE: Duration = Duration::from_millis(directory::RESERVED_MS + 15_000);
-/// Problems that an error lists.
-const LISTED: usize = 20;
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// Which mailboxes are created, and where.
@@ -193,14 +192,6 @@ fn resolve(
 fn unusable(file: &Path, problems: Vec<String>) -> Failure {
     let what = format!("Cannot use {}; no mailbox was created.", file.display());
     Failure { why: first_few(problems), ..Failure::new(Exit::Failed, what) }
-}
-
-fn first_few(mut problems: Vec<String>) -> Vec<String> {
-    if let Some(more) = problems.len().checked_sub(LISTED).filter(|more| *more > 0) {
-        problems.truncate(LISTED);
-        problems.push(format!("and {more} more"));
-    }
-    problems
 }
 
 /// What became of the mailboxes of a file.

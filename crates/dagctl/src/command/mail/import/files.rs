@@ -16,8 +16,8 @@ use super::{ImportArgs, PATIENCE, mailbox, map};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::progress::Progress;
 use crate::output::Form;
+use crate::progress::{BYTES, Progress};
 
 /// Maildirs that are named when there are too many for one mailbox.
 const SHOWN_MAX: usize = 5;
@@ -171,7 +171,7 @@ async fn one(
         return Err(mixed(address, &found.mixed));
     }
     let mailbox = mailbox(args, address, admin, client).await?;
-    let progress = Progress::new(found.bytes, form.is_lively());
+    let progress = Progress::new(BYTES, found.bytes, form);
     let import = Import {
         client,
         address,

@@ -20,8 +20,11 @@ use super::{ImportArgs, PATIENCE, mailbox};
 use crate::admin::Admin;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
-use crate::mail::progress::AccountProgress;
 use crate::output::{Form, span};
+use crate::progress::Progress;
+
+/// How often progress is written to a log, where no bar can be drawn.
+const LINE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How mail is read from a server.
 #[derive(Debug, clap::Args)]
@@ -157,7 +160,8 @@ pub fn source(args: &ImportArgs) -> Result<Option<Server>> {
 pub async fn run(args: &ImportArgs, server: &Server, admin: &Admin, form: Form) -> Result {
     let accounts = args.server.read(server, args.to.as_deref())?;
     let client = connect(&admin.at_least(PATIENCE)).await?;
-    let progress = AccountProgress::new(accounts.len(), form);
+    let style = "{bar:30} {pos}/{len} messages  {msg}  {elapsed}";
+    let progress = Progress::new(style, 0, form).in_parts(accounts.len(), "accounts");
     let migration = Migration { args, server, admin, client: &client, progress: &progress };
     if let (Some(address), [account]) = (&args.to, accounts.as_slice()) {
         let report = migration.one(account).await;
@@ -175,7 +179,7 @@ struct Migration<'a> {
     server: &'a Server,
     admin: &'a Admin,
     client: &'a Client,
-    progress: &'a AccountProgress,
+    progress: &'a Progress,
 }
 
 impl Migration<'_> {
@@ -202,8 +206,9 @@ impl Migration<'_> {
                     result => OfUser::new(address.clone(), result),
                 };
                 let is_complete = user.check(self.args.mode()).is_ok();
-                self.progress
-                    .finish_account(address, if is_complete { "done" } else { "incomplete" });
+                let how = if is_complete { "done" } else { "incomplete" };
+                self.progress.finish_part();
+                self.progress.say(&format!("{address}: {how} ({})", self.progress.count()));
                 results.push((line, user));
             }
             Ok(results)
@@ -249,7 +254,12 @@ impl Migration<'_> {
             ignores_sizes: args.server.ignore_sizes,
             progress: &|event| match event {
                 Event::Expected(messages) => progress.expect(messages),
-                Event::Processed(messages) => progress.advance(messages),
+                Event::Processed(messages) => {
+                    progress.add(messages);
+                    if let Some((done, known)) = progress.line_due(LINE_INTERVAL) {
+                        progress.say(&format!("{done} of {known} messages found so far are done."));
+                    }
+                }
             },
         };
         let mut report = sync.run(&mut source).await?;
