@@ -10,7 +10,7 @@ use super::dag::{DB1, Dag, id};
 use super::world::{DAY, Started, World};
 use crate::mirror::Claim;
 use crate::resume::resume;
-use crate::rounds::{Rounds, SecondAgent};
+use crate::rounds::SecondAgent;
 use crate::upkeep::Housekeeping;
 
 fn fail_puts(world: &World, prefix: &'static str, fault: Fault) {
@@ -49,9 +49,8 @@ async fn a_running_agent_does_not_take_its_own_unconfirmed_upload_for_another_ag
 {
     let world = World::new().await?;
     world.once().await?;
-    let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
-    let mut rounds =
-        Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
     for fault in [Fault::LoseResponse, Fault::Fail(ErrorKind::Full)] {
         world.dag.deliver("bob", "more");
         fail_puts(&world, "segments/", fault);
@@ -59,7 +58,7 @@ async fn a_running_agent_does_not_take_its_own_unconfirmed_upload_for_another_ag
         world.target.heal();
         rounds.take(None).await?;
     }
-    assert_eq!(context.health.comparisons.get(), 0);
+    assert_eq!(agent.context.health.comparisons.get(), 0);
     world.expect("bob", &["for bob", "more", "more"]).await?;
     expect_no_problem(&world).await
 }
@@ -159,10 +158,7 @@ async fn of_two_agents_one_stops_and_the_other_continues() -> Result<()> {
     let first = world.start(&world.mirror("mirror")).await?;
     let second = world.start(&world.mirror("other")).await?;
     ensure!(Claim::new(&world.mirror("mirror")).is_err());
-    let mut agents = Vec::new();
-    for Started { context, mirror, saved } in [&first, &second] {
-        agents.push(Rounds::new(context.clone(), mirror, resume(context, mirror, saved).await?));
-    }
+    let mut agents = vec![first.rounds().await?, second.rounds().await?];
     // Both pass their checks before either upload arrives, so the chain forks.
     fail_puts(&world, "segments/", Fault::Delay(DAY));
     world.dag.deliver("ann", "third");
@@ -204,14 +200,13 @@ async fn an_empty_dag_is_not_saved_and_nothing_expires_meanwhile() -> Result<()>
 #[tokio::test(start_paused = true)]
 async fn nothing_is_written_where_the_repository_has_disappeared() -> Result<()> {
     let world = World::new().await?;
-    let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
-    let mut rounds =
-        Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
     rounds.take(None).await?;
     world.target.names().iter().for_each(|name| world.target.lose(name));
     ensure!(rounds.take(None).await.is_err_and(|error| error.to_string().contains(CONFIG)));
-    Housekeeping::new(context.clone()).pass().await;
-    assert_eq!((world.target.names().len(), context.health.gauges().damaged), (0, None));
+    Housekeeping::new(agent.context.clone()).pass().await;
+    assert_eq!((world.target.names().len(), agent.context.health.gauges().damaged), (0, None));
     Ok(())
 }
 
@@ -233,13 +228,12 @@ async fn a_wrong_clock_neither_uploads_nor_deletes() -> Result<()> {
 
     // The clock jumps between a round and the expiry that follows it.
     world.now_ms.store(right_ms, Ordering::SeqCst);
-    let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
-    let mut rounds =
-        Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
     rounds.take(None).await?;
     world.now_ms.store(right_ms + 400 * 86_400_000, Ordering::SeqCst);
-    Housekeeping::new(context.clone()).pass().await;
+    Housekeeping::new(agent.context.clone()).pass().await;
     assert_eq!(world.target.calls(Operation::Delete), 0);
-    ensure!(context.health.failures(|_| true).concat().contains("ahead of"));
+    ensure!(agent.context.health.failures(|_| true).concat().contains("ahead of"));
     Ok(())
 }

@@ -7,11 +7,9 @@ use backup::{Hold, Mark, ROLLUP_SPANS, timestamp};
 use backup_target::{CONFIG, Operation, Target as _, find};
 
 use super::dag::id;
-use super::world::{DAY, Started, World};
+use super::world::{DAY, World};
 use crate::context::millis;
 use crate::health::Job;
-use crate::resume::resume;
-use crate::rounds::Rounds;
 use crate::upkeep::{Housekeeping, Schedule};
 
 #[tokio::test(start_paused = true)]
@@ -115,20 +113,19 @@ async fn a_missing_or_corrupt_object_is_reported_and_only_the_affected_mailboxes
         let large = ["a", "b"].map(|letter| letter.repeat(3 << 20));
         large.iter().for_each(|body| world.dag.deliver("ann", body));
         world.once().await?;
-        let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
-        let mut rounds =
-            Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
+        let agent = world.start(&world.mirror("mirror")).await?;
+        let mut rounds = agent.rounds().await?;
         rounds.take(None).await?;
         match &world.names(prefix)[at] {
             name if is_lost => world.target.lose(name),
             name => world.target.corrupt(name, "nonsense"),
         }
-        Housekeeping::new(context.clone()).pass().await;
+        Housekeeping::new(agent.context.clone()).pass().await;
         rounds.take(None).await?;
-        Schedule::new(context.clone()).drain().await?;
-        let found = (context.health.gauges().damaged, context.health.bases.get());
+        Schedule::new(agent.context.clone()).drain().await?;
+        let found = (agent.context.health.gauges().damaged, agent.context.health.bases.get());
         assert_eq!(found, (Some(1), bases), "{prefix} {is_lost}");
-        assert_eq!(context.health.failures(|job| job != Job::Expiry), [""; 0]);
+        assert_eq!(agent.context.health.failures(|job| job != Job::Expiry), [""; 0]);
         world.expect("ann", &["first", "second", &large[0], &large[1]]).await?;
         world.expect("bob", &["for bob"]).await?;
     }
@@ -139,20 +136,19 @@ async fn a_missing_or_corrupt_object_is_reported_and_only_the_affected_mailboxes
 async fn an_hour_of_segments_gets_a_rollup() -> Result<()> {
     let world = World::new().await?;
     world.once().await?;
-    let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
-    let mut rounds =
-        Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
     world.dag.deliver("ann", "third");
 
     rounds.take(None).await?;
-    let (repository, mut last) = (&context.repository, rounds.point().saved.segment);
+    let (repository, mut last) = (&agent.context.repository, rounds.point().saved.segment);
     let header = repository.header(2).await?;
     for _ in 2..ROLLUP_SPANS[0] {
         let objects = repository.segment_writer(last)?.finish(header.clone())?;
         repository.put_all(&objects).await?;
         last = objects.last().map(|segment| segment.name);
     }
-    Housekeeping::new(context.clone()).step().await;
+    Housekeeping::new(agent.context.clone()).step().await;
     assert_eq!(world.names("rollups/").len(), 1);
     world.expect("ann", &["first", "second", "third"]).await
 }

@@ -9,9 +9,7 @@ use backup_target::{ErrorKind, Fault, Operation};
 use dag_types::DagId;
 
 use super::dag::{DB1, DB2, Dag, PASSIVE, id};
-use super::world::{DAY, Started, World};
-use crate::resume::resume;
-use crate::rounds::Rounds;
+use super::world::{DAY, World};
 use crate::upkeep::Schedule;
 
 #[tokio::test(start_paused = true)]
@@ -81,9 +79,8 @@ async fn a_slow_database_joins_a_later_segment() -> Result<()> {
         let is_slow = operation == Operation::Put && name.starts_with("bodies/");
         is_slow.then_some(Fault::Delay(Duration::from_secs(60)))
     });
-    let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
-    let mut rounds =
-        Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
     rounds.take(Some(Duration::from_secs(5))).await?;
     world.expect("ann", &["first", "second", "third"]).await?;
     assert_eq!(world.restored(id("bob").into(), None).await?, ["for bob"]);
@@ -99,11 +96,10 @@ async fn bodies_that_went_ahead_are_reused_by_a_retry() -> Result<()> {
     world.once().await?;
     let large = ["a", "b"].map(|letter| letter.repeat(3 << 20));
     large.iter().for_each(|body| world.dag.deliver("bob", body));
-    let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
-    let mut rounds =
-        Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
     // The segment cannot be saved locally, so its captures are taken again.
-    let obstacle = mirror.directory().join(".outbox.new");
+    let obstacle = agent.mirror.directory().join(".outbox.new");
     std::fs::create_dir(&obstacle)?;
     ensure!(rounds.take(None).await.is_err());
     std::fs::remove_dir(&obstacle)?;
@@ -129,12 +125,11 @@ async fn a_body_that_is_corrupt_on_one_copy_comes_from_another() -> Result<()> {
 #[tokio::test(start_paused = true)]
 async fn a_first_base_has_a_message_that_is_deleted_right_after_its_point() -> Result<()> {
     let world = World::new().await?;
-    let Started { context, mirror, saved } = world.start(&world.mirror("mirror")).await?;
-    let mut rounds =
-        Rounds::new(context.clone(), &mirror, resume(&context, &mirror, &saved).await?);
+    let agent = world.start(&world.mirror("mirror")).await?;
+    let mut rounds = agent.rounds().await?;
     rounds.take(None).await?;
     world.dag.expunge("ann", 1);
-    Schedule::new(context.clone()).drain().await?;
+    Schedule::new(agent.context.clone()).drain().await?;
     assert_eq!(world.restored(id("ann").into(), None).await?, ["first", "second"]);
     Ok(())
 }

@@ -16,6 +16,8 @@ use crate::agent;
 use crate::context::{Context, millis};
 use crate::health::Health;
 use crate::mirror::{Claim, Mirror, Saved};
+use crate::resume::resume;
+use crate::rounds::Rounds;
 
 pub const DAY: Duration = Duration::from_secs(86_400);
 const START_MS: u64 = 1_800_000_000_000;
@@ -35,6 +37,14 @@ pub struct Started {
     pub context: Arc<Context>,
     pub mirror: Mirror,
     pub saved: Saved,
+}
+
+impl Started {
+    /// Brings the mirror to the latest point, as the agent does before its first round.
+    pub async fn rounds(&self) -> anyhow::Result<Rounds<'_>> {
+        let saved = resume(&self.context, &self.mirror, &self.saved).await?;
+        Ok(Rounds::new(self.context.clone(), &self.mirror, saved))
+    }
 }
 
 impl World {
