@@ -106,6 +106,16 @@ impl Failure {
         failure
     }
 
+    /// Whether a node gave this reason.
+    pub fn is(&self, reason: Reason) -> bool {
+        self.reason == Some(reason.as_str())
+    }
+
+    /// Whether a node refused the caller, so that any other call would fail too.
+    pub fn is_about_caller(&self) -> bool {
+        self.reason.and_then(Reason::from_name).is_some_and(Reason::is_about_caller)
+    }
+
     /// As one JSON object.
     pub fn json(&self) -> String {
         let shown = Shown {

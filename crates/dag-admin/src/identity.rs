@@ -34,7 +34,7 @@ pub async fn who_am_i(admin: &Admin) -> Result<WhoAmIResponse> {
 
 /// Adds what to do if a role was missing because the caller presented a node's certificate.
 pub async fn explain(failure: Failure, admin: &Admin) -> Failure {
-    if failure.reason != Some(Reason::RoleMissing.as_str()) {
+    if !failure.is(Reason::RoleMissing) {
         return failure;
     }
     let is_node = |it: WhoAmIResponse| it.roles.iter().any(|role| role == Role::Node.name());

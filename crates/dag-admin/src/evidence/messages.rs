@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use dag_api::Reason;
 use dag_api::mailbox::v1::{
     SearchMessageTraceRequest, SearchMessageTraceResponse, TraceEvent, TraceEventKind,
 };
@@ -73,7 +72,7 @@ pub(super) async fn count(
                 room.set(room.get().and_then(|room| room.checked_sub(reading.value.lines.len())));
                 total.add(reading.value, room.get().is_some());
             }
-            Err(failure) if is_about_caller(&failure) => return Err(failure),
+            Err(failure) if failure.is_about_caller() => return Err(failure),
             Err(failure) => found.unread.push((database, failure)),
         }
     }
@@ -82,10 +81,6 @@ pub(super) async fn count(
     found.messages =
         (found.unread.len() < databases.len()).then(|| total.finish(period, has_lines));
     Ok(found)
-}
-
-fn is_about_caller(failure: &Failure) -> bool {
-    Reason::ALL.iter().any(|it| it.is_about_caller() && failure.reason == Some(it.as_str()))
 }
 
 #[derive(Default)]

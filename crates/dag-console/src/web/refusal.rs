@@ -5,7 +5,6 @@ use dag_admin::console::Rejection;
 use dag_admin::exit::Exit;
 use dag_admin::failure::Failure;
 use dag_admin::wording::readable;
-use dag_api::Reason;
 
 use super::Reply;
 
@@ -64,10 +63,8 @@ impl Refusal {
 /// A node's reason stays the code.
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Self {
-        let is = |reason: Reason| failure.reason == Some(reason.as_str());
-        let is_about_caller = Reason::ALL.iter().any(|it| it.is_about_caller() && is(*it));
         let (status, code) = match failure.exit {
-            _ if is_about_caller => (StatusCode::FORBIDDEN, "refused"),
+            _ if failure.is_about_caller() => (StatusCode::FORBIDDEN, "refused"),
             Exit::Usage => (StatusCode::BAD_REQUEST, "invalid-request"),
             Exit::Unreachable => (StatusCode::SERVICE_UNAVAILABLE, "no-node-responds"),
             Exit::Unknown => (StatusCode::GATEWAY_TIMEOUT, "outcome-unknown"),

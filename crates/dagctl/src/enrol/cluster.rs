@@ -96,7 +96,7 @@ pub async fn grant(machines: impl IntoIterator<Item = &Machine>, admin: &Admin) 
 pub async fn furnish(layout: &Layout, admin: &Admin) -> Result {
     limit_servers(admin).await?;
     match create_one(DATABASE, &[], None, admin).await {
-        Err(failure) if failure.reason != Some(Reason::DatabaseExists.as_str()) => {
+        Err(failure) if !failure.is(Reason::DatabaseExists) => {
             return Err(failure);
         }
         _ => await_mounted(&[DATABASE], admin).await?,

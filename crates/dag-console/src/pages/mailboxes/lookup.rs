@@ -92,9 +92,9 @@ impl Lookup<'_> {
         }
         self.found.account = match self.search.locate(term.as_str()).await {
             Ok(place) => return Ok(Some(self.note(DatabaseId::DIRECTORY, place))),
-            Err(failure) if is_about_caller(&failure) => return Err(failure),
-            Err(failure) if is(&failure, Reason::InvalidRequest) => Account::NotAsked,
-            Err(failure) if is(&failure, Reason::MailboxNotFound) => Account::Absent,
+            Err(failure) if failure.is_about_caller() => return Err(failure),
+            Err(failure) if failure.is(Reason::InvalidRequest) => Account::NotAsked,
+            Err(failure) if failure.is(Reason::MailboxNotFound) => Account::Absent,
             Err(failure) => Account::Unknown(failure),
         };
         if let Some(address) = term.without_tag()
@@ -109,7 +109,7 @@ impl Lookup<'_> {
     async fn mailbox(&mut self, place: &MailboxRef) -> Result {
         let database = DatabaseId(place.database_id);
         let mailbox = match self.search.mailbox(place).await {
-            Err(failure) if is_about_caller(&failure) => return Err(failure),
+            Err(failure) if failure.is_about_caller() => return Err(failure),
             mailbox => mailbox,
         };
         let stale_on = mailbox.as_ref().ok().and_then(|it| it.stale_on);
@@ -183,7 +183,7 @@ impl Lookup<'_> {
                     }
                     all.push((database, latest.events));
                 }
-                Err(failure) if is_about_caller(&failure) => return Err(failure),
+                Err(failure) if failure.is_about_caller() => return Err(failure),
                 Err(failure) => self.found.unread.push((database, failure)),
             }
         }
@@ -205,12 +205,4 @@ impl Lookup<'_> {
 
 fn of_mailbox(id: &str) -> SearchMessageTraceRequest {
     SearchMessageTraceRequest { mailbox_id: id.to_owned(), ..SearchMessageTraceRequest::default() }
-}
-
-fn is(failure: &Failure, reason: Reason) -> bool {
-    failure.reason == Some(reason.as_str())
-}
-
-fn is_about_caller(failure: &Failure) -> bool {
-    Reason::ALL.iter().any(|reason| reason.is_about_caller() && is(failure, *reason))
 }

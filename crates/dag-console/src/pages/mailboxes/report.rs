@@ -99,7 +99,7 @@ impl Report {
 
 fn doubts(found: &Findings, status: &GetStatusResponse) -> Vec<Doubt> {
     let names = Names::of(status);
-    let why = |failure: &Failure| match failure.reason == Some(Reason::NotActiveCopy.as_str()) {
+    let why = |failure: &Failure| match failure.is(Reason::NotActiveCopy) {
         true => "No active copy responds.".to_owned(),
         false => format!("Cause: {}.", failure.why.join("; ")),
     };

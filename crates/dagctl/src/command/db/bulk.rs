@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use dag_api::Reason;
 use dag_api::admin::v1::{CopyStatus, GetStatusResponse};
 use futures::lock::Mutex;
 
@@ -73,8 +72,7 @@ pub fn cause(failure: &Failure) -> String {
 
 /// Whether every other database would fail in the same way.
 pub fn is_general(failure: &Failure) -> bool {
-    let reason = failure.reason.and_then(Reason::from_name);
-    reason.is_some_and(Reason::is_about_caller) || failure.check.as_deref() == Some("dag-version")
+    failure.is_about_caller() || failure.check.as_deref() == Some("dag-version")
 }
 
 /// Keeps an outage from costing the whole timeout once for every database.

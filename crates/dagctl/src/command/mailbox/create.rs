@@ -229,10 +229,7 @@ async fn for_all<T>(
         match result {
             Ok(value) => done.push((one.line, value)),
             Err(failure) => {
-                let is_about_caller = |reason: &Reason| {
-                    reason.is_about_caller() && failure.reason == Some(reason.as_str())
-                };
-                is_stopped |= failure.gave_up || Reason::ALL.iter().any(is_about_caller);
+                is_stopped |= failure.gave_up || failure.is_about_caller();
                 failed.push((one.line, failure));
             }
         }
@@ -265,7 +262,7 @@ impl<T> Tally<T> {
 
 /// Where the live mailbox is that caused this rejection. A deleted one keeps its address, and stays an error.
 async fn existing(client: &Client, address: &str, rejection: Failure) -> Result<Place> {
-    if rejection.reason != Some(Reason::MailboxExists.as_str()) {
+    if !rejection.is(Reason::MailboxExists) {
         return Err(rejection);
     }
     client.locate(address).await.map_err(|error| match error.problem() {
