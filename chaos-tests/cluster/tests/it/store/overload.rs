@@ -34,9 +34,10 @@ async fn a_frozen_follower_under_1024_clients_costs_no_memory_and_the_surplus_is
     let mounts_before = mounts(&cluster, database.0)?;
     let flood = Arc::new(Flood::default());
     let mut clients = tokio::task::JoinSet::new();
+    // Impatient, so that a refusal is seen instead of waited for.
+    let patience = Duration::from_millis(if cluster::is_strict()? { 300 } else { 3_000 });
     for number in 0..CLIENTS {
-        // Long enough for this process to read the responses, and so short that refusals are seen.
-        let client = trial::client(&cluster, Duration::from_secs(3))?;
+        let client = trial::client(&cluster, patience)?;
         clients.spawn(flood.clone().send(client, number));
     }
     flood.until_stored(1_000).await?;
