@@ -4,7 +4,7 @@ SHELL := /bin/bash
 CARGO := cargo
 # Descriptor 9 is where tools/cxx tells how far RocksDB is.
 BUILD := HOLDFAST_PROGRESS=9 $(CARGO)
-BIN   := $(CURDIR)/target/debug
+BIN   := target/debug
 # The example is built for its test dependencies: cargo then chooses the same
 # features of everything as for the tests, and builds nothing twice.
 CRATES   := --workspace --exclude sim --exclude model --example front_end
@@ -21,8 +21,9 @@ JOBS  ?=
 TEST_OPTIONS :=
 # The programs that process tests and clients run against.
 HOLDFAST_BIN ?= $(BIN)
+WITH_PROGRAMS = HOLDFAST_BIN="$$(realpath "$(HOLDFAST_BIN)")"
 XTASK := HOLDFAST_PROGRESS=9 $(BIN)/xtask 9>&2
-PROCESS_TESTS = HOLDFAST_BIN=$(abspath $(HOLDFAST_BIN)) $(XTASK) test --suite process --no-build $(JOBS:%=--jobs %)
+PROCESS_TESTS = $(WITH_PROGRAMS) $(XTASK) test --suite process --no-build $(JOBS:%=--jobs %)
 # tools/needs installs outside programs here.
 TOOLS := $(or $(HOLDFAST_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast)/tools
 export PATH := $(PATH):/usr/sbin:$(TOOLS)/bin
@@ -94,7 +95,7 @@ fuzz: prepare ## Inputs that nobody wrote, for every parser and frame: N=1000000
 
 .PHONY: examples
 examples: build ## The example front ends against a local cluster; the Python one where grpcio is
-	tools/examples $(BIN)
+	tools/examples "$(CURDIR)/$(BIN)"
 
 .PHONY: faults-built
 faults-built: build
@@ -116,7 +117,7 @@ test-tools: ## Installs the outside programs that tests need, and builds the rel
 .PHONY: release-check
 release-check: PROGRAMS := --bin xtask
 release-check: build ## Every check on the shipped programs of this commit, resumable: MINUTES=45 (FAMILY=, OLDEST=, ONLY=)
-	HOLDFAST_LONG=1 $(XTASK) release-check $(if $(filter file,$(origin MINUTES)),,--minutes $(MINUTES)) $(JOBS:%=--jobs %) \
+	HOLDFAST_LONG=1 $(XTASK) release-check $(if $(filter file,$(origin MINUTES)),,--minutes="$(MINUTES)") $(JOBS:%=--jobs %) \
 		$(FAMILY:%=--family %) $(OLDEST:%=--oldest %) $(EXPLAIN:%=--explain %) $(ONLY)
 
 .PHONY: browser
@@ -127,25 +128,25 @@ browser: faults-built ## The console in Chromium: changes under load, the loss o
 .PHONY: screenshots
 screenshots: faults-built ## The README's picture, and every page of the console in target/screenshots (DATABASES=500)
 	tools/browser install
-	HOLDFAST_BIN=$(BIN) HOLDFAST_DATABASES=$(or $(DATABASES),0) \
+	HOLDFAST_BIN="$(CURDIR)/$(BIN)" HOLDFAST_DATABASES=$(or $(DATABASES),0) \
 		$(CARGO) test --locked --workspace --test cluster -- --ignored --nocapture --test-threads=1 console_browser::screenshots
 	cp target/screenshots/readme.png docs/console.png
 
 .PHONY: clients
 clients: build ## Other people's mail programs against the gateway; as root (ONLY=part of a test's name)
-	HOLDFAST_BIN=$(HOLDFAST_BIN) unshare --net --pid --kill-child --mount-proc \
+	$(WITH_PROGRAMS) unshare --net --pid --kill-child --mount-proc \
 		sh -c 'python3 -B -m unittest discover -v -s chaos-tests/clients -k "*$(ONLY)*"; exit'
 
 .PHONY: sample
 sample: build ## Small stores of this version, for the test that every later version opens them
-	HOLDFAST_BIN=$(BIN) $(BUILD) test --locked --workspace --test cluster 9>&2 -- --ignored make_the_sample --nocapture
+	HOLDFAST_BIN="$(CURDIR)/$(BIN)" $(BUILD) test --locked --workspace --test cluster 9>&2 -- --ignored make_the_sample --nocapture
 
 .PHONY: recording
 recording: prepare ## At a release: what the commands of its DAG version write, for the test that this never changes: VERSION=4
 	@test -n "$(VERSION)" || { echo "Give the DAG version that is released: make recording VERSION=4"; exit 2; }
 	@! test -e chaos-tests/recorded/version-$(VERSION).gz || { echo "Version $(VERSION) is recorded already, and is frozen."; exit 2; }
 	rm -rf target/recording && mkdir -p target/recording
-	HOLDFAST_RECORD=$(CURDIR)/target/recording $(BUILD) test --locked -p mailbox -p active-manager -p directory --lib --test it 9>&2
+	HOLDFAST_RECORD="$(CURDIR)/target/recording" $(BUILD) test --locked -p mailbox -p active-manager -p directory --lib --test it 9>&2
 	cat target/recording/* | gzip -9n >chaos-tests/recorded/version-$(VERSION).gz
 
 .PHONY: lint
@@ -184,4 +185,4 @@ mutants: prepare ## Plants each fault in the simulator (docs/internals/testing.m
 .PHONY: bench
 bench: prepare ## Deliveries a second, latency, gaps, memory, beside the disk's limit: SECS=30 a cell, BENCH=scale
 	$(BUILD) build --locked --release -p dag-server -p dagctl -p mail-front -p backup-agent -p dag-console -p bench --bins 9>&2
-	HOLDFAST_BIN=$(CURDIR)/target/release target/release/bench $(BENCH) --seconds $(SECS)
+	HOLDFAST_BIN="$(CURDIR)/target/release" target/release/bench $(BENCH) --seconds $(SECS)

@@ -58,8 +58,10 @@ pub fn run(options: &Options) -> anyhow::Result<bool> {
     let home = std::path::absolute(passed::cache()?.join("release-check"))?;
     let results = home.join(&commit);
     fs::create_dir_all(&results).with_context(|| format!("cannot create {}", results.display()))?;
-    let lock = File::create(home.join("lock"))?;
+    let lock = File::create(home.join("lock"))
+        .with_context(|| format!("cannot write to {}; set HOLDFAST_CACHE", home.display()))?;
     lock.try_lock().context("another release check is running; wait for it to end")?;
+    execution::wait_for_earlier_scripts(&results)?;
     let mut ledger = Ledger::open(&home.join("ledger.jsonl"), &commit)?;
     if let (Some(unit), Some(because)) = (&options.explain, &options.because) {
         ensure!(ledger.state(unit) == State::Flaky, "{unit} is not a flaky unit of {commit}");
@@ -79,13 +81,17 @@ pub fn run(options: &Options) -> anyhow::Result<bool> {
     let total = units.len();
     suite::select(&mut units, &options.only, |unit| &unit.name)?;
     units.retain(|unit| options.family.as_ref().is_none_or(|family| unit.family == *family));
+    let missing = MissingNeeds::among(units.iter().flat_map(|unit| &unit.needs))?;
     if let Some(count) = options.oldest {
         units.sort_by_cached_key(|unit| ledger.last_pass(&unit.name).map(|pass| pass.time));
-        units.truncate(count.get());
+        // Units that cannot run here stay the oldest, so they are reported but not counted.
+        let runnable = (1..).zip(&units).filter(|(_, unit)| missing.first(&unit.needs).is_none());
+        let end = runnable.map(|(end, _)| end).nth(count.get() - 1);
+        units.truncate(end.unwrap_or(total));
     }
     ensure!(!units.is_empty(), "no unit matches all of the given conditions");
 
-    let due = due_units(&plan, &mut units, &mut ledger)?;
+    let due = due_units(&plan, &mut units, &missing, &mut ledger)?;
     let slice = execution::Slice {
         results: &results,
         end,
@@ -101,10 +107,10 @@ pub fn run(options: &Options) -> anyhow::Result<bool> {
 fn due_units<'a>(
     plan: &Plan,
     units: &'a mut [Unit],
+    missing: &MissingNeeds,
     ledger: &mut Ledger,
 ) -> anyhow::Result<Vec<&'a Unit>> {
     const DAY: u64 = 86_400;
-    let missing = MissingNeeds::among(units.iter().flat_map(|unit| &unit.needs))?;
     let mut due = Vec::new();
     for unit in units {
         let state = ledger.state(&unit.name);

@@ -130,12 +130,14 @@ fn tests_of(program: &Path) -> anyhow::Result<Vec<Test>> {
         let report = output(Command::new(program).args(["--color=never", "--exact", &name]))?;
         let reason = report.lines().find_map(|line| line.split_once(" ... ignored, "));
         let reason = reason.map_or("", |(_, reason)| reason);
-        ensure!(
-            !reason.is_empty(),
-            "{name} is ignored without a reason; see docs/internals/testing.md"
-        );
-        if let Some(needs) = reason.strip_prefix("needs ") {
-            tests.push(Test { name, needs: needs.split(", ").map(Into::into).collect() });
+        match reason.strip_prefix("needs ") {
+            Some(needs) => {
+                tests.push(Test { name, needs: needs.split(", ").map(Into::into).collect() });
+            }
+            None => ensure!(
+                reason.starts_with("tool: "),
+                "{name} would never run; begin its reason for `ignore` with `needs ` or `tool: `"
+            ),
         }
     }
     Ok(tests)

@@ -16,7 +16,7 @@ mod store {
     #[test] #[ignore = "needs injected-bugs"]
     fn injects() { assert!(std::env::var("HOLDFAST_BIN").unwrap().ends_with("debug")) }
     #[test] #[ignore = "needs root, dovecot"] fn imports() {}
-    #[test] #[ignore = "a tool"] fn tool() { panic!() }
+    #[test] #[ignore = "tool: by hand"] fn tool() { panic!() }
 }"#;
 
 /// A repository with five units: three process tests, a library's tests, and the command `script`.
@@ -180,7 +180,8 @@ fn a_pass_after_a_failure_is_flaky_until_it_is_explained() {
 #[ignore = "needs nextest"]
 fn a_killed_check_stops_its_unit_and_continues_from_a_torn_ledger() {
     let it = Repository::new();
-    it.script("sleep 600 & echo $! >$SWITCHES/new; mv $SWITCHES/new $SWITCHES/pid; wait");
+    let unit = "sleep 600 & echo $! >$SWITCHES/new; mv $SWITCHES/new $SWITCHES/pid; wait";
+    it.script(&format!("bash -c 'trap \"sleep 2; touch $SWITCHES/clean\" EXIT; {unit}'"));
     let mut check =
         it.command("exec \"$XTASK\" release-check").stdout(Stdio::null()).spawn().unwrap();
     wait_until("the last unit starts", || it.path("../pid").exists());
@@ -190,6 +191,7 @@ fn a_killed_check_stops_its_unit_and_continues_from_a_torn_ledger() {
     let pid = fs::read_to_string(it.path("../pid")).unwrap();
     wait_until("the unit ends", || !Path::new("/proc").join(pid.trim()).join("exe").exists());
     it.check("--minutes 0", false, "1 not run");
+    assert!(it.path("../clean").exists(), "the next check did not wait for the clean-up");
     it.expect("truncate -s -9 ../release-check/ledger.jsonl", true, "");
     it.check("--minutes 0", false, "2 not run");
     it.script("true");
@@ -213,4 +215,29 @@ fn a_dirty_checkout_a_renamed_unit_a_broken_build_and_a_full_disk_are_named() {
     it.check("", false, "fix the cause");
     it.change(PLAN, "free_gib = 0", "free_gib = 1_000_000_000");
     it.check("", false, "free some space");
+}
+
+#[test]
+#[ignore = "needs nextest"]
+fn nothing_drops_out_of_the_check_unnoticed() {
+    let it = Repository::new();
+    it.change(PLAN, "build = [", "build = ['touch $RESULTS/package', ");
+    it.write("../dovecot", "");
+    it.check("--oldest 3", false, "3 passed, 0 failed (0 expected), 0 flaky, 1 skipped");
+    it.script("test -e $RESULTS/package");
+    it.expect("rm -r ../release-check/$(git rev-parse --short=12 HEAD)", true, "");
+    it.check("script", true, "1 passed");
+    it.change("src/lib.rs", "{}", "{ std::process::exit(0) }");
+    it.check("tiny", false, "1 failed");
+    it.script("echo >>src/lib.rs");
+    it.check("script", false, "leave the sources alone");
+    it.script("false");
+    it.check("script", false, "1 failed");
+    it.expect("truncate -s -9 ../release-check/ledger.jsonl", true, "");
+    it.script("true");
+    it.check("script", false, "1 flaky");
+    it.change("tests/cluster.rs", "mod store", "mod stor");
+    it.check("", false, "is in no family");
+    it.change("tests/cluster.rs", "needs root", "need root");
+    it.check("", false, "would never run");
 }

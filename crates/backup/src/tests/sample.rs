@@ -100,7 +100,7 @@ fn the_current_format_has_a_sample() {
 }
 
 #[tokio::test]
-#[ignore = "writes into the source tree"]
+#[ignore = "tool: writes into the source tree"]
 async fn write_the_sample_of_a_new_format() {
     let root = folder(FORMAT);
     if root.exists() {

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 
-use super::execution::{ensure_space, shell};
+use super::execution::{NO_SHELL, ensure_space, shell};
 use super::plan::Plan;
 use crate::process::{command, output};
 
@@ -27,31 +27,35 @@ pub fn enter_and_build(
     plan: &Plan,
     end: Instant,
 ) -> anyhow::Result<bool> {
-    // One line for each finished step, which names the commit.
-    const PROGRESS: &str = "target/release-check-steps";
-    let checkout = home.join("checkout");
+    // One line for each finished step, which names the commit. The steps fill both the build directory and the
+    // results, so they count only while both have this file.
+    const PROGRESS: &str = "target/debug/release-check-steps";
+    let (checkout, results) = (home.join("checkout"), home.join(commit));
     let progress = fs::read_to_string(checkout.join(PROGRESS)).unwrap_or_default();
-    let done = progress.lines().take_while(|line| *line == commit).count();
+    let has_results = results.join("steps").exists();
+    let done = progress.lines().take_while(|line| has_results && *line == commit).count();
     if done == 0 && !progress.is_empty() {
         fs::remove_file(checkout.join(PROGRESS))?;
     }
     output(command("tools/checkout").arg(&checkout))?;
     std::env::set_current_dir(&checkout)?;
     ensure!(clean_commit()? == commit, "the commit changed while the check started; call again");
-    fs::create_dir_all("target")?;
     for (index, step) in plan.build.iter().enumerate().skip(done) {
         if Instant::now() >= end {
             return Ok(false);
         }
         ensure_space(home, plan.free_gib)?;
         println!("==> {step}");
-        let status = shell(step, 240, &home.join(commit)).status()?;
+        let status = shell(step, 240, &results)?.status().context(NO_SHELL)?;
         ensure!(
             status.success(),
             "`{step}` failed in {}; fix the cause and call again",
             checkout.display()
         );
-        fs::write(PROGRESS, format!("{commit}\n").repeat(index + 1))?;
+        fs::create_dir_all("target/debug")?;
+        for file in [checkout.join(PROGRESS), results.join("steps")] {
+            fs::write(file, format!("{commit}\n").repeat(index + 1))?;
+        }
     }
     Ok(true)
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc;
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 
 use super::ledger::{Entry, Ledger, Outcome};
 use super::plan::Unit;
-use crate::process::command;
+use crate::process::{command, output};
 
 /// Variables with these prefixes could shrink a test or point it at other programs, so units do not inherit them.
 const REMOVED: [&str; 9] = [
@@ -27,20 +27,40 @@ const REMOVED: [&str; 9] = [
 /// The exceptions only say where something is.
 const KEPT: [&str; 3] = ["HOLDFAST_CACHE", "HOLDFAST_CHROMIUM", "HOLDFAST_BASELINE_DATA"];
 const CPU_LINE: &str = "CPU seconds:";
+/// A test that ends its process early does not print this, although nextest counts it as passed.
+const TEST_PASSED: &str = "test result: ok. 1 passed";
+pub const NO_SHELL: &str = "cannot start `setpriv`; install util-linux";
+
+/// Every running script has a shared lock on this file.
+fn scripts_lock(results: &Path) -> std::io::Result<File> {
+    File::create(results.with_file_name("scripts.lock"))
+}
+
+/// Waits while the scripts of a check that was killed clean up, which they may do for 30 seconds.
+pub fn wait_for_earlier_scripts(results: &Path) -> std::io::Result<()> {
+    scripts_lock(results)?.lock()
+}
 
 /// A script that ends after its time limit or with this process, and prints its CPU time last.
-pub fn shell(script: &str, minutes: u32, results: &Path) -> Command {
+pub fn shell(script: &str, minutes: u32, results: &Path) -> anyhow::Result<Command> {
     let mut shell =
         command(&format!("setpriv --pdeathsig TERM timeout -v -k 30 {minutes}m bash -c"));
-    shell.arg(format!("TIMEFORMAT='{CPU_LINE} %U %S'; time (set -eo pipefail; {script})"));
+    // With a trap, Bash ends only after its running command has.
+    let (trap, format) = ("trap 'exit 143' TERM", format!("TIMEFORMAT='{CPU_LINE} %U %S'"));
+    shell.arg(format!(
+        "exec </dev/null; {trap}; {format}; time ({trap}; set -eo pipefail; {script})"
+    ));
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         if REMOVED.iter().any(|prefix| name.starts_with(prefix)) && !KEPT.contains(&name.as_str()) {
             shell.env_remove(name);
         }
     }
     shell.envs([("CARGO_INCREMENTAL", "0"), ("RUST_BACKTRACE", "0"), ("LC_NUMERIC", "C")]);
-    shell.env("RESULTS", results).stdin(Stdio::null());
-    shell
+    // Only `timeout` keeps this input open, so a process that the script leaves behind does not keep the lock.
+    let lock = scripts_lock(results)?;
+    lock.lock_shared()?;
+    shell.env("RESULTS", results).stdin(lock);
+    Ok(shell)
 }
 
 /// Fails if this directory or the temporary one is nearly full, because tests would then fail for that reason.
@@ -103,18 +123,29 @@ impl Slice<'_> {
         let log =
             File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
         let begun = Instant::now();
-        let mut shell = shell(&unit.run, unit.minutes, self.results);
-        let status = shell.stdout(log.try_clone()?).stderr(log).status()?;
+        let mut shell = shell(&unit.run, unit.minutes, self.results)?;
+        let status = shell.stdout(log.try_clone()?).stderr(log).status().context(NO_SHELL)?;
+        let changed = output(&mut command("git diff --name-only HEAD"))?;
+        let name = &unit.name;
+        ensure!(
+            changed.is_empty(),
+            "tests must leave the sources alone, but after {name} these differ:\n{changed}"
+        );
         let log = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
         let outcome = match &unit.skipped_if {
             _ if !status.success() => Outcome::Failed,
+            _ if log.matches(TEST_PASSED).count() < unit.tests => Outcome::Failed,
             Some(text) if log.contains(text) => Outcome::Skipped,
             _ => Outcome::Passed,
         };
         let times = log.rsplit_once(CPU_LINE).map_or("", |(_, times)| times).split_whitespace();
         Ok(Entry {
             wall_seconds: begun.elapsed().as_secs_f64(),
-            cpu_seconds: times.take(2).filter_map(|seconds| seconds.parse::<f64>().ok()).sum(),
+            cpu_seconds: times
+                .take(2)
+                .filter_map(|seconds| seconds.parse::<f64>().ok())
+                .sum::<f64>()
+                .abs(),
             ..Entry::new(&unit.name, outcome, &path.to_string_lossy())
         })
     }

@@ -56,6 +56,14 @@ impl Entry {
             detail: detail.to_owned(),
         }
     }
+
+    /// The failure that the start of a damaged line records. Forgetting it would hide that its unit is flaky.
+    fn torn_failure(line: &str) -> Option<Self> {
+        let (start, _) = line.split_once(r#"","outcome":"failed""#)?;
+        let (commit, unit) = start.strip_prefix(r#"{"commit":""#)?.split_once(r#"","unit":""#)?;
+        let entry = Self::new(unit, Outcome::Failed, "its line in the ledger is damaged");
+        Some(Self { commit: commit.to_owned(), ..entry })
+    }
 }
 
 /// The open ledger, and the commit that is being checked.
@@ -66,7 +74,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Reads the ledger. A damaged line counts for nothing, so its unit runs again.
+    /// Reads the ledger. A damaged line counts only if it still shows a failure, so its unit runs again.
     pub fn open(path: &Path, commit: &str) -> anyhow::Result<Self> {
         let file = File::options().read(true).append(true).create(true).open(path);
         let mut file = file.with_context(|| format!("cannot open {}", path.display()))?;
@@ -76,7 +84,8 @@ impl Ledger {
             match serde_json::from_slice(line) {
                 Ok(entry) => entries.push(entry),
                 Err(_) => {
-                    eprintln!("Line {number} of {} is damaged, and is ignored.", path.display())
+                    eprintln!("Line {number} of {} is damaged, and is no pass.", path.display());
+                    entries.extend(Entry::torn_failure(&String::from_utf8_lossy(line)));
                 }
             }
         }

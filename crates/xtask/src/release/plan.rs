@@ -41,6 +41,9 @@ pub struct Unit {
     /// Whether it mostly waits, and can run beside others.
     #[serde(skip)]
     pub waits: bool,
+    /// How many tests must report that they have passed.
+    #[serde(skip)]
+    pub tests: usize,
 }
 
 fn default_minutes() -> u32 {
@@ -72,8 +75,9 @@ impl Plan {
         }
         units.extend(self.commands.iter().cloned());
         let mut names = BTreeSet::new();
-        for unit in &units {
-            ensure!(names.insert(&unit.name), "two units are named {}; rename one", unit.name);
+        for Unit { name, family, .. } in &units {
+            ensure!(names.insert(name), "two units are named {name}; rename one");
+            ensure!(self.families.contains_key(family), "{name} is in no family of {FILE}");
         }
         for name in self.expected_failures.keys() {
             ensure!(
@@ -105,6 +109,7 @@ impl Unit {
             minutes: default_minutes(),
             skipped_if: None,
             waits: false,
+            tests: tests.len(),
         }
     }
 }
@@ -143,12 +148,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_repositorys_plan_names_only_known_families_and_crates() {
+    fn the_repositorys_plan_names_only_known_crates() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let plan: Plan = toml::from_str(&fs::read_to_string(root.join(FILE)).unwrap()).unwrap();
-        for unit in &plan.commands {
-            assert!(plan.families.contains_key(&unit.family), "{}", unit.name);
-        }
         for name in plan.families.values().flatten() {
             let exists = |top| root.join(top).join(name).exists();
             assert!(exists("crates") || exists("chaos-tests"), "{name}");

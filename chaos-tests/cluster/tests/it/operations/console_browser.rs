@@ -326,7 +326,7 @@ fn with_pictures() -> anyhow::Result<Inspection> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "make screenshots"]
+#[ignore = "tool: make screenshots"]
 async fn screenshots_through_an_outage() -> anyhow::Result<()> {
     let mut inspection = with_pictures()?;
     inspection.through_an_outage().await?;
@@ -334,7 +334,7 @@ async fn screenshots_through_an_outage() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "make screenshots"]
+#[ignore = "tool: make screenshots"]
 async fn screenshots_without_and_with_many_databases() -> anyhow::Result<()> {
     let mut inspection = with_pictures()?;
     inspection.empty_then_with(cluster::number("HOLDFAST_DATABASES", 0)).await?;

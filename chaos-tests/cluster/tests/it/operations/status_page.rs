@@ -418,7 +418,7 @@ async fn cut_links_neither_invent_an_outage_nor_double_one() -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement that takes three minutes"]
+#[ignore = "tool: a measurement that takes three minutes"]
 async fn time_until_an_incident_is_public_with_the_default_periods() -> anyhow::Result<()> {
     let (page, _) = PUBLISHING.split_once("open_after").context("the periods")?;
     let settings = format!("{page}[probes]\ninterval = '30s'\nretry = '5s'\ntimeout = '10s'");

@@ -205,7 +205,7 @@ async fn old_mail_is_indexed(client: &Client) -> anyhow::Result<()> {
 
 /// Writes the samples of this version: clusters with a little of everything, ended like a power cut.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "`make sample` runs it"]
+#[ignore = "tool: make sample"]
 async fn make_the_sample_of_this_version() -> anyhow::Result<()> {
     let version = ReadableVersions::OURS.newest;
     let (cluster, client) = filled("three-node").await?;
