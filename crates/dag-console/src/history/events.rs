@@ -64,7 +64,7 @@ pub struct Event {
     outcome: String,
 }
 
-fn digest(fields: &[&str]) -> u64 {
+pub(super) fn digest(fields: &[&str]) -> u64 {
     let hash = blake3::hash(fields.join("\0").as_bytes());
     u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }

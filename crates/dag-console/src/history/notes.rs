@@ -50,8 +50,7 @@ impl Note {
 
     /// A form that is edited and sent again is a new note, although it has the same ID.
     fn digest(&self) -> u64 {
-        let hash = blake3::hash([&*self.id, &self.who, &self.text].join("\0").as_bytes());
-        u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+        super::events::digest(&[&self.id, &self.who, &self.text])
     }
 
     fn key(&self) -> Key {

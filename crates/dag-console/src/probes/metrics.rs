@@ -7,11 +7,12 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::{Metric, Registry};
+use prometheus_client::registry::Registry;
 use service_health::availability::BURN_RULES;
 use service_health::probe::{Component, Outcome, Report, State};
 
 use super::budget::Budget;
+use crate::metrics::add;
 
 type Labels<const COUNT: usize> = [(&'static str, String); COUNT];
 type Gauges<const COUNT: usize> = Family<Labels<COUNT>, Gauge<f64, AtomicU64>>;
@@ -31,50 +32,45 @@ pub struct Metrics {
 
 impl Metrics {
     pub fn register(registry: &mut Registry) -> Self {
-        fn new<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
-            let metric = M::default();
-            registry.register(name, help, metric.clone());
-            metric
-        }
         let histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.005, 3.0, 10));
         let durations = Family::new_with_constructor(histogram);
         let help = "Time that a stage of a successful probe took";
         registry.register("probe_duration_seconds", help, durations.clone());
         Self {
-            probes: new(
+            probes: add(
                 registry,
                 "probes",
                 "Probes of databases, by entrance, component and outcome",
             ),
             durations,
-            entrances: new(
+            entrances: add(
                 registry,
                 "probe_entrance_up",
                 "1 if probes through an entrance succeed",
             ),
-            databases: new(
+            databases: add(
                 registry,
                 "probe_databases",
                 "Databases in each state, as users see them",
             ),
-            cut_off: new(registry, "probe_cut_off", "1 if this console may be cut off"),
-            availability: new(
+            cut_off: add(registry, "probe_cut_off", "1 if this console may be cut off"),
+            availability: add(
                 registry,
                 "availability_ratio",
                 "Good share of the measured mailbox-time",
             ),
-            measured: new(registry, "availability_measured_ratio", "Measured share of the period"),
-            budget: new(
+            measured: add(registry, "availability_measured_ratio", "Measured share of the period"),
+            budget: add(
                 registry,
                 "error_budget_left_ratio",
                 "Share of the error budget that is left",
             ),
-            burn_rate: new(
+            burn_rate: add(
                 registry,
                 "error_budget_burn_rate",
                 "How many times too fast it is spent",
             ),
-            write_failures: new(
+            write_failures: add(
                 registry,
                 "availability_write_failures",
                 "Failed writes of the record",
