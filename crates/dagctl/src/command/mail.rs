@@ -15,6 +15,7 @@ use dag_client::v1::MessageMeta;
 use serde::Serialize;
 
 use crate::admin::Admin;
+use crate::change::{plan_result, typed_command};
 use crate::checks::CheckLine;
 use crate::command::mail::export::ExportArgs;
 use crate::command::mail::import::ImportArgs;
@@ -140,8 +141,12 @@ async fn fetch(client: &Client, address: &str, uid: u32, folder: Option<String>)
     print_message(&fetched.content)
 }
 
-/// The store judges each message as it arrives, so a plan that stores none cannot.
-fn quota_not_checked() -> CheckLine {
+/// The exit code of a plan. The store judges each message as it arrives, so a plan that stores none cannot.
+fn planned(has_changes: bool, subject: &str) -> Result {
+    if !has_changes {
+        return Ok(());
+    }
     let why = "the store applies them as each message arrives";
-    CheckLine::not_checked("quota", why, "the mailbox's quotas and limits")
+    let quota = CheckLine::not_checked("quota", why, "the mailbox's quotas and limits");
+    Err(plan_result(&[quota], subject, "be changed", &typed_command()))
 }

@@ -15,8 +15,8 @@ use dag_client::v1::Folder;
 use jiff::Timestamp;
 use serde_json::json;
 
+use super::planned;
 use crate::admin::Admin;
-use crate::change::{plan_result, typed_command};
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::moment::moment;
@@ -163,16 +163,6 @@ async fn restore(
         )
     })?;
     complete_unless(done.problems)
-}
-
-/// The exit code of a plan.
-fn planned(changes: bool, subject: &str) -> Result {
-    let checks = [super::quota_not_checked()];
-    if changes {
-        Err(plan_result(&checks, subject, "be changed", &typed_command()))
-    } else {
-        Ok(())
-    }
 }
 
 fn complete_unless(problems: Vec<String>) -> Result {

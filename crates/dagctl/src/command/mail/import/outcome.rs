@@ -3,8 +3,7 @@
 use mail_import::import::report::{Mode, RUN_AGAIN, Report};
 use serde::Serialize;
 
-use crate::change::{plan_result, typed_command};
-use crate::command::mail::quota_not_checked;
+use crate::command::mail::planned;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::output::{Form, table};
@@ -51,7 +50,7 @@ pub fn of_one(address: &str, report: &Report, mode: Mode, form: Form) -> Result 
         text(report, address, mode) + &verdict
     })?;
     result?;
-    end(mode, report.has_changes(), &format!("Mailbox {address}"))
+    planned(mode == Mode::Plan && report.has_changes(), &format!("Mailbox {address}"))
 }
 
 /// For people.
@@ -75,7 +74,8 @@ pub fn of_many(users: &[OfUser], outside: &Report, mode: Mode, form: Form) -> Re
         show(users, outside, mode) + &verdict(mode, result.is_ok(), &reports)
     })?;
     result?;
-    end(mode, users.iter().any(|user| user.report.has_changes()), "Some mailboxes")
+    let has_changes = users.iter().any(|user| user.report.has_changes());
+    planned(mode == Mode::Plan && has_changes, "Some mailboxes")
 }
 
 fn check(users: &[OfUser], outside: &Report, mode: Mode) -> Result {
@@ -126,13 +126,6 @@ fn verdict(mode: Mode, is_complete: bool, reports: &[&Report]) -> String {
         text += " The ignored and excluded folders above were not compared.";
     }
     text
-}
-
-fn end(mode: Mode, has_changes: bool, subject: &str) -> Result {
-    match mode == Mode::Plan && has_changes {
-        true => Err(plan_result(&[quota_not_checked()], subject, "be changed", &typed_command())),
-        false => Ok(()),
-    }
 }
 
 fn show(users: &[OfUser], outside: &Report, mode: Mode) -> String {
