@@ -457,15 +457,10 @@ pub fn show(lines: &[MailboxLine]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mail::places::tests::folder;
 
     #[test]
     fn a_folders_path_is_that_of_all_above_it() {
-        let folder = |id: &str, parent: &str, name: &str| Folder {
-            folder_id: id.into(),
-            parent_id: parent.into(),
-            display_name: name.into(),
-            ..Folder::default()
-        };
         let all = [folder("f2", "f3", "c"), folder("f3", "f4", "b"), folder("f4", "", "a")];
         assert_eq!(path(&all[0], &all), "a/b/c");
         let circle = [folder("f2", "f3", "c"), folder("f3", "f2", "b")];

@@ -187,15 +187,11 @@ mod tests {
             system_flags: SystemFlag::Seen as u32,
             keywords: vec!["work".into(), "later".into()],
             email_id: format!("e{uid}"),
-            internal_date: Some(prost_timestamp(1_700_000_000)),
+            internal_date: Some(dag_client::Timestamp { seconds: 1_700_000_000, nanos: 0 }),
             envelope_from: "ann@example.org".into(),
             ..MessageMeta::default()
         };
         Fetched { message, content: content.into() }
-    }
-
-    fn prost_timestamp(seconds: i64) -> dag_client::Timestamp {
-        dag_client::Timestamp { seconds, nanos: 0 }
     }
 
     fn exported(root: &Path, kind: ExportForm, name: &str, mails: &[&'static [u8]]) -> PathBuf {

@@ -53,12 +53,12 @@ fn file_name(name: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use std::path::Path;
 
     use super::*;
 
-    fn folder(id: &str, parent: &str, name: &str) -> Folder {
+    pub fn folder(id: &str, parent: &str, name: &str) -> Folder {
         Folder {
             folder_id: id.into(),
             parent_id: parent.into(),
