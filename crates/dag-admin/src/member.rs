@@ -9,6 +9,8 @@ use dag_api::admin::v1::restore_service_client::RestoreServiceClient;
 use dag_api::limits::{BACKUP_RESPONSE_BYTES_MAX, RESTORE_REQUEST_BYTES_MAX, WIRE_BYTES_MAX};
 use dag_api::{Problem, Reason};
 use dag_client::PersonChannel;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 use units::HostPort;
@@ -44,6 +46,9 @@ impl Stub for RestoreClient {
     }
 }
 
+/// A connection that is being opened, or the result of that.
+type Connection = Shared<BoxFuture<'static, Result<(Channel, Weak<()>), Status>>>;
+
 /// A node, with a connection that its clones share and that is kept until it fails.
 #[derive(Debug, Clone)]
 pub struct Member {
@@ -55,7 +60,7 @@ pub struct Member {
     pub is_reachable: bool,
     pub(crate) address: Option<HostPort>,
     pub(crate) way: Way,
-    connection: Arc<Mutex<Option<(Channel, Weak<()>)>>>,
+    connection: Arc<Mutex<Option<Connection>>>,
 }
 
 impl Member {
@@ -92,14 +97,7 @@ impl Member {
 
     /// A client for calls that go through [`Self::answer`]. A new connection may take `limit`.
     pub async fn client<C: Stub>(&self, limit: Duration) -> Result<C, Status> {
-        let kept = self.connection().clone().filter(|(_, life)| life.strong_count() > 0);
-        // A task connects, so that a distant node is ready next time even if this caller stops waiting.
-        let (channel, _) = match kept {
-            Some(kept) => kept,
-            None => {
-                tokio::spawn(self.clone().connect(limit)).await.map_err(std::io::Error::from)??
-            }
-        };
+        let (channel, _) = self.connect(limit).await?;
         Ok(C::on(PersonChannel::new(channel, self.way.tls().as_ref())))
     }
 
@@ -122,14 +120,31 @@ impl Member {
             .await
     }
 
-    async fn connect(self, limit: Duration) -> Result<(Channel, Weak<()>), Status> {
-        let unknown = || Status::unavailable("has no known admin address");
-        let opened = self.way.open(self.address.as_ref().ok_or_else(unknown)?, limit).await?;
-        *self.connection() = Some(opened.clone());
-        Ok(opened)
+    /// Concurrent callers share one attempt, so that a silent node does not get a socket from each.
+    fn connect(&self, limit: Duration) -> Connection {
+        let mut kept = self.connection();
+        kept.take_if(|connection| match connection.peek() {
+            Some(Ok((_, life))) => life.strong_count() == 0,
+            Some(Err(_)) => true,
+            None => false,
+        });
+        let begin = || {
+            let (way, address) = (self.way.clone(), self.address.clone());
+            let opening = async move {
+                match address {
+                    Some(address) => way.open(&address, limit).await,
+                    None => Err(Status::unavailable("has no known admin address")),
+                }
+            };
+            let opening: Connection = opening.boxed().shared();
+            // A task connects, so that a distant node is ready next time even if its callers stop waiting.
+            tokio::spawn(opening.clone());
+            opening
+        };
+        kept.get_or_insert_with(begin).clone()
     }
 
-    fn connection(&self) -> MutexGuard<'_, Option<(Channel, Weak<()>)>> {
+    fn connection(&self) -> MutexGuard<'_, Option<Connection>> {
         self.connection.lock().expect("no panic while held")
     }
 }

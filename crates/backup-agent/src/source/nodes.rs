@@ -19,6 +19,7 @@ use dag_api::admin::v1::{
     ReadChangesRequest, ReadChangesResponse, ReadRowsRequest, ReadRowsResponse,
     ReportBackupRequest, ReportBackupResponse,
 };
+use dag_api::limits::BACKUP_RESPONSE_BYTES_MAX;
 use dag_client::tls::Tls;
 use dag_types::{DagId, DagVersion, DatabaseId, NodeId};
 use futures::stream::FuturesUnordered;
@@ -133,7 +134,10 @@ impl Nodes {
     }
 
     async fn status_of(&self, address: &str) -> anyhow::Result<GetStatusResponse> {
-        let call = |mut it: admin::Client| async move { it.get_status(GetStatusRequest {}).await };
+        let call = |it: admin::Client| async move {
+            let mut it = it.max_decoding_message_size(BACKUP_RESPONSE_BYTES_MAX);
+            it.get_status(GetStatusRequest {}).await
+        };
         let status = self.call(address, BRIEF, call).await?;
         ensure!(status.state() == NodeState::Member, "{address}: it is not a member of a DAG");
         ensure!(!status.is_starting(), "{address}: it is still starting");

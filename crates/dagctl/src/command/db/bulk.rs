@@ -65,7 +65,7 @@ pub fn by_cause<'a>(problems: impl IntoIterator<Item = (&'a str, String)>) -> Ve
     causes.iter().map(|(cause, names)| format!("{}: {cause}", listed(names))).collect()
 }
 
-/// The reasons of a failure on one line.  
+/// The reasons of a failure on one line.
 pub fn cause(failure: &Failure) -> String {
     failure.why.join("; ")
 }
